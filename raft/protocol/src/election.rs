@@ -207,12 +207,16 @@ impl Core {
     /// Becomes a follower in `term`, which is at least the current one. `leader` is the leader of
     /// `term`, if known.
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
+        // §5.2: each election has new timeouts. Otherwise the node with the longest one never
+        // campaigns, so it keeps that timeout, and later elections wait for the others alone.
+        if term > self.hard.term || self.role != Role::Follower {
+            self.draw_timeout();
+        }
         if term > self.hard.term {
             self.set_term(term);
         }
         if self.role != Role::Follower {
             self.elapsed = 0;
-            self.draw_timeout();
         }
         self.role = Role::Follower;
         self.leader = leader;

@@ -541,3 +541,18 @@ fn a_leader_begins_its_term_with_a_no_op() {
     let last = solo.core.entries(3, 3, 0);
     assert_eq!((last[0].term, &last[0].body), (5, &Body::Noop));
 }
+
+/// §5.2: each election has new timeouts, also for a node that only ever votes.
+#[test]
+fn a_follower_draws_a_new_timeout_in_each_term() {
+    let timeout_in = |term| {
+        let mut node = Solo::new(3, &[], 0);
+        for term in 1..=term {
+            node.heartbeat(2, term, 1);
+            node.persist();
+        }
+        (1..100).find(|_| !node.step(Input::Tick).messages.is_empty())
+    };
+    let timeouts: std::collections::BTreeSet<Option<u32>> = (1..=20).map(timeout_in).collect();
+    assert!(timeouts.len() > 3, "{timeouts:?}");
+}

@@ -188,4 +188,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "raft-protocol/durability::a_silent_leader",
         ],
     },
+    Mutant {
+        id: "X117",
+        star: false,
+        what: "a follower keeps its election timeout from term to term",
+        seen: "§5.2: long timeouts stay, and a failover takes 0.2 s longer",
+        edits: &[edit(
+            "raft/protocol/src/election.rs",
+            "if term > self.hard.term || self.role != Role::Follower {",
+            "if self.role != Role::Follower {",
+        )],
+        tests: &["raft-protocol/paper::a_follower_draws"],
+    },
 ];
