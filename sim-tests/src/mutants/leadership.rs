@@ -79,4 +79,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/raft_scenarios::stops"],
     },
+    Mutant {
+        id: "M35",
+        star: false,
+        what: "a leader that can apply nothing leads on",
+        seen: "its state file hangs, and the group accepts no write",
+        edits: &[edit(STEP_ASIDE, "self.watch_apply();", "")],
+        tests: &["sim-tests/raft_scenarios::stops::a_leader_whose_state"],
+    },
 ];

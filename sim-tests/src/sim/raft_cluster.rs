@@ -312,6 +312,11 @@ impl RaftCluster {
         ))
     }
 
+    /// Asks a leader to hand over. Returns the new leader, if there is one.
+    pub async fn transfer(&self, from: u64, to: u64) -> Option<u64> {
+        self.replica(from)?.transfer(Some(to)).await.ok()
+    }
+
     /// Proposes a command until a leader has applied it, and returns its index. When an outcome is
     /// unknown it proposes again, so the command may be in the log more than once.
     pub async fn agree(&self, command: &[u8], limit: Duration) -> u64 {

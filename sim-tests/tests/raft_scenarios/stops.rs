@@ -111,6 +111,46 @@ async fn a_leader_whose_disk_hangs_hands_over() {
     .await;
 }
 
+/// One flush of the leader never ends, while its log is written as usual. Soon it can apply nothing
+/// more. Another member takes over, and the lead does not come back.
+#[madsim::test]
+async fn a_leader_whose_state_file_hangs_hands_over() {
+    let options = RaftOptions::default().and(|options| options.max_unflushed_bytes = 1 << 10);
+    scenario(options, |c| async move {
+        c.agree(b"to be flushed", LONG).await;
+        let leader = c.wait_leader(&c.ids()).await;
+
+        // An idle member flushes after ten seconds, when its log has nothing to write.
+        let disk = c.nodes.disk(c.key(leader));
+        let healthy = disk.options();
+        let mut hangs = healthy.clone();
+        hangs.latency = (Duration::from_secs(3600), Duration::from_secs(3600));
+        millis(9_000).await;
+        disk.set_options(hangs);
+        millis(2_000).await;
+        disk.set_options(healthy);
+        let last = c.propose(leader, vec![7; 2 << 10], LONG).await;
+        last.expect("the log works");
+
+        let since = now();
+        let stuck = c.propose(leader, command("stuck", 0), LONG).await;
+        assert!(
+            matches!(stuck, Err(ProposeError::NotLeader { .. })),
+            "{stuck:?}"
+        );
+        let others = c.others(&[leader]);
+        c.agree_among(&others, b"written afterwards", LONG).await;
+        let waited = since.elapsed();
+        assert!((9..12).contains(&waited.as_secs()), "{waited:?}");
+
+        let next = c.wait_leader(&others).await;
+        assert_eq!(c.transfer(next, leader).await, None);
+        c.kill(leader);
+        heal_and_settle(&c).await;
+    })
+    .await;
+}
+
 /// The leader's disk gets short of space. It hands over before it has to refuse anything, and does
 /// not lead again while others can.
 #[madsim::test]

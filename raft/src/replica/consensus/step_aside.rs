@@ -4,9 +4,14 @@
 use super::Consensus;
 use crate::replica::error::{ProposeError, TransferError};
 use crate::replica::shared::TransferDone;
-use raft_protocol::{Input, Message, NodeId, Role};
+use raft_protocol::{Index, Input, Message, NodeId, Role};
+use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 use world::clock::Instant;
+
+/// A leader hands over when it could apply nothing for this many election timeouts. The number is
+/// high because a large flush may take seconds, on the next leader too.
+const STUCK_TIMEOUTS: u32 = 20;
 
 /// The state of a transfer, as far as the core does not have it.
 #[derive(Default)]
@@ -26,6 +31,10 @@ pub(super) struct StepAside {
     declines: bool,
     /// This leader has tried to hand over because its disk is short.
     gave_way: bool,
+    /// The applied index at the last tick.
+    applied: Index,
+    /// Ticks in a row at which it had not risen, although there was work for the apply task.
+    stuck_ticks: u32,
 }
 
 impl StepAside {
@@ -61,9 +70,9 @@ impl Consensus {
     }
 
     /// Tells the core whether to refuse leadership that another member hands over. A node that
-    /// stops or has little space on its disk would only have to hand it on.
+    /// stops, is stuck or has little space on its disk would only have to hand it on.
     fn decline(&mut self) {
-        let declines = self.step_aside.stops || self.shared.space.is_short();
+        let declines = self.step_aside.stops || self.is_stuck() || self.shared.space.is_short();
         if declines != std::mem::replace(&mut self.step_aside.declines, declines) {
             self.step(Input::Decline(declines));
         }
@@ -84,7 +93,40 @@ impl Consensus {
         }
     }
 
+    fn is_stuck(&self) -> bool {
+        self.step_aside.stuck_ticks >= STUCK_TIMEOUTS * self.shared.options.election_ticks
+    }
+
+    /// Hands over when nothing is applied any more, as when the state file hangs. The core does not
+    /// notice that while the log can be written. Tries again after each election timeout.
+    fn watch_apply(&mut self) {
+        let applied = self.shared.applied.load(Ordering::Relaxed);
+        let awaits_flush = self.shared.apply_budget.load(Ordering::Relaxed) == 0;
+        let state = &mut self.step_aside;
+        let stands = std::mem::replace(&mut state.applied, applied) == applied;
+        state.stuck_ticks = match stands && (awaits_flush || self.handed_bytes > 0) {
+            true => state.stuck_ticks.wrapping_add(1),
+            false => 0,
+        };
+        let due = state
+            .stuck_ticks
+            .is_multiple_of(self.shared.options.election_ticks);
+        if due && self.role == Role::Leader && self.is_stuck() {
+            self.step(Input::Transfer(None));
+        }
+        if self.step_aside.stuck_ticks == STUCK_TIMEOUTS * self.shared.options.election_ticks {
+            let site = self.shared.site;
+            tracing::warn!(
+                group = site.group,
+                node = site.node,
+                "nothing was applied for {STUCK_TIMEOUTS} election timeouts: the state file may \
+                 hang; this member leaves the lead to others"
+            );
+        }
+    }
+
     pub(super) fn step_aside_tick(&mut self, now: Instant) {
+        self.watch_apply();
         self.decline();
         self.give_way();
         if self.step_aside.answer_until.is_some_and(|end| now >= end) {
