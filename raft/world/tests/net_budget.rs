@@ -155,3 +155,32 @@ fn one_connection_does_not_keep_others_waiting() {
         assert!(place.is_some_and(|place| place < 2000), "{place:?}");
     });
 }
+
+/// Sends ten requests of 1 MiB that are never answered.
+fn flood(server: &Running) -> Vec<tokio::task::JoinHandle<()>> {
+    let link = client_link(server);
+    let call = |link: Link| async move {
+        let _ = link.call(NEVER, vec![7; 1 << 20].into(), 60 * SECOND).await;
+    };
+    (0..10).map(|_| tokio::spawn(call(link.clone()))).collect()
+}
+
+/// What is in service is the queue in which everybody waits. A connection that is alone may make it
+/// long. Those that come later add one request each, and a long request of yet another gets in.
+#[test]
+fn busy_connections_take_turns() {
+    block_on_test(async {
+        let server = serve(Limits::default()).await;
+        let running = || server.service.seen.lock().unwrap().running;
+        let mut calls = flood(&server);
+        until("one connection has many in service", || running() >= 8).await;
+        calls.extend((0..8).flat_map(|_| flood(&server)));
+        until("the others are served too", || running() >= 16).await;
+
+        let link = client_link(&server);
+        let long = link.call(ECHO, vec![1; 8 << 20].into(), 30 * SECOND).await;
+        assert_eq!(long.map(|body| body.len()), Ok(8 << 20));
+        assert!(running() <= 10 + 8, "{} are in service", running());
+        calls.iter().for_each(|call| call.abort());
+    });
+}

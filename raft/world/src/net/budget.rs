@@ -21,6 +21,10 @@
 //!   needs the members' frames.
 //! - **Values read.** The replica enforces the last quarter ([`Limits::reply_budget`]).
 //!
+//! Requests in service are also the queue in which a new request waits. So that queue is kept
+//! short: once they take an eighth of a pool, a connection with [`FAIR_BYTES`] of them reads no
+//! more until one is answered. Busy connections then take turns, and their backlog stays in TCP.
+//!
 //! A connection that takes memory and does not use it is closed. Either its frame is incomplete
 //! after [`Limits::frame_timeout`] (a tenth of that while others wait for memory), or its peer took
 //! less than [`LEAST_TAKEN`](super::drain::LEAST_TAKEN) bytes of its replies within twenty idle
@@ -44,6 +48,10 @@ pub(super) const REPLY_BYTES: usize = 128;
 
 /// Grants of a pool are multiples of this many bytes.
 const BLOCK: usize = 64 << 10;
+
+/// Bytes of requests that a connection may have in service however many others have. The last
+/// request may exceed it.
+const FAIR_BYTES: usize = 256 << 10;
 
 /// The parts of a budget in bytes. The last quarter is [`Limits::reply_budget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +90,8 @@ struct Pool {
     free: Arc<Semaphore>,
     /// Number of connections that wait for a grant.
     waiting: Arc<AtomicUsize>,
+    /// Bytes of the requests in service, of all its connections.
+    in_service: Arc<AtomicUsize>,
 }
 
 impl Pool {
@@ -90,6 +100,7 @@ impl Pool {
             bytes,
             free: Arc::new(Semaphore::new(bytes)),
             waiting: Arc::default(),
+            in_service: Arc::default(),
         }
     }
 }
@@ -125,6 +136,7 @@ impl Budget {
             pool: pool.clone(),
             taken: None,
             wait: None,
+            in_service: 0,
         }
     }
 }
@@ -138,6 +150,14 @@ pub(super) struct Share {
     /// Its grant from the pool.
     taken: Option<OwnedSemaphorePermit>,
     wait: Option<Wait>,
+    /// Bytes of its requests in service.
+    in_service: usize,
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.request_ends(self.in_service);
+    }
 }
 
 /// A place in the pool's queue.
@@ -167,6 +187,30 @@ impl Share {
         self.taken
             .as_ref()
             .map_or(0, OwnedSemaphorePermit::num_permits)
+    }
+
+    /// Counts a request of this length as in service.
+    pub(super) fn request_begins(&mut self, bytes: usize) {
+        self.in_service += bytes;
+        self.pool.in_service.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Undoes [`Share::request_begins`].
+    pub(super) fn request_ends(&mut self, bytes: usize) {
+        self.in_service -= bytes;
+        self.pool.in_service.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Bytes of this connection's requests in service.
+    pub(super) fn in_service(&self) -> usize {
+        self.in_service
+    }
+
+    /// Whether other connections come first, until a request of this one ends. A connection that is
+    /// alone makes nobody wait.
+    pub(super) fn has_had_its_turn(&self) -> bool {
+        let all = self.pool.in_service.load(Ordering::Relaxed);
+        self.in_service >= FAIR_BYTES && all > self.in_service && all >= self.pool.bytes / 8
     }
 
     /// Bytes that the connection may hold now.

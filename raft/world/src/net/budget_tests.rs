@@ -141,3 +141,19 @@ fn all_memory_is_returned() {
     assert_eq!(pool.free.available_permits(), pool.bytes);
     assert_eq!(pool.waiting.load(Ordering::Relaxed), 0);
 }
+
+#[test]
+fn requests_that_ended_or_lost_their_connection_hold_nobody_back() {
+    let budget = Budget::new(&Limits::default());
+    let [mut one, mut other] = [(); 2].map(|()| budget.share(PeerKind::Client));
+    other.request_begins(8 << 20);
+    one.request_begins(FAIR_BYTES - 1);
+    assert!(!one.has_had_its_turn());
+    one.request_begins(1);
+    assert!(one.has_had_its_turn());
+    other.request_ends(7 << 20);
+    assert!(!one.has_had_its_turn());
+    other.request_begins(7 << 20);
+    drop(other);
+    assert!(!one.has_had_its_turn());
+}

@@ -50,6 +50,8 @@ pub(super) struct Serving {
     share: Share,
     /// It waits for memory to read or to serve more.
     starved: bool,
+    /// It has stopped reading at a limit. Other threads may have lifted that limit since.
+    stopped: bool,
     /// Frames left of its turn ([`TURN`]).
     turn: usize,
     completions: Arc<Completions>,
@@ -57,7 +59,6 @@ pub(super) struct Serving {
     scratch: Vec<Finished>,
     /// Requests in service, by serial number.
     running: BTreeMap<u64, Running>,
-    running_bytes: usize,
     /// The serial number of the last request.
     serial: u64,
     /// Replies to be sent, oldest first.
@@ -99,11 +100,11 @@ impl Serving {
             own,
             share,
             starved: false,
+            stopped: false,
             turn: TURN,
             completions: Arc::default(),
             scratch: Vec::new(),
             running: BTreeMap::new(),
-            running_bytes: 0,
             serial: 0,
             replies: VecDeque::new(),
             reply_bytes: 0,
@@ -125,14 +126,15 @@ impl Serving {
     /// Whether a limit forbids accepting another request.
     fn is_full(&self) -> bool {
         self.running.len() >= self.limits.max_calls
-            || self.running_bytes >= self.limits.max_call_bytes
+            || self.share.in_service() >= self.limits.max_call_bytes
+            || self.share.has_had_its_turn()
             || self.reply_bytes >= self.limits.send_queue
     }
 
     /// Bytes of memory that this connection takes.
     fn held(&self) -> usize {
         self.wire.held()
-            + self.running_bytes
+            + self.share.in_service()
             + self.running.len() * CALL_BYTES
             + self.reply_bytes
             + self.replies.len() * REPLY_BYTES
@@ -141,7 +143,8 @@ impl Serving {
     /// Whether the next frame may be taken from the buffer. It may be a request, whose service
     /// takes memory too.
     fn may_accept(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.is_full() || self.turn == 0 {
+        self.stopped = self.is_full();
+        if self.stopped || self.turn == 0 {
             return false;
         }
         // Memory for the frame itself is granted. An otherwise idle connection can always serve it.
@@ -170,11 +173,11 @@ impl Serving {
         self.turn = TURN;
         loop {
             let mut again = self.read(cx)?;
-            let (full, held) = (self.is_full(), self.held());
+            let held = self.held();
             self.collect(cx);
             self.write(cx)?;
             // What was released may allow reading more.
-            again |= full && !self.is_full();
+            again |= self.stopped && !self.is_full();
             again |= self.starved && self.held() < held;
             let held = self.held();
             self.share.trim(held);
@@ -258,7 +261,7 @@ impl Serving {
             expires: at + deadline,
             bytes,
         };
-        self.running_bytes += bytes;
+        self.share.request_begins(bytes);
         self.running.insert(self.serial, running);
     }
 
@@ -268,7 +271,7 @@ impl Serving {
         self.completions.collect(&mut finished, cx);
         for Finished { serial, reply } in finished.drain(..) {
             if let Some(running) = self.running.remove(&serial) {
-                self.running_bytes -= running.bytes;
+                self.share.request_ends(running.bytes);
             }
             if let Some(reply) = reply {
                 self.enqueue(reply);
@@ -393,11 +396,10 @@ impl Serving {
 
     /// Aborts requests past their deadline: nobody waits for them, and they take memory.
     fn drop_expired(&mut self, at: Instant) {
-        let running_bytes = &mut self.running_bytes;
         self.running.retain(|_, running| {
             let keep = at <= running.expires;
             if !keep {
-                *running_bytes -= running.bytes;
+                self.share.request_ends(running.bytes);
                 running.task.abort();
             }
             keep
