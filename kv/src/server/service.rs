@@ -179,7 +179,8 @@ impl KvService {
             }),
             Request::Members => encode(&Response::Members(self.replica.members())),
             Request::ChangeMembers(change) => {
-                encode(&match self.replica.change_members(change).await {
+                // Boxed, or the future of every request would be as large as this one.
+                encode(&match Box::pin(self.replica.change_members(change)).await {
                     Ok(node) => Response::Member(node),
                     Err(ChangeError::NotLeader { leader }) => self.not_leader(leader),
                     Err(ChangeError::Refused(reason)) => Response::Invalid(reason),

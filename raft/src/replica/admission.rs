@@ -36,6 +36,17 @@ impl Admission {
         self.bytes.saturating_sub(self.space.available_permits())
     }
 
+    /// A command that is larger than the limit takes all of it.
+    fn cost(&self, command: usize) -> u32 {
+        (command + COMMAND_BYTES).min(self.bytes) as u32
+    }
+
+    /// Admits a command of `command` bytes, if there is space and no other command waits.
+    pub(super) fn try_pass(&self, command: usize) -> Option<Admitted> {
+        let space = self.turn.is_clear().then(|| self.space.clone())?;
+        space.try_acquire_many_owned(self.cost(command)).ok()
+    }
+
     /// Waits until a command of `command` bytes is admitted, then runs `enter`.
     ///
     /// `enter` is polled once before the next command has its turn. So commands also keep their
@@ -46,8 +57,7 @@ impl Admission {
         command: usize,
         enter: impl FnOnce(Admitted) -> F,
     ) -> Option<F::Output> {
-        // A command that is larger than the limit takes all of it.
-        let cost = (command + COMMAND_BYTES).min(self.bytes) as u32;
+        let cost = self.cost(command);
         let in_turn = async {
             let share = self.space.clone().acquire_many_owned(cost).await.ok()?;
             let mut entering = Box::pin(enter(share));

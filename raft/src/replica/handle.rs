@@ -1,6 +1,6 @@
 //! The handle of a running replica: what the server and its clients call.
 
-use super::admission::Admission;
+use super::admission::{Admission, Admitted};
 use super::error::{ChangeError, ProposeError, ReadError, TransferError};
 use super::shared::{Apply, Event, Query, Shared, Waiter};
 use super::space::{FullDisk, Space};
@@ -102,13 +102,12 @@ impl<M: Machine> Replica<M> {
         if shared.is_stopping() {
             return Err(ProposeError::Stopped);
         }
-        let end = now() + deadline;
         let (reply, answer) = oneshot::channel();
         // This may wait for long, and the caller's bytes may be a slice that keeps a larger buffer
         // alive.
         let wrapped = wrap(&command);
         drop(command);
-        let enter = admission.pass(size, |admitted| async move {
+        let event = move |admitted| {
             // Checked after admission: from then on, the bytes in flight include this command.
             if grows && let Some(full) = shared.full_disk(shared.in_flight()) {
                 return Err(ProposeError::Full(full));
@@ -118,23 +117,44 @@ impl<M: Machine> Replica<M> {
                 _admitted: admitted,
             };
             let command = wrapped;
-            let asked = shared.ask(Event::Propose { command, waiter }).await;
-            asked.then_some(()).ok_or(ProposeError::Stopped)
-        });
-        match timeout(deadline, enter).await {
-            Ok(Some(Ok(()))) => {}
-            Ok(Some(Err(error))) => return Err(error),
-            Ok(None) => return Err(ProposeError::Stopped),
-            Err(_) => {
-                world::mark!("propose: no room until the deadline");
-                return Err(ProposeError::Busy);
-            }
-        }
-        match timeout(end.saturating_duration_since(now()), answer).await {
+            Ok(Event::Propose { command, waiter })
+        };
+        let left = if let Some(place) = shared.try_reserve()
+            && let Some(admitted) = admission.try_pass(size)
+        {
+            place.send(event(admitted)?);
+            deadline
+        } else {
+            // Boxed, because this future is large and few commands need it.
+            Box::pin(self.wait_in_line(admission, size, event, deadline)).await?
+        };
+        match timeout(left, answer).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ProposeError::Unknown("the replica ended")),
             Err(_) => Err(ProposeError::Unknown("time ran out")),
         }
+    }
+
+    /// Waits until a command of `size` bytes is admitted and the Raft task has its event. Returns
+    /// what is left of `deadline`.
+    async fn wait_in_line(
+        &self,
+        admission: &Admission,
+        size: usize,
+        event: impl FnOnce(Admitted) -> Result<Event, ProposeError>,
+        deadline: Duration,
+    ) -> Result<Duration, ProposeError> {
+        let end = now() + deadline;
+        let enter = admission.pass(size, |admitted| async move {
+            let asked = self.shared.ask(event(admitted)?).await;
+            asked.then_some(()).ok_or(ProposeError::Stopped)
+        });
+        let Ok(entered) = timeout(deadline, enter).await else {
+            world::mark!("propose: no room until the deadline");
+            return Err(ProposeError::Busy);
+        };
+        entered.unwrap_or(Err(ProposeError::Stopped))?;
+        Ok(end.saturating_duration_since(now()))
     }
 
     /// A disk of the group that is nearly full, or would be after another command of `command`

@@ -395,3 +395,27 @@ fn the_addresses_of_a_later_leader_are_newer() {
     assert!(at(500, 651, 651) > before);
     assert_eq!(at(500, 651, 650), None, "it may not know the newest yet");
 }
+
+/// A command has waited, for admission or for the inbox, and may now go ahead. A new one finds
+/// space too, before the first is polled again.
+#[test]
+fn a_new_command_does_not_overtake_one_that_has_waited() {
+    for inbox_is_full in [false, true] {
+        block_on_test(async move {
+            let (replica, mut ends) = replica();
+            if inbox_is_full {
+                fill(&replica, &ends, &append([]));
+            }
+            let admission = &replica.shared.admission;
+            let all = (!inbox_is_full).then(|| admission.try_pass(1 << 30));
+            let mut proposals = vec![proposed(&replica, vec![7], false).await];
+            let mut waiters = Vec::new();
+            assert_eq!(came(&mut ends, &mut waiters), [0; 0]);
+            drop(all);
+
+            proposals.push(proposed(&replica, vec![7; 2], false).await);
+            poll_all(&mut proposals).await;
+            assert_eq!(came(&mut ends, &mut waiters), [1, 2]);
+        });
+    }
+}

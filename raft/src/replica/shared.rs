@@ -324,7 +324,20 @@ impl Shared {
     /// replica has ended. The order matters: a write that overtakes an earlier one of its session
     /// is refused.
     pub(super) async fn ask(&self, request: Event) -> bool {
-        self.turn.pass(self.inbox.send(request)).await.is_ok()
+        if let Some(place) = self.try_reserve() {
+            place.send(request);
+            return true;
+        }
+        // Boxed, because this future is large and few requests need it.
+        let waiting = Box::pin(self.turn.pass(self.inbox.send(request)));
+        waiting.await.is_ok()
+    }
+
+    /// A place for a request to the Raft task, if one is free and no other request waits.
+    pub(super) fn try_reserve(&self) -> Option<mpsc::Permit<'_, Event>> {
+        self.turn
+            .is_clear()
+            .then(|| self.inbox.try_reserve().ok())?
     }
 
     /// Wakes those who wait in [`Shared::changed`]: something was applied, or the role changed.

@@ -14,6 +14,12 @@ use tokio::sync::Mutex;
 pub struct FairGate(Mutex<()>);
 
 impl FairGate {
+    /// Whether all earlier callers are through. Who goes ahead without the gate then overtakes
+    /// nobody.
+    pub fn is_clear(&self) -> bool {
+        self.0.try_lock().is_ok()
+    }
+
     /// Runs `enter` after all earlier callers are through. Dropping the future gives up its place
     /// or its turn.
     ///

@@ -58,7 +58,7 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
     ),
     (
         "the bug costs only time or memory",
-        &["S07", "V04", "X55", "X92", "X95", "X97"],
+        &["S07", "V04", "X55", "X92", "X95", "X97", "X117", "N13"],
     ),
 ];
 

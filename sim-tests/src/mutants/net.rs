@@ -168,4 +168,28 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["raft/lib::replica::consensus::proposals::tests::reads_do_not_wait"],
     },
+    Mutant {
+        id: "N13",
+        star: false,
+        what: "busy connections fill all memory with requests in service",
+        seen: "another client waits behind 40 MiB of them",
+        edits: &[edit(
+            "raft/world/src/net/serving.rs",
+            "|| self.share.has_had_its_turn()",
+            "",
+        )],
+        tests: &["world/net_budget::busy_connections"],
+    },
+    Mutant {
+        id: "N14",
+        star: false,
+        what: "a command that finds space overtakes one that has waited for it",
+        seen: "the commands of a pipeline change their order",
+        edits: &[edit(
+            "raft/world/src/fair_gate.rs",
+            "self.0.try_lock().is_ok()",
+            "true",
+        )],
+        tests: &["raft/lib::replica::handle::tests::a_new_command"],
+    },
 ];
