@@ -238,7 +238,7 @@ impl Core {
         let entry = Entry {
             term,
             index,
-            body: Body::Members(membership),
+            body: Body::Members(Box::new(membership)),
         };
         if let Some(leader_state) = &mut self.leader_state {
             leader_state.uncommitted += entry.size();

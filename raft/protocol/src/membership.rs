@@ -169,13 +169,17 @@ pub mod unchanged {
     }
 
     /// Reads what [`serialize`] has written.
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Membership, D::Error> {
+    pub fn deserialize<'de, D, M>(from: D) -> Result<M, D::Error>
+    where
+        D: Deserializer<'de>,
+        M: From<Membership>,
+    {
         let (voters, outgoing, learners) = <(Disks, Disks, Disks)>::deserialize(from)?;
-        Ok(Membership {
+        Ok(M::from(Membership {
             voters,
             outgoing,
             learners,
             ..Membership::default()
-        })
+        }))
     }
 }

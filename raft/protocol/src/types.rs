@@ -69,7 +69,7 @@ impl<'de> Deserialize<'de> for Payload {
     }
 }
 
-/// The contents of an entry.
+/// The contents of an entry. Memberships are boxed, or every entry would be as large as one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body {
     /// The first entry of every leader's term. Committing it tells the leader which entries are
@@ -78,9 +78,9 @@ pub enum Body {
     /// A command for the state machine.
     Command(Payload),
     /// A membership without goals. No server writes one.
-    Membership(#[serde(with = "crate::membership::unchanged")] Membership),
+    Membership(#[serde(with = "crate::membership::unchanged")] Box<Membership>),
     /// A new membership. It takes effect as soon as it is in the log, committed or not (§6).
-    Members(Membership),
+    Members(Box<Membership>),
 }
 
 impl Body {

@@ -225,7 +225,7 @@ fn the_first_members_are_known_after_a_cut() {
         seed: 1,
         hard_state: HardState::default(),
         base: SnapshotMeta::default(),
-        entries: vec![entry(1, 1, Body::Members(support::membership(5)))],
+        entries: vec![entry(1, 1, Body::Members(Box::new(support::membership(5))))],
         applied: 0,
         commit: 0,
         bootstrapped: false,

@@ -235,7 +235,7 @@ fn the_newest_membership_in_the_log_is_in_force_until_it_is_overwritten() {
     let five = Entry {
         term: 1,
         index: 2,
-        body: Body::Membership(support::membership(5)),
+        body: Body::Membership(Box::new(support::membership(5))),
     };
     let append = Message::Append {
         term: 1,

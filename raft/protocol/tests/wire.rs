@@ -31,7 +31,7 @@ fn kinds() -> Vec<(Message, &'static str)> {
         Entry {
             term: 300,
             index: 7,
-            body: Body::Membership(membership),
+            body: Body::Membership(Box::new(membership)),
         },
     ];
     let conflict = AppendVerdict::Conflict {
@@ -213,7 +213,7 @@ fn golden_bytes_of_a_membership_with_goals() {
         era: 1,
         ..Membership::default()
     };
-    let body = Body::Members(membership.clone());
+    let body = Body::Members(Box::new(membership.clone()));
     let bytes = postcard::to_stdvec(&body).expect("serializes");
     assert_eq!(
         hex(&bytes),

@@ -77,7 +77,7 @@ fn golden_record() {
         vec![Entry {
             term: 5,
             index: 130,
-            body: Body::Membership(membership()),
+            body: Body::Membership(Box::new(membership())),
         }],
     ];
     let base = SnapshotMeta {

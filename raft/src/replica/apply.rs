@@ -15,7 +15,7 @@ use super::wire::unwrap;
 use crate::machine::{LogPosition, Machine};
 use crate::store::{Done, Install, Installed, Stamp, Store, StoreError};
 use bytes::Bytes;
-use raft_protocol::{Body, Entry, Index, SnapshotMeta};
+use raft_protocol::{Body, Entry, Index, Membership, SnapshotMeta};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -189,7 +189,7 @@ impl<M: Machine> Applier<M> {
         let before = self.store.pressure();
         let mut turn = Turn::begin();
         let mut bytes = 0;
-        let mut replies = Vec::new();
+        let mut replies = Vec::with_capacity(batch.len());
         for Committed { entry, waiter } in batch {
             bytes += entry.size();
             if entry.index <= self.store.applied_index() {
@@ -235,7 +235,7 @@ impl<M: Machine> Applier<M> {
         match &entry.body {
             Body::Noop => Ok(Bytes::new()),
             Body::Membership(membership) | Body::Members(membership) => {
-                self.store.set_configuration(membership.clone());
+                self.store.set_configuration(Membership::clone(membership));
                 Ok(Bytes::new())
             }
             Body::Command(payload) => {

@@ -225,7 +225,7 @@ fn a_snapshot_names_the_members_at_its_index() {
             entry: Entry {
                 term: 1,
                 index,
-                body: Body::Members(membership.clone()),
+                body: Body::Members(Box::new(membership.clone())),
             },
             waiter: None,
         };

@@ -74,7 +74,7 @@ pub async fn recover(disk: &Disk, after_era: u64) -> Result<Survivor, Fatal> {
     let entry = Entry {
         term,
         index: survivor.last_index + 1,
-        body: Body::Members(survivor.alone(after_era)),
+        body: Body::Members(Box::new(survivor.alone(after_era))),
     };
     let batch = Batch {
         hard_state: HardState {

@@ -74,8 +74,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "thesis §4.3: {1,2,3} and {1,4,5} have majorities without a common member",
         edits: &[edit(
             CHANGE,
-            "body: Body::Members(membership),",
-            "body: Body::Members(membership.after_joint()),",
+            "body: Body::Members(Box::new(membership)),",
+            "body: Body::Members(Box::new(membership.after_joint())),",
         )],
         tests: &[WALK, EXPLORE],
     },
