@@ -198,7 +198,7 @@ pub fn install(
         }
         counters.keys += u64::from(kind == Some(&DATA));
         counters.bytes += counted(&row.key, &value);
-        rows.entry(key.into())?.set(value);
+        rows.entry(&key)?.set(value);
     }
     Ok(())
 }

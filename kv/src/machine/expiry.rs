@@ -63,8 +63,12 @@ impl KvMachine {
     pub(super) fn next_deadline(&self, rows: &Rows) -> Result<Option<Deadline>, StoreError> {
         let mut next: Option<Deadline> = None;
         for (shard, here) in self.shards.iter().filter(|(_, here)| here.row.accepts()) {
+            if !here.may_expire.get() {
+                continue;
+            }
             let (from, to) = keys::deadlines(*shard, here.row.incarnation, u64::MAX);
             let first = rows.range(&from, &to, 1, 1)?.pop();
+            here.may_expire.set(first.is_some());
             let Some((deadline, _)) = first.as_ref().and_then(|(row, _)| keys::deadline_in(row))
             else {
                 continue;

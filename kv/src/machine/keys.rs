@@ -45,6 +45,7 @@
 
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::slot;
+use raft::store::Key;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Key of the group's own row.
@@ -123,6 +124,8 @@ pub fn copy_end(shard: ShardId, incarnation: ConfigNum) -> [u8; COPY_LEN] {
 
 /// Length of a [`Place`] in a row's key, bytes.
 const PLACE_LEN: usize = 6;
+/// Bytes before the client's key in a key made by [`data`].
+pub const DATA_PREFIX_LEN: usize = COPY_LEN + 1 + PLACE_LEN;
 
 /// The position of a key in the order of a shard's keys. Several keys may share one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -166,11 +169,11 @@ impl Place {
 }
 
 /// Key of the row of a client's key.
-pub fn data(shard: ShardId, incarnation: ConfigNum, key: &[u8]) -> Vec<u8> {
-    let mut row = Vec::with_capacity(COPY_LEN + 1 + PLACE_LEN + key.len());
-    row.extend_from_slice(&copy(shard, incarnation));
-    row.push(DATA);
-    row.extend_from_slice(&Place::of(key).to_bytes());
+pub fn data(shard: ShardId, incarnation: ConfigNum, key: &[u8]) -> Key {
+    let mut prefix = [DATA; DATA_PREFIX_LEN];
+    prefix[..COPY_LEN].copy_from_slice(&copy(shard, incarnation));
+    prefix[COPY_LEN + 1..].copy_from_slice(&Place::of(key).to_bytes());
+    let mut row = Key::from_slice(&prefix);
     row.extend_from_slice(key);
     row
 }

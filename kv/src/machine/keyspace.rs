@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::api::MAX_FOUND_BYTES;
 use kv_redis::{Keyspace, Stat};
-use raft::store::{Rows, StoreError};
+use raft::store::{Key, Rows, StoreError};
 use std::ops::Range;
 
 /// Most keys that one command may access. Every member looks them up in one uninterrupted step.
@@ -77,12 +77,12 @@ pub struct Target {
 }
 
 impl Target {
-    fn data(&self, key: &[u8]) -> Bytes {
-        keys::data(self.shard, self.incarnation, key).into()
+    fn data(&self, key: &[u8]) -> Key {
+        keys::data(self.shard, self.incarnation, key)
     }
 
-    fn piece(&self, key: &[u8], number: u32) -> Bytes {
-        keys::piece(self.shard, self.incarnation, key, number).into()
+    fn piece(&self, key: &[u8], number: u32) -> Vec<u8> {
+        keys::piece(self.shard, self.incarnation, key, number)
     }
 
     /// Reads a piece of a value of `len` bytes from its row.

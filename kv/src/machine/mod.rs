@@ -38,6 +38,7 @@ use raft::session::Table;
 use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine};
 use state::{Counters, Layout, Meta, Row, ShardRow, Tombstone};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use wakeup::Wakeup;
@@ -65,6 +66,9 @@ struct Shard {
     row: ShardRow,
     counters: Counters,
     table: Table,
+    /// False once the index of deadlines was found empty, until a key gets a deadline. The leader
+    /// asks for the next one every second, and reading a range sorts all changed rows.
+    may_expire: Cell<bool>,
 }
 
 impl Shard {
@@ -74,6 +78,7 @@ impl Shard {
             row,
             counters,
             table,
+            may_expire: Cell::new(true),
         }
     }
 }

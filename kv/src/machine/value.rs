@@ -97,21 +97,19 @@ impl Head {
 
     /// Encodes the row.
     pub fn to_row(&self) -> Bytes {
-        let pieces = match &self.value {
-            Stored::Whole(_) => 0,
-            Stored::Pieces(_) => PIECES,
+        let (pieces, rest) = match &self.value {
+            Stored::Whole(value) => (0, &value[..]),
+            Stored::Pieces(len) => (PIECES, &(*len as u32).to_be_bytes()[..]),
         };
         let expires = if self.deadline.is_some() { EXPIRES } else { 0 };
-        let mut row = Vec::with_capacity(HEADER + 8 + self.value.len().min(PIECE_BYTES));
+        // Exact, or `Bytes` needs a second allocation.
+        let mut row = Vec::with_capacity(HEADER + self.deadline.map_or(0, |_| 8) + rest.len());
         row.extend_from_slice(&[VERSION, STRING, pieces | expires]);
         row.extend_from_slice(&self.change.to_be_bytes());
         if let Some(deadline) = self.deadline {
             row.extend_from_slice(&deadline.to_be_bytes());
         }
-        match &self.value {
-            Stored::Whole(value) => row.extend_from_slice(value),
-            Stored::Pieces(len) => row.extend_from_slice(&(*len as u32).to_be_bytes()),
-        }
+        row.extend_from_slice(rest);
         row.into()
     }
 

@@ -7,7 +7,7 @@ use super::harness::One;
 use bytes::Bytes;
 use kv::machine::command::{Ack, Command};
 use kv::machine::keys;
-use kv::machine::query::{Query, Timed};
+use kv::machine::query::{Deadline, Query, Timed};
 use kv::machine::value::PIECE_BYTES;
 use kv_client::api::{Op, Outcome, Response};
 use kv_redis::memory::Memory;
@@ -294,4 +294,24 @@ fn a_command_on_too_many_keys_or_bytes_is_refused() {
     let delete = kv_redis::Op::Write(kv_redis::Write::Delete(keys));
     let outcome = one.execute(vec![Op::Redis(delete)]).pop();
     assert!(matches!(outcome, Some(Outcome::TooLarge(_))), "{outcome:?}");
+}
+
+/// The machine remembers that a shard has no deadlines, and must forget that in time.
+#[test]
+fn the_next_deadline_is_found_after_there_was_none() {
+    let mut one = One::new();
+    let has_deadline = |one: &One| {
+        let query = Query::Deadline.to_bytes();
+        let answer = raft::Machine::read(&one.machine, &one.rows, 0, &query).unwrap();
+        let next: Option<Deadline> = postcard::from_bytes(&answer).unwrap();
+        next.is_some()
+    };
+    for line in ["SET a 1 EX 100", "EXPIRE a 100", "GETEX a EX 100"] {
+        assert!(!has_deadline(&one));
+        one.redis(line);
+        one.redis("SET b 1");
+        assert!(has_deadline(&one), "{line}");
+        assert!(has_deadline(&one), "{line}, asked again");
+        one.redis("PERSIST a");
+    }
 }

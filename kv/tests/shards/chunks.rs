@@ -84,7 +84,7 @@ fn row(key: &[u8], value: Bytes) -> CopiedRow {
 
 /// The key of a row. By their slots, "hello" comes before "b", and "b" before "c".
 fn data(key: &str) -> Bytes {
-    Bytes::from(keys::data(0, 0, key.as_bytes())).slice(keys::COPY_LEN..)
+    Bytes::copy_from_slice(&keys::data(0, 0, key.as_bytes())[keys::COPY_LEN..])
 }
 
 fn head(change: u64) -> Bytes {

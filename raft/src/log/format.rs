@@ -287,7 +287,7 @@ pub(super) fn encode_record(
         },
         _ => BodyRef::V1 { base, runs },
     };
-    let Ok(mut bytes) = postcard::to_extend(&body, std::mem::take(out)) else {
+    let Ok(mut bytes) = postcard::to_io(&body, std::mem::take(out)) else {
         return false;
     };
     let body = &bytes[start + RECORD_HEADER..];

@@ -6,6 +6,7 @@ use super::format::{
 use super::{LogError, LogOwner};
 use std::io;
 use std::path::Path;
+use std::sync::LazyLock;
 use world::disk::{Disk, File, Open};
 
 /// The log's directory.
@@ -72,10 +73,10 @@ pub(super) struct Spare {
 
 /// Writes `len` zeros at `from`.
 pub(super) fn zero(file: &File, mut from: u64, mut len: u64) -> io::Result<()> {
-    let zeros = vec![0; (len as usize).min(WINDOW)];
+    static ZEROED: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; WINDOW]);
     while len > 0 {
         let n = len.min(WINDOW as u64);
-        file.write_all_at(&zeros[..n as usize], from)?;
+        file.write_all_at(&ZEROED[..n as usize], from)?;
         from += n;
         len -= n;
     }

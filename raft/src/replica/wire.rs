@@ -57,7 +57,8 @@ pub(super) fn encode_mail(messages: &[Message], short: Option<ShortDisk>, protoc
         let body = postcard::to_extend(messages, vec![MAIL_V1]);
         return body.expect("messages are plain data").into();
     }
-    let mut body = vec![MAIL_V2];
+    let mut body = Vec::with_capacity(1 + messages.iter().map(Message::size).sum::<usize>());
+    body.push(MAIL_V2);
     if let Some(ShortDisk { free, full }) = short {
         let kind = if full { FULL } else { SHORT };
         with_length(&mut body, &(kind, free));
@@ -71,7 +72,7 @@ pub(super) fn encode_mail(messages: &[Message], short: Option<ShortDisk>, protoc
 fn with_length<T: Serialize>(body: &mut Vec<u8>, item: &T) {
     let start = body.len();
     body.extend_from_slice(&[0; 4]);
-    *body = postcard::to_extend(item, std::mem::take(body)).expect("messages are plain data");
+    *body = postcard::to_io(item, std::mem::take(body)).expect("messages are plain data");
     let length = (body.len() - start - 4) as u32;
     body[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }

@@ -13,6 +13,7 @@ use super::Refusal;
 use crate::store::{Rows, StoreError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use world::codec::encode;
 
 pub(super) const TABLE: u8 = b'M';
 pub(super) const SESSION: u8 = b'S';
@@ -35,8 +36,13 @@ pub(super) enum SessionRow {
 
 /// Row `R`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum ReplyRow {
-    V1(Bytes),
+pub(super) enum ReplyRow<'a> {
+    V1(#[serde(serialize_with = "as_bytes")] &'a [u8]),
+}
+
+/// Without this, serde writes a slice byte by byte.
+fn as_bytes<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 /// The state of one session.
@@ -64,13 +70,6 @@ impl Session {
 
 pub(super) fn signed(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
-}
-
-pub(super) fn encode<T: Serialize>(row: &T) -> Vec<u8> {
-    let mut bytes = postcard::to_stdvec(row).expect("plain data encodes into memory");
-    // The overlay keeps this allocation.
-    bytes.shrink_to_fit();
-    bytes
 }
 
 pub(super) fn decode<'a, T: Deserialize<'a>>(
@@ -108,7 +107,7 @@ fn shift(suffix: &[u8], value: &[u8], by: impl Fn(i64) -> i64) -> Result<Bytes, 
     let SessionRow::V1(mut session) =
         postcard::from_bytes(value).map_err(|_| Refusal::Malformed)?;
     session.active_ms = by(session.active_ms);
-    Ok(encode(&SessionRow::V1(session)).into())
+    Ok(encode(&SessionRow::V1(session)))
 }
 
 #[cfg(test)]

@@ -15,16 +15,13 @@ fn session(active_ms: i64) -> Session {
 /// Rows of released versions must stay readable. A change needs a new variant.
 #[test]
 fn rows_keep_their_bytes() {
-    let golden: [(&[u8], Vec<u8>); 3] = [
+    let golden: [(&[u8], Bytes); 3] = [
         (&[0, 7], encode(&TableRow::V1 { next: 7 })),
         (
             &[0, 0xac, 2, 0xaa, 2, 0x9f, 0x1f, 1, 5],
             encode(&SessionRow::V1(session(-2000))),
         ),
-        (
-            &[0, 2, b'h', b'i'],
-            encode(&ReplyRow::V1(Bytes::from_static(b"hi"))),
-        ),
+        (&[0, 2, b'h', b'i'], encode(&ReplyRow::V1(b"hi"))),
     ];
     for (expected, encoded) in golden {
         assert_eq!(expected, &encoded[..]);

@@ -1,16 +1,15 @@
 //! The session table: it decides about each write, stores replies, and drops old sessions.
 
-use super::row::{
-    REPLY, ReplyRow, SESSION, Session, SessionRow, TABLE, TableRow, decode, encode, signed,
-};
+use super::row::{REPLY, ReplyRow, SESSION, Session, SessionRow, TABLE, TableRow, decode, signed};
 use super::{
     EXPIRY_MS, MAX_REPLY, MAX_SESSIONS, MAX_TABLE_BYTES, MIN_IDLE_MS, Refusal, Seq, Verdict,
     WINDOW_BYTES, WINDOW_REPLIES,
 };
 use crate::machine::LogPosition;
-use crate::store::{Rows, StoreError};
+use crate::store::{Key, Rows, StoreError};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use world::codec::encode;
 
 /// Session rows read at a time while the cache is filled.
 const LOAD_ROWS: usize = 512;
@@ -133,7 +132,7 @@ impl Table {
                 return Err(rows.damaged(format_args!("no reply under {key:02x?}")));
             };
             let ReplyRow::V1(reply) = decode(rows, &key, &value)?;
-            return Ok(Verdict::Repeat(reply));
+            return Ok(Verdict::Repeat(value.slice_ref(reply)));
         }
         if session.last - session.acked.max(seq.acked) >= WINDOW_REPLIES {
             world::mark!("session: its window is full");
@@ -177,8 +176,8 @@ impl Table {
         self.forget_replies(rows, seq.session, &mut session, seq.acked)?;
         // The number is new, so there is no row under this key: skip the lookup.
         let key = self.reply_key(seq.session, seq.seq);
-        let row = encode(&ReplyRow::V1(reply.clone()));
-        rows.known(key.into(), None).set(row.into());
+        let row = encode(&ReplyRow::V1(reply));
+        rows.known(&key, None).set(row);
         session.last = seq.seq;
         session.bytes += reply.len() as u64;
         session.active_ms = signed(at.time_ms);
@@ -325,7 +324,7 @@ impl Table {
         cache.bytes += session.bytes;
         cache.oldest_ms = cache.oldest_ms.min(session.active_ms);
         let row = SessionRow::V1(session);
-        rows.entry(key.into())?.set(encode(&row).into());
+        rows.entry(&key)?.set(encode(&row));
         let SessionRow::V1(session) = row;
         if let Some(old) = cache.sessions.insert(id, session) {
             cache.bytes -= old.bytes;
@@ -359,7 +358,7 @@ impl Table {
                     cache.sessions.insert(id, session);
                 }
                 match found.last() {
-                    Some((key, _)) => from = [key, &[0][..]].concat(),
+                    Some((key, _)) => from = [key, &[0][..]].concat().into(),
                     None => break,
                 }
             }
@@ -368,17 +367,14 @@ impl Table {
         Ok(self.cache.as_mut().expect("filled above"))
     }
 
-    fn key(&self, kind: u8, rest: &[u8]) -> Vec<u8> {
-        let mut key = Vec::with_capacity(self.prefix.len() + 1 + rest.len());
-        key.extend_from_slice(&self.prefix);
+    fn key(&self, kind: u8, rest: &[u8]) -> Key {
+        let mut key = Key::from_slice(&self.prefix);
         key.push(kind);
         key.extend_from_slice(rest);
         key
     }
 
-    fn reply_key(&self, session: u64, seq: u64) -> Vec<u8> {
-        let mut key = self.key(REPLY, &session.to_be_bytes());
-        key.extend_from_slice(&seq.to_be_bytes());
-        key
+    fn reply_key(&self, session: u64, seq: u64) -> Key {
+        self.key(REPLY, [session, seq].map(u64::to_be_bytes).as_flattened())
     }
 }

@@ -35,7 +35,7 @@ impl Store {
             }
             return false;
         }
-        let due = force || self.rows.overlay.bytes() >= self.flush_at();
+        let due = force || self.rows.overlay.weight() >= self.flush_at();
         if due && self.is_behind() {
             self.start_flush();
             return true;
@@ -70,7 +70,7 @@ impl Store {
 
     /// See [`Pressure`].
     pub fn pressure(&self) -> Pressure {
-        self.rows.overlay.bytes() as f32 / self.options.overlay_bytes.max(1) as f32
+        self.rows.overlay.weight() as f32 / self.options.overlay_bytes.max(1) as f32
     }
 
     /// The overlays are at their hard limit. Nothing may be applied before [`Store::done`] has

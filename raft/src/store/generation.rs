@@ -144,11 +144,10 @@ pub(super) fn commit_layer(
         for (key, change) in layer.iter() {
             match change {
                 Some(value) => {
-                    rows.insert(&key[..], &value[..])
-                        .map_err(|e| place.redb(e))?;
+                    rows.insert(key, &value[..]).map_err(|e| place.redb(e))?;
                 }
                 None => {
-                    rows.remove(&key[..]).map_err(|e| place.redb(e))?;
+                    rows.remove(key).map_err(|e| place.redb(e))?;
                 }
             }
         }

@@ -54,7 +54,7 @@ impl Store {
     pub(super) fn start_flush(&mut self) {
         let make_way = self.make_way();
         let due = self.flush_at();
-        self.in_turn = (due..=due + due / 4).contains(&self.rows.overlay.bytes());
+        self.in_turn = (due..=due + due / 4).contains(&self.rows.overlay.weight());
         let stamp = self.stamp();
         let meta = Meta::new(stamp.clone(), self.rows.totals);
         let frozen = Arc::new(std::mem::take(&mut self.rows.overlay));

@@ -1,213 +1,254 @@
-//! An ordered set of changes in memory: the overlay, or the frozen overlay that is being flushed.
+//! A set of changes in memory: the overlay, or the frozen overlay that is being flushed.
+//!
+//! A layer is a hash table, because a write of a client changes four rows and needs no order. Keys
+//! are sorted when somebody asks for them in order: by the flush, on its own thread, and by a read
+//! of a range. Rows that come and go before that, as stored replies do, are never sorted.
+//!
+//! The hash function has a random key, so clients cannot choose keys that collide. Nothing that a
+//! layer returns depends on it.
 
+use super::totals::Summand;
 use bytes::Bytes;
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use indexmap::IndexMap;
+use indexmap::map::raw_entry_v1::{RawEntryApiV1, RawEntryMut};
+use smallvec::SmallVec;
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::sync::{Mutex, MutexGuard};
+use world::sync::lock;
 
-/// Bytes of memory that a row takes besides its key and value: two handles, the start of its key,
-/// two allocations, its share of a tree node.
+/// Bytes of memory that a row takes besides its key and value: its place in the table, and an
+/// allocation. A read of a range adds a second copy of the key, which is not counted.
 const ROW_OVERHEAD: usize = 128;
 
-/// A key whose first 32 bytes are also in the tree node. They decide nearly every comparison, and
-/// the rest is elsewhere in memory, where each access may miss the processor's cache.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
-    /// Big-endian, filled up with zeros. So the order of the fields is that of the whole keys.
-    start: [u128; 2],
-    whole: Bytes,
-}
+/// A value of this many bytes is long: it takes pages of its own in the state file, up to twice its
+/// length.
+const LONG: usize = 4 << 10;
 
-impl Key {
-    pub(crate) fn new(whole: Bytes) -> Key {
-        let mut start = [0; 32];
-        let len = whole.len().min(start.len());
-        start[..len].copy_from_slice(&whole[..len]);
-        let [high, low] = [0, 16].map(|at| {
-            let half = start[at..at + 16].try_into();
-            u128::from_be_bytes(half.expect("16 bytes"))
-        });
-        Key {
-            start: [high, low],
-            whole,
-        }
-    }
+/// Long values count this many times in [`Layer::weight`]. They share no pages, so a large flush
+/// saves nothing. It costs more: redb holds half of its cache as changed pages, and writes those
+/// beyond that twice. And clients may have to wait until it ends.
+const LONG_WEIGHT: usize = 4;
 
-    pub(crate) fn whole(&self) -> &Bytes {
-        &self.whole
-    }
+/// The key of a row. Up to 40 bytes need no allocation.
+pub type Key = SmallVec<[u8; 40]>;
 
-    /// For a lookup.
-    pub(crate) fn copied(key: &[u8]) -> Key {
-        Key::new(Bytes::copy_from_slice(key))
-    }
-}
+/// The key of a changed row, and its value. `None`: the row is removed.
+pub(super) type Change<'a> = (&'a [u8], Option<&'a Bytes>);
 
 /// A change of one row.
 struct Slot {
     /// `None`: the row is removed, and this hides one in a layer below.
     value: Option<Bytes>,
+    /// [`Summand::hash`] of the row. With it, a value can be replaced without being read.
+    hash: u64,
     /// No layer below has the row, so removing it leaves no slot.
     new: bool,
 }
 
 /// Changes that hide the rows of the layers below.
-///
-/// The map is ordered because a flush needs key order, and because a hash map that grows would
-/// stall the applier for tens of milliseconds.
 #[derive(Default)]
-pub(crate) struct Layer {
-    map: BTreeMap<Key, Slot>,
+pub(super) struct Layer {
+    /// Has no hasher of its own: see [`Layer::hash`].
+    map: IndexMap<Key, Slot, ()>,
+    hasher: RandomState,
+    /// The keys at the first `sorted.len()` positions of `map`. A flush does not lock it.
+    sorted: Mutex<BTreeSet<Key>>,
     bytes: usize,
+    /// The part of `bytes` that is in long values.
+    long_bytes: usize,
 }
 
 impl Layer {
     /// `None`: no change of this key. `Some(None)`: the row is removed.
-    pub(crate) fn get(&self, key: &Key) -> Option<&Option<Bytes>> {
-        self.map.get(key).map(|slot| &slot.value)
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<&Bytes>> {
+        let position = self.position(self.hash(key), key)?;
+        Some(self.map[position].value.as_ref())
+    }
+
+    /// Keys that differ only in their last three bits are neighbours in the table. So rows that are
+    /// numbered, such as replies and pieces, share lines of the processor's cache.
+    fn hash(&self, key: &[u8]) -> u64 {
+        let (last, rest) = key.split_last().unwrap_or((&0, key));
+        let mut hasher = self.hasher.build_hasher();
+        hasher.write(rest);
+        hasher.write_u8(last >> 3);
+        // The lowest bits choose the place. The highest tell neighbours apart.
+        let low = u64::from(last & 7);
+        hasher.finish() ^ low ^ (low << 61)
+    }
+
+    fn position(&self, hash: u64, key: &[u8]) -> Option<usize> {
+        let table = self.map.raw_entry_v1();
+        table.index_from_hash(hash, |found| found[..] == *key)
     }
 
     /// Looks a key up once, for reading and for changing it.
-    pub(crate) fn entry(&mut self, key: Bytes) -> LayerEntry<'_> {
+    pub(super) fn entry<'a>(&'a mut self, key: &'a [u8]) -> LayerEntry<'a> {
+        let hash = self.hash(key);
+        let position = self.position(hash, key);
         LayerEntry {
-            entry: self.map.entry(Key::new(key)),
-            bytes: &mut self.bytes,
+            layer: self,
+            key,
+            hash,
+            position,
         }
     }
 
     /// Bytes of memory, estimated.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
+    /// What decides when a flush is due: its bytes, and more for long values.
+    pub(super) fn weight(&self) -> usize {
+        self.bytes + (LONG_WEIGHT - 1) * self.long_bytes
+    }
+
     /// Number of changed rows.
-    pub(crate) fn rows(&self) -> usize {
+    pub(super) fn rows(&self) -> usize {
         self.map.len()
     }
 
-    /// All changes in key order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Option<Bytes>)> {
-        self.map.iter().map(|(key, slot)| (&key.whole, &slot.value))
+    /// All changes in key order. Each call sorts them.
+    pub(super) fn iter(&self) -> impl Iterator<Item = Change<'_>> {
+        let all = self.sort_from(0);
+        all.map(|(key, slot)| (&key[..], slot.value.as_ref()))
     }
 
+    /// A view for reading ranges. Sorts the keys that were added since the last call.
+    pub(super) fn ordered(&self) -> Ordered<'_> {
+        let mut sorted = lock(&self.sorted);
+        let added = self.sort_from(sorted.len());
+        let added = added.map(|(key, _)| Key::from_slice(key));
+        match sorted.is_empty() {
+            // Builds the tree without a search per key.
+            true => *sorted = added.collect(),
+            false => sorted.extend(added),
+        }
+        Ordered {
+            layer: self,
+            sorted,
+        }
+    }
+
+    /// The slots from a position of the table on, in key order.
+    fn sort_from(&self, position: usize) -> impl Iterator<Item = (&Key, &Slot)> {
+        let slots = self.map[position..].iter();
+        let mut slots: Vec<_> = slots.map(|(key, slot)| (start(key), key, slot)).collect();
+        slots.sort_unstable_by_key(|(start, key, _)| (*start, *key));
+        slots.into_iter().map(|(_, key, slot)| (key, slot))
+    }
+
+    /// Replaces the value of a slot, and returns the old one.
+    fn replace(&mut self, position: usize, value: Option<Bytes>) -> Option<Bytes> {
+        let long = |len: usize| if len >= LONG { len } else { 0 };
+        let added = value.as_ref().map_or(0, Bytes::len);
+        let old = std::mem::replace(&mut self.map[position].value, value);
+        let removed = old.as_ref().map_or(0, Bytes::len);
+        self.bytes = self.bytes + added - removed;
+        self.long_bytes = self.long_bytes + long(added) - long(removed);
+        old
+    }
+
+    /// Removes a slot without a value. The last one takes its position.
+    fn remove_slot(&mut self, position: usize) {
+        let (key, _) = self.map.swap_remove_index(position).expect("it was found");
+        self.bytes -= key.len() + ROW_OVERHEAD;
+        let mut sorted = lock(&self.sorted);
+        if position < sorted.len() {
+            sorted.remove(&key);
+            sorted.extend(self.map.get_index(position).map(|(moved, _)| moved.clone()));
+        }
+    }
+}
+
+/// The first 24 bytes of a key as big-endian numbers, filled up with zeros. They decide nearly
+/// every comparison of a sort, which then stays within the processor's cache.
+fn start(key: &[u8]) -> [u64; 3] {
+    let mut start = [[0; 8]; 3];
+    let len = key.len().min(24);
+    start.as_flattened_mut()[..len].copy_from_slice(&key[..len]);
+    start.map(u64::from_be_bytes)
+}
+
+/// A layer with all its keys sorted.
+pub(super) struct Ordered<'a> {
+    layer: &'a Layer,
+    sorted: MutexGuard<'a, BTreeSet<Key>>,
+}
+
+impl Ordered<'_> {
     /// Changes with `from <= key < to` in key order; an empty `to` means to the end. `from` must
     /// not be above `to`.
-    pub(crate) fn range(
-        &self,
-        from: &[u8],
-        to: &[u8],
-    ) -> impl Iterator<Item = (&Bytes, &Option<Bytes>)> {
+    pub(super) fn range(&self, from: &[u8], to: &[u8]) -> impl Iterator<Item = Change<'_>> {
         use std::ops::Bound::{Excluded, Included, Unbounded};
         let upper = match to {
             [] => Unbounded,
-            to => Excluded(Key::copied(to)),
+            to => Excluded(to),
         };
-        let rows = self.map.range((Included(Key::copied(from)), upper));
-        rows.map(|(key, slot)| (&key.whole, &slot.value))
+        let keys = self.sorted.range::<[u8], _>((Included(from), upper));
+        keys.map(|key| (&key[..], self.layer.get(key).expect("it has a slot")))
     }
 }
 
 /// The slot of a key in a layer, taken or free.
-pub(crate) struct LayerEntry<'a> {
-    entry: Entry<'a, Key, Slot>,
-    bytes: &'a mut usize,
+pub(super) struct LayerEntry<'a> {
+    layer: &'a mut Layer,
+    pub(super) key: &'a [u8],
+    /// Of the key, for the table.
+    hash: u64,
+    position: Option<usize>,
 }
 
 impl LayerEntry<'_> {
-    pub(crate) fn key(&self) -> &Key {
-        self.entry.key()
-    }
-
     /// Same as [`Layer::get`].
-    pub(crate) fn get(&self) -> Option<&Option<Bytes>> {
-        match &self.entry {
-            Entry::Occupied(found) => Some(&found.get().value),
-            Entry::Vacant(_) => None,
-        }
+    pub(super) fn get(&self) -> Option<Option<&Bytes>> {
+        Some(self.layer.map[self.position?].value.as_ref())
     }
 
-    /// Sets the row. `new`: there was no such row, here or below.
-    pub(crate) fn set(self, value: Bytes, new: bool) {
-        *self.bytes += value.len();
-        match self.entry {
-            Entry::Occupied(mut found) => {
-                // `new` stays as it is: a removed row may still exist below.
-                let old = found.get_mut().value.replace(value);
-                *self.bytes -= old.map_or(0, |old| old.len());
-            }
-            Entry::Vacant(free) => {
-                *self.bytes += free.key().whole.len() + ROW_OVERHEAD;
-                let value = Some(value);
-                free.insert(Slot { value, new });
-            }
-        }
+    /// What the row adds to the totals, if its value is in this layer.
+    pub(super) fn summand(&self) -> Option<Summand> {
+        let slot = &self.layer.map[self.position?];
+        Some(Summand {
+            hash: slot.hash,
+            bytes: (self.key.len() + slot.value.as_ref()?.len()) as u64,
+        })
+    }
+
+    /// Sets the row, whose [`Summand::hash`] is `hash`. `new`: there was no such row, here or
+    /// below.
+    pub(super) fn set(mut self, value: Bytes, hash: u64, new: bool) {
+        // In a slot that exists, `new` stays as it is: a removed row may still exist below.
+        let position = self.position.unwrap_or_else(|| self.insert(new));
+        self.layer.map[position].hash = hash;
+        self.layer.replace(position, Some(value));
     }
 
     /// Removes the row, which must exist here or below. Returns the value that this layer had.
-    pub(crate) fn remove(self) -> Option<Bytes> {
-        match self.entry {
-            Entry::Occupied(found) if found.get().new => {
-                let (key, slot) = found.remove_entry();
-                *self.bytes -= key.whole.len() + ROW_OVERHEAD;
-                *self.bytes -= slot.value.as_ref().map_or(0, Bytes::len);
-                slot.value
-            }
-            Entry::Occupied(mut found) => {
-                let old = found.get_mut().value.take();
-                *self.bytes -= old.as_ref().map_or(0, Bytes::len);
-                old
-            }
-            Entry::Vacant(free) => {
-                *self.bytes += free.key().whole.len() + ROW_OVERHEAD;
-                let (value, new) = (None, false);
-                free.insert(Slot { value, new });
-                None
-            }
+    pub(super) fn remove(mut self) -> Option<Bytes> {
+        let position = self.position.unwrap_or_else(|| self.insert(false));
+        let old = self.layer.replace(position, None);
+        if self.layer.map[position].new {
+            self.layer.remove_slot(position);
         }
+        old
+    }
+
+    /// Adds a slot without a value, and returns its position.
+    fn insert(&mut self, new: bool) -> usize {
+        self.layer.bytes += self.key.len() + ROW_OVERHEAD;
+        let table = self.layer.map.raw_entry_mut_v1();
+        let RawEntryMut::Vacant(free) = table.from_hash(self.hash, |_| false) else {
+            unreachable!("no key was asked for");
+        };
+        let (position, value, hash) = (free.index(), None, 0);
+        let slot = Slot { value, hash, new };
+        free.insert_hashed_nocheck(self.hash, Key::from_slice(self.key), slot);
+        position
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn entry<'a>(layer: &'a mut Layer, key: &'static [u8]) -> LayerEntry<'a> {
-        layer.entry(Bytes::from_static(key))
-    }
-
-    #[test]
-    fn keys_are_ordered_bytewise() {
-        let long = [7; 40];
-        let mut keys: Vec<Vec<u8>> = Vec::new();
-        for len in [0, 1, 15, 16, 17, 31, 32, 33, 40] {
-            for last in [0, 1, 7, 8, 255] {
-                keys.push([&long[..len], &[last]].concat());
-            }
-            keys.push(long[..len].to_vec());
-        }
-        for a in &keys {
-            for b in &keys {
-                assert_eq!(Key::copied(a).cmp(&Key::copied(b)), a.cmp(b), "{a:?} {b:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn removing_a_new_row_leaves_no_slot_but_a_row_below_stays_hidden() {
-        let mut layer = Layer::default();
-        let value = || Bytes::from_static(b"value");
-        entry(&mut layer, b"new").set(value(), true);
-        entry(&mut layer, b"new").set(value(), false);
-        assert_eq!(entry(&mut layer, b"new").remove(), Some(value()));
-        assert!(layer.get(&Key::copied(b"new")).is_none());
-        assert_eq!(layer.bytes(), 0);
-
-        assert_eq!(entry(&mut layer, b"below").remove(), None);
-        entry(&mut layer, b"below").set(value(), true);
-        entry(&mut layer, b"below").remove();
-        assert_eq!(layer.get(&Key::copied(b"below")), Some(&None));
-        entry(&mut layer, b"changed").set(value(), false);
-        entry(&mut layer, b"changed").remove();
-        assert_eq!(layer.get(&Key::copied(b"changed")), Some(&None));
-        assert_eq!(layer.bytes(), 12 + 2 * ROW_OVERHEAD);
-    }
-}
+#[path = "layer_tests.rs"]
+mod tests;

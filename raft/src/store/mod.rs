@@ -78,6 +78,7 @@ pub use due::Pressure;
 pub use engine::{Done, Opened, Store};
 pub use error::StoreError;
 pub use install::{Install, Installed};
+pub use layer::Key;
 pub(crate) use open::{leftovers, remove_state};
 pub use options::{Shortage, StoreOptions};
 pub use rows::{Entry, Rows};

@@ -5,7 +5,8 @@ use std::time::Duration;
 /// Sizes and limits of a store.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
-    /// The overlay is flushed when it holds this many bytes.
+    /// The overlay is flushed when it holds this many bytes. Values of 4 KiB and more count four
+    /// times here, but not in `overlay_limit`: that is what absorbs a burst of them.
     pub overlay_bytes: usize,
     /// The first flush is due at this share of `overlay_bytes`, and so is the next one after a
     /// flush that started early or late. The members of a group apply the same rows: with different

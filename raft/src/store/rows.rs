@@ -1,7 +1,8 @@
 //! The rows as a state machine reads and changes them, through all layers.
 
 use super::base::Base;
-use super::layer::{Key, Layer, LayerEntry};
+use super::layer::{Layer, LayerEntry};
+use super::totals::Summand;
 use super::{StoreError, Totals};
 use bytes::Bytes;
 use std::path::PathBuf;
@@ -32,19 +33,16 @@ pub struct Entry<'a> {
 impl Entry<'_> {
     /// The value, if there is a row.
     pub fn get(&self) -> Option<&Bytes> {
-        match self.slot.get() {
-            Some(known) => known.as_ref(),
-            None => self.below.as_ref(),
-        }
+        self.slot.get().unwrap_or(self.below.as_ref())
     }
 
     /// Sets the value.
     pub fn set(mut self, value: Bytes) {
         let new = self.get().is_none();
         self.subtract();
-        *self.work += (self.slot.key().whole().len() + value.len()) as u64;
-        self.totals.add(self.slot.key().whole(), &value);
-        self.slot.set(value, new);
+        let row = self.totals.add(self.slot.key, &value);
+        *self.work += row.bytes;
+        self.slot.set(value, row.hash, new);
     }
 
     /// Removes the row and returns the value it had.
@@ -56,13 +54,13 @@ impl Entry<'_> {
 
     /// Subtracts the row from the totals.
     fn subtract(&mut self) {
-        let old = match self.slot.get() {
-            Some(known) => known.as_ref(),
-            None => self.below.as_ref(),
+        let old = match (self.slot.get(), &self.below) {
+            (None, Some(below)) => Some(Summand::of(self.slot.key, below)),
+            _ => self.slot.summand(),
         };
         if let Some(old) = old {
-            *self.work += (self.slot.key().whole().len() + old.len()) as u64;
-            self.totals.remove(self.slot.key().whole(), old);
+            *self.work += old.bytes;
+            self.totals.remove(old);
         }
     }
 }
@@ -85,19 +83,18 @@ impl Rows {
 
     /// The value of a key.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let key = Key::copied(key);
-        match self.overlay.get(&key) {
-            Some(change) => Ok(change.clone()),
-            None => below(&self.frozen, &self.base, &key),
+        match self.overlay.get(key) {
+            Some(change) => Ok(change.cloned()),
+            None => below(&self.frozen, &self.base, key),
         }
     }
 
     /// Looks up the row of a key, for reading and for changing it.
-    pub fn entry(&mut self, key: Bytes) -> Result<Entry<'_>, StoreError> {
+    pub fn entry<'a>(&'a mut self, key: &'a [u8]) -> Result<Entry<'a>, StoreError> {
         let slot = self.overlay.entry(key);
         let below = match slot.get() {
             Some(_) => None,
-            None => below(&self.frozen, &self.base, slot.key())?,
+            None => below(&self.frozen, &self.base, key)?,
         };
         Ok(Entry {
             slot,
@@ -109,16 +106,16 @@ impl Rows {
 
     /// Sets a key.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let entry = self.entry(Bytes::copy_from_slice(key))?;
+        let entry = self.entry(key)?;
         entry.set(Bytes::copy_from_slice(value));
         Ok(())
     }
 
     /// Like [`Rows::entry`], for a caller that knows the value of the key. Saves the lookup in the
     /// stored rows. A wrong `value` corrupts the totals.
-    pub fn known(&mut self, key: Bytes, value: Option<Bytes>) -> Entry<'_> {
+    pub fn known<'a>(&'a mut self, key: &'a [u8], value: Option<Bytes>) -> Entry<'a> {
         debug_assert!(
-            !matches!(self.get(&key), Ok(found) if found != value),
+            !matches!(self.get(key), Ok(found) if found != value),
             "another value is there under {key:02x?}"
         );
         Entry {
@@ -136,7 +133,7 @@ impl Rows {
 
     /// Removes a key and returns its value.
     pub fn take(&mut self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.entry(Bytes::copy_from_slice(key))?.remove())
+        Ok(self.entry(key)?.remove())
     }
 
     /// Rows with `from <= key < to` in key order; an empty `to` means to the end. Stops at
@@ -144,7 +141,8 @@ impl Rows {
     /// `max_rows` is not 0.
     ///
     /// Removed rows that are not flushed yet still cost time. To delete a range in steps, continue
-    /// after the last key seen instead of starting over.
+    /// after the last key seen instead of starting over. The first call after many changes sorts
+    /// their keys, so do not poll a range without need.
     pub fn range(
         &self,
         from: &[u8],
@@ -158,7 +156,8 @@ impl Rows {
         }
         let none = Layer::default();
         let frozen = self.frozen.as_deref().unwrap_or(&none);
-        let mut above = self.overlay.range(from, to).peekable();
+        let (overlay, frozen) = (self.overlay.ordered(), frozen.ordered());
+        let mut above = overlay.range(from, to).peekable();
         let mut middle = frozen.range(from, to).peekable();
         let below = self.base.as_ref().map(|base| base.range(from, to));
         let mut below = below.transpose()?.into_iter().flatten();
@@ -182,10 +181,10 @@ impl Rows {
                 row = std::mem::replace(&mut stored, below.next().transpose()?);
             }
             if in_middle && let Some((key, change)) = middle.next() {
-                row = change.as_ref().map(|value| (key.clone(), value.clone()));
+                row = change.map(|value| (Bytes::copy_from_slice(key), value.clone()));
             }
             if in_above && let Some((key, change)) = above.next() {
-                row = change.as_ref().map(|value| (key.clone(), value.clone()));
+                row = change.map(|value| (Bytes::copy_from_slice(key), value.clone()));
             }
             let Some((key, value)) = row else { continue };
             bytes += key.len() + value.len();
@@ -205,7 +204,7 @@ impl Rows {
         self.totals.digest
     }
 
-    /// Bytes of keys and values that changes have hashed so far, both old and new ones. A measure
+    /// Bytes of keys and values that changes have touched so far, old and new ones. A measure
     /// of work that does not depend on the machine.
     pub fn work(&self) -> u64 {
         self.work
@@ -242,13 +241,13 @@ impl Rows {
 fn below(
     frozen: &Option<Arc<Layer>>,
     base: &Option<Base>,
-    key: &Key,
+    key: &[u8],
 ) -> Result<Option<Bytes>, StoreError> {
     if let Some(change) = frozen.as_ref().and_then(|frozen| frozen.get(key)) {
-        return Ok(change.clone());
+        return Ok(change.cloned());
     }
     match base {
-        Some(base) => base.get(key.whole()),
+        Some(base) => base.get(key),
         None => Ok(None),
     }
 }

@@ -17,22 +17,38 @@ pub(crate) struct Totals {
     pub(crate) bytes: u64,
 }
 
-fn hash(key: &[u8], value: &[u8]) -> u64 {
-    // The key's hash seeds the value's. So moving a byte from the key to the value changes the
-    // hash.
-    xxh3_64_with_seed(value, xxh3_64_with_seed(key, SEED))
+/// What one row adds to the [`Totals`].
+#[derive(Clone, Copy)]
+pub(super) struct Summand {
+    /// Its part of the digest.
+    pub(super) hash: u64,
+    /// Bytes of its key and value.
+    pub(super) bytes: u64,
+}
+
+impl Summand {
+    pub(super) fn of(key: &[u8], value: &[u8]) -> Summand {
+        Summand {
+            // The key's hash seeds the value's. So moving a byte from the key to the value changes
+            // the hash.
+            hash: xxh3_64_with_seed(value, xxh3_64_with_seed(key, SEED)),
+            bytes: (key.len() + value.len()) as u64,
+        }
+    }
 }
 
 impl Totals {
-    pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
-        self.digest = self.digest.wrapping_add(hash(key, value));
+    pub(super) fn add(&mut self, key: &[u8], value: &[u8]) -> Summand {
+        let row = Summand::of(key, value);
+        self.digest = self.digest.wrapping_add(row.hash);
         self.rows += 1;
-        self.bytes += (key.len() + value.len()) as u64;
+        self.bytes += row.bytes;
+        row
     }
 
-    pub(crate) fn remove(&mut self, key: &[u8], value: &[u8]) {
-        self.digest = self.digest.wrapping_sub(hash(key, value));
+    pub(super) fn remove(&mut self, row: Summand) {
+        self.digest = self.digest.wrapping_sub(row.hash);
         self.rows -= 1;
-        self.bytes -= (key.len() + value.len()) as u64;
+        self.bytes -= row.bytes;
     }
 }

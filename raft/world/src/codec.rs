@@ -10,7 +10,10 @@ use serde::de::DeserializeOwned;
 /// When the type contains a sequence of unknown length, which postcard cannot express. No type of
 /// this workspace does.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Bytes {
-    let bytes = postcard::to_stdvec(value);
+    // Measured first: a vector that grows is copied, and one with spare capacity needs a second
+    // allocation to become `Bytes`.
+    let length = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
+    let bytes = length.and_then(|length| postcard::to_io(value, Vec::with_capacity(length)));
     Bytes::from(bytes.expect("plain data encodes into memory"))
 }
 

@@ -149,7 +149,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "the digest is maintained row by row, and does not show what the file contains",
         edits: &[edit(
             "raft/src/store/generation.rs",
-            "rows.remove(&key[..]).map_err(|e| place.redb(e))?;",
+            "rows.remove(key).map_err(|e| place.redb(e))?;",
             "",
         )],
         tests: &[

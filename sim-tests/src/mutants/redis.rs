@@ -277,4 +277,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "sim-tests/campaign::campaign",
         ],
     },
+    Mutant {
+        id: "K20",
+        star: false,
+        what: "a shard that had no deadlines is never searched for one again",
+        seen: "the rows of expired keys stay",
+        edits: &[edit(
+            "kv/src/machine/client.rs",
+            "*self.may_expire.get_mut() |= executed.expires;",
+            "",
+        )],
+        tests: &["kv/machine::redis::the_next_deadline"],
+    },
 ];

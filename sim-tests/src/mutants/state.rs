@@ -123,4 +123,28 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["raft/store_lost::a_state_rebuilt"],
     },
+    Mutant {
+        id: "X115",
+        star: false,
+        what: "a changed row that moves within the hash table is not sorted",
+        seen: "a range lacks it, so a shard moves without it",
+        edits: &[edit(
+            "raft/src/store/layer.rs",
+            "sorted.extend(self.map.get_index(position).map(|(moved, _)| moved.clone()));",
+            "",
+        )],
+        tests: &["raft/lib::store::layer::tests::a_range"],
+    },
+    Mutant {
+        id: "X116",
+        star: false,
+        what: "a row that is overwritten keeps the hash of its first value",
+        seen: "the digest depends on when a member flushed",
+        edits: &[edit(
+            "raft/src/store/layer.rs",
+            "self.layer.map[position].hash = hash;",
+            "if self.position.is_none() { self.layer.map[position].hash = hash; }",
+        )],
+        tests: &["raft/store_walk::"],
+    },
 ];

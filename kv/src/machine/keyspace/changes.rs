@@ -7,7 +7,8 @@ use crate::machine::value::{self, Head, PIECE_BYTES, Stored, pieces, span};
 use bytes::{Bytes, BytesMut};
 use kv_client::api::MAX_VALUE;
 use kv_redis::{Keyspace, KeyspaceMut, Stat};
-use raft::store::{Rows, StoreError};
+use raft::store::{Key, Rows, StoreError};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -20,18 +21,21 @@ struct Value {
     /// piece is read from its row unless it is in `pieces`.
     kept: usize,
     /// Pieces that differ from the stored ones, in the order of their numbers.
-    pieces: Vec<(u32, Bytes)>,
+    pieces: SmallVec<[(u32, Bytes); 1]>,
 }
 
 impl Value {
     fn new(value: Bytes, deadline: Option<u64>) -> Value {
         let len = value.len();
-        let numbers = 0..pieces(len);
+        let pieces = match pieces(len) {
+            1 => [(0, value)].into(),
+            all => (0..all).map(|n| (n, value.slice(span(n, len)))).collect(),
+        };
         Value {
             len,
             deadline,
             kept: 0,
-            pieces: numbers.map(|n| (n, value.slice(span(n, len)))).collect(),
+            pieces,
         }
     }
 
@@ -42,7 +46,7 @@ impl Value {
                 len: *len,
                 deadline: head.deadline,
                 kept: *len,
-                pieces: Vec::new(),
+                pieces: SmallVec::new(),
             },
         }
     }
@@ -55,6 +59,8 @@ impl Value {
 
 /// A key that a write has accessed.
 struct Touched {
+    /// The key of its row.
+    data: Key,
     /// Its row before the write.
     row: Option<Bytes>,
     /// That row, decoded. The key may have expired.
@@ -64,14 +70,20 @@ struct Touched {
     changed: bool,
 }
 
+/// The client's key in the key of its row.
+fn client_key(data: &[u8]) -> &[u8] {
+    &data[keys::DATA_PREFIX_LEN..]
+}
+
 /// The keys of a copy of a shard during a write. The write sees its own changes. Nothing is stored
 /// before [`Changes::store`], so a write that fails has no effect.
 pub struct Changes<'a> {
     rows: &'a mut Rows,
     target: Target,
     budget: Budget,
-    // Boxed, because a map allocates space for eleven entries at once.
-    touched: BTreeMap<Bytes, Box<Touched>>,
+    touched: SmallVec<[Touched; 1]>,
+    /// Where each key but the first is in `touched`. Most writes have one, and allocate nothing.
+    positions: BTreeMap<Bytes, usize>,
 }
 
 impl<'a> Changes<'a> {
@@ -81,37 +93,53 @@ impl<'a> Changes<'a> {
             rows,
             target,
             budget: Budget::default(),
-            touched: BTreeMap::new(),
+            touched: SmallVec::new(),
+            positions: BTreeMap::new(),
         }
     }
 
     fn touch(&mut self, key: &Bytes) -> Result<&mut Touched, Failure> {
-        // Two lookups: a borrow that may be returned would last until the end of the function.
-        if !self.touched.contains_key(key) {
-            self.budget.key()?;
-            let row = self.rows.get(&self.target.data(key))?;
-            let before = match &row {
-                Some(row) => Some(value::head(self.rows, row)?),
-                None => None,
-            };
-            let living = before
-                .as_ref()
-                .filter(|head| head.lives(self.target.now_ms));
-            if let Some(Stored::Whole(value)) = living.map(|head| &head.value) {
-                self.budget.bytes(value.len())?;
-            }
-            let touched = Touched {
-                now: living.map(Value::stored),
-                row,
-                before,
-                changed: false,
-            };
-            self.touched.insert(key.clone(), Box::new(touched));
-        }
-        Ok(self
+        let position = self.position(key)?;
+        Ok(&mut self.touched[position])
+    }
+
+    /// Where a key is in `touched`. The first access reads its row.
+    fn position(&mut self, key: &Bytes) -> Result<usize, Failure> {
+        if self
             .touched
-            .get_mut(key)
-            .expect("present, or just inserted"))
+            .first()
+            .is_some_and(|first| client_key(&first.data) == key)
+        {
+            return Ok(0);
+        }
+        if let Some(position) = self.positions.get(key) {
+            return Ok(*position);
+        }
+        self.budget.key()?;
+        let data = self.target.data(key);
+        let row = self.rows.get(&data)?;
+        let before = match &row {
+            Some(row) => Some(value::head(self.rows, row)?),
+            None => None,
+        };
+        let living = before
+            .as_ref()
+            .filter(|head| head.lives(self.target.now_ms));
+        if let Some(Stored::Whole(value)) = living.map(|head| &head.value) {
+            self.budget.bytes(value.len())?;
+        }
+        let position = self.touched.len();
+        self.touched.push(Touched {
+            now: living.map(Value::stored),
+            data,
+            row,
+            before,
+            changed: false,
+        });
+        if position > 0 {
+            self.positions.insert(key.clone(), position);
+        }
+        Ok(position)
     }
 
     /// Replaces the whole value of a key, and returns whether it existed. The old value counts
@@ -133,35 +161,39 @@ impl<'a> Changes<'a> {
     /// The disk failed, or its data are damaged.
     pub fn store(mut self, counters: &mut Counters) -> Result<bool, StoreError> {
         let mut expires = false;
-        for (key, touched) in std::mem::take(&mut self.touched) {
+        for touched in std::mem::take(&mut self.touched) {
             if touched.changed {
-                count(counters, &key, &touched);
+                count(counters, client_key(&touched.data), &touched);
                 let deadline = |of: Option<u64>| of.unwrap_or(u64::MAX);
                 let before = touched.before.as_ref().and_then(|before| before.deadline);
                 let now = touched.now.as_ref().and_then(|now| now.deadline);
                 expires |= deadline(now) < deadline(before);
-                self.store_key(&key, *touched)?;
+                self.store_key(touched)?;
             }
         }
         Ok(expires)
     }
 
-    fn store_key(&mut self, key: &Bytes, touched: Touched) -> Result<(), StoreError> {
+    fn store_key(&mut self, touched: Touched) -> Result<(), StoreError> {
         let Touched {
-            row, before, now, ..
+            data,
+            row,
+            before,
+            now,
+            ..
         } = touched;
-        let data = self.target.data(key);
+        let key = client_key(&data);
         let deadline = now.as_ref().and_then(|now| now.deadline);
         self.store_deadline(&data, before.as_ref().and_then(|b| b.deadline), deadline)?;
         let old = before.as_ref().map_or(0, |before| before.value.pieces());
-        let head = self.rows.known(data, row);
-        let Some(now) = now else {
+        let head = self.rows.known(&data, row);
+        let Some(mut now) = now else {
             head.remove();
             return self.drop_pieces(key, 0..old);
         };
         let whole = now.len <= PIECE_BYTES;
-        let value = match now.pieces.first() {
-            Some((_, piece)) if whole => Stored::Whole(piece.clone()),
+        let value = match now.pieces.first_mut() {
+            Some((_, piece)) if whole => Stored::Whole(std::mem::take(piece)),
             None if whole => Stored::Whole(Bytes::new()),
             _ => Stored::Pieces(now.len),
         };
@@ -178,7 +210,7 @@ impl<'a> Changes<'a> {
         for (number, piece) in now.pieces {
             // Copied, because the slice would keep the whole request in memory.
             let piece = Bytes::copy_from_slice(&piece);
-            let row = self.target.piece(key, number);
+            let row = &self.target.piece(key, number);
             match number < old {
                 true => self.rows.entry(row)?.set(piece),
                 false => self.rows.known(row, None).set(piece),
@@ -206,15 +238,14 @@ impl<'a> Changes<'a> {
         }
         if let Some(now) = now {
             let row = keys::deadline(shard, incarnation, now, data);
-            self.rows.known(row.into(), None).set(Bytes::new());
+            self.rows.known(&row, None).set(Bytes::new());
         }
         Ok(())
     }
 
-    fn drop_pieces(&mut self, key: &Bytes, numbers: Range<u32>) -> Result<(), StoreError> {
+    fn drop_pieces(&mut self, key: &[u8], numbers: Range<u32>) -> Result<(), StoreError> {
         for number in numbers {
-            let row = self.rows.entry(self.target.piece(key, number))?;
-            if row.remove().is_none() {
+            if !self.rows.delete(&self.target.piece(key, number))? {
                 let missing = format_args!("piece {number} of a value is missing");
                 return Err(self.rows.damaged(missing));
             }
@@ -225,7 +256,7 @@ impl<'a> Changes<'a> {
 
 /// Updates the size of a shard for one changed key. An expired key counts until its rows are
 /// deleted.
-fn count(counters: &mut Counters, key: &Bytes, touched: &Touched) {
+fn count(counters: &mut Counters, key: &[u8], touched: &Touched) {
     if let Some(before) = &touched.before {
         counters.keys -= 1;
         counters.bytes -= (key.len() + before.value.len()) as u64;
@@ -256,13 +287,9 @@ impl Keyspace for Changes<'_> {
     }
 
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, Failure> {
-        self.touch(key)?;
+        let position = self.position(key)?;
         self.budget.bytes(range.len())?;
-        let now = self
-            .touched
-            .get(key)
-            .and_then(|touched| touched.now.as_ref());
-        let Some(now) = now else {
+        let Some(now) = &self.touched[position].now else {
             return Ok(Bytes::new());
         };
         let (rows, target) = (&*self.rows, self.target);
@@ -284,9 +311,9 @@ impl KeyspaceMut for Changes<'_> {
         let end = offset + bytes.len();
         check_length(end)?;
         let target = self.target;
-        self.touch(key)?;
+        let position = self.position(key)?;
         let rows = &*self.rows;
-        let touched = self.touched.get_mut(key).expect("just inserted");
+        let touched = &mut self.touched[position];
         touched.changed = true;
         let now = touched.now.get_or_insert_default();
         let (before, len) = (now.len, now.len.max(end));

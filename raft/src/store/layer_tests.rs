@@ -1,0 +1,78 @@
+use super::*;
+use std::collections::BTreeMap;
+
+fn value() -> Bytes {
+    Bytes::from_static(b"value")
+}
+
+#[test]
+fn keys_are_ordered_bytewise() {
+    let mut keys = BTreeSet::new();
+    for filler in [0, 7] {
+        for len in [0, 1, 7, 8, 9, 23, 24, 25, 39, 40, 41] {
+            keys.extend([0, 1, 7, 8, 255].map(|last| [vec![filler; len], vec![last]].concat()));
+            keys.insert(vec![filler; len]);
+        }
+    }
+    let mut layer = Layer::default();
+    for key in keys.iter().rev() {
+        layer.entry(key).set(value(), 0, true);
+    }
+    assert!(layer.iter().map(|(key, _)| key).eq(&keys));
+    assert!(layer.ordered().range(b"", b"").eq(layer.iter()));
+}
+
+#[test]
+fn removing_a_new_row_leaves_no_slot_but_a_row_below_stays_hidden() {
+    let mut layer = Layer::default();
+    layer.entry(b"new").set(value(), 0, true);
+    layer.entry(b"new").set(value(), 0, false);
+    assert_eq!(layer.entry(b"new").remove(), Some(value()));
+    assert!(layer.get(b"new").is_none());
+    assert_eq!(layer.bytes(), 0);
+
+    assert_eq!(layer.entry(b"below").remove(), None);
+    layer.entry(b"below").set(value(), 0, true);
+    layer.entry(b"below").remove();
+    assert_eq!(layer.get(b"below"), Some(None));
+    layer.entry(b"changed").set(value(), 0, false);
+    layer.entry(b"changed").remove();
+    assert_eq!(layer.get(b"changed"), Some(None));
+    assert_eq!(layer.bytes(), 12 + 2 * ROW_OVERHEAD);
+}
+
+/// Every sequence of seven steps. A step adds or removes one of four rows, or sorts the keys. Row 0
+/// also exists in a layer below.
+#[test]
+fn a_range_has_every_change_whenever_the_keys_were_sorted() {
+    for sequence in 0..5u32.pow(7) {
+        let steps: Vec<u8> = (0..7).map(|n| (sequence / 5u32.pow(n) % 5) as u8).collect();
+        let (mut layer, mut model) = (Layer::default(), BTreeMap::new());
+        for &step in &steps {
+            let (key, new) = ([step], step > 0);
+            if step == 4 {
+                drop(layer.ordered());
+            } else if let Some(Some(_)) = model.remove(&key) {
+                layer.entry(&key).remove();
+                model.extend((!new).then_some((key, None)));
+            } else {
+                layer.entry(&key).set(value(), 0, new);
+                model.insert(key, Some(value()));
+            }
+        }
+        let expected = model.iter().map(|(key, value)| (&key[..], value.as_ref()));
+        assert!(layer.ordered().range(b"", b"").eq(expected), "{steps:?}");
+    }
+}
+
+#[test]
+fn long_values_weigh_more_for_as_long_as_they_are_there() {
+    let mut layer = Layer::default();
+    for (len, weight) in [(LONG, 4 * LONG), (LONG - 1, LONG - 1), (2 * LONG, 8 * LONG)] {
+        layer.entry(b"").set(vec![0; len].into(), 0, true);
+        assert_eq!(layer.bytes(), ROW_OVERHEAD + len);
+        assert_eq!(layer.weight(), ROW_OVERHEAD + weight);
+    }
+    layer.entry(b"").remove();
+    assert_eq!(layer.weight(), 0);
+}
