@@ -6,6 +6,7 @@
 //! cargo run --release -p sim-tests --bin trial -- failover --kills 100
 //! cargo run --release -p sim-tests --bin trial -- failover --kills 100 --term
 //! cargo run --release -p sim-tests --bin trial -- catch-up --gib 5
+//! cargo run --release -p sim-tests --bin trial -- cpu
 //! ```
 //!
 //! The servers and the attackers are child processes of this program and use the loopback
@@ -15,6 +16,8 @@
 mod attacks;
 #[cfg(not(madsim))]
 mod catch_up;
+#[cfg(not(madsim))]
+mod cpu;
 #[cfg(not(madsim))]
 mod failover;
 #[cfg(not(madsim))]
@@ -90,6 +93,12 @@ fn run() -> i32 {
             #[arg(long, default_value_t = 1.0)]
             gib: f64,
         },
+        /// Puts into a group of three, 1 024 at a time: prints the servers' processor time per put
+        Cpu {
+            /// Seconds of load
+            #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=3600))]
+            seconds: u64,
+        },
     }
 
     startup::run(async move {
@@ -104,6 +113,7 @@ fn run() -> i32 {
             }
             Args::Failover { kills, term } => failover::run(kills, term).await,
             Args::CatchUp { gib } => catch_up::run(gib).await,
+            Args::Cpu { seconds } => cpu::run(seconds).await,
         }
     })
 }

@@ -229,12 +229,32 @@ impl Cluster {
         self.resident_of(0)
     }
 
-    /// Resident memory of a member in MiB; the first is 0.
-    pub fn resident_of(&self, member: usize) -> Result<u64, String> {
+    /// A file in which Linux describes the process of a member.
+    fn proc_file(&self, member: usize, name: &str) -> Result<String, String> {
         let process = self.members[member].0.as_ref();
         let pid = process.ok_or("it was killed")?.0.id();
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status"));
-        let status = status.map_err(|e| format!("the kv server has ended: {e}"))?;
+        let text = std::fs::read_to_string(format!("/proc/{pid}/{name}"));
+        text.map_err(|e| format!("the kv server has ended: {e}"))
+    }
+
+    /// Processor time of all members so far, in the kernel and outside of it.
+    pub fn processor_time(&self) -> Result<Duration, String> {
+        let mut time = Duration::ZERO;
+        for member in 0..self.members.len() {
+            // Fields 14 and 15, in hundredths of a second. Field 2 may contain spaces.
+            let stat = self.proc_file(member, "stat")?;
+            let (_, fields) = stat.rsplit_once(") ").ok_or("no name in its stat")?;
+            for field in fields.split(' ').skip(11).take(2) {
+                let ticks: u64 = field.parse().map_err(|e| format!("{stat:?}: {e}"))?;
+                time += Duration::from_millis(10 * ticks);
+            }
+        }
+        Ok(time)
+    }
+
+    /// Resident memory of a member in MiB; the first is 0.
+    pub fn resident_of(&self, member: usize) -> Result<u64, String> {
+        let status = self.proc_file(member, "status")?;
         let kib = status
             .lines()
             .find_map(|line| line.strip_prefix("VmRSS:"))
