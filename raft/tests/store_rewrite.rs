@@ -175,6 +175,28 @@ fn a_rewrite_leaves_the_log_its_room() {
     });
 }
 
+/// Only a rewrite gives the space of deleted rows back, so it must run on a disk that counts as
+/// full.
+#[test]
+fn a_rewrite_may_use_a_part_of_the_reserve() {
+    block_on_test(async {
+        let sim = sim_disk("a", 13);
+        let options = StoreOptions {
+            reserve_bytes: 3_000_000,
+            ..eager()
+        };
+        let (mut store, grown) = grown(&sim, options, 20).await;
+        sim.set_options(world::disk::SimDiskOptions {
+            capacity: sim.used() + 2_999_999,
+            ..sim.options()
+        });
+        store.maybe_flush(false);
+        let ended = timeout(Duration::from_secs(10), store.done()).await;
+        assert!(matches!(ended, Ok(Ok(Done::Rewritten))), "no rewrite");
+        assert!(store.bytes() < grown / 2, "{} of {grown}", store.bytes());
+    });
+}
+
 /// All rows are deleted during a rewrite, which still copies them. The size of the fresh file must
 /// be compared with the rows in it, not with those left after the deletions. Otherwise the file
 /// would never seem too large.

@@ -5,6 +5,7 @@ use super::steps::{ack, fill, get, key, open, put, run, state, two_groups};
 use super::world::Msg;
 use bytes::Bytes;
 use kv::machine::KvMachine;
+use kv::machine::chunk::CHUNK_BYTES;
 use kv::machine::command::{Ack, Command};
 use kv::machine::wakeup::Wakeup;
 use kv::mover::plan;
@@ -77,19 +78,25 @@ fn a_late_release_does_not_touch_a_shard_that_came_back() {
 #[test]
 fn rows_are_installed_only_at_the_cursor_of_their_configuration() {
     let mut world = two_groups(&[Some(1)]);
-    fill(&mut world, 1, 0, 1, &[Bytes::from_static(b"old")]);
+    let old = Bytes::from(vec![7; 2 * CHUNK_BYTES]);
+    fill(&mut world, 1, 0, 1, &[old]);
     world.configure(&[Some(2)], &[1, 2]);
+
+    // After each step of the move, all installs so far are repeated.
     let mut installs = Vec::new();
-    for _ in 0..20 {
+    for _ in 0..40 {
         for msg in std::mem::take(&mut world.flying) {
             if let Msg::Command(2, install @ Command::Install { .. }) = &msg {
                 installs.push(install.clone());
             }
             world.deliver(msg);
+            for install in &installs {
+                assert!(matches!(ack(&mut world, 2, install), Ack::Refused(_)));
+            }
         }
         world.run_tasks(&[1, 2]);
     }
-    assert!(!installs.is_empty());
+    assert!(installs.len() >= 3, "the shard takes several chunks");
     world.finish();
 
     // A new value replaces the one that was installed.

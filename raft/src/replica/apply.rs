@@ -113,8 +113,8 @@ impl<M: Machine> Applier<M> {
     pub(super) async fn run(mut self) -> Result<(), Fatal> {
         self.trace();
         self.publish();
-        // The previous run may have ended after a flush and before the log was compacted. If the
-        // log is so full that it accepts no entry, nothing else would lead to that compaction.
+        // The previous run may have ended after a flush and before the log was compacted. The next
+        // flush may need that space.
         self.durable();
         loop {
             tokio::select! {

@@ -6,8 +6,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         id: "X21",
         star: true,
-        what: "a log that is full of entries that the state contains is not compacted at start, \
-               and never accepts an entry again",
+        what: "a log that is full of entries that the state contains is not compacted at start",
         seen: "the power fails between a flush and the compaction that follows it",
         edits: &[edit(
             "raft/src/replica/apply.rs",

@@ -222,9 +222,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "raft/src/store/jobs.rs",
             "let room = (self.options.reserve_bytes / 4,",
-            "let room = (8 * self.options.reserve_bytes,",
+            "let room = (self.options.reserve_bytes,",
         )],
-        tests: &["sim-tests/kv_scenarios::disks::a_full_disk"],
+        tests: &["raft/store_rewrite::a_rewrite_may_use"],
     },
     Mutant {
         id: "X77",

@@ -45,9 +45,9 @@ async fn the_log_begins_where_the_durable_state_ends() {
 }
 
 /// After a restart the log is full of entries that the state holds durably, because the previous
-/// run ended between the flush and the compaction. A full log accepts nothing, so compaction must
-/// not wait for the next flush. (Campaign seed 404140: a group stood still forever after a restart
-/// of all members.)
+/// run ended between the flush and the compaction. Compaction must not wait for the next flush,
+/// which may need the space. (Campaign seed 404140: a group stood still forever after a restart of
+/// all members.)
 #[madsim::test]
 async fn a_log_that_starts_full_is_cut() {
     let mut options = RaftOptions::small_log(3);
@@ -74,7 +74,11 @@ async fn a_log_that_starts_full_is_cut() {
 
         // An idle member flushes everything.
         millis(15_000).await;
+        let mut flushed = Vec::new();
         for node in c.ids() {
+            let status = c.status(node).expect("up");
+            assert!(status.base == 0 && status.durable > 40, "{status:?}");
+            flushed.push((node, status.durable));
             c.kill(node);
         }
 
@@ -84,6 +88,12 @@ async fn a_log_that_starts_full_is_cut() {
             c.start(node);
         }
         c.agree(b"after", LONG).await;
+        c.settle(&c.ids(), 0).await;
+        for (node, durable) in flushed {
+            let status = c.status(node).expect("up");
+            assert_eq!(status.durable, durable, "no flush since the start");
+            assert!(status.base + 5 > durable, "not compacted: {status:?}");
+        }
         heal_and_settle(&c).await;
     })
     .await;

@@ -69,6 +69,12 @@ async fn a_pipeline_keeps_its_order_through_a_change_of_leader() {
                 calls.insert(6, Call::Get);
                 calls.push(Call::Get);
                 let answers = redis.pipeline(key.as_bytes(), calls.clone()).await;
+                let lengths = answers.iter().filter_map(|answer| match answer {
+                    Ok(Answer::Length(length)) => Some(*length),
+                    _ => None,
+                });
+                let lengths: Vec<u64> = lengths.collect();
+                assert!(lengths.is_sorted(), "replies out of order: {lengths:?}");
                 for (at, answer) in answers.iter().enumerate() {
                     let Ok(Answer::Value(value)) = answer else {
                         continue;
