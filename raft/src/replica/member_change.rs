@@ -190,6 +190,7 @@ pub(super) async fn admit(shared: &Arc<Shared>, node: NodeId) {
         addresses,
         era: known.membership.era,
     };
+    world::observe(shared.site, "admit", &[("node", node)]);
     let link = link_to_disk(shared, &address, Some(*disk));
     let answer = link.call(CHANNEL, encode(&Call::Admit(admission)), ADMIT);
     match answer.await {

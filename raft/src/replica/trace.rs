@@ -1,10 +1,9 @@
 //! Reports to the checkers of the simulation what a replica does. Does nothing in production.
 
 use raft_protocol::{
-    AppendVerdict, Body, Core, Entry, HeartbeatVerdict, Index, Membership, Message, NodeId, Role,
-    RoleChange, Term, Write,
+    AppendVerdict, Body, Core, Entry, Envelope, HeartbeatVerdict, Index, Membership, Message,
+    NodeId, Role, RoleChange, Term, Write,
 };
-use std::collections::BTreeMap;
 use world::observe::LISTENING;
 use world::{Site, observe};
 use xxhash_rust::xxh3::xxh3_64;
@@ -55,7 +54,8 @@ pub(super) fn write(site: Site, write: &Write) {
     runs(site, write.number, &write.entries);
 }
 
-/// Entries of a write: one event for each run of entries of the same term.
+/// Entries of a write: one event for each run of entries of the same term, and one for each change
+/// of the members.
 fn runs(site: Site, number: u64, entries: &[Entry]) {
     for run in entries.chunk_by(|a, b| a.term == b.term) {
         if let [first, ..] = run {
@@ -68,6 +68,17 @@ fn runs(site: Site, number: u64, entries: &[Entry]) {
                 ("sum", run.last().map_or(0, sum)),
             ];
             observe(site, "append", &fields);
+        }
+    }
+    for entry in entries {
+        if let Body::Members(membership) = &entry.body {
+            let mut fields = vec![
+                ("number", number),
+                ("index", entry.index),
+                ("term", entry.term),
+            ];
+            fields.extend(member_fields(membership));
+            observe(site, "membership", &fields);
         }
     }
 }
@@ -145,16 +156,31 @@ pub(super) fn members(site: Site, core: &Core, known: &mut Membership) {
     if !LISTENING || known == membership {
         return;
     }
-    let named = |name, nodes: &BTreeMap<NodeId, _>| {
-        let nodes: Vec<(&'static str, u64)> = nodes.keys().map(|node| (name, *node)).collect();
-        nodes
-    };
-    let (voters, outgoing) = (
-        named("voter", &membership.voters),
-        named("outgoing", &membership.outgoing),
-    );
-    observe(site, "members", &[voters, outgoing].concat());
+    observe(site, "members", &member_fields(membership));
     known.clone_from(membership);
+}
+
+/// A field for each member.
+fn member_fields(membership: &Membership) -> Vec<(&'static str, u64)> {
+    let voters = membership.voters.keys().map(|node| ("voter", *node));
+    let outgoing = membership.outgoing.keys().map(|node| ("outgoing", *node));
+    let learners = membership.learners.keys().map(|node| ("learner", *node));
+    voters.chain(outgoing).chain(learners).collect()
+}
+
+/// A message that is about to be sent, if it has entries for a node without a vote.
+pub(super) fn to_non_voter(site: Site, core: &Core, envelope: &Envelope) {
+    if LISTENING
+        && let Message::Append { entries, .. } = &envelope.message
+        && let Some(last) = entries.last()
+        && !core.membership().is_voter(envelope.to)
+    {
+        observe(
+            site,
+            "to-non-voter",
+            &[("to", envelope.to), ("index", last.index)],
+        );
+    }
 }
 
 /// A leader has committed entries, by its own count. Reported at once: later in the same turn,
@@ -188,7 +214,7 @@ pub(super) fn commit(site: Site, core: &Core, index: Index, term: Term) {
     }
 }
 
-/// A message that is about to be sent, if it promises something about this node's disk.
+/// A message that is about to be sent, if it promises something about a disk.
 pub(super) fn promise(site: Site, to: NodeId, message: &Message) {
     if !LISTENING {
         return;
@@ -236,11 +262,11 @@ pub(super) fn promise(site: Site, to: NodeId, message: &Message) {
         | Message::ReadIndex { term, .. }
         | Message::ReadIndexReply { term, .. }
         | Message::TimeoutRefused { term } => trace("say", *term, 0),
+        Message::TimeoutNow { term } => trace("timeout-now", *term, 0),
         Message::PreVote { .. }
         | Message::PreVoteReply { .. }
         | Message::Append { .. }
-        | Message::Heartbeat { .. }
-        | Message::TimeoutNow { .. } => {}
+        | Message::Heartbeat { .. } => {}
     }
 }
 

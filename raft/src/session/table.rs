@@ -116,6 +116,10 @@ impl Table {
             world::mark!("session: unknown");
             return Ok(Verdict::Refused(Refusal::SessionExpired));
         };
+        debug_assert!(
+            session.idle_ms(at.time_ms) >= 0,
+            "a session was last used in the future, so it expires late: {session:?} at {at:?}"
+        );
         if seq.seq <= session.acked {
             world::mark!("session: a stale number");
             return Ok(Verdict::Refused(Refusal::Stale));

@@ -168,6 +168,8 @@ pub enum Fault {
     Replace(Target),
     /// A server comes back at another address, and an operator tells its group.
     Readdress(Target),
+    /// An operator removes a member that runs. Then the server is added again, with an empty disk.
+    Remove(Target),
     /// An operator asks the leader of a group to hand over.
     HandOver { group: u64 },
 
@@ -236,7 +238,7 @@ impl Fault {
             }
             DiskError { .. } | DiskFull { .. } | DiskStall { .. } => "disk",
             ClockRate { .. } | ClockJump { .. } => "clock",
-            Replace(_) | Readdress(_) | HandOver { .. } => "members",
+            Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } => "members",
             Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } => "shards",
         }
     }
@@ -266,6 +268,7 @@ impl Fault {
             | ClockRate { who, .. }
             | ClockJump { who, .. }
             | Replace(who)
+            | Remove(who)
             | Readdress(who) => Aim::Server(*who),
             Split { group, .. }
             | Bridge { group, .. }

@@ -98,4 +98,6 @@ pub enum Moment {
     Compacts,
     /// It begins to recover after a start.
     Starts,
+    /// It writes an entry that changes the members.
+    ChangesMembers,
 }

@@ -50,11 +50,8 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         &["X28", "X56", "X60", "X61", "V06"],
     ),
     (
-        "no fault of the campaign changes the members of a group",
-        &[
-            "M01", "M02", "M03", "M04", "M05", "M06", "M08", "M09", "M11", "M12", "M13", "M14",
-            "M15",
-        ],
+        "the campaign never continues a group without its majority, which may lose writes",
+        &["M20", "M27", "M28", "M31", "M32", "M34"],
     ),
     (
         "the bug costs only time or memory",

@@ -48,9 +48,11 @@
 //! - I21: a group that no fault touches keeps serving. Checked by
 //!   [`super::campaign::work::untouched`], during the faults.
 //! - I22: the same seed gives the same trace. Checked by [`trace::digest`] of two runs.
+//! - I23: a member's number stands for one disk. Checked by [`super::ledger`] at every admission.
 //! - I24: members change one step at a time, by joint consensus. I25: what is not committed is sent
-//!   to voters only. I26: every change of the members can finish. All three are checked by
-//!   [`crate::explore::raft`], and I26 also by the walks of `raft-protocol`.
+//!   to voters only. Both are checked by [`super::ledger`] and by [`crate::explore::raft`].
+//! - I26: every change of the members can finish. Checked by [`super::campaign::liveness`], by
+//!   [`crate::explore::raft`], and by the walks of `raft-protocol`.
 //! - I28: every configuration is balanced and moves no more shards than it must. Checked by the
 //!   campaign, over all configurations made ([`crate::configs`]).
 //!

@@ -9,7 +9,7 @@
 //! - I3: a new leader has every entry ever seen committed, and a follower refuses no entry that it
 //!   has applied.
 //! - I5: a committed entry is on the disks of a quorum, and a leader's match index tells the truth
-//!   about a follower's disk.
+//!   about a follower's disk. A follower that is told to take over has the leader's whole log.
 //!   When a member removes its state, a quorum of others has all that it had.
 //! - I6: term, vote, commit index, applied index, durable index, base, and the terms that messages
 //!   speak of never go back. Term and vote survive restarts.
@@ -19,6 +19,9 @@
 //!   synced data.
 //! - I19: a member whose disk was damaged reports it or has lost nothing, and gives no vote while
 //!   it lacks committed entries that it once acknowledged.
+//! - I23: a server gets its number only when that is committed.
+//! - I24: members change one step at a time, and each node acts by the newest ones in its log.
+//! - I25: what is not committed is sent to voters only.
 //!
 //! A disk that the harness replaced or damaged excuses its node from I6 once; the harness says so
 //! with [`replaced`] and [`damaged`]. Without [`strict`] a node that reports damage itself, or that
@@ -26,10 +29,12 @@
 
 mod disk;
 mod leading;
+mod members;
 mod promises;
 
 use super::log_model::LogModel;
 use super::trace::{self, field, leads};
+use members::Members;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use world::observe::Event;
@@ -105,17 +110,17 @@ struct Node {
     durable: u64,
     /// It has removed its state, and has no other yet.
     stateless: bool,
-    /// The voters by its own log, and those of the old configuration while that is joint.
-    voters: [BTreeSet<u64>; 2],
+    /// The members in force at this node, and those before them.
+    members: Members,
+    former_members: Members,
+    /// Index and term of a change of the members that it has just appended as leader.
+    authored: Option<(u64, u64)>,
 }
 
 impl Node {
     /// Whether these nodes are a quorum by this node's own log (§6).
     fn is_quorum(&self, nodes: &BTreeSet<u64>) -> bool {
-        let majority = |half: &BTreeSet<u64>| {
-            half.is_empty() || 2 * half.intersection(nodes).count() > half.len()
-        };
-        !self.voters[0].is_empty() && self.voters.iter().all(majority)
+        self.members.is_quorum(nodes)
     }
 
     /// The entry is on its disk, or was until the disk was damaged.
@@ -150,6 +155,8 @@ struct Group {
     led: BTreeSet<u64>,
     /// (index, term) -> checksum of the entry.
     sums: BTreeMap<(u64, u64), u64>,
+    /// (index, term) -> the members that the entry names.
+    memberships: BTreeMap<(u64, u64), Members>,
 }
 
 thread_local! {
@@ -201,6 +208,7 @@ impl Group {
         let get = |name| field(event, name);
         if matches!(event.kind, "stand" | "vote" | "deny" | "ack" | "say") {
             self.said(group, me, get("term"));
+            self.follows_its_log(group, me);
         }
         match event.kind {
             "refuse" => self.refused(group, me, get("previous"), get("hint")),
@@ -208,17 +216,11 @@ impl Group {
             "started" => self.recovered(group, me),
             "append" | "reset" | "write" => self.write(group, me, event),
             "sync" => self.sync(group, me, get("write")),
-            "members" => {
-                let half = |name| {
-                    event
-                        .fields
-                        .iter()
-                        .filter(move |f| f.0 == name)
-                        .map(|f| f.1)
-                };
-                let voters = [half("voter").collect(), half("outgoing").collect()];
-                self.nodes.entry(me).or_default().voters = voters;
-            }
+            "membership" => self.membership(me, event),
+            "members" => self.in_force(group, me, event),
+            "to-non-voter" => self.sent_to_non_voter(group, me, get("to"), get("index")),
+            "admit" => self.admitted(group, me, get("node")),
+            "timeout-now" => self.believed(group, me, get("to"), self.nodes[&me].memory.last()),
             "counted" => self.commit(group, me, get("commit")),
             "stand" => {
                 let first = (get("term"), true);

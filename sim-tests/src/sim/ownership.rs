@@ -2,12 +2,13 @@
 //! violation, and neither is a read that is answered late in the state of its read index.
 //!
 //! - I11: no shard is accepted by two groups, and no group reads or writes a shard that it does not
-//!   accept.
+//!   accept. A shard that is to leave is served until its new owner asks for it.
 //! - I13: a copy that was handed off is not served again. Copies that are served one after another
 //!   have ever higher incarnations, whichever groups hold them.
 //! - I15: a group enters configuration n + 1 after n.
 
 use super::trace::{self, field};
+use kv_client::api::ShardState;
 use std::collections::BTreeMap;
 use world::observe::Event;
 
@@ -74,6 +75,14 @@ impl Owners {
             .is_some_and(|last| change.index <= last.index)
         {
             return;
+        }
+        let entered = self.entered.get(&group).and_then(|all| all.last());
+        let served = changes.last().is_some_and(|last| last.accepts);
+        if served && !change.accepts && entered == Some(&change.index) {
+            assert!(
+                field(event, "state") != ShardState::Leaving as u64,
+                "I11: group {group} stops serving shard {shard} before its new owner asks for it"
+            );
         }
         changes.push(change);
         if changes.len() > KEPT {

@@ -12,7 +12,6 @@ use sim_tests::sim::faults::between;
 use sim_tests::sim::recorder::token;
 use sim_tests::sim::redis::{Connection, Failure, command, redis_address};
 use sim_tests::sim::{KvCluster, KvOptions, Recorder, RedisPort};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -203,25 +202,7 @@ async fn a_scan_through_moves_finds_every_key_that_stays() {
         let mut redis = c.redis(RedisPort::Proxy);
         let mut scans = 0;
         while !stopped.load(Relaxed) {
-            let (mut found, mut cursor) = (BTreeSet::new(), Bytes::from_static(b"0"));
-            loop {
-                let scan = command(&[b"SCAN", &cursor, b"COUNT", b"7"]);
-                let answer = redis.ask(b"", &[scan]).await;
-                let Ok(Reply::Array(parts)) = &answer else {
-                    panic!("{answer:?}");
-                };
-                let [Reply::Bulk(next), Reply::Array(keys)] = &parts[..] else {
-                    panic!("{parts:?}");
-                };
-                found.extend(keys.clone().into_iter().map(|key| match key {
-                    Reply::Bulk(key) => key,
-                    other => panic!("a key is {other:?}"),
-                }));
-                cursor = next.clone();
-                if cursor == "0" {
-                    break;
-                }
-            }
+            let found = redis.scan(7).await.expect("every step is answered");
             let lost = keys.iter().filter(|key| !found.contains(&key[..]));
             let lost: Vec<String> = lost
                 .map(|key| String::from_utf8_lossy(key).into())

@@ -294,6 +294,7 @@ impl Consensus {
         self.traced_commit = trace::counted(site, &self.core, self.traced_commit);
         trace::members(site, &self.core, &mut self.traced);
         for envelope in output.messages {
+            trace::to_non_voter(site, &self.core, &envelope);
             self.peers.push(envelope);
         }
         if let Some(index) = output.apply_through {

@@ -1,8 +1,9 @@
-//! What operators do to the members of groups: they replace one whose directory is lost, tell a
-//! group that one has another address, and hand leadership over.
+//! What operators do to the members of groups: they replace one whose directory is lost, remove one
+//! that runs, tell a group that one has another address, and hand leadership over.
 
 use super::Drawing;
-use crate::campaign::fault::{Fault, Member, Target};
+use super::templates::leader;
+use crate::campaign::fault::{Fault, Member, Moment, Target};
 
 impl Drawing {
     /// Adds some, in half of the seeds.
@@ -21,12 +22,43 @@ impl Drawing {
             };
             // A group can stand the loss of one member at a time.
             let admits = self.draw.percent(70) && self.members(group) > 2 && self.spoil(group);
-            let fault = match (admits, self.draw.percent(50)) {
-                (true, true) => Fault::Replace(who),
-                (true, false) => Fault::Readdress(who),
-                (false, _) => Fault::HandOver { group },
+            if !admits {
+                self.add(at, for_ms, Fault::HandOver { group });
+                continue;
+            }
+            let (for_ms, fault) = match self.draw.between(0, 5) {
+                0 | 1 => (for_ms, Fault::Replace(who)),
+                2 | 3 => (for_ms, Fault::Readdress(who)),
+                4 => (0, Fault::Remove(who)),
+                _ => (0, Fault::Remove(leader(group))),
             };
             self.add(at, for_ms, fault);
+            self.interrupt_change(at + for_ms, group);
+        }
+    }
+
+    /// Members lose their power, or are suspended for longer than an election timeout, when they
+    /// write a step of a change. A change takes milliseconds, so other faults seldom meet it.
+    fn interrupt_change(&mut self, at: u64, group: u64) {
+        let moment = Moment::ChangesMembers;
+        for _ in 0..self.draw.between(0, 4) {
+            // Each member writes each of up to five steps.
+            let skip = self.draw.between(0, 3 * self.members(group));
+            let still_ms = self.draw.between(1000, 3000);
+            let fault = match self.draw.percent(50) {
+                true => Fault::PowerOffWhen {
+                    group,
+                    moment,
+                    skip,
+                },
+                false => Fault::PauseWhen {
+                    group,
+                    moment,
+                    skip,
+                    still_ms,
+                },
+            };
+            self.add(at, 15_000, fault);
         }
     }
 }

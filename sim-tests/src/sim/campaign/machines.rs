@@ -1,13 +1,15 @@
 //! The servers of a run: which faults hold each of them down, whose disk was damaged, and who may
-//! exit with an error. The `supervisor` restarts those that exit.
+//! exit with an error. The `supervisor` restarts those that exit, and the `operator` makes them
+//! members again.
 
+mod operator;
 mod supervisor;
 
 use crate::campaign::fault::Down;
 use crate::sim::kv_cluster::KvCluster;
 use crate::sim::nodes::Key;
 use ctrler_client::config::GroupId;
-use raft_api::{Goal, Member, MemberChange, MemberKind};
+use raft_api::Goal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -35,6 +37,8 @@ struct State {
     /// Machines that an operator has not admitted yet, as what he admits them: those that lost
     /// their disk replace their former member, those with another address are still voters.
     to_admit: BTreeMap<Key, Goal>,
+    /// Those of them whose member is to be removed first.
+    to_remove: BTreeSet<Key>,
     /// Machines whose disk may have failed to remove a file. The next start removes it.
     untidy: BTreeSet<Key>,
     /// Machines that are up and broken forever.
@@ -164,59 +168,6 @@ impl Machines {
     pub fn age(&self, key: Key) {
         self.spoil(key, true);
         self.state().older.insert(key);
-    }
-
-    /// Empties the disk of a server that is down. From now on an operator wants it replaced.
-    pub fn lose(&self, key: Key) {
-        self.cluster.nodes.disk(key).wipe();
-        self.spoil(key, true);
-        let (_, node) = self.site(key);
-        self.state().to_admit.insert(key, Goal::Replace(node));
-    }
-
-    /// Gives a server that is down another address, which its group must be told.
-    pub fn readdress(&self, key: Key) {
-        let (group, node) = self.site(key);
-        self.cluster.readdress(group, node);
-        self.state().to_admit.insert(key, Goal::Vote);
-    }
-
-    /// Machines that an operator has not admitted yet.
-    pub fn to_admit(&self) -> BTreeSet<Key> {
-        self.state().to_admit.keys().copied().collect()
-    }
-
-    /// Asks once that the server of a machine be admitted, as a new member if it lost its disk.
-    /// Fails until it is a voter. The group takes the steps to there alone.
-    pub async fn admit(&self, key: Key) -> Result<(), String> {
-        let (group, node) = self.site(key);
-        let Some(goal) = self.state().to_admit.get(&key).copied() else {
-            return Ok(());
-        };
-        let change = MemberChange::Add {
-            address: Some(self.cluster.address(group, node)),
-            goal: Some(goal),
-        };
-        let new = self.cluster.try_change(group, &change).await?;
-        let members = self.cluster.membership(group).await;
-        let votes = |m: &Member| m.node == new && m.kind == MemberKind::Voter;
-        if !members.is_some_and(|m| m.committed && m.members.iter().any(votes)) {
-            return Err(format!("node {new} is not a voter yet"));
-        }
-        let mut state = self.state();
-        state.to_admit.remove(&key);
-        state.spoiled.remove(&key);
-        Ok(())
-    }
-
-    /// Admits all that wait for it, again and again. Runs forever.
-    pub async fn admit_all(self) {
-        loop {
-            for key in self.to_admit() {
-                let _ = self.admit(key).await;
-            }
-            sleep(Duration::from_millis(300)).await;
-        }
     }
 
     fn start(&self, key: Key) {

@@ -6,7 +6,7 @@ use super::machines::Machines;
 use super::work::key;
 use crate::campaign::fault::Fault;
 use crate::campaign::plan::{Options, Plan, Work};
-use crate::history::Call;
+use crate::history::{Answer, Call, short};
 use crate::sim::faults::between;
 use crate::sim::kv_cluster::KvCluster;
 use crate::sim::recorder::{Recorder, token};
@@ -104,12 +104,23 @@ fn mixed(client: u64, count: u64) -> Call {
     }
 }
 
-/// Reads, or appends in a pipeline.
+/// Reads, or appends in a pipeline. The history takes its commands for concurrent, so their order
+/// is checked here: the value only grows.
 async fn appends(redis: &mut RecordingRedis, key: &[u8], client: u64, count: u64) {
     let append = |n| Call::Append(token(client, count + n));
     let mut calls: Vec<Call> = (0..random_u64() % 4).map(append).collect();
     calls.push(Call::Get);
-    redis.pipeline(key, calls).await;
+    let answers = redis.pipeline(key, calls).await;
+    let lengths = answers.into_iter().flatten().map(|answer| match answer {
+        Answer::Length(length) => length,
+        Answer::Value(value) => value.map_or(0, |value| value.len() as u64),
+        other => panic!("{other:?} answers neither an append nor a read"),
+    });
+    let lengths: Vec<u64> = lengths.collect();
+    assert!(
+        lengths.is_sorted(),
+        "I8: the commands of a pipeline see these lengths of a value: {lengths:?}"
+    );
 }
 
 fn one_more(found: Option<&Bytes>) -> Bytes {
@@ -147,7 +158,8 @@ fn expiring(client: u64, count: u64) -> Call {
     }
 }
 
-/// Writes through both ports of the servers that are well, to a key of each of these shards.
+/// Writes through both ports of the servers that are well, to a key of each of these shards. A scan
+/// then finds those keys.
 ///
 /// # Panics
 /// When a write is not answered in time. `id` is the invariant that is violated then.
@@ -179,5 +191,19 @@ pub(super) async fn serves(machines: &Machines, recorder: &Recorder, shards: &[S
                 );
             }
         }
+    }
+    let found = machines
+        .cluster
+        .redis_of(RedisPort::Proxy, &servers)
+        .scan(2)
+        .await;
+    let found = found.unwrap_or_else(|why| panic!("{id}: a scan fails after healing: {why:?}"));
+    for shard in shards {
+        let key = machines.cluster.key_of(*shard, 1);
+        assert!(
+            found.contains(&key[..]),
+            "I8: a scan misses {}",
+            short(&key)
+        );
     }
 }

@@ -4,12 +4,16 @@
 //! A replica updates its digest row by row and stores it beside the rows, so a flush or a
 //! generation switch that loses rows leaves the digest right. Here every row is read and hashed
 //! again. Rows that belong to others (the pieces of long values, and stored replies) must have an
-//! owner: an orphan would stay forever and move with its shard.
+//! owner: an orphan would stay forever and move with its shard. The index of deadlines and the
+//! counters of a shard must agree with its keys.
 
 use super::machines::Machines;
 use crate::sim::nodes::Key;
-use ctrler_client::config::GroupId;
-use kv::machine::keys::{COPY_LEN, DATA, PIECES, SESSIONS, copy, shard, shard_of};
+use ctrler_client::config::{GroupId, ShardId};
+use kv::machine::keys::{
+    COPY_LEN, DATA, DEADLINES, PIECES, SESSIONS, copy, counters, shard, shard_of,
+};
+use kv::machine::state::{Counters, Row};
 use kv::machine::value::Head;
 use kv_client::api::ShardState;
 use raft::store::{Opened, Stamp, Store, StoreError, StoreOptions};
@@ -25,8 +29,12 @@ const AT_ONCE: usize = 256;
 /// Checks rows that belong to others. Rows are met in key order.
 #[derive(Default)]
 struct Belonging {
-    /// Prefixes of shard copies that are complete. An arriving copy may still lack rows.
-    whole: BTreeSet<[u8; COPY_LEN]>,
+    /// Prefix of each complete copy -> its shard. An arriving copy may still lack rows.
+    whole: BTreeMap<[u8; COPY_LEN], ShardId>,
+    /// Key of a shard's counters -> what that row says, and what the keys add up to.
+    sizes: BTreeMap<Vec<u8>, (Counters, Counters)>,
+    /// Rows of the index of deadlines whose key was not met yet.
+    deadlines: BTreeSet<Vec<u8>>,
     /// Copy and key -> number of pieces of its value.
     pieces: BTreeMap<Vec<u8>, u32>,
     /// Copy and session -> the highest sequence number that the client acknowledged.
@@ -43,20 +51,39 @@ impl Belonging {
             let decoded = postcard::take_from_bytes::<(u32, ShardState, u64)>(value);
             let ((_, state, incarnation), _) = decoded.map_err(|e| e.to_string())?;
             if state != ShardState::Arriving {
-                self.whole.insert(copy(number, incarnation));
+                self.whole.insert(copy(number, incarnation), number);
+                self.sizes.entry(counters(number).into()).or_default();
             }
+        }
+        if let Some((stored, _)) = self.sizes.get_mut(key) {
+            *stored = Counters::from_row(value).map_err(|e| e.to_string())?;
         }
         let Some((prefix, [kind, rest @ ..])) = key.split_first_chunk() else {
             return Ok(());
         };
-        if !self.whole.contains(prefix) {
+        let Some(shard) = self.whole.get(prefix) else {
             return Ok(());
-        }
+        };
         let named = |name: &[u8]| [prefix, name].concat();
         match (*kind, rest) {
+            (DEADLINES, _) => {
+                self.deadlines.insert(named(rest));
+            }
             (DATA, [_, _, _, _, _, _, name @ ..]) => {
                 let head = Head::from_row(value)?;
                 self.pieces.insert(named(name), head.value.pieces());
+                let (_, sum) = self.sizes.entry(counters(*shard).into()).or_default();
+                sum.keys += 1;
+                sum.bytes += (name.len() + head.value.len()) as u64;
+                if let Some(deadline) = head.deadline
+                    && !self
+                        .deadlines
+                        .remove(&[prefix, &deadline.to_be_bytes()[..], rest].concat())
+                {
+                    return Err(format!(
+                        "a key whose deadline {deadline} is not in the index"
+                    ));
+                }
             }
             (PIECES, [name @ .., _, _, _, _]) => {
                 let number = u32::from_be_bytes(*rest.last_chunk().expect("four bytes"));
@@ -82,6 +109,14 @@ impl Belonging {
     }
 
     fn end(self) -> Result<(), String> {
+        if let Some(row) = self.deadlines.first() {
+            return Err(format!("a deadline that no key has: {row:02x?}"));
+        }
+        if let Some((stored, sum)) = self.sizes.values().find(|(stored, sum)| stored != sum) {
+            return Err(format!(
+                "{stored:?} for a shard whose keys add up to {sum:?}"
+            ));
+        }
         for (session, seq) in &self.replies {
             match self.acked.get(session) {
                 Some(acked) if seq > acked => {}

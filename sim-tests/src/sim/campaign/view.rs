@@ -48,6 +48,7 @@ fn moment(event: &Event) -> Option<Moment> {
         "reset" => Moment::Resets,
         "compact" => Moment::Compacts,
         "start" => Moment::Starts,
+        "membership" if field(event, "number") > 0 => Moment::ChangesMembers,
         _ => return None,
     })
 }

@@ -29,6 +29,13 @@ impl Group {
             get("boot"),
             node.boot
         );
+        if replaced == Some(false) && get("damaged") == 1 {
+            let (last, counted) = (get("last"), node.counted.min(node.synced.last()));
+            assert!(
+                last >= counted || get("abstains") == 1,
+                "I19: {group}/{me} may vote with a log that ends at {last}; it acknowledged {counted}"
+            );
+        }
         let excuse = match replaced {
             Some(true) => Excuse::Full,
             // An earlier start found the damage, but the power failed before it reported anything.

@@ -26,7 +26,7 @@ impl Group {
         assert!(
             node.is_quorum(&votes),
             "I1: {group}/{me} leads term {term} with the votes of {votes:?} of {:?}",
-            node.voters
+            node.members
         );
         // I3, leader completeness (§5.4): a leader holds every entry committed in earlier terms. (A
         // candidate that was paused may come to lead an old term after later terms have committed
@@ -110,7 +110,7 @@ impl Group {
             node.is_quorum(&holders),
             "I5: entry {group}/{index} is called committed by {me}, but only {holders:?} of {:?} have it \
              on disk",
-            node.voters
+            node.members
         );
         let newest = node.memory.term;
         let last = self.committed_in.entry(newest).or_default();

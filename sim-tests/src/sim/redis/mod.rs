@@ -13,7 +13,8 @@ use bytes::Bytes;
 use connection::Answered;
 use ctrler_client::config::GroupId;
 use kv_client::slot::slot;
-use std::collections::BTreeMap;
+use kv_redis::Reply;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use world::clock::now;
@@ -137,6 +138,32 @@ impl RedisClient {
                 _ => return answer,
             }
             sleep(PAUSE).await;
+        }
+    }
+
+    /// The keys that a whole scan finds, in steps of `count`.
+    ///
+    /// # Panics
+    /// When a reply is not that of a scan.
+    pub async fn scan(&mut self, count: u32) -> Result<BTreeSet<Bytes>, Failure> {
+        let (mut found, mut cursor) = (BTreeSet::new(), Bytes::from_static(b"0"));
+        loop {
+            let scan = command(&[b"SCAN", &cursor, b"COUNT", count.to_string().as_bytes()]);
+            let reply = self.ask(b"", &[scan]).await?;
+            let Reply::Array(parts) = &reply else {
+                panic!("{reply:?}");
+            };
+            let [Reply::Bulk(next), Reply::Array(keys)] = &parts[..] else {
+                panic!("{parts:?}");
+            };
+            found.extend(keys.iter().map(|key| match key {
+                Reply::Bulk(key) => key.clone(),
+                other => panic!("a key is {other:?}"),
+            }));
+            cursor = next.clone();
+            if cursor == "0" {
+                return Ok(found);
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Nemesis, Running};
 use crate::campaign::fault::{Down, Fault};
+use crate::sim::nodes::Key;
 use ctrler_client::config::GroupId;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -14,7 +15,13 @@ const SHORT: Duration = Duration::from_secs(1);
 impl Nemesis {
     pub(super) async fn membership(&self, running: &Running<'_>) {
         match running.fault {
-            Fault::Replace(_) | Fault::Readdress(_) => self.admit(running).await,
+            Fault::Replace(_) | Fault::Readdress(_) => self.restart_changed(running).await,
+            Fault::Remove(_) => {
+                for key in &running.hit {
+                    self.machines.want_removed(*key);
+                    self.admit(running, *key).await;
+                }
+            }
             Fault::HandOver { group } => self.hand_over(running, *group).await,
             other => unreachable!("no change of members: {other:?}"),
         }
@@ -22,7 +29,7 @@ impl Nemesis {
 
     /// A member loses its disk or gets another address, and an operator admits the server again.
     /// The group takes the further steps, also when this event has ended.
-    async fn admit(&self, running: &Running<'_>) {
+    async fn restart_changed(&self, running: &Running<'_>) {
         for key in &running.hit {
             self.machines.hold(*key, Down::Power).await;
             match running.fault {
@@ -31,11 +38,16 @@ impl Nemesis {
             }
             sleep(running.long).await;
             self.machines.release(*key);
-            while self.machines.admit(*key).await.is_err() {
-                sleep(PAUSE).await;
-            }
-            self.works(running, true);
+            self.admit(running, *key).await;
         }
+    }
+
+    /// An operator asks until the server is a voter again.
+    async fn admit(&self, running: &Running<'_>, key: Key) {
+        while self.machines.admit(key).await.is_err() {
+            sleep(PAUSE).await;
+        }
+        self.works(running, true);
     }
 
     /// An operator asks every server of a group to hand over. Only the leader does.

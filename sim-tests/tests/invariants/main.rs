@@ -3,6 +3,9 @@
 //! before.
 #![cfg(madsim)]
 
+mod members;
+
+use kv_client::api::ShardState;
 use sim_tests::sim::{invariants, ledger, ownership, trace};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use world::Site;
@@ -30,7 +33,8 @@ fn start(node: u64, boot: u64, (term, vote): (u64, u64), damaged: bool) -> [Repo
         ("boot", boot),
         ("damaged", damaged.into()),
         ("lost", 0),
-        ("abstains", 0),
+        ("abstains", damaged.into()),
+        ("last", 0),
         ("term", term),
         ("vote", vote),
         ("base", 0),
@@ -470,6 +474,10 @@ fn i11_one_owner() {
     breaks("I11", with(opened(), [serve(2, 3, 1, 1, 1)]));
     let given = [owner(1, 3, false, 1), serve(1, 4, 1, 1, 1)];
     breaks("I11", with(opened(), given));
+    // The old owner stops serving as soon as it enters the configuration.
+    let mut leaves = owner(1, 3, false, 1);
+    leaves.3.push(("state", ShardState::Leaving as u64));
+    breaks("I11", with(opened(), [enter(1, 3), leaves]));
 }
 
 #[test]
@@ -514,7 +522,13 @@ fn i19_nobody_votes_with_a_hole() {
     // The harness damaged the disk of a member, which does not notice that its log is gone.
     let empty = || start(2, 2, (1, 1), false).into_iter();
     breaks_after_damage("I19", group(&[1, 2]), empty().collect());
-    // It notices, but votes all the same.
+    // It notices, but does not abstain.
+    let [_, mut eager, _] = start(2, 2, (1, 1), true);
+    eager.3.retain(|(name, _)| *name != "abstains");
+    eager.3.push(("abstains", 0));
+    let acknowledged = with(with(group(&[1, 2]), elected(1, 1, 0)), [ack(2, 1, 1, 1)]);
+    breaks_after_damage("I19", acknowledged, vec![eager]);
+    // It abstains, but votes all the same.
     let led = with(group(&[1, 2]), elected(1, 1, 0));
     let committed = with(led, [ack(2, 1, 1, 1), commit(1, 1, 1, 1)]);
     let damaged = start(2, 2, (1, 1), true).into_iter();
