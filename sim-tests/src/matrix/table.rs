@@ -191,6 +191,18 @@ fn short(complaint: &str) -> String {
 mod tests {
     use super::*;
 
+    /// A mutant that was never run would be missing from the totals, and make them look better.
+    #[test]
+    fn every_mutant_has_both_results() {
+        let table = Table::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
+        for (rows, flag) in [(table.all, ""), (table.campaign, " --campaign-only")] {
+            let ids = mutants::all().map(|mutant| mutant.id);
+            let missing: Vec<&str> = ids.filter(|id| !rows.contains_key(*id)).collect();
+            let missing = missing.join(" ");
+            assert!(missing.is_empty(), "run `kill-matrix {missing}{flag}`");
+        }
+    }
+
     /// `UPDATE_GOLDEN=1` writes the page anew.
     #[test]
     fn the_page_in_the_tree_is_made_from_the_table() {
