@@ -269,7 +269,12 @@ fn selected(arguments: &Arguments) -> Result<Vec<&'static Mutant>, String> {
         }
     }
     let chosen = |m: &&Mutant| {
-        let named = arguments.ids.is_empty() || arguments.ids.iter().any(|id| m.id.starts_with(id));
+        // X10 is a mutant, and no prefix of X100.
+        let names = |id: &String| match mutants::all().any(|other| other.id == id) {
+            true => m.id == id,
+            false => m.id.starts_with(id),
+        };
+        let named = arguments.ids.is_empty() || arguments.ids.iter().any(names);
         named && (m.star || !arguments.stars)
     };
     Ok(mutants::all().filter(chosen).collect())
