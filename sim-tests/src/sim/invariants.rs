@@ -48,7 +48,8 @@
 //! - I21: a group that no fault touches keeps serving. Checked by
 //!   [`super::campaign::work::untouched`], during the faults.
 //! - I22: the same seed gives the same trace. Checked by [`trace::digest`] of two runs.
-//! - I23: a member's number stands for one disk. Checked by [`super::ledger`] at every admission.
+//! - I23: a member's number stands for one disk. [`super::ledger`] checks what that rests on: the
+//!   number is committed before a server is told it.
 //! - I24: members change one step at a time, by joint consensus. I25: what is not committed is sent
 //!   to voters only. Both are checked by [`super::ledger`] and by [`crate::explore::raft`].
 //! - I26: every change of the members can finish. Checked by [`super::campaign::liveness`], by

@@ -42,7 +42,7 @@ impl Drawing {
     fn interrupt_change(&mut self, at: u64, group: u64) {
         let moment = Moment::ChangesMembers;
         for _ in 0..self.draw.between(0, 4) {
-            // Each member writes each of up to five steps.
+            // Each member writes each step, and a replacement has three.
             let skip = self.draw.between(0, 3 * self.members(group));
             let still_ms = self.draw.between(1000, 3000);
             let fault = match self.draw.percent(50) {

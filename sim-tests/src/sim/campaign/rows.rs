@@ -204,3 +204,43 @@ pub(super) async fn are_those_of_their_stamps(machines: &Machines) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use kv::machine::keys;
+    use kv::machine::value::Stored;
+
+    /// Judges a shard with one key, and with these deadlines for that key in its index.
+    fn judge(deadline: Option<u64>, index: &[u64]) -> Result<(), String> {
+        let mut belonging = Belonging::default();
+        belonging.row(
+            &shard(0),
+            &world::codec::encode(&(0u32, ShardState::Serving, 1u64)),
+        )?;
+        belonging.row(
+            &counters(0),
+            &Counters { keys: 1, bytes: 1 }.to_row().into(),
+        )?;
+        let key = keys::data(0, 1, b"k");
+        for at in index {
+            belonging.row(&keys::deadline(0, 1, *at, &key), &Bytes::new())?;
+        }
+        let head = Head {
+            change: 1,
+            deadline,
+            value: Stored::Whole(Bytes::new()),
+        };
+        belonging.row(&key, &head.to_row())?;
+        belonging.end()
+    }
+
+    #[test]
+    fn the_index_has_the_deadlines_of_the_keys_and_no_others() {
+        assert_eq!(judge(None, &[]), Ok(()));
+        assert_eq!(judge(Some(7), &[7]), Ok(()));
+        assert!(judge(Some(7), &[]).is_err_and(|why| why.contains("not in the index")));
+        assert!(judge(Some(7), &[5, 7]).is_err_and(|why| why.contains("no key has")));
+    }
+}
