@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use world::codec::{decode, encode};
+use world::{Site, observe};
 
 /// A command in the log. Its first byte is the version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +90,7 @@ const SESSIONS: &[u8] = b"s";
 
 /// The state machine of the controllers.
 pub struct Controller {
+    site: Site,
     sessions: Table,
     /// Cached from the rows, like `records`. `None` until the cluster is bootstrapped.
     cluster: Option<Cluster>,
@@ -107,6 +109,7 @@ struct Cluster {
 impl Default for Controller {
     fn default() -> Self {
         Controller {
+            site: Site { group: 0, node: 0 },
             sessions: Table::new(SESSIONS),
             cluster: None,
             records: Records::new(),
@@ -117,8 +120,15 @@ impl Default for Controller {
 }
 
 impl Machine for Controller {
+    fn start(&mut self, node: u64) {
+        self.site.node = node;
+    }
+
     fn load(&mut self, rows: &Rows) -> Result<(), StoreError> {
-        *self = Controller::default();
+        *self = Controller {
+            site: self.site,
+            ..Controller::default()
+        };
         // Checked before any other row is read, because those may have newer versions.
         self.level = level(rows)?;
         StoreError::check_level(self.level, 0..=LEVEL)?;
@@ -156,6 +166,10 @@ impl Machine for Controller {
         }
         if self.cluster.is_none() {
             return Ok(reply(&Response::Busy));
+        }
+        if let CommandV1::Write(Seq { session, seq, .. }, _) = command {
+            let fields = [("session", session), ("seq", seq), ("index", at.index)];
+            observe(self.site, "change-request", &fields);
         }
         match command {
             CommandV1::Bootstrap(_) => unreachable!("handled above"),
@@ -269,6 +283,7 @@ impl Controller {
         let Some(Cluster { info, latest, .. }) = &self.cluster else {
             return Ok(Response::Busy);
         };
+        observe(self.site, "change", &[]);
         let (info, records) = (*info, &self.records);
         let effect = match change {
             Change::Join(groups) => change::join(latest, records, groups),

@@ -118,6 +118,7 @@ impl KvMachine {
             }
             None => self.layout.owners.get(shard as usize).copied().flatten(),
         };
+        observe(self.site, "wrong-group", &[("shard", shard.into())]);
         Some(Response::WrongGroup {
             config: self.meta.config,
             owner,

@@ -162,6 +162,9 @@ impl KvMachine {
                 Err(Failure::Store(error)) => return Err(error),
             }
         }
+        if let Some(deadline) = view.deadline() {
+            observe(self.site, "deadline", &[("at", deadline), ("time", now_ms)]);
+        }
         Ok(Timed::encode(view.deadline(), &respond(replies)))
     }
 

@@ -29,6 +29,8 @@ pub struct Facts {
     pub last: Index,
     /// Whether the node abstains from elections after damage to its log.
     pub abstains: bool,
+    /// See [`Start::bootstrapped`](crate::Start::bootstrapped).
+    pub bootstrapped: bool,
     /// While leading: the sum of the followers' match indices, and how often one was reset because
     /// a follower's disk lost entries.
     pub matched: (u64, u64),
@@ -58,6 +60,7 @@ impl Core {
             base: self.log.base().index,
             last: self.log.last_index(),
             abstains: self.hard.abstain.is_some(),
+            bootstrapped: self.bootstrapped,
             matched: self.leader_state.as_ref().map_or((0, 0), sums),
             followers: self.leader_state.as_ref().map_or(0, |l| l.progress.len()),
             transfer: self.transfer_target(),

@@ -6,7 +6,7 @@ use super::reader::{Extents, LogReader};
 use super::restart::Restart;
 use super::segment::{self, Active, Closed, Spare};
 use super::{Batch, LogError, LogOptions, LogOwner, MAX_BATCH_BYTES, refuse};
-use raft_protocol::{Entry, HardState, Index, SnapshotMeta};
+use raft_protocol::{Entry, HardState, Index, SnapshotMeta, Term};
 use std::collections::VecDeque;
 use std::io;
 use world::disk::Disk;
@@ -192,6 +192,21 @@ impl Log {
     /// Bytes used in all segment files, without the zeros ahead of use.
     pub fn bytes(&self) -> u64 {
         self.closed.iter().map(|c| c.bytes).sum::<u64>() + self.active.end
+    }
+
+    /// The hard state of the last record.
+    pub fn hard_state(&self) -> HardState {
+        self.hard_state
+    }
+
+    /// The index before the first entry.
+    pub fn base_index(&self) -> Index {
+        self.base.index
+    }
+
+    /// Index and term of the last entry, or of the base if there is none.
+    pub fn last(&self) -> (Index, Term) {
+        self.last
     }
 
     /// Free bytes of the disk at the last write.

@@ -6,6 +6,7 @@
 use super::disk_watch;
 use super::error::Fatal;
 use super::shared::{Apply, Internal, Shared};
+use super::trace;
 use crate::log::{Batch, Finished, Log, LogError};
 use raft_protocol::{SnapshotMeta, Write};
 use std::sync::Arc;
@@ -86,6 +87,7 @@ pub(super) async fn run(
                 }
                 log = job(&shared, log, move |log| log.append(&batch)).await?;
                 shared.notify(Internal::Persisted(number));
+                trace::logged(shared.site, number, &log);
                 if log.prepare_due() && pending.is_none() && ops.is_empty() {
                     log = job(&shared, log, Log::prepare).await?;
                 }
@@ -194,6 +196,7 @@ async fn reset(shared: &Arc<Shared>, log: Log, write: Write) -> Result<Log, Fata
     })
     .await?;
     shared.notify(Internal::Persisted(write.number));
+    trace::logged(shared.site, write.number, &log);
     Ok(log)
 }
 
@@ -222,6 +225,7 @@ async fn job(
     mut log: Log,
     work: impl FnOnce(&mut Log) -> Result<(), LogError> + Send + 'static,
 ) -> Result<Log, Fatal> {
+    let base = log.base_index();
     let log = shared
         .disk
         .job(move || {
@@ -229,6 +233,9 @@ async fn job(
             Ok::<Log, LogError>(log)
         })
         .await?;
+    if log.base_index() != base {
+        world::observe(shared.site, "purge", &[("index", log.base_index())]);
+    }
     shared.log_bytes.store(log.bytes(), Ordering::Relaxed);
     disk_watch::note(shared, log.free());
     Ok(log)

@@ -1,8 +1,13 @@
 //! Reports to the checkers of the simulation what a replica does. Does nothing in production.
 
+mod steps;
+
+pub(super) use steps::StepTrace;
+
+use crate::log::Log;
 use raft_protocol::{
-    AppendVerdict, Body, Core, Entry, Envelope, HeartbeatVerdict, Index, Membership, Message,
-    NodeId, Role, RoleChange, Term, Write,
+    AppendVerdict, Body, Core, Entry, HeartbeatVerdict, Index, Membership, Message, NodeId,
+    RoleChange, Status, Term, Write,
 };
 use world::observe::LISTENING;
 use world::{Site, observe};
@@ -35,10 +40,7 @@ pub(super) fn start(site: Site, core: &Core, id: u64, boot: u64, damaged: bool, 
 }
 
 /// A numbered write, before it is sent to the log task.
-pub(super) fn write(site: Site, write: &Write) {
-    if !LISTENING {
-        return;
-    }
+fn write(site: Site, write: &Write) {
     let fields = [
         ("number", write.number),
         ("term", write.hard_state.term),
@@ -52,6 +54,19 @@ pub(super) fn write(site: Site, write: &Write) {
         observe(site, "reset", &fields);
     }
     runs(site, write.number, &write.entries);
+}
+
+/// What the files of the log say once write `number` is in them.
+pub(super) fn logged(site: Site, number: u64, log: &Log) {
+    let (hard_state, (last, last_term)) = (log.hard_state(), log.last());
+    let fields = [
+        ("write", number),
+        ("term", hard_state.term),
+        ("vote", hard_state.vote.unwrap_or(0)),
+        ("last", last),
+        ("last_term", last_term),
+    ];
+    observe(site, "logged", &fields);
 }
 
 /// Entries of a write: one event for each run of entries of the same term, and one for each change
@@ -150,16 +165,6 @@ pub(super) fn digest(membership: &Membership) -> u64 {
     xxh3_64(&postcard::to_stdvec(membership).expect("plain data"))
 }
 
-/// The members in force by this node's log, if they differ from `known`.
-pub(super) fn members(site: Site, core: &Core, known: &mut Membership) {
-    let membership = core.membership();
-    if !LISTENING || known == membership {
-        return;
-    }
-    observe(site, "members", &member_fields(membership));
-    known.clone_from(membership);
-}
-
 /// A field for each member.
 fn member_fields(membership: &Membership) -> Vec<(&'static str, u64)> {
     let voters = membership.voters.keys().map(|node| ("voter", *node));
@@ -168,32 +173,12 @@ fn member_fields(membership: &Membership) -> Vec<(&'static str, u64)> {
     voters.chain(outgoing).chain(learners).collect()
 }
 
-/// A message that is about to be sent, if it has entries for a node without a vote.
-pub(super) fn to_non_voter(site: Site, core: &Core, envelope: &Envelope) {
-    if LISTENING
-        && let Message::Append { entries, .. } = &envelope.message
-        && let Some(last) = entries.last()
-        && !core.membership().is_voter(envelope.to)
-    {
-        observe(
-            site,
-            "to-non-voter",
-            &[("to", envelope.to), ("index", last.index)],
-        );
+/// The match index of each follower, if this node leads.
+fn matches(site: Site, status: &Status) {
+    for (follower, matched) in &status.matched {
+        let fields = [("follower", *follower), ("index", *matched)];
+        observe(site, "match", &fields);
     }
-}
-
-/// A leader has committed entries, by its own count. Reported at once: later in the same turn,
-/// other members may be in force.
-pub(super) fn counted(site: Site, core: &Core, before: Index) -> Index {
-    if !LISTENING {
-        return before;
-    }
-    let facts = core.facts();
-    if facts.role == Role::Leader && facts.commit > before {
-        observe(site, "counted", &[("commit", facts.commit)]);
-    }
-    facts.commit
 }
 
 /// Entries through `index` are sent to the apply task. A leader also reports the match index of
@@ -201,10 +186,7 @@ pub(super) fn counted(site: Site, core: &Core, before: Index) -> Index {
 pub(super) fn commit(site: Site, core: &Core, index: Index, term: Term) {
     if LISTENING {
         let status = core.status();
-        for (follower, matched) in &status.matched {
-            let fields = [("follower", *follower), ("index", *matched)];
-            observe(site, "match", &fields);
-        }
+        matches(site, &status);
         let commit = status.commit;
         observe(
             site,
@@ -294,17 +276,5 @@ fn mark_rare(message: &Message) {
         Message::TimeoutRefused { .. } => world::mark!("transfer: refused"),
         Message::ReadIndexReply { index: None, .. } => world::mark!("read: a follower is refused"),
         _ => {}
-    }
-}
-
-/// Marks rare conditions under which a message is received.
-pub(super) fn receives(core: &Core, message: &Message) {
-    if !LISTENING {
-        return;
-    }
-    if let Message::Append { prev_index, .. } = message
-        && *prev_index < core.base().index
-    {
-        world::mark!("append: begins below what is compacted");
     }
 }

@@ -25,7 +25,8 @@
 //!   unique tokens: [`super::recorder`], at the end.
 //! - I10: no write takes effect in an expired session. Checked by `sessions`, at every executed
 //!   write.
-//! - I11: a shard has one owner. Checked by [`super::ownership`] at every change, write and read.
+//! - I11: a shard has one owner, who serves it. Checked by [`super::ownership`] at every change,
+//!   write, read and refusal.
 //! - I12: the shards partition the keys. Checked by [`super::campaign::liveness`], when the cluster
 //!   is quiet.
 //! - I13: a copy that was handed off is never served again. Checked by [`super::ownership`] at
@@ -56,6 +57,10 @@
 //!   [`crate::explore::raft`], and by the walks of `raft-protocol`.
 //! - I28: every configuration is balanced and moves no more shards than it must. Checked by the
 //!   campaign, over all configurations made ([`crate::configs`]).
+//! - I29: no member delays its group: it votes, asks again, commits and steps down when it should.
+//!   Checked by [`super::ledger`] at every tick and every request for a vote.
+//! - I30: a key is gone at its deadline, and its rows are deleted. Checked by `reads`, at every
+//!   read, and by the campaign, when the cluster is quiet.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

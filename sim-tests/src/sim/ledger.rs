@@ -6,15 +6,15 @@
 //! - I1: a new leader was promised the votes of a quorum in its term, and no member denies a vote
 //!   that it gave.
 //! - I2: the logs of all members match, in memory and on disk, after every write and sync.
-//! - I3: a new leader has every entry ever seen committed, and a follower refuses no entry that it
-//!   has applied.
+//! - I3: a new leader has every entry ever seen committed, no candidate gets the vote of a member
+//!   whose log is more up to date, and a follower refuses no entry that it has applied.
 //! - I5: a committed entry is on the disks of a quorum, and a leader's match index tells the truth
 //!   about a follower's disk. A follower that is told to take over has the leader's whole log.
 //!   When a member removes its state, a quorum of others has all that it had.
 //! - I6: term, vote, commit index, applied index, durable index, base, and the terms that messages
 //!   speak of never go back. Term and vote survive restarts.
-//! - I7: a restart finds what was synced, and the log begins at or below what the state holds
-//!   durably.
+//! - I7: the log's files get what the core wrote, a restart finds what was synced, and the log
+//!   begins at or below what the state holds durably.
 //! - I16: votes, acknowledgements, candidacies and every other message that reveals a term rest on
 //!   synced data.
 //! - I19: a member whose disk was damaged reports it or has lost nothing, and gives no vote while
@@ -22,18 +22,22 @@
 //! - I23: a server gets its number only when that is committed.
 //! - I24: members change one step at a time, and each node acts by the newest ones in its log.
 //! - I25: what is not committed is sent to voters only.
+//! - I29: no member delays its group. `duties` and `voting` have the rules.
 //!
 //! A disk that the harness replaced or damaged excuses its node from I6 once; the harness says so
 //! with [`replaced`] and [`damaged`]. Without [`strict`] a node that reports damage itself, or that
 //! starts with an unknown boot number, is believed.
 
 mod disk;
+mod duties;
 mod leading;
 mod members;
 mod promises;
+mod voting;
 
 use super::log_model::LogModel;
 use super::trace::{self, field, leads};
+use duties::Duties;
 use members::Members;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,8 +105,6 @@ struct Node {
     /// The highest index known committed, and the highest applied, since the last start.
     commit: u64,
     applied: u64,
-    /// The highest term that it spoke of since the last start.
-    said: u64,
     /// The term of the last role it reported since the last start, and whether it leads that term.
     term: u64,
     leads: bool,
@@ -115,6 +117,7 @@ struct Node {
     former_members: Members,
     /// Index and term of a change of the members that it has just appended as leader.
     authored: Option<(u64, u64)>,
+    duties: Duties,
 }
 
 impl Node {
@@ -216,6 +219,9 @@ impl Group {
             "started" => self.recovered(group, me),
             "append" | "reset" | "write" => self.write(group, me, event),
             "sync" => self.sync(group, me, get("write")),
+            "logged" => self.logged(group, me, event),
+            "vote-request" => self.nodes[&me].decided(event),
+            "abstained" => self.abstained(group, me, get("term"), get("index")),
             "membership" => self.membership(me, event),
             "members" => self.in_force(group, me, event),
             "to-non-voter" => self.sent_to_non_voter(group, me, get("to"), get("index")),
@@ -246,7 +252,7 @@ impl Group {
             }
             "match" => self.believed(group, me, get("follower"), get("index")),
             "remove" => self.removed(group, me, get("index")),
-            "compact" => self.compacted(group, me, get("index")),
+            "compact" | "purge" => self.compacted(group, me, get("index")),
             "durable" => {
                 let node = self.nodes.entry(me).or_default();
                 node.durable = node.durable.max(get("index"));
@@ -268,6 +274,9 @@ impl Group {
                 (node.applied, node.durable) = (index, durable);
             }
             _ => {}
+        }
+        if let Some(node) = self.nodes.get_mut(&me) {
+            node.does_its_duties(event);
         }
     }
 }

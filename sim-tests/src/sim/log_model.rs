@@ -37,6 +37,11 @@ impl LogModel {
         self.last.max(self.base.0)
     }
 
+    /// The term at [`LogModel::last`].
+    pub(super) fn last_term(&self) -> u64 {
+        self.runs.last().map_or(self.base.1, |(_, term)| *term)
+    }
+
     /// Appends `first..=last` of one term and drops everything from `first` on that was there
     /// before. True when something was dropped.
     pub(super) fn append(&mut self, term: u64, first: u64, last: u64) -> bool {

@@ -2,7 +2,8 @@
 //! violation, and neither is a read that is answered late in the state of its read index.
 //!
 //! - I11: no shard is accepted by two groups, and no group reads or writes a shard that it does not
-//!   accept. A shard that is to leave is served until its new owner asks for it.
+//!   accept, or refuses one that it does. A shard that is to leave is served until its new owner
+//!   asks for it.
 //! - I13: a copy that was handed off is not served again. Copies that are served one after another
 //!   have ever higher incarnations, whichever groups hold them.
 //! - I15: a group enters configuration n + 1 after n.
@@ -10,6 +11,7 @@
 use super::trace::{self, field};
 use kv_client::api::ShardState;
 use std::collections::BTreeMap;
+use world::Site;
 use world::observe::Event;
 
 /// Changes remembered per shard and group.
@@ -29,8 +31,8 @@ struct Owners {
     changes: BTreeMap<(u64, u64), Vec<Change>>,
     /// Shard -> the highest incarnation ever served, and the group that served it.
     newest: BTreeMap<u64, (u64, u64)>,
-    /// Server -> read index and applied index of the read that it is answering.
-    answers: BTreeMap<(u64, u64), (u64, u64)>,
+    /// Server -> the last entry that it has applied.
+    applied: BTreeMap<Site, u64>,
     /// Group -> the log index at which it entered each configuration, from 1.
     entered: BTreeMap<u64, Vec<u64>>,
 }
@@ -42,18 +44,13 @@ struct Owners {
 pub fn install() {
     let mut owners = Owners::default();
     trace::check(move |_, event| {
-        let site = (event.site.group, event.site.node);
+        let applied = || owners.applied.get(&event.site).copied().unwrap_or(0);
         match event.kind {
             "ownership" => owners.changed(event),
             "serve" | "execute" => owners.served(event, field(event, "index"), "a write"),
-            "answer" => {
-                let at = (field(event, "index"), field(event, "applied"));
-                owners.answers.insert(site, at);
-            }
-            "read" => {
-                let (_, applied) = owners.answers.get(&site).copied().unwrap_or((0, u64::MAX));
-                owners.served(event, applied, "a read");
-            }
+            "apply" => drop(owners.applied.insert(event.site, field(event, "index"))),
+            "read" => owners.served(event, applied(), "a read"),
+            "wrong-group" => owners.refused(event, applied()),
             "enter" => owners.entered(event),
             "skip" => owners.skipped(event),
             _ => {}
@@ -110,6 +107,18 @@ impl Owners {
             newest.0
         );
         *newest = served;
+    }
+
+    /// Checks a request that was refused in the state at `index`.
+    fn refused(&self, event: &Event, index: u64) {
+        let (shard, group) = (field(event, "shard"), event.site.group);
+        let mut changes = self.changes.get(&(shard, group)).into_iter().flatten();
+        assert!(
+            changes
+                .rfind(|c| c.index <= index)
+                .is_none_or(|c| !c.accepts),
+            "I11: group {group} refuses shard {shard} at index {index}, where it is the owner"
+        );
     }
 
     /// Checks a read or write that used the state at `index`.

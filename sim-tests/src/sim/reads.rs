@@ -1,6 +1,8 @@
 //! I8 for single reads (thesis §6.4), judged before any client's history is: a read index covers
 //! everything that any member knew to be committed when the read was requested, and a read is
 //! answered only in a state that has reached its index.
+//!
+//! I30: a read finds no key whose deadline has come, by the log time of that state.
 
 use super::trace::{self, field};
 use std::collections::BTreeMap;
@@ -47,6 +49,13 @@ pub(super) fn install() {
                 assert!(
                     applied >= index,
                     "I8: {group}/{node}: a read of index {index} is answered at {applied}"
+                );
+            }
+            "deadline" => {
+                let (deadline, time) = (field(event, "at"), field(event, "time"));
+                assert!(
+                    deadline > time,
+                    "I30: {group}/{node}: a read at {time} ms finds a key that expired at {deadline}"
                 );
             }
             _ => {}

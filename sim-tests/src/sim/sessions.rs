@@ -25,6 +25,7 @@ struct Session {
 /// - I10: no write takes effect in a session that was never opened, that was dropped, or of which a
 ///   client has been told that it expired.
 pub(super) fn install() {
+    controllers();
     let mut sessions: BTreeMap<(u64, u64), Session> = BTreeMap::new();
     trace::check(move |_, event| {
         let group = event.site.group;
@@ -49,6 +50,26 @@ pub(super) fn install() {
             }
             _ => session.write(name, place, field(event, "seq")),
         }
+    });
+}
+
+/// I9 for the controllers: they carry out each request at one index only.
+fn controllers() {
+    // Session, sequence number and index of the request that is being applied.
+    let mut request = [0; 3];
+    let mut done: BTreeMap<(u64, u64), u64> = BTreeMap::new();
+    trace::check(move |_, event| match event.kind {
+        "change-request" => request = ["session", "seq", "index"].map(|name| field(event, name)),
+        "change" => {
+            let [session, seq, index] = request;
+            let first = *done.entry((session, seq)).or_insert(index);
+            assert!(
+                first == index,
+                "I9: the controllers carry out change {seq} of session {session} at {first} and \
+                 again at {index}"
+            );
+        }
+        _ => {}
     });
 }
 

@@ -14,6 +14,10 @@ const KEEP: usize = 4096;
 /// Events printed when a run fails.
 const SHOWN: usize = 80;
 
+/// Kinds of events that only the checks see. They come all the time, and would push the others out
+/// of a report.
+const PERIODIC: [&str; 2] = ["tick", "heartbeat"];
+
 /// The events of one run.
 #[derive(Default)]
 struct Trace {
@@ -70,7 +74,9 @@ pub fn start() {
     world::clock::inject::clear();
     sink::listen(Some(Box::new(move |event| {
         let at = now_us();
-        trace.borrow_mut().record(at, event.clone());
+        if !PERIODIC.contains(&event.kind) {
+            trace.borrow_mut().record(at, event.clone());
+        }
         if LEFT_BEHIND.with(|l| l.borrow().contains(&(event.site.group, event.site.node))) {
             return;
         }

@@ -3,209 +3,12 @@
 //! before.
 #![cfg(madsim)]
 
+mod duties;
 mod members;
+mod story;
 
 use kv_client::api::ShardState;
-use sim_tests::sim::{invariants, ledger, ownership, trace};
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use world::Site;
-use world::observe;
-
-const FOLLOWER: u64 = 0;
-const LEADER: u64 = 3;
-
-/// An invented event: group, node, kind, fields.
-type Reported = (u64, u64, &'static str, Vec<(&'static str, u64)>);
-
-/// An event of group 1.
-fn event(node: u64, kind: &'static str, fields: &[(&'static str, u64)]) -> Reported {
-    (1, node, kind, fields.to_vec())
-}
-
-/// A node whose log names three voters.
-fn voters(node: u64) -> Reported {
-    event(node, "members", &[("voter", 1), ("voter", 2), ("voter", 3)])
-}
-
-/// A start whose recovery finds an empty log with this hard state.
-fn start(node: u64, boot: u64, (term, vote): (u64, u64), damaged: bool) -> [Reported; 3] {
-    let fields = [
-        ("boot", boot),
-        ("damaged", damaged.into()),
-        ("lost", 0),
-        ("abstains", damaged.into()),
-        ("last", 0),
-        ("term", term),
-        ("vote", vote),
-        ("base", 0),
-        ("base_term", 0),
-    ];
-    [
-        voters(node),
-        event(node, "start", &fields),
-        event(node, "started", &[]),
-    ]
-}
-
-fn write(node: u64, number: u64, term: u64, vote: u64) -> Reported {
-    event(
-        node,
-        "write",
-        &[("number", number), ("term", term), ("vote", vote)],
-    )
-}
-
-fn append(node: u64, term: u64, first: u64, last: u64, sum: u64) -> Reported {
-    let fields = [
-        ("term", term),
-        ("first", first),
-        ("last", last),
-        ("sum", sum),
-    ];
-    event(node, "append", &fields)
-}
-
-fn sync(node: u64, write: u64) -> Reported {
-    event(node, "sync", &[("write", write)])
-}
-
-fn role(node: u64, role: u64, term: u64, commit: u64) -> Reported {
-    event(
-        node,
-        "role",
-        &[("role", role), ("term", term), ("commit", commit)],
-    )
-}
-
-/// A node is elected: it and the next one vote for it, with their votes on disk.
-fn elected(node: u64, term: u64, commit: u64) -> Vec<Reported> {
-    let mut story = Vec::new();
-    for voter in [node, node % 3 + 1] {
-        let number = 50 + term;
-        let vote = event(voter, "vote", &[("to", node), ("term", term)]);
-        story.extend([write(voter, number, term, node), sync(voter, number), vote]);
-    }
-    story.push(role(node, LEADER, term, commit));
-    story
-}
-
-fn commit(node: u64, index: u64, term: u64, commit: u64) -> Reported {
-    let fields = [("index", index), ("term", term), ("commit", commit)];
-    event(node, "commit", &fields)
-}
-
-/// `state`: digest, log time, membership.
-fn apply(node: u64, index: u64, state: [u64; 3]) -> Reported {
-    let fields = [
-        ("index", index),
-        ("digest", state[0]),
-        ("time", state[1]),
-        ("membership", state[2]),
-        ("durable", 0),
-    ];
-    event(node, "apply", &fields)
-}
-
-fn ack(node: u64, to: u64, term: u64, index: u64) -> Reported {
-    event(node, "ack", &[("to", to), ("term", term), ("index", index)])
-}
-
-/// Three members start with empty logs. Then these get entry 1 of term 1, synced.
-fn group(with_entry: &[u64]) -> Vec<Reported> {
-    let mut story: Vec<Reported> = (1..=3).flat_map(|n| start(n, 1, (0, 0), false)).collect();
-    for node in with_entry {
-        story.extend([
-            write(*node, 1, 1, 1),
-            append(*node, 1, 1, 1, 7),
-            sync(*node, 1),
-        ]);
-    }
-    story
-}
-
-fn open(group: u64, session: u64, index: u64) -> Reported {
-    let fields = [("shard", 0), ("session", session), ("index", index)];
-    (group, 1, "open", fields.into())
-}
-
-fn serve(group: u64, index: u64, session: u64, seq: u64, incarnation: u64) -> Reported {
-    let fields = [
-        ("shard", 0),
-        ("index", index),
-        ("session", session),
-        ("seq", seq),
-        ("incarnation", incarnation),
-    ];
-    (group, 1, "serve", fields.into())
-}
-
-fn owner(group: u64, index: u64, accepts: bool, incarnation: u64) -> Reported {
-    let fields = [
-        ("shard", 0),
-        ("index", index),
-        ("accepts", accepts.into()),
-        ("incarnation", incarnation),
-    ];
-    (group, 1, "ownership", fields.into())
-}
-
-fn enter(config: u64, index: u64) -> Reported {
-    event(1, "enter", &[("config", config), ("index", index)])
-}
-
-/// Reports the events of a story. Returns where it was refused, and the message.
-fn refused(strict: bool, story: &[Reported]) -> Option<(usize, String)> {
-    trace::start();
-    invariants::install();
-    ownership::install();
-    if strict {
-        ledger::strict();
-    }
-    for (at, (group, node, kind, fields)) in story.iter().enumerate() {
-        if *kind == "damage 2" {
-            ledger::damaged(1, 2);
-            continue;
-        }
-        let site = Site {
-            group: *group,
-            node: *node,
-        };
-        let tell = AssertUnwindSafe(|| observe(site, kind, fields));
-        if let Err(panic) = catch_unwind(tell) {
-            let words = panic.downcast_ref::<String>().cloned();
-            return Some((at, words.expect("a formatted message")));
-        }
-    }
-    None
-}
-
-/// Checks that the last event of the story, and no earlier one, breaks `invariant`.
-#[track_caller]
-fn breaks(invariant: &str, story: Vec<Reported>) {
-    breaks_when(false, invariant, story);
-}
-
-/// The same; with `strict` only the harness may damage disks.
-#[track_caller]
-fn breaks_when(strict: bool, invariant: &str, story: Vec<Reported>) {
-    let Some((at, why)) = refused(strict, &story) else {
-        panic!("no event breaks {invariant}");
-    };
-    assert!(why.starts_with(&format!("{invariant}: ")), "{why}");
-    assert_eq!(at, story.len() - 1, "too early: {why}");
-}
-
-/// The same, with the disk of member 2 damaged between the two parts.
-#[track_caller]
-fn breaks_after_damage(invariant: &str, before: Vec<Reported>, after: Vec<Reported>) {
-    let damaged = (0, 0, "damage 2", Vec::new());
-    breaks_when(true, invariant, with(with(before, [damaged]), after));
-}
-
-fn with(mut story: Vec<Reported>, end: impl IntoIterator<Item = Reported>) -> Vec<Reported> {
-    story.extend(end);
-    story
-}
+use story::*;
 
 #[test]
 fn a_story_without_fault_is_believed() {
@@ -412,9 +215,9 @@ fn i6_nothing_goes_back() {
             [apply(1, 2, [5, 5, 0]), apply(1, 1, [5, 5, 0])],
         ),
     );
-    // No member speaks of an earlier term than before.
+    // No member speaks of a term that it has left.
     let say = |term| event(1, "say", &[("to", 2), ("term", term)]);
-    let later = [write(1, 2, 2, 0), sync(1, 2), say(2), say(1)];
+    let later = [say(1), write(1, 2, 2, 0), say(1)];
     breaks("I6", with(group(&[1]), later));
     // A vote that was on disk survives a restart.
     let forgotten = [start(1, 2, (1, 2), false)].into_iter().flatten();
@@ -432,6 +235,28 @@ fn i7_what_was_synced_is_there() {
     let durable = event(1, "durable", &[("index", 1)]);
     let cut = event(1, "compact", &[("index", 2)]);
     breaks("I7", with(group(&[1]), [durable, cut]));
+    breaks(
+        "I7",
+        with(group(&[1]), [event(1, "purge", &[("index", 1)])]),
+    );
+}
+
+#[test]
+fn i7_a_shared_sync_has_all_its_writes() {
+    let shared = |vote, last| {
+        let fields = [
+            ("write", 3),
+            ("term", 2),
+            ("vote", vote),
+            ("last", last),
+            ("last_term", 1),
+        ];
+        let writes = [write(1, 2, 2, 0), append(1, 1, 2, 2, 8), write(1, 3, 2, 3)];
+        with(with(group(&[1]), writes), [event(1, "logged", &fields)])
+    };
+    holds(shared(3, 2));
+    breaks("I7", shared(0, 2));
+    breaks("I7", shared(3, 1));
 }
 
 #[test]
@@ -453,6 +278,18 @@ fn i9_once_and_in_order() {
     breaks("I9", with(opened(), [serve(1, 3, 1, 2, 1)]));
     let written = || with(opened(), [serve(1, 3, 1, 1, 1)]);
     breaks("I9", with(written(), [serve(1, 4, 1, 1, 1)]));
+}
+
+#[test]
+fn i9_the_controllers_make_a_change_once() {
+    let change = |node, index| {
+        let fields = [("session", 1), ("seq", 1), ("index", index)];
+        [
+            event(node, "change-request", &fields),
+            event(node, "change", &[]),
+        ]
+    };
+    breaks("I9", [change(1, 5), change(2, 5), change(1, 6)].concat());
 }
 
 #[test]
@@ -478,6 +315,21 @@ fn i11_one_owner() {
     let mut leaves = owner(1, 3, false, 1);
     leaves.3.push(("state", ShardState::Leaving as u64));
     breaks("I11", with(opened(), [enter(1, 3), leaves]));
+}
+
+/// A member that has not applied the arrival of a shard may still refuse it.
+#[test]
+fn i11_the_owner_serves() {
+    let refuses = |node| event(node, "wrong-group", &[("shard", 0)]);
+    breaks(
+        "I11",
+        vec![
+            owner(1, 1, true, 1),
+            apply(1, 1, [0; 3]),
+            refuses(2),
+            refuses(1),
+        ],
+    );
 }
 
 #[test]
@@ -538,9 +390,26 @@ fn i19_nobody_votes_with_a_hole() {
 }
 
 #[test]
+fn i19_abstention_lasts_until_the_hole_is_filled() {
+    let ends = |index| event(2, "abstained", &[("term", 1), ("index", index)]);
+    holds(with(group(&[2]), [ends(1)]));
+    breaks("I19", with(group(&[2]), [ends(2)]));
+    // Under a later leader only a synced entry of its term shows that.
+    let later = || with(group(&[2]), [write(2, 2, 2, 0), append(2, 2, 2, 2, 8)]);
+    holds(with(later(), [sync(2, 2), ends(9)]));
+    breaks("I19", with(later(), [ends(1)]));
+}
+
+#[test]
 fn i20_sizes_are_bounded() {
     breaks(
         "I20",
         vec![event(1, "sizes", &[("mail", 11), ("limit", 10)])],
     );
+}
+
+#[test]
+fn i30_a_key_is_gone_at_its_deadline() {
+    let found = |time| event(1, "deadline", &[("at", 100), ("time", time)]);
+    breaks("I30", vec![found(99), found(100)]);
 }

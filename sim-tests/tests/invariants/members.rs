@@ -1,6 +1,6 @@
 //! Stories about changes of the members and of the leader.
 
-use super::*;
+use crate::story::*;
 
 /// Voters, outgoing voters, learners.
 type Members = [&'static [u64]; 3];
@@ -8,11 +8,6 @@ type Members = [&'static [u64]; 3];
 const LEARNER: Members = [&[1, 2, 3], &[], &[4]];
 const JOINT: Members = [&[1, 2], &[1, 2, 3], &[]];
 const NEW: Members = [&[1, 2], &[], &[]];
-
-/// Node 1 leads term 1. Its first entry is not committed yet.
-fn new_leader() -> Vec<Reported> {
-    with(group(&[1, 2, 3]), elected(1, 1, 0))
-}
 
 /// Node 1 leads term 1, and has committed entry 1.
 fn led() -> Vec<Reported> {
@@ -41,11 +36,6 @@ fn committed(members: Members) -> Vec<Reported> {
         story.push(sync(node, 102));
     }
     with(story, [event(1, "counted", &[("commit", 2)])])
-}
-
-#[track_caller]
-fn holds(story: Vec<Reported>) {
-    assert_eq!(refused(false, &story), None);
 }
 
 #[test]

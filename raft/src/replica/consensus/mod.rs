@@ -24,9 +24,7 @@ use super::throttle::Throttle;
 use super::trace;
 use super::wire::unwrap;
 use crate::log::LogReader;
-use raft_protocol::{
-    Body, Core, Entry, Index, Input, Membership, Output, Payload, Role, Term, Write,
-};
+use raft_protocol::{Body, Core, Entry, Index, Input, Output, Payload, Role, Term, Write};
 use reads::refuse;
 use snapshots::Snapshots;
 use std::collections::{BTreeMap, VecDeque};
@@ -80,12 +78,8 @@ pub(super) struct Consensus {
     role: Role,
     /// See [`View::leads_from`].
     leads_from: Option<Index>,
-    abstains: bool,
     sizes: trace::SizeTrace,
-    /// The members that were last reported to the simulation's checkers.
-    traced: Membership,
-    /// The commit index at that time.
-    traced_commit: Index,
+    steps: trace::StepTrace,
 }
 
 impl Consensus {
@@ -98,7 +92,7 @@ impl Consensus {
         internal: mpsc::UnboundedReceiver<Internal>,
         applied: Index,
     ) -> Consensus {
-        let abstains = core.status().abstain.is_some();
+        let steps = trace::StepTrace::new(shared.site, &core);
         Consensus {
             shared,
             core,
@@ -124,10 +118,8 @@ impl Consensus {
             disk_checked: world::clock::now(),
             role: Role::Follower,
             leads_from: None,
-            abstains,
             sizes: trace::SizeTrace::default(),
-            traced: Membership::default(),
-            traced_commit: 0,
+            steps,
         }
     }
 
@@ -137,7 +129,7 @@ impl Consensus {
         let mut next_tick = world::clock::now() + tick;
         let mut events = Vec::new();
         self.follow_members();
-        trace::members(self.shared.site, &self.core, &mut self.traced);
+        self.steps.members(&self.core);
         loop {
             let shared = self.shared.clone();
             tokio::select! {
@@ -217,7 +209,6 @@ impl Consensus {
                         world::mark!("append: dropped unread, the log in memory is full");
                         continue;
                     }
-                    trace::receives(&self.core, &message);
                     self.step(Input::Receive { from, message });
                 }
             }
@@ -281,6 +272,7 @@ impl Consensus {
     }
 
     fn step(&mut self, input: Input) {
+        self.steps.input(&self.core, &self.shared.options, &input);
         let output = self.core.step(input);
         self.carry_out(output);
     }
@@ -288,13 +280,11 @@ impl Consensus {
     /// Does what the core asks for, in the order of the fields of [`Output`].
     fn carry_out(&mut self, output: Output) {
         let site = self.shared.site;
+        self.steps.output(&self.core, &output);
         if let Some(write) = output.write {
             self.write(write);
         }
-        self.traced_commit = trace::counted(site, &self.core, self.traced_commit);
-        trace::members(site, &self.core, &mut self.traced);
         for envelope in output.messages {
-            trace::to_non_voter(site, &self.core, &envelope);
             self.peers.push(envelope);
         }
         if let Some(index) = output.apply_through {
@@ -328,11 +318,6 @@ impl Consensus {
     }
 
     fn write(&mut self, write: Write) {
-        trace::write(self.shared.site, &write);
-        let abstains = write.hard_state.abstain.is_some();
-        if std::mem::replace(&mut self.abstains, abstains) && !abstains {
-            world::mark!("abstention: it ends");
-        }
         if let Some(meta) = &write.reset {
             // The snapshot covers the entries up to here, so they are not applied one by one.
             self.handed = self.handed.max(meta.index);

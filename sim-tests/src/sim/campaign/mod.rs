@@ -9,6 +9,7 @@ mod aim;
 mod cluster;
 pub mod damage;
 pub mod disk_filler;
+mod expiry;
 pub mod healing;
 pub mod liveness;
 pub mod machines;
@@ -190,6 +191,9 @@ async fn converge(
     liveness::quiet(&machines, &plan.options, &recorder).await;
     resting.write_once_more(id).await;
     configurations(&machines.cluster, &orders).await;
+    if plan.options.redis > 0 {
+        redis::expires(&machines, &plan.options, &recorder).await;
+    }
 }
 
 /// Joins group 1 when no group is a member: without an owner no shard can be read.

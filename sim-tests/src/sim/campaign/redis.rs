@@ -12,7 +12,7 @@ use crate::sim::kv_cluster::KvCluster;
 use crate::sim::recorder::{Recorder, token};
 use crate::sim::redis::{RecordingRedis, RedisPort};
 use bytes::Bytes;
-use ctrler_client::config::ShardId;
+use ctrler_client::config::{GroupId, ShardId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -67,7 +67,7 @@ async fn run(mut redis: RecordingRedis, options: Options, number: u64, stop: Arc
         if redis.unknown() >= MOST_UNKNOWN {
             let _ = redis.perform(&at, Call::Get).await;
         } else if random_u64().is_multiple_of(3) {
-            let at = format!("until-{}", random_u64() % EXPIRING);
+            let at = expiring_key(random_u64() % EXPIRING);
             expire(&mut redis, at.as_bytes(), expiring(number, count)).await;
         } else {
             match options.work {
@@ -85,6 +85,10 @@ async fn run(mut redis: RecordingRedis, options: Options, number: u64, stop: Arc
         }
         sleep(between(0, 2 * options.pause_ms)).await;
     }
+}
+
+fn expiring_key(n: u64) -> String {
+    format!("until-{n}")
 }
 
 fn mixed(client: u64, count: u64) -> Call {
@@ -164,12 +168,7 @@ fn expiring(client: u64, count: u64) -> Call {
 /// # Panics
 /// When a write is not answered in time. `id` is the invariant that is violated then.
 pub(super) async fn serves(machines: &Machines, recorder: &Recorder, shards: &[ShardId], id: &str) {
-    let well = machines
-        .all()
-        .into_iter()
-        .filter(|key| machines.serves(*key));
-    let servers = well.map(|key| machines.site(key));
-    let servers: Vec<_> = servers.filter(|(group, _)| *group > 0).collect();
+    let servers = well(machines);
     for (port, number) in [RedisPort::Cluster, RedisPort::Proxy]
         .into_iter()
         .zip(NUMBER..)
@@ -206,4 +205,28 @@ pub(super) async fn serves(machines: &Machines, recorder: &Recorder, shards: &[S
             short(&key)
         );
     }
+}
+
+/// Checks deadlines on the healed cluster (I30), in one of its shards.
+pub(super) async fn expires(machines: &Machines, options: &Options, recorder: &Recorder) {
+    let client = machines.cluster.redis_of(RedisPort::Proxy, &well(machines));
+    let mut redis = recorder.redis(client, NUMBER, true);
+    let shard = (random_u64() % u64::from(options.shards)) as ShardId;
+    super::expiry::deletes(machines, options, &mut redis, shard).await;
+    // For the history: a key that is still there has a deadline if it was given one.
+    for key in (0..EXPIRING).map(expiring_key) {
+        for call in [Call::Persist, Call::Get] {
+            let _ = redis.perform(key.as_bytes(), call).await;
+        }
+    }
+}
+
+/// The kv servers that are well: group and node.
+pub(super) fn well(machines: &Machines) -> Vec<(GroupId, u64)> {
+    let well = machines
+        .all()
+        .into_iter()
+        .filter(|key| machines.serves(*key));
+    let servers = well.map(|key| machines.site(key));
+    servers.filter(|(group, _)| *group > 0).collect()
 }

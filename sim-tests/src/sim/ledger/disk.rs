@@ -50,7 +50,7 @@ impl Group {
         let base = (get("base"), get("base_term"));
         let found = LogModel::new(get("term"), get("vote"), base);
         node.boot = get("boot");
-        (node.commit, node.applied, node.said) = (0, 0, 0);
+        (node.commit, node.applied) = (0, 0);
         (node.term, node.leads) = (found.term, false);
         node.found = Some((found, excuse));
     }
@@ -151,6 +151,22 @@ impl Group {
                 );
             }
         }
+    }
+
+    /// I7: writes that share a sync leave the log as they would one by one.
+    pub(super) fn logged(&self, group: u64, me: u64, event: &Event) {
+        let (node, through) = (&self.nodes[&me], field(event, "write"));
+        let mut log = node.synced.clone();
+        for write in node.pending.iter().filter(|w| w.number <= through) {
+            write.put(&mut log);
+        }
+        let expected = [log.term, log.vote, log.last(), log.last_term()];
+        let found = ["term", "vote", "last", "last_term"].map(|name| field(event, name));
+        assert!(
+            found == expected,
+            "I7: {group}/{me}: after write {through} its disk has (term, vote, last index, its term) \
+             {found:?} instead of {expected:?}"
+        );
     }
 
     pub(super) fn sync(&mut self, group: u64, me: u64, through: u64) {

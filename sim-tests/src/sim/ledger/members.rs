@@ -33,6 +33,15 @@ impl Members {
         majority(&self.voters) && (self.outgoing.is_empty() || majority(&self.outgoing))
     }
 
+    /// Whether a node votes, and will when a change under way is over.
+    pub(super) fn stays_voter(&self, node: u64) -> bool {
+        self.voters.contains(&node)
+    }
+
+    pub(super) fn contains(&self, node: u64) -> bool {
+        self.stays_voter(node) || self.outgoing.contains(&node) || self.learners.contains(&node)
+    }
+
     /// Whether `leader` may append `next` after these. Voters change only by a joint membership,
     /// and only one of the new voters ends that.
     fn may_become(&self, next: &Members, leader: u64) -> bool {

@@ -4,15 +4,13 @@ use super::{Group, TOUCHED};
 use crate::sim::log_model::LogModel;
 
 impl Group {
-    /// I6: no member speaks of a term after it has spoken of a later one.
+    /// I6: no member speaks of a term that it has left. Its log may have changed since.
     pub(super) fn said(&mut self, group: u64, me: u64, term: u64) {
-        let node = self.nodes.entry(me).or_default();
+        let present = self.nodes.entry(me).or_default().memory.term;
         assert!(
-            term >= node.said,
-            "I6: {group}/{me} speaks of term {term} after it spoke of term {}",
-            node.said
+            term >= present,
+            "I6: {group}/{me} speaks of term {term} in term {present}"
         );
-        node.said = term;
     }
 
     /// I1: a member that gave its vote gives it again when it is asked again, since its answer may
@@ -92,6 +90,26 @@ impl Group {
                 "I2: {group}/{me} acknowledged {index} to {group}/{to}, which has another entry there"
             );
         }
+    }
+
+    /// I19: a member that lost entries through `index` in `term` votes again only when it has as
+    /// many from the same leader, or an entry that a later leader has appended.
+    pub(super) fn abstained(&self, group: u64, me: u64, term: u64, index: u64) {
+        let node = &self.nodes[&me];
+        // A snapshot that is being installed counts: every vote waits for that write.
+        let resets = node.pending.iter().filter_map(|write| write.reset);
+        let synced = (node.synced.last(), node.synced.last_term());
+        let mut ends = resets.chain([synced]);
+        let present = node.memory.term;
+        assert!(
+            ends.any(|(last, of)| if present > term {
+                of == present
+            } else {
+                last >= index
+            }),
+            "I19: {group}/{me} lost entries through {index} in term {term}, and may vote again in \
+             term {present} with a log that ends at (index, term) {synced:?}"
+        );
     }
 
     /// I19: voters decide what is in the next leader's log, so a voter must hold all that it helped

@@ -1,0 +1,170 @@
+//! Reports the steps of the core: what goes in, and what it changes.
+
+use super::{matches, member_fields, write};
+use crate::replica::Options;
+use raft_protocol::{
+    Abstain, Core, Envelope, Index, Input, Membership, Message, NodeId, Output, Role, Term,
+};
+use world::observe::LISTENING;
+use world::{Site, observe};
+
+/// A request for a vote or a pre-vote.
+struct Request {
+    from: NodeId,
+    term: Term,
+    /// Term and index of the candidate's last entry.
+    last: (Term, Index),
+    pre_vote: bool,
+    transfer: bool,
+}
+
+/// Remembers what was reported, so that only changes are.
+pub(in crate::replica) struct StepTrace {
+    site: Site,
+    /// The input of the present step, if it is such a request.
+    request: Option<Request>,
+    members: Membership,
+    commit: Index,
+    transfer: Option<NodeId>,
+    abstain: Option<Abstain>,
+}
+
+impl StepTrace {
+    pub(in crate::replica) fn new(site: Site, core: &Core) -> StepTrace {
+        StepTrace {
+            site,
+            request: None,
+            members: Membership::default(),
+            commit: 0,
+            transfer: None,
+            abstain: core.status().abstain,
+        }
+    }
+
+    /// Call this before a step that takes a tick or a message.
+    pub(in crate::replica) fn input(&mut self, core: &Core, options: &Options, input: &Input) {
+        match input {
+            Input::Tick if LISTENING => self.tick(core, options),
+            Input::Receive { from, message } if LISTENING => self.receives(core, *from, message),
+            _ => {}
+        }
+    }
+
+    /// Call this after every step, before its output is carried out.
+    pub(in crate::replica) fn output(&mut self, core: &Core, output: &Output) {
+        if !LISTENING {
+            return;
+        }
+        let (site, facts) = (self.site, core.facts());
+        if let Some(request) = self.request.take() {
+            request.report(site, core, output);
+        }
+        if std::mem::replace(&mut self.transfer, facts.transfer) != facts.transfer {
+            observe(site, "transfer", &[("to", facts.transfer.unwrap_or(0))]);
+        }
+        if let Some(written) = &output.write {
+            write(site, written);
+        }
+        if let Some(abstain) = self.abstain.take_if(|_| !facts.abstains) {
+            world::mark!("abstention: it ends");
+            let fields = [("term", abstain.term), ("index", abstain.index)];
+            observe(site, "abstained", &fields);
+        }
+        // Before the members: those that this step has put in force did not count yet.
+        let before = std::mem::replace(&mut self.commit, facts.commit);
+        if facts.role == Role::Leader && facts.commit > before {
+            observe(site, "counted", &[("commit", facts.commit)]);
+        }
+        self.members(core);
+        for envelope in &output.messages {
+            self.sends(core, envelope);
+        }
+    }
+
+    /// The members in force by this node's log, if they have changed.
+    pub(in crate::replica) fn members(&mut self, core: &Core) {
+        if LISTENING && self.members != *core.membership() {
+            self.members.clone_from(core.membership());
+            observe(self.site, "members", &member_fields(&self.members));
+        }
+    }
+
+    fn tick(&self, core: &Core, options: &Options) {
+        let facts = core.facts();
+        if facts.commit < facts.last {
+            matches(self.site, &core.status());
+        }
+        let fields = [
+            ("election", options.election_ticks.into()),
+            ("heartbeat", options.heartbeat_ticks.into()),
+        ];
+        observe(self.site, "tick", &fields);
+    }
+
+    fn receives(&mut self, core: &Core, from: NodeId, message: &Message) {
+        if matches!(message, Message::Append { prev_index, .. } if *prev_index < core.base().index)
+        {
+            world::mark!("append: begins below what is compacted");
+        }
+        match *message {
+            Message::Heartbeat { term, .. } => observe(self.site, "heartbeat", &[("term", term)]),
+            Message::PreVote {
+                term,
+                last_index,
+                last_term,
+            }
+            | Message::Vote {
+                term,
+                last_index,
+                last_term,
+                ..
+            } => {
+                self.request = Some(Request {
+                    from,
+                    term,
+                    last: (last_term, last_index),
+                    pre_vote: matches!(message, Message::PreVote { .. }),
+                    transfer: matches!(message, Message::Vote { transfer: true, .. }),
+                });
+            }
+            _ => {}
+        }
+    }
+
+    fn sends(&self, core: &Core, Envelope { to, message }: &Envelope) {
+        match message {
+            Message::PreVote { .. } => observe(self.site, "pre-vote", &[("to", *to)]),
+            Message::Append { entries, .. } if !core.membership().is_voter(*to) => {
+                if let Some(last) = entries.last() {
+                    let fields = [("to", *to), ("index", last.index)];
+                    observe(self.site, "to-non-voter", &fields);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Request {
+    /// The request, and what the core has decided. The reply may still wait for a sync.
+    fn report(&self, site: Site, core: &Core, output: &Output) {
+        let facts = core.facts();
+        let reply = output.messages.iter().find(|e| e.to == self.from);
+        let granted = match reply.map(|e| &e.message) {
+            Some(Message::PreVoteReply { granted, .. }) => *granted,
+            _ => !self.pre_vote && (facts.term, facts.vote) == (self.term, Some(self.from)),
+        };
+        let fields = [
+            ("from", self.from),
+            ("term", self.term),
+            ("last_term", self.last.0),
+            ("last", self.last.1),
+            ("pre_vote", self.pre_vote.into()),
+            ("transfer", self.transfer.into()),
+            ("abstains", (facts.abstains || !facts.bootstrapped).into()),
+            ("granted", granted.into()),
+            ("replied", reply.is_some().into()),
+        ];
+        observe(site, "vote-request", &fields);
+    }
+}

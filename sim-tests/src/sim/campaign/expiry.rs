@@ -1,0 +1,81 @@
+//! I30 on the healed cluster: a key that nobody asks for is deleted at its deadline.
+//!
+//! The histories cannot show that. Under faults a key may live for any time beyond its deadline.
+
+use super::machines::Machines;
+use crate::campaign::plan::Options;
+use crate::history::Call;
+use crate::sim::redis::RecordingRedis;
+use ctrler_client::config::ShardId;
+use raft::protocol::Role;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Life of the key, ms. An idle leader must advance the log time once per second of it.
+const LIFE_MS: u64 = 2500;
+/// Limit for the whole check.
+const LIMIT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(200);
+
+/// Sets a key of this shard with a deadline, and waits until the shard is as small as before.
+///
+/// # Panics
+/// When that does not happen in time, or the log time stood still until then.
+pub(super) async fn deletes(
+    machines: &Machines,
+    options: &Options,
+    redis: &mut RecordingRedis,
+    shard: ShardId,
+) {
+    let key = machines.cluster.key_of(shard, 2);
+    let entries = timeout(LIMIT, async {
+        let before = owner(machines, shard).await;
+        while redis
+            .perform(&key, Call::PutFor("brief".into(), LIFE_MS))
+            .await
+            .is_err()
+        {
+            sleep(POLL).await;
+        }
+        sleep(Duration::from_millis(LIFE_MS)).await;
+        loop {
+            sleep(POLL).await;
+            let after = owner(machines, shard).await;
+            if after.keys <= before.keys && after.applied > before.applied {
+                return after.applied - before.applied;
+            }
+        }
+    });
+    let Ok(entries) = entries.await else {
+        panic!("I30: shard {shard} still has a key {LIMIT:?} after it was set for {LIFE_MS} ms");
+    };
+    // One entry sets the key, and one deletes it. A disk that stalls may leave no time for more.
+    assert!(
+        entries > 2 || options.stall_ppm > 0,
+        "I30: the log time of shard {shard} stood still for {LIFE_MS} ms: after a change of leader \
+         its keys would live that much longer"
+    );
+}
+
+/// What the leader of a shard's group reports.
+struct Owner {
+    keys: u64,
+    applied: u64,
+}
+
+/// Waits for a leader that has the shard, and has applied its whole log.
+async fn owner(machines: &Machines, shard: ShardId) -> Owner {
+    loop {
+        for (group, node) in super::redis::well(machines) {
+            if let Some(page) = machines.cluster.status(group, node).await
+                && page.replica.role == Role::Leader
+                && page.replica.applied == page.replica.last
+                && let Some(held) = page.shards.iter().find(|held| held.shard == shard)
+            {
+                let (keys, applied) = (held.keys, page.replica.applied);
+                return Owner { keys, applied };
+            }
+        }
+        sleep(POLL).await;
+    }
+}

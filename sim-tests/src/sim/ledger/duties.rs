@@ -1,0 +1,135 @@
+//! I29: no member delays its group.
+//!
+//! Raft recovers from most omissions with the next timeout, so a check that the cluster converges
+//! does not see them. Here each member is judged by its own ticks. The rules therefore hold under
+//! every fault: a paused process, or one with a slow clock, has fewer ticks.
+//!
+//! - A pre-candidate repeats its requests (§5.1).
+//! - A leader commits what it knows a quorum to have (figure 2).
+//! - A leader that hands over appends nothing, and gives up after an election timeout
+//!   (thesis §3.10).
+//! - A leader whose disk completes no write steps down.
+
+use super::Node;
+use crate::sim::trace::field;
+use raft::protocol::Role;
+use std::collections::BTreeMap;
+use world::Site;
+use world::observe::Event;
+
+/// Election timeouts that a leader may lead with a disk that hangs: ten, counted from the first
+/// whole one.
+const HUNG_TIMEOUTS: u64 = 11;
+
+/// What is known of a member since its last start. Times are numbers of its ticks.
+#[derive(Default)]
+pub(super) struct Duties {
+    now: u64,
+    /// The shortest election timeout.
+    election: u64,
+    pub(super) knows_leader: bool,
+    /// Term and time of the newest heartbeat.
+    heartbeat: Option<(u64, u64)>,
+    /// As pre-candidate: when it last sent a request, or granted one.
+    asked: Option<u64>,
+    /// As leader: when the transfer under way began.
+    transfer: Option<u64>,
+    /// As leader: for how long writes have waited without a sync.
+    hung: u64,
+    /// As leader: the match indices that it has just reported.
+    matched: BTreeMap<u64, u64>,
+    /// The last entry that it wrote to change the members.
+    change: u64,
+}
+
+impl Duties {
+    /// Whether a heartbeat of this term came within the shortest election timeout.
+    pub(super) fn hears_leader_of(&self, term: u64) -> bool {
+        self.heartbeat
+            .is_some_and(|(of, at)| of == term && self.now - at < self.election)
+    }
+
+    pub(super) fn is_pre_candidate(&self) -> bool {
+        self.asked.is_some()
+    }
+}
+
+impl Node {
+    /// Judges an event that the rest of the ledger has taken in.
+    pub(super) fn does_its_duties(&mut self, event: &Event) {
+        let Site { group, node: me } = event.site;
+        let get = |name| field(event, name);
+        let (now, duties) = (self.duties.now, &mut self.duties);
+        match event.kind {
+            "start" => *duties = Duties::default(),
+            "role" => {
+                duties.knows_leader = get("leader") != 0;
+                duties.asked = (get("role") == Role::PreCandidate as u64).then_some(now);
+            }
+            "heartbeat" => duties.heartbeat = duties.heartbeat.max(Some((get("term"), now))),
+            "pre-vote" => duties.asked = duties.asked.and(Some(now)),
+            "vote-request" if get("granted") == 1 => duties.asked = duties.asked.and(Some(now)),
+            "transfer" if get("to") == 0 => duties.transfer = None,
+            "transfer" => duties.transfer = duties.transfer.or(Some(now)),
+            "append" => assert!(
+                duties.transfer.is_none(),
+                "I29: {group}/{me} appends entry {} while it hands over",
+                get("first")
+            ),
+            "membership" => duties.change = get("index"),
+            "sync" => duties.hung = 0,
+            "match" => drop(duties.matched.insert(get("follower"), get("index"))),
+            "commit" => self.has_counted(group, me),
+            "tick" => {
+                duties.election = get("election");
+                self.has_counted(group, me);
+                self.tick(group, me, get("heartbeat"));
+            }
+            _ => {}
+        }
+    }
+
+    fn tick(&mut self, group: u64, me: u64, heartbeat: u64) {
+        let duties = &mut self.duties;
+        let since = |time: Option<u64>| time.map_or(0, |time| duties.now - time);
+        assert!(
+            since(duties.asked) <= 2 * heartbeat,
+            "I29: {group}/{me} has not repeated its pre-vote for {} ticks",
+            since(duties.asked)
+        );
+        // A leader that leaves the group begins the next transfer at once.
+        assert!(
+            since(duties.transfer) <= duties.election || !self.members.stays_voter(me),
+            "I29: {group}/{me} hands over for longer than an election timeout"
+        );
+        assert!(
+            duties.hung <= HUNG_TIMEOUTS * duties.election,
+            "I29: {group}/{me} leads, and its disk has completed no write for {} ticks",
+            duties.hung
+        );
+        duties.now += 1;
+        duties.hung = match self.leads && !self.pending.is_empty() {
+            true => duties.hung + 1,
+            false => 0,
+        };
+    }
+
+    /// By its own match indices, no quorum has an entry of its term that is not committed.
+    fn has_counted(&mut self, group: u64, me: u64) {
+        let mut matched = std::mem::take(&mut self.duties.matched);
+        // It counts by new members at the latest when it has synced them.
+        if !self.leads || self.duties.change > self.synced.last() {
+            return;
+        }
+        matched.insert(me, self.synced.last());
+        for index in matched.values().filter(|index| **index > self.commit) {
+            let holders = matched.iter().filter(|(_, other)| *other >= index);
+            let holders = holders.map(|(node, _)| *node).collect();
+            assert!(
+                self.memory.term_at(*index) != Some(self.term) || !self.is_quorum(&holders),
+                "I29: {group}/{me} knows that {holders:?} have entry {index}, and commits only {}",
+                self.commit
+            );
+        }
+    }
+}

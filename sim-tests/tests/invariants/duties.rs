@@ -1,0 +1,88 @@
+//! Stories about requests for votes, and about members that delay their group.
+
+use crate::story::*;
+
+const ELECTION: usize = 10;
+
+/// Ticks of node 1, which sends heartbeats at every one.
+fn ticks(count: usize) -> Vec<Reported> {
+    let fields = [("election", ELECTION as u64), ("heartbeat", 1)];
+    vec![event(1, "tick", &fields); count]
+}
+
+/// Node 1 decides on a request of node 2 for term 2. `last`: term and index at the end of that
+/// node's log. `set`: the flags that are true.
+fn request(last: (u64, u64), set: &[&str]) -> [Reported; 1] {
+    let mut fields = vec![
+        ("from", 2),
+        ("term", 2),
+        ("last_term", last.0),
+        ("last", last.1),
+    ];
+    let flags = ["pre_vote", "transfer", "abstains", "granted", "replied"];
+    fields.extend(flags.map(|flag| (flag, set.contains(&flag).into())));
+    [event(1, "vote-request", &fields)]
+}
+
+#[test]
+fn i3_a_vote_is_for_a_log_that_is_up_to_date() {
+    holds(with(group(&[1]), request((1, 1), &["granted"])));
+    breaks("I3", with(group(&[1]), request((0, 9), &["granted"])));
+}
+
+#[test]
+fn i29_nobody_helps_to_depose_a_live_leader() {
+    let heard = |ago| {
+        let heartbeat = event(1, "heartbeat", &[("term", 1)]);
+        with(with(group(&[1]), [heartbeat]), ticks(ago))
+    };
+    let granted = || request((1, 1), &["granted"]);
+    holds(with(heard(ELECTION), granted()));
+    holds(with(heard(0), request((1, 1), &["granted", "transfer"])));
+    breaks("I29", with(heard(ELECTION - 1), granted()));
+    breaks("I29", with(new_leader(), granted()));
+}
+
+#[test]
+fn i29_a_refusal_has_a_reason_and_is_sent() {
+    holds(with(group(&[1]), request((1, 1), &["abstains"])));
+    breaks("I29", with(group(&[1]), request((1, 1), &[])));
+    holds(with(new_leader(), request((1, 1), &[])));
+    breaks("I29", with(new_leader(), request((1, 1), &["transfer"])));
+    holds(with(group(&[1]), request((0, 0), &["pre_vote", "replied"])));
+    breaks("I29", with(group(&[1]), request((0, 0), &["pre_vote"])));
+}
+
+#[test]
+fn i29_a_pre_candidate_asks_again() {
+    let stands = with(group(&[]), [role(1, PRE_CANDIDATE, 0, 0)]);
+    let asks = vec![event(1, "pre-vote", &[("to", 2)])];
+    breaks("I29", [stands, ticks(3), asks, ticks(4)].concat());
+}
+
+#[test]
+fn i29_a_leader_commits_what_a_quorum_has() {
+    let matched = |index| vec![event(1, "match", &[("follower", 2), ("index", index)])];
+    breaks(
+        "I29",
+        [new_leader(), matched(0), ticks(1), matched(1), ticks(1)].concat(),
+    );
+}
+
+#[test]
+fn i29_a_transfer_is_short_and_the_log_rests() {
+    let transfer = |to| vec![event(1, "transfer", &[("to", to)])];
+    let entry = || vec![write(1, 99, 1, 1), append(1, 1, 2, 2, 8)];
+    holds([new_leader(), transfer(2), transfer(0), entry()].concat());
+    breaks("I29", [new_leader(), transfer(2), entry()].concat());
+    // The next target does not get a timeout of its own.
+    let first = [new_leader(), transfer(2), ticks(ELECTION)].concat();
+    breaks("I29", [first, transfer(3), ticks(2)].concat());
+}
+
+#[test]
+fn i29_a_leader_whose_disk_hangs_steps_down() {
+    let writes = with(new_leader(), [write(1, 98, 1, 1), write(1, 99, 1, 1)]);
+    let slow = with(with(writes, ticks(11 * ELECTION)), [sync(1, 98)]);
+    breaks("I29", with(slow, ticks(11 * ELECTION + 2)));
+}
