@@ -27,8 +27,8 @@
 //!   write.
 //! - I11: a shard has one owner, who serves it. Checked by [`super::ownership`] at every change,
 //!   write, read and refusal.
-//! - I12: the shards partition the keys. Checked by [`super::campaign::liveness`], when the cluster
-//!   is quiet.
+//! - I12: the shards partition the keys. Checked by [`super::ownership`] whenever a copy is given
+//!   up, and by [`super::campaign::liveness`], when the cluster is quiet.
 //! - I13: a copy that was handed off is never served again. Checked by [`super::ownership`] at
 //!   every change, write and read.
 //! - I14: the old copy of a moved shard is deleted. Checked by [`super::campaign::liveness`], when
@@ -37,7 +37,7 @@
 //!   entry into a configuration.
 //! - I16: nothing is promised before its sync. Checked by [`super::ledger`] at every vote,
 //!   acknowledgement and message that reveals a term, and whenever an entry is handed to the state
-//!   machine, hence for every reply.
+//!   machine, hence for every reply. The campaign also asks the disks whether a sync took place.
 //! - I17: a healed cluster converges in bounded time. Checked by [`super::campaign::liveness`].
 //! - I18: so does a cluster of which only a quorum of each group is healed. Checked by
 //!   [`super::campaign::liveness`].

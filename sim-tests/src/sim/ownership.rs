@@ -4,6 +4,7 @@
 //! - I11: no shard is accepted by two groups, and no group reads or writes a shard that it does not
 //!   accept, or refuses one that it does. A shard that is to leave is served until its new owner
 //!   asks for it.
+//! - I12: no group gives up its copy of a shard before a newer one is served.
 //! - I13: a copy that was handed off is not served again. Copies that are served one after another
 //!   have ever higher incarnations, whichever groups hold them.
 //! - I15: a group enters configuration n + 1 after n.
@@ -79,6 +80,13 @@ impl Owners {
             assert!(
                 field(event, "state") != ShardState::Leaving as u64,
                 "I11: group {group} stops serving shard {shard} before its new owner asks for it"
+            );
+        }
+        if field(event, "state") == ShardState::Absent as u64 {
+            let newest = self.newest.get(&shard).map(|(incarnation, _)| *incarnation);
+            assert!(
+                newest > changes.last().map(|last| last.incarnation),
+                "I12: group {group} gives up shard {shard}, and no other group has all of it"
             );
         }
         changes.push(change);

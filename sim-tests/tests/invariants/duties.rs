@@ -10,6 +10,12 @@ fn ticks(count: usize) -> Vec<Reported> {
     vec![event(1, "tick", &fields); count]
 }
 
+/// The same, and node 2 answers before each.
+fn answered_ticks(count: usize) -> Vec<Reported> {
+    let answered = |tick| [event(1, "reply", &[("from", 2)]), tick];
+    ticks(count).into_iter().flat_map(answered).collect()
+}
+
 /// Node 1 decides on a request of node 2 for term 2. `last`: term and index at the end of that
 /// node's log. `set`: the flags that are true.
 fn request(last: (u64, u64), set: &[&str]) -> [Reported; 1] {
@@ -83,6 +89,12 @@ fn i29_a_transfer_is_short_and_the_log_rests() {
 #[test]
 fn i29_a_leader_whose_disk_hangs_steps_down() {
     let writes = with(new_leader(), [write(1, 98, 1, 1), write(1, 99, 1, 1)]);
-    let slow = with(with(writes, ticks(11 * ELECTION)), [sync(1, 98)]);
-    breaks("I29", with(slow, ticks(11 * ELECTION + 2)));
+    let slow = with(with(writes, answered_ticks(11 * ELECTION)), [sync(1, 98)]);
+    breaks("I29", with(slow, answered_ticks(11 * ELECTION + 2)));
+}
+
+#[test]
+fn i29_a_leader_that_nobody_answers_steps_down() {
+    let heard = with(new_leader(), answered_ticks(3 * ELECTION));
+    breaks("I29", with(heard, ticks(2 * ELECTION + 1)));
 }

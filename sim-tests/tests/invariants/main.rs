@@ -93,6 +93,11 @@ fn i2_logs_match() {
             .chain([ack(2, 1, 2, 1)]),
         ),
     );
+    // An entry is replaced by itself.
+    breaks(
+        "I2",
+        with(group(&[1]), [write(1, 2, 1, 1), append(1, 1, 1, 1, 7)]),
+    );
     // A log has a gap.
     breaks(
         "I2",
@@ -312,8 +317,7 @@ fn i11_one_owner() {
     let given = [owner(1, 3, false, 1), serve(1, 4, 1, 1, 1)];
     breaks("I11", with(opened(), given));
     // The old owner stops serving as soon as it enters the configuration.
-    let mut leaves = owner(1, 3, false, 1);
-    leaves.3.push(("state", ShardState::Leaving as u64));
+    let leaves = owner(1, 3, false, 1);
     breaks("I11", with(opened(), [enter(1, 3), leaves]));
 }
 
@@ -330,6 +334,22 @@ fn i11_the_owner_serves() {
             refuses(1),
         ],
     );
+}
+
+#[test]
+fn i12_the_only_whole_copy_is_kept() {
+    let released = |new_owner| {
+        let frozen = vec![owner(1, 1, true, 1), owner(1, 2, false, 1)];
+        with(
+            frozen,
+            [
+                shard(2, 1, new_owner, 2),
+                shard(1, 3, ShardState::Absent, 0),
+            ],
+        )
+    };
+    holds(released(ShardState::Serving));
+    breaks("I12", released(ShardState::Arriving));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Invented events, and how a story of them is told to the checks.
 
+use kv_client::api::ShardState;
 use sim_tests::sim::{invariants, ledger, ownership, trace};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use world::Site;
@@ -145,7 +146,18 @@ pub fn serve(group: u64, index: u64, session: u64, seq: u64, incarnation: u64) -
 }
 
 pub fn owner(group: u64, index: u64, accepts: bool, incarnation: u64) -> Reported {
+    let state = if accepts {
+        ShardState::Serving
+    } else {
+        ShardState::Leaving
+    };
+    shard(group, index, state, incarnation)
+}
+
+pub fn shard(group: u64, index: u64, state: ShardState, incarnation: u64) -> Reported {
+    let accepts = state == ShardState::Serving;
     let fields = [
+        ("state", state as u64),
         ("shard", 0),
         ("index", index),
         ("accepts", accepts.into()),

@@ -108,6 +108,9 @@ impl StepTrace {
         }
         match *message {
             Message::Heartbeat { term, .. } => observe(self.site, "heartbeat", &[("term", term)]),
+            Message::AppendReply { .. } | Message::HeartbeatReply { .. } => {
+                observe(self.site, "reply", &[("from", from)]);
+            }
             Message::PreVote {
                 term,
                 last_index,

@@ -20,6 +20,7 @@ mod observed;
 mod orders;
 mod redis;
 mod rows;
+mod synced;
 mod traffic;
 pub mod view;
 pub mod work;
@@ -132,6 +133,7 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     network::install();
     world::clock::inject::clear();
     let machines = Machines::new(cluster.clone(), options.groups);
+    synced::install(&machines);
     let servers = machines.all().into_iter().map(|key| {
         let (group, node) = machines.site(key);
         let name = cluster.nodes.name(key);

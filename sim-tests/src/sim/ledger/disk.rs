@@ -93,6 +93,11 @@ impl Group {
             }
             ("append", Some(write)) => {
                 let (term, first, last) = run(event);
+                // §5.3: only a conflict removes entries. Those behind may be acknowledged.
+                assert!(
+                    node.memory.term_at(first) != Some(term),
+                    "I2: {group}/{me} cuts its log at {first}, where there is no conflict"
+                );
                 write.runs.push((term, first, last));
                 if node.memory.append(term, first, last) {
                     world::mark!("log: a conflicting suffix is replaced");

@@ -8,7 +8,7 @@
 //! - A leader commits what it knows a quorum to have (figure 2).
 //! - A leader that hands over appends nothing, and gives up after an election timeout
 //!   (thesis §3.10).
-//! - A leader whose disk completes no write steps down.
+//! - A leader steps down when no quorum answers it (thesis §6.2), or its disk completes no write.
 
 use super::Node;
 use crate::sim::trace::field;
@@ -32,6 +32,10 @@ pub(super) struct Duties {
     heartbeat: Option<(u64, u64)>,
     /// As pre-candidate: when it last sent a request, or granted one.
     asked: Option<u64>,
+    /// When its role or the members last changed.
+    changed: u64,
+    /// When each follower last answered.
+    replies: BTreeMap<u64, u64>,
     /// As leader: when the transfer under way began.
     transfer: Option<u64>,
     /// As leader: for how long writes have waited without a sync.
@@ -39,7 +43,7 @@ pub(super) struct Duties {
     /// As leader: the match indices that it has just reported.
     matched: BTreeMap<u64, u64>,
     /// The last entry that it wrote to change the members.
-    change: u64,
+    membership_index: u64,
 }
 
 impl Duties {
@@ -63,10 +67,13 @@ impl Node {
         match event.kind {
             "start" => *duties = Duties::default(),
             "role" => {
+                duties.changed = now;
                 duties.knows_leader = get("leader") != 0;
                 duties.asked = (get("role") == Role::PreCandidate as u64).then_some(now);
             }
             "heartbeat" => duties.heartbeat = duties.heartbeat.max(Some((get("term"), now))),
+            "members" => duties.changed = now,
+            "reply" => drop(duties.replies.insert(get("from"), now)),
             "pre-vote" => duties.asked = duties.asked.and(Some(now)),
             "vote-request" if get("granted") == 1 => duties.asked = duties.asked.and(Some(now)),
             "transfer" if get("to") == 0 => duties.transfer = None,
@@ -76,13 +83,14 @@ impl Node {
                 "I29: {group}/{me} appends entry {} while it hands over",
                 get("first")
             ),
-            "membership" => duties.change = get("index"),
+            "membership" => duties.membership_index = get("index"),
             "sync" => duties.hung = 0,
             "match" => drop(duties.matched.insert(get("follower"), get("index"))),
             "commit" => self.has_counted(group, me),
             "tick" => {
                 duties.election = get("election");
                 self.has_counted(group, me);
+                self.hears_quorum(group, me);
                 self.tick(group, me, get("heartbeat"));
             }
             _ => {}
@@ -114,11 +122,26 @@ impl Node {
         };
     }
 
+    /// Once per election timeout a leader looks back by one, so it may lead unheard for two.
+    fn hears_quorum(&self, group: u64, me: u64) {
+        let duties = &self.duties;
+        let is_recent = |time: u64| duties.now - time <= 2 * duties.election;
+        if !self.leads || is_recent(duties.changed) {
+            return;
+        }
+        let heard = duties.replies.iter().filter(|(_, time)| is_recent(**time));
+        let heard = heard.map(|(node, _)| *node).chain([me]).collect();
+        assert!(
+            self.is_quorum(&heard),
+            "I29: {group}/{me} leads, and has heard only {heard:?} for two election timeouts"
+        );
+    }
+
     /// By its own match indices, no quorum has an entry of its term that is not committed.
     fn has_counted(&mut self, group: u64, me: u64) {
         let mut matched = std::mem::take(&mut self.duties.matched);
         // It counts by new members at the latest when it has synced them.
-        if !self.leads || self.duties.change > self.synced.last() {
+        if !self.leads || self.duties.membership_index > self.synced.last() {
             return;
         }
         matched.insert(me, self.synced.last());

@@ -56,6 +56,10 @@ impl Inode {
         self.len
     }
 
+    pub(super) fn is_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
     /// Bytes of the disk's capacity that this file takes.
     pub(super) fn used(&self, sparse: bool) -> u64 {
         if !sparse {

@@ -230,6 +230,16 @@ impl SimDisk {
             .collect()
     }
 
+    /// Names of the files that were written since their last sync.
+    pub fn dirty_files(&self) -> Vec<String> {
+        let state = self.state();
+        let dirty = state
+            .names
+            .files()
+            .filter(|(_, file)| lock(file).is_dirty());
+        dirty.map(|(name, _)| name.clone()).collect()
+    }
+
     /// A file's contents, as its user would read them. `None` when there is no such file.
     pub fn read(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.state();
