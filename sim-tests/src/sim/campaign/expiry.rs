@@ -1,4 +1,4 @@
-//! I30 on the healed cluster: a key that nobody asks for is deleted at its deadline.
+//! I30 on the healed cluster: a key that nobody asks for is deleted after its deadline.
 //!
 //! The histories cannot show that. Under faults a key may live for any time beyond its deadline.
 
