@@ -13,7 +13,7 @@
 //!   When a member removes its state, a quorum of others has all that it had.
 //! - I6: term, vote, commit index, applied index, durable index, base, and the terms that messages
 //!   speak of never go back. Term and vote survive restarts.
-//! - I7: the log's files get what the core wrote, a restart finds what was synced, and the log
+//! - I7: each batch holds what the core wrote, a restart finds what was synced, and the log
 //!   begins at or below what the state holds durably.
 //! - I16: votes, acknowledgements, candidacies and every other message that reveals a term rest on
 //!   synced data.

@@ -23,6 +23,8 @@ const PERIODIC: [&str; 3] = ["tick", "heartbeat", "reply"];
 struct Trace {
     shown: bool,
     events: Vec<(u64, Event)>,
+    /// Time of the newest event, kept or not (µs).
+    last_us: u64,
     count: u64,
     digest: u64,
     whole: bool,
@@ -74,6 +76,7 @@ pub fn start() {
     world::clock::inject::clear();
     sink::listen(Some(Box::new(move |event| {
         let at = now_us();
+        trace.borrow_mut().last_us = at;
         if !PERIODIC.contains(&event.kind) {
             trace.borrow_mut().record(at, event.clone());
         }
@@ -152,7 +155,7 @@ pub fn events() -> Vec<(u64, Event)> {
 
 /// Time of the last event (µs). For a run that was aborted this is about its end.
 pub fn last_us() -> u64 {
-    TRACE.with(|t| t.borrow().borrow().events.last().map_or(0, |(at, _)| *at))
+    TRACE.with(|t| t.borrow().borrow().last_us)
 }
 
 /// The kept events as text, one line each.

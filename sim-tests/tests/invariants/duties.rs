@@ -1,6 +1,8 @@
 //! Stories about requests for votes, and about members that delay their group.
 
 use crate::story::*;
+use sim_tests::sim::trace;
+use std::time::Duration;
 
 const ELECTION: usize = 10;
 
@@ -97,4 +99,15 @@ fn i29_a_leader_whose_disk_hangs_steps_down() {
 fn i29_a_leader_that_nobody_answers_steps_down() {
     let heard = with(new_leader(), answered_ticks(3 * ELECTION));
     breaks("I29", with(heard, ticks(2 * ELECTION + 1)));
+}
+
+/// Ticks are not kept for the report, but a violation at one is shown at its time.
+#[test]
+fn a_tick_counts_as_the_last_event() {
+    madsim::runtime::Runtime::new().block_on(async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        holds(ticks(1));
+        assert!(trace::events().is_empty());
+        assert_eq!(trace::last_us(), trace::now_us());
+    });
 }

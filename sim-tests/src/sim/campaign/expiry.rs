@@ -47,7 +47,7 @@ pub(super) async fn deletes(
         }
     });
     let Ok(entries) = entries.await else {
-        panic!("I30: shard {shard} still has a key {LIMIT:?} after it was set for {LIFE_MS} ms");
+        panic!("I30: shard {shard}: a key for {LIFE_MS} ms was not set and deleted in {LIMIT:?}");
     };
     // One entry sets the key, and one deletes it. A disk that stalls may leave no time for more.
     assert!(
