@@ -100,6 +100,9 @@ fn command(what: &Build) -> Command {
         command.arg("--release");
         command.env("CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS", "true");
         command.env("CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS", "true");
+        // Optimising each executable as a whole would take minutes.
+        command.env("CARGO_PROFILE_RELEASE_LTO", "false");
+        command.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16");
     }
     for package in &what.packages {
         command.args(["--package", package]);
