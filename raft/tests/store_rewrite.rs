@@ -287,3 +287,46 @@ fn a_rewrite_that_gave_way_waits_for_rest() {
         );
     });
 }
+
+/// Lets a rewrite start, then overwrites all rows and flushes them. True if it did start.
+async fn churn(store: &mut Store) -> bool {
+    store.maybe_flush(false);
+    for key in (0..1000).map(u32::to_be_bytes) {
+        store.rows_mut().put(&key, &[7; 300]).unwrap();
+    }
+    step(store);
+    // A flush does not start during a rewrite.
+    let rewrites = !store.maybe_flush(false);
+    flush(store).await.unwrap();
+    rewrites
+}
+
+/// The number of flushes before the first rewrite of a store under [`churn`]. `event` happens after
+/// the tenth.
+async fn flushes_before_a_rewrite(event: fn(&mut Store)) -> Option<u32> {
+    let options = StoreOptions {
+        overlay_bytes: 430_000,
+        overlay_limit: 4 << 20,
+        ..eager()
+    };
+    let mut store = open_with(&sim_disk("a", 21), options).await;
+    for flushes in 0..50 {
+        if flushes == 10 {
+            event(&mut store);
+        }
+        if churn(&mut store).await {
+            return Some(flushes);
+        }
+    }
+    None
+}
+
+#[test]
+fn a_rewrite_that_the_load_would_undo_waits_for_rest_a_shortage_or_many_flushes() {
+    block_on_test(async {
+        let shortage = |store: &mut Store| store.spare_room(Shortage::Short);
+        assert_eq!(flushes_before_a_rewrite(Store::rest).await, Some(10));
+        assert_eq!(flushes_before_a_rewrite(shortage).await, Some(10));
+        assert_eq!(flushes_before_a_rewrite(|_| ()).await, Some(32));
+    });
+}

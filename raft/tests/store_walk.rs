@@ -110,7 +110,9 @@ impl Walk {
         }
         for _ in 0..1 + self.rng.below(4) {
             let key = self.key();
-            if self.rng.one_in(3) {
+            if self.rng.one_in(4) {
+                self.change_hot(key)?;
+            } else if self.rng.one_in(3) {
                 let was = self.model.rows.remove(&key).is_some();
                 assert_eq!(self.store.rows_mut().delete(&key)?, was);
             } else {
@@ -124,6 +126,18 @@ impl Walk {
         step(&mut self.store);
         self.model.remember(&self.store);
         self.count("apply");
+        Ok(())
+    }
+
+    fn change_hot(&mut self, key: Bytes) -> Result<(), StoreError> {
+        let (rows, was) = (self.store.rows_mut(), self.model.rows.remove(&key));
+        if self.rng.one_in(3) {
+            assert_eq!(rows.take_hot(&key)?.as_deref(), was.as_deref());
+        } else {
+            let value = self.rng.next_u64().to_be_bytes();
+            rows.put_hot(&key, &value)?;
+            self.model.rows.insert(key, Bytes::copy_from_slice(&value));
+        }
         Ok(())
     }
 

@@ -58,7 +58,7 @@ impl Shard {
         let executed = write::execute(rows, target, &mut self.counters, ops)?;
         *self.may_expire.get_mut() |= executed.expires;
         if self.counters != before {
-            rows.put(&keys::counters(shard), &self.counters.to_row())?;
+            rows.put_hot(&keys::counters(shard), &self.counters.to_row())?;
         }
         Ok(executed)
     }

@@ -9,7 +9,7 @@ use crate::machine::LogPosition;
 use crate::store::{Key, Rows, StoreError};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use world::codec::encode;
+use world::codec::{encode, with_encoded};
 
 /// Session rows read at a time while the cache is filled.
 const LOAD_ROWS: usize = 512;
@@ -178,10 +178,9 @@ impl Table {
             )));
         }
         self.forget_replies(rows, seq.session, &mut session, seq.acked)?;
-        // The number is new, so there is no row under this key: skip the lookup.
+        // The number is new, so there is no row under this key.
         let key = self.reply_key(seq.session, seq.seq);
-        let row = encode(&ReplyRow::V1(reply));
-        rows.known(&key, None).set(row);
+        with_encoded(&ReplyRow::V1(reply), |row| rows.create_hot(&key, row));
         session.last = seq.seq;
         session.bytes += reply.len() as u64;
         session.active_ms = signed(at.time_ms);
@@ -294,7 +293,7 @@ impl Table {
         let acked = acked.min(session.last);
         for seq in session.acked + 1..=acked {
             let key = self.reply_key(id, seq);
-            let Some(value) = rows.take(&key)? else {
+            let Some(value) = rows.take_hot(&key)? else {
                 return Err(rows.damaged(format_args!("no reply under {key:02x?}")));
             };
             let ReplyRow::V1(reply) = decode(rows, &key, &value)?;
@@ -328,7 +327,7 @@ impl Table {
         cache.bytes += session.bytes;
         cache.oldest_ms = cache.oldest_ms.min(session.active_ms);
         let row = SessionRow::V1(session);
-        rows.entry(&key)?.set(encode(&row));
+        with_encoded(&row, |row| rows.put_hot(&key, row))?;
         let SessionRow::V1(session) = row;
         if let Some(old) = cache.sessions.insert(id, session) {
             cache.bytes -= old.bytes;
@@ -372,9 +371,10 @@ impl Table {
     }
 
     fn key(&self, kind: u8, rest: &[u8]) -> Key {
-        let mut key = Key::from_slice(&self.prefix);
-        key.push(kind);
-        key.extend_from_slice(rest);
+        let at = self.prefix.len();
+        let mut key = Key::from_elem(kind, at + 1 + rest.len());
+        key[..at].copy_from_slice(&self.prefix);
+        key[at + 1..].copy_from_slice(rest);
         key
     }
 

@@ -19,6 +19,13 @@ const LEAST_REWRITE: u64 = 256 << 10;
 /// bytes, and copying it after every flush would cost more than it gains.
 const REWRITE_AFTER: u64 = 4;
 
+/// A state that is not much larger than the overlay is written anew by each flush of a full one.
+/// Then its file holds three versions of each page, and redb grows it by doubling. So three flushes
+/// after a rewrite it is up to this many times its live bytes again.
+const CHURN: u64 = 8;
+/// Such a file is rewritten only once in this many flushes of a full overlay.
+const CHURN_FLUSHES: u64 = 32;
+
 impl Store {
     /// Starts a flush if one is due, or if `force` is set and something is not durable. Otherwise
     /// starts a rewrite if one is due. Does nothing while another job changes generations. Never
@@ -35,7 +42,7 @@ impl Store {
             }
             return false;
         }
-        let due = force || self.rows.overlay.weight() >= self.flush_at();
+        let due = force || self.rows.overlay_weight() >= self.flush_at();
         if due && self.is_behind() {
             self.start_flush();
             return true;
@@ -57,9 +64,10 @@ impl Store {
         }
     }
 
-    /// Call it when no entries arrive. If everything is durable, a rewrite that gave way may start
-    /// again.
+    /// Call it when no entries arrive. If everything is durable, a rewrite that was put off may
+    /// start.
     pub fn rest(&mut self) {
+        self.loaded = false;
         self.gave_way &= self.is_behind();
     }
 
@@ -70,7 +78,7 @@ impl Store {
 
     /// See [`Pressure`].
     pub fn pressure(&self) -> Pressure {
-        self.rows.overlay.weight() as f32 / self.options.overlay_bytes.max(1) as f32
+        self.rows.overlay_weight() as f32 / self.options.overlay_bytes.max(1) as f32
     }
 
     /// The overlays are at their hard limit. Nothing may be applied before [`Store::done`] has
@@ -81,17 +89,17 @@ impl Store {
 
     /// Bytes of both overlays.
     pub fn memory(&self) -> usize {
-        self.rows.overlay.bytes() + self.rows.frozen.as_ref().map_or(0, |frozen| frozen.bytes())
+        self.rows.overlay_bytes() + self.rows.frozen.as_ref().map_or(0, |frozen| frozen.bytes())
     }
 
     /// The most bytes of disk that a flush of the current changes may take. redb writes pages anew,
     /// so a row far from the others costs a page of its own and the one above it. But there are not
     /// more pages than the file has.
     pub fn flush_cost(&self) -> usize {
-        let overlay = &self.rows.overlay;
+        let bytes = self.rows.overlay_bytes();
         let all = usize::try_from(self.file_bytes).unwrap_or(usize::MAX);
-        let changed = overlay.rows() * ROW_PAGES;
-        overlay.bytes() + changed.min(all.saturating_add(overlay.bytes()))
+        let changed = self.rows.overlay_rows() * ROW_PAGES;
+        bytes + changed.min(all.saturating_add(bytes))
     }
 
     /// True when an applied entry is not durable yet.
@@ -118,6 +126,15 @@ impl Store {
         }
     }
 
+    /// True while the present load would undo a rewrite at once, and the disk can afford to wait.
+    fn churns(&self) -> bool {
+        let overlay = self.options.overlay_bytes as u64;
+        self.loaded
+            && self.shortage == Shortage::None
+            && self.file_bytes <= CHURN * overlay.min(self.rows.totals.bytes)
+            && self.flushed_bytes < CHURN_FLUSHES * overlay
+    }
+
     /// True when the file is much larger than its rows and a copy would be smaller.
     pub(super) fn rewrite_due(&self) -> bool {
         if self.installing.strong_count() > 0
@@ -126,6 +143,7 @@ impl Store {
             || self.rows.base.is_none()
             || self.flushed_bytes == 0
             || self.file_bytes <= self.least_rewrite()
+            || self.churns()
         {
             return false;
         }

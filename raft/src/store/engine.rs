@@ -79,6 +79,8 @@ pub struct Store {
     /// The last flush started when it was due, so the next one keeps its distance from those of the
     /// other members.
     pub(super) in_turn: bool,
+    /// The last flush was of a full overlay, and entries have not ceased since.
+    pub(super) loaded: bool,
     /// A job failed. Nothing is started after that.
     pub(super) failed: bool,
     /// Bytes of the current generation file.
@@ -130,6 +132,7 @@ impl Store {
             leftover: found.leftover,
             cleaning: None,
             in_turn: false,
+            loaded: false,
             failed: false,
             file_bytes,
             flushed_bytes: 0,

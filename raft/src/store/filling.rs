@@ -32,9 +32,10 @@ impl Filling {
     pub(super) fn create(place: Place, reserve: u64, expected: u64) -> Result<Filling, StoreError> {
         place.remove();
         check_free(&place.disk, &place.path(), reserve.saturating_add(expected))?;
+        // No pages are held back: the checks of the free space would not see them.
+        let opened = place.open_with(FILL_CACHE, 0);
         // A failed attempt must leave no file: on a full disk it is repeated, each time with a new
         // generation number.
-        let opened = place.open(FILL_CACHE);
         let generation = opened.inspect_err(|_| place.remove())?;
         Ok(Filling {
             place,

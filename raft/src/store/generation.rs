@@ -47,11 +47,21 @@ impl Place {
 
     /// Opens the database, or creates an empty one.
     pub(super) fn open(&self, cache_bytes: usize) -> Result<Generation, StoreError> {
+        // A commit writes up to half of the cache.
+        self.open_with(cache_bytes, cache_bytes / 2)
+    }
+
+    /// Like [`Place::open`], with a limit for the bytes that [`ThrottledFile`] holds back.
+    pub(super) fn open_with(
+        &self,
+        cache_bytes: usize,
+        max_held: usize,
+    ) -> Result<Generation, StoreError> {
         let paged = ChecksummedFile::open_reporting(&self.disk, &self.name(), self.damage.clone())
             .map_err(|e| self.io(e))?;
         let database = Database::builder()
             .set_cache_size(cache_bytes)
-            .create_with_backend(ThrottledFile::new(paged.clone()))
+            .create_with_backend(ThrottledFile::new(paged.clone(), max_held))
             .map_err(|e| self.redb(e))?;
         Ok(Generation {
             place: self.clone(),

@@ -14,7 +14,6 @@ use super::scrub::{Pass, scrub};
 use super::snapshot::HEADER;
 use super::spool::write_spool;
 use super::{Stamp, StoreError, Totals};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use world::clock::now;
 
@@ -54,11 +53,15 @@ impl Store {
     pub(super) fn start_flush(&mut self) {
         let make_way = self.make_way();
         let due = self.flush_at();
-        self.in_turn = (due..=due + due / 4).contains(&self.rows.overlay.weight());
+        self.in_turn = (due..=due + due / 4).contains(&self.rows.overlay_weight());
         let stamp = self.stamp();
         let meta = Meta::new(stamp.clone(), self.rows.totals);
-        let frozen = Arc::new(std::mem::take(&mut self.rows.overlay));
-        self.rows.frozen = Some(frozen.clone());
+        let frozen = self.rows.freeze();
+        self.loaded = frozen.weight() >= due;
+        // Under load the next overlay gets as large, and a table that grows is copied.
+        if self.loaded {
+            self.rows.overlay.reserve(frozen.rows());
+        }
         let cache = self.options.cache_bytes;
         let current = self.rows.base.as_ref().map(|base| base.generation.clone());
         let place = match &current {

@@ -1,12 +1,12 @@
 //! A set of changes in memory: the overlay, or the frozen overlay that is being flushed.
 //!
-//! A layer is a hash table, because a write of a client changes four rows and needs no order. Keys
-//! are sorted when somebody asks for them in order: by the flush, on its own thread, and by a read
-//! of a range. Rows that come and go before that, as stored replies do, are never sorted.
+//! A layer is a hash table, because the write of a client needs no order. Keys are sorted when
+//! somebody asks for them in order: by the flush, on its own thread, and by a read of a range.
 //!
 //! The hash function has a random key, so clients cannot choose keys that collide. Nothing that a
 //! layer returns depends on it.
 
+use super::arena::{Arena, Value};
 use super::totals::Summand;
 use bytes::Bytes;
 use indexmap::IndexMap;
@@ -19,7 +19,7 @@ use world::sync::lock;
 
 /// Bytes of memory that a row takes besides its key and value: its place in the table, and an
 /// allocation. A read of a range adds a second copy of the key, which is not counted.
-const ROW_OVERHEAD: usize = 128;
+pub(super) const ROW_OVERHEAD: usize = 128;
 
 /// A value of this many bytes is long: it takes pages of its own in the state file, up to twice its
 /// length.
@@ -34,12 +34,12 @@ const LONG_WEIGHT: usize = 4;
 pub type Key = SmallVec<[u8; 40]>;
 
 /// The key of a changed row, and its value. `None`: the row is removed.
-pub(super) type Change<'a> = (&'a [u8], Option<&'a Bytes>);
+pub(super) type Change<'a> = (&'a [u8], Option<&'a Value>);
 
 /// A change of one row.
 struct Slot {
     /// `None`: the row is removed, and this hides one in a layer below.
-    value: Option<Bytes>,
+    value: Option<Value>,
     /// [`Summand::hash`] of the row. With it, a value can be replaced without being read.
     hash: u64,
     /// No layer below has the row, so removing it leaves no slot.
@@ -52,6 +52,7 @@ pub(super) struct Layer {
     /// Has no hasher of its own: see [`Layer::hash`].
     map: IndexMap<Key, Slot, ()>,
     hasher: RandomState,
+    arena: Arena,
     /// The keys at the first `sorted.len()` positions of `map`. A flush does not lock it.
     sorted: Mutex<BTreeSet<Key>>,
     bytes: usize,
@@ -61,13 +62,13 @@ pub(super) struct Layer {
 
 impl Layer {
     /// `None`: no change of this key. `Some(None)`: the row is removed.
-    pub(super) fn get(&self, key: &[u8]) -> Option<Option<&Bytes>> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<&Value>> {
         let position = self.position(self.hash(key), key)?;
         Some(self.map[position].value.as_ref())
     }
 
     /// Keys that differ only in their last three bits are neighbours in the table. So rows that are
-    /// numbered, such as replies and pieces, share lines of the processor's cache.
+    /// numbered, such as pieces, share lines of the processor's cache.
     fn hash(&self, key: &[u8]) -> u64 {
         let (last, rest) = key.split_last().unwrap_or((&0, key));
         let mut hasher = self.hasher.build_hasher();
@@ -95,14 +96,19 @@ impl Layer {
         }
     }
 
+    /// Makes space for this number of further rows.
+    pub(super) fn reserve(&mut self, rows: usize) {
+        self.map.reserve(rows);
+    }
+
     /// Bytes of memory, estimated.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.arena.excess()
     }
 
     /// What decides when a flush is due: its bytes, and more for long values.
     pub(super) fn weight(&self) -> usize {
-        self.bytes + (LONG_WEIGHT - 1) * self.long_bytes
+        self.bytes() + (LONG_WEIGHT - 1) * self.long_bytes
     }
 
     /// Number of changed rows.
@@ -140,15 +146,15 @@ impl Layer {
         slots.into_iter().map(|(_, key, slot)| (key, slot))
     }
 
-    /// Replaces the value of a slot, and returns the old one.
-    fn replace(&mut self, position: usize, value: Option<Bytes>) -> Option<Bytes> {
+    /// Replaces the value of a slot.
+    fn replace(&mut self, position: usize, value: Option<Bytes>) {
         let long = |len: usize| if len >= LONG { len } else { 0 };
         let added = value.as_ref().map_or(0, Bytes::len);
-        let old = std::mem::replace(&mut self.map[position].value, value);
-        let removed = old.as_ref().map_or(0, Bytes::len);
+        let place = &mut self.map[position].value;
+        let removed = place.as_ref().map_or(0, |old| old.len());
+        self.arena.assign(place, value);
         self.bytes = self.bytes + added - removed;
         self.long_bytes = self.long_bytes + long(added) - long(removed);
-        old
     }
 
     /// Removes a slot without a value. The last one takes its position.
@@ -195,7 +201,7 @@ impl Ordered<'_> {
 /// The slot of a key in a layer, taken or free.
 pub(super) struct LayerEntry<'a> {
     layer: &'a mut Layer,
-    pub(super) key: &'a [u8],
+    key: &'a [u8],
     /// Of the key, for the table.
     hash: u64,
     position: Option<usize>,
@@ -203,7 +209,7 @@ pub(super) struct LayerEntry<'a> {
 
 impl LayerEntry<'_> {
     /// Same as [`Layer::get`].
-    pub(super) fn get(&self) -> Option<Option<&Bytes>> {
+    pub(super) fn get(&self) -> Option<Option<&Value>> {
         Some(self.layer.map[self.position?].value.as_ref())
     }
 
@@ -228,11 +234,22 @@ impl LayerEntry<'_> {
     /// Removes the row, which must exist here or below. Returns the value that this layer had.
     pub(super) fn remove(mut self) -> Option<Bytes> {
         let position = self.position.unwrap_or_else(|| self.insert(false));
-        let old = self.layer.replace(position, None);
+        let old = self.layer.map[position].value.as_ref().map(Value::to_bytes);
+        self.layer.replace(position, None);
         if self.layer.map[position].new {
             self.layer.remove_slot(position);
         }
         old
+    }
+
+    /// Removes the slot, because the row becomes hot. Returns whether no layer below has the row,
+    /// or `None` if there was no slot.
+    pub(super) fn vacate(self) -> Option<bool> {
+        let position = self.position?;
+        let new = self.layer.map[position].new;
+        self.layer.replace(position, None);
+        self.layer.remove_slot(position);
+        Some(new)
     }
 
     /// Adds a slot without a value, and returns its position.

@@ -1,8 +1,13 @@
 use super::*;
+use crate::store::arena::{MAX_SHORT, TOLERATED_WASTE};
 use std::collections::BTreeMap;
 
 fn value() -> Bytes {
     Bytes::from_static(b"value")
+}
+
+fn plain((key, value): Change<'_>) -> (&[u8], Option<&[u8]>) {
+    (key, value.map(|value| &value[..]))
 }
 
 #[test]
@@ -19,7 +24,13 @@ fn keys_are_ordered_bytewise() {
         layer.entry(key).set(value(), 0, true);
     }
     assert!(layer.iter().map(|(key, _)| key).eq(&keys));
-    assert!(layer.ordered().range(b"", b"").eq(layer.iter()));
+    assert!(
+        layer
+            .ordered()
+            .range(b"", b"")
+            .map(plain)
+            .eq(layer.iter().map(plain))
+    );
 }
 
 #[test]
@@ -34,10 +45,10 @@ fn removing_a_new_row_leaves_no_slot_but_a_row_below_stays_hidden() {
     assert_eq!(layer.entry(b"below").remove(), None);
     layer.entry(b"below").set(value(), 0, true);
     layer.entry(b"below").remove();
-    assert_eq!(layer.get(b"below"), Some(None));
+    assert!(matches!(layer.get(b"below"), Some(None)));
     layer.entry(b"changed").set(value(), 0, false);
     layer.entry(b"changed").remove();
-    assert_eq!(layer.get(b"changed"), Some(None));
+    assert!(matches!(layer.get(b"changed"), Some(None)));
     assert_eq!(layer.bytes(), 12 + 2 * ROW_OVERHEAD);
 }
 
@@ -60,8 +71,13 @@ fn a_range_has_every_change_whenever_the_keys_were_sorted() {
                 model.insert(key, Some(value()));
             }
         }
-        let expected = model.iter().map(|(key, value)| (&key[..], value.as_ref()));
-        assert!(layer.ordered().range(b"", b"").eq(expected), "{steps:?}");
+        let expected = model
+            .iter()
+            .map(|(key, value)| (&key[..], value.as_deref()));
+        assert!(
+            layer.ordered().range(b"", b"").map(plain).eq(expected),
+            "{steps:?}"
+        );
     }
 }
 
@@ -75,4 +91,36 @@ fn long_values_weigh_more_for_as_long_as_they_are_there() {
     }
     layer.entry(b"").remove();
     assert_eq!(layer.weight(), 0);
+}
+
+#[test]
+fn a_change_in_place_reaches_neither_a_neighbour_nor_an_earlier_reader() {
+    let mut layer = Layer::default();
+    let read = |layer: &Layer, key| layer.get(&[key]).flatten().unwrap().to_bytes();
+    for key in 0..3 {
+        layer.entry(&[key]).set(value(), 0, true);
+    }
+    let earlier = read(&layer, 1);
+    for new in ["other", "a longer one", "few", ""] {
+        layer.entry(&[1]).set(new.into(), 0, false);
+        assert_eq!(
+            [0, 1, 2].map(|key| read(&layer, key)),
+            ["value", new, "value"]
+        );
+    }
+    assert_eq!(earlier, value());
+}
+
+/// One value that stays keeps its whole chunk.
+#[test]
+fn removed_values_count_as_memory_while_their_chunks_may_live() {
+    let mut layer = Layer::default();
+    let keys = || (0..2000u16).map(u16::to_be_bytes);
+    // The second round wastes nothing more, because it uses no chunks.
+    for _ in 0..2 {
+        keys().for_each(|key| layer.entry(&key).set(vec![0; MAX_SHORT].into(), 0, true));
+        keys().for_each(|key| drop(layer.entry(&key).remove()));
+        assert_eq!(layer.bytes(), 2000 * MAX_SHORT - TOLERATED_WASTE);
+        assert_eq!(layer.weight(), layer.bytes());
+    }
 }

@@ -46,9 +46,10 @@
 //! # Source files
 //!
 //! `engine.rs` is the interface, `due.rs` decides when a flush or a rewrite starts, and `jobs.rs`
-//! does them. `rows.rs` reads through all layers. `generation.rs` and `current.rs` are the files on
-//! disk.
+//! does them. `rows.rs` reads through all layers. `layer.rs`, `arena.rs` and `hot.rs` hold the
+//! changes in memory. `generation.rs` and `current.rs` are the files on disk.
 
+mod arena;
 mod base;
 pub mod checksums;
 mod current;
@@ -58,6 +59,7 @@ mod engine;
 mod error;
 mod filling;
 mod generation;
+mod hot;
 mod install;
 mod jobs;
 mod layer;
@@ -77,6 +79,7 @@ pub use direct::Cursor;
 pub use due::Pressure;
 pub use engine::{Done, Opened, Store};
 pub use error::StoreError;
+pub use hot::ShortValue;
 pub use install::{Install, Installed};
 pub use layer::Key;
 pub(crate) use open::{leftovers, remove_state};

@@ -14,7 +14,7 @@ pub struct StoreOptions {
     pub first_share: f32,
     /// Hard limit in bytes of overlay and frozen overlay together.
     pub overlay_limit: usize,
-    /// Bytes of redb's page cache.
+    /// Bytes of redb's page cache. A flush takes up to half as much again, to sort its pages.
     pub cache_bytes: usize,
     /// A generation file with more bytes than this is rewritten when it is also much larger than
     /// its rows.

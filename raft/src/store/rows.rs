@@ -1,8 +1,10 @@
 //! The rows as a state machine reads and changes them, through all layers.
 
+use super::arena::Value;
 use super::base::Base;
+use super::hot::{self, HotRow, HotRows, ShortValue};
 use super::layer::{Layer, LayerEntry};
-use super::totals::Summand;
+use super::totals::{HashedKey, Summand};
 use super::{StoreError, Totals};
 use bytes::Bytes;
 use std::path::PathBuf;
@@ -12,6 +14,8 @@ use std::sync::Arc;
 /// opaque bytes; keys are ordered bytewise.
 pub struct Rows {
     pub(super) overlay: Layer,
+    /// The rest of the overlay. `overlay` has no value under their keys.
+    hot: HotRows,
     /// Changes that are being flushed. Never modified.
     pub(super) frozen: Option<Arc<Layer>>,
     /// The current generation, as of the last flush.
@@ -23,6 +27,7 @@ pub struct Rows {
 
 /// The row of a key, looked up once for reading and for changing it.
 pub struct Entry<'a> {
+    key: HashedKey<'a>,
     slot: LayerEntry<'a>,
     /// Its value in the layers below, if the overlay has no change of this key.
     below: Option<Bytes>,
@@ -32,15 +37,19 @@ pub struct Entry<'a> {
 
 impl Entry<'_> {
     /// The value, if there is a row.
-    pub fn get(&self) -> Option<&Bytes> {
-        self.slot.get().unwrap_or(self.below.as_ref())
+    pub fn get(&self) -> Option<&[u8]> {
+        match self.slot.get() {
+            Some(change) => change.map(|value| &value[..]),
+            None => self.below.as_deref(),
+        }
     }
 
     /// Sets the value.
     pub fn set(mut self, value: Bytes) {
         let new = self.get().is_none();
         self.subtract();
-        let row = self.totals.add(self.slot.key, &value);
+        let row = Summand::of(self.key, &value);
+        self.totals.insert(row);
         *self.work += row.bytes;
         self.slot.set(value, row.hash, new);
     }
@@ -52,10 +61,17 @@ impl Entry<'_> {
         self.slot.remove().or(self.below)
     }
 
+    /// Subtracts the row and removes its slot, because a hot row takes its place. Returns whether
+    /// no layer below has the row.
+    fn vacate(mut self) -> bool {
+        self.subtract();
+        self.slot.vacate().unwrap_or(self.below.is_none())
+    }
+
     /// Subtracts the row from the totals.
     fn subtract(&mut self) {
         let old = match (self.slot.get(), &self.below) {
-            (None, Some(below)) => Some(Summand::of(self.slot.key, below)),
+            (None, Some(below)) => Some(Summand::of(self.key, below)),
             _ => self.slot.summand(),
         };
         if let Some(old) = old {
@@ -69,6 +85,7 @@ impl Rows {
     pub(super) fn new(base: Option<Base>, totals: Totals) -> Rows {
         Rows {
             overlay: Layer::default(),
+            hot: HotRows::default(),
             frozen: None,
             base,
             totals,
@@ -83,20 +100,25 @@ impl Rows {
 
     /// The value of a key.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        if let Some(value) = self.hot.get(HashedKey::new(key)) {
+            return Ok(Some(Bytes::copy_from_slice(value)));
+        }
         match self.overlay.get(key) {
-            Some(change) => Ok(change.cloned()),
+            Some(change) => Ok(change.map(Value::to_bytes)),
             None => below(&self.frozen, &self.base, key),
         }
     }
 
     /// Looks up the row of a key, for reading and for changing it.
     pub fn entry<'a>(&'a mut self, key: &'a [u8]) -> Result<Entry<'a>, StoreError> {
-        let slot = self.overlay.entry(key);
+        let key = self.write_back_key(key);
+        let slot = self.overlay.entry(key.bytes);
         let below = match slot.get() {
             Some(_) => None,
-            None => below(&self.frozen, &self.base, key)?,
+            None => below(&self.frozen, &self.base, key.bytes)?,
         };
         Ok(Entry {
+            key,
             slot,
             below,
             totals: &mut self.totals,
@@ -119,6 +141,7 @@ impl Rows {
             "another value is there under {key:02x?}"
         );
         Entry {
+            key: self.write_back_key(key),
             slot: self.overlay.entry(key),
             below: value,
             totals: &mut self.totals,
@@ -134,6 +157,112 @@ impl Rows {
     /// Removes a key and returns its value.
     pub fn take(&mut self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         Ok(self.entry(key)?.remove())
+    }
+
+    /// Like [`Rows::put`], but faster for a *hot* row: one with a value of up to 24 bytes that will
+    /// soon be changed again or removed. Clients must not choose its key. All methods work on all
+    /// rows, hot or not.
+    pub fn put_hot(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        if value.len() > hot::MAX_VALUE {
+            return self.put(key, value);
+        }
+        let key = HashedKey::new(key);
+        let row = Summand::of(key, value);
+        match self.hot.update(key, value, row.hash) {
+            Some(old) => self.subtract(old),
+            None => {
+                let new = self.entry(key.bytes)?.vacate();
+                self.hot_with_space().insert(key, value, row.hash, new);
+            }
+        }
+        self.add(row);
+        Ok(())
+    }
+
+    /// Like [`Rows::put_hot`], for a key without a row. Saves all lookups. Any other key corrupts
+    /// the rows.
+    pub fn create_hot(&mut self, key: &[u8], value: &[u8]) {
+        debug_assert!(
+            !matches!(self.get(key), Ok(Some(_))),
+            "there is a row under {key:02x?}"
+        );
+        if value.len() > hot::MAX_VALUE {
+            return self.known(key, None).set(Bytes::copy_from_slice(value));
+        }
+        let key = HashedKey::new(key);
+        let row = Summand::of(key, value);
+        self.hot_with_space().insert(key, value, row.hash, true);
+        self.add(row);
+    }
+
+    /// Like [`Rows::take`], but faster for a hot row. Any other value is copied.
+    pub fn take_hot(&mut self, key: &[u8]) -> Result<Option<ShortValue>, StoreError> {
+        let Some(row) = self.hot.remove(HashedKey::new(key)) else {
+            return Ok(self.take(key)?.as_deref().map(ShortValue::from_slice));
+        };
+        self.subtract(row.summand());
+        if !row.new {
+            self.overlay.entry(key).remove();
+        }
+        Ok(Some(row.value))
+    }
+
+    fn add(&mut self, row: Summand) {
+        self.work += row.bytes;
+        self.totals.insert(row);
+    }
+
+    fn subtract(&mut self, row: Summand) {
+        self.work += row.bytes;
+        self.totals.remove(row);
+    }
+
+    /// The hot rows, with space for one more.
+    fn hot_with_space(&mut self) -> &mut HotRows {
+        if self.hot.len() >= hot::MAX_ROWS {
+            self.write_back_all();
+        }
+        &mut self.hot
+    }
+
+    /// Writes back the row of a key, if it is hot.
+    fn write_back_key<'a>(&mut self, key: &'a [u8]) -> HashedKey<'a> {
+        let key = HashedKey::new(key);
+        if let Some(row) = self.hot.remove(key) {
+            self.write_back(&row);
+        }
+        key
+    }
+
+    fn write_back_all(&mut self) {
+        self.hot.take().for_each(|row| self.write_back(&row));
+    }
+
+    fn write_back(&mut self, row: &HotRow) {
+        let value = Bytes::copy_from_slice(&row.value);
+        self.overlay.entry(&row.key).set(value, row.hash, row.new);
+    }
+
+    /// Makes the overlay the frozen one, for a flush.
+    pub(super) fn freeze(&mut self) -> Arc<Layer> {
+        self.write_back_all();
+        let frozen = Arc::new(std::mem::take(&mut self.overlay));
+        self.frozen.insert(frozen).clone()
+    }
+
+    /// [`Layer::rows`] of the overlay, with the hot rows.
+    pub(super) fn overlay_rows(&self) -> usize {
+        self.overlay.rows() + self.hot.len()
+    }
+
+    /// [`Layer::bytes`] of the overlay, with the hot rows.
+    pub(super) fn overlay_bytes(&self) -> usize {
+        self.overlay.bytes() + self.hot.bytes()
+    }
+
+    /// [`Layer::weight`] of the overlay, with the hot rows.
+    pub(super) fn overlay_weight(&self) -> usize {
+        self.overlay.weight() + self.hot.bytes()
     }
 
     /// Rows with `from <= key < to` in key order; an empty `to` means to the end. Stops at
@@ -157,6 +286,7 @@ impl Rows {
         let none = Layer::default();
         let frozen = self.frozen.as_deref().unwrap_or(&none);
         let (overlay, frozen) = (self.overlay.ordered(), frozen.ordered());
+        let mut hot = self.hot.range(from, to).peekable();
         let mut above = overlay.range(from, to).peekable();
         let mut middle = frozen.range(from, to).peekable();
         let below = self.base.as_ref().map(|base| base.range(from, to));
@@ -164,8 +294,9 @@ impl Rows {
         let mut stored = below.next().transpose()?;
         let mut bytes = 0;
         loop {
-            // The smallest key of the three layers. The uppermost layer that has it decides.
+            // The smallest key of all layers. The uppermost layer that has it decides.
             let keys = [
+                hot.peek().map(|(key, _)| &key[..]),
                 above.peek().map(|(key, _)| &key[..]),
                 middle.peek().map(|(key, _)| &key[..]),
                 stored.as_ref().map(|(key, _)| &key[..]),
@@ -173,18 +304,19 @@ impl Rows {
             let Some(least) = keys.into_iter().flatten().min() else {
                 break;
             };
-            let in_above = above.peek().is_some_and(|(key, _)| &key[..] == least);
-            let in_middle = middle.peek().is_some_and(|(key, _)| &key[..] == least);
-            let in_stored = stored.as_ref().is_some_and(|(key, _)| &key[..] == least);
+            let [in_hot, in_above, in_middle, in_stored] = keys.map(|key| key == Some(least));
             let mut row = None;
             if in_stored {
                 row = std::mem::replace(&mut stored, below.next().transpose()?);
             }
             if in_middle && let Some((key, change)) = middle.next() {
-                row = change.map(|value| (Bytes::copy_from_slice(key), value.clone()));
+                row = change.map(|value| (Bytes::copy_from_slice(key), value.to_bytes()));
             }
             if in_above && let Some((key, change)) = above.next() {
-                row = change.map(|value| (Bytes::copy_from_slice(key), value.clone()));
+                row = change.map(|value| (Bytes::copy_from_slice(key), value.to_bytes()));
+            }
+            if in_hot {
+                row = hot.next();
             }
             let Some((key, value)) = row else { continue };
             bytes += key.len() + value.len();
@@ -244,10 +376,14 @@ fn below(
     key: &[u8],
 ) -> Result<Option<Bytes>, StoreError> {
     if let Some(change) = frozen.as_ref().and_then(|frozen| frozen.get(key)) {
-        return Ok(change.cloned());
+        return Ok(change.map(Value::to_bytes));
     }
     match base {
         Some(base) => base.get(key),
         None => Ok(None),
     }
 }
+
+#[cfg(test)]
+#[path = "rows_tests.rs"]
+mod tests;

@@ -26,24 +26,40 @@ pub(super) struct Summand {
     pub(super) bytes: u64,
 }
 
+/// A key with its hash.
+#[derive(Clone, Copy)]
+pub(super) struct HashedKey<'a> {
+    pub(super) bytes: &'a [u8],
+    pub(super) hash: u64,
+}
+
+impl HashedKey<'_> {
+    pub(super) fn new(bytes: &[u8]) -> HashedKey<'_> {
+        let hash = xxh3_64_with_seed(bytes, SEED);
+        HashedKey { bytes, hash }
+    }
+}
+
 impl Summand {
-    pub(super) fn of(key: &[u8], value: &[u8]) -> Summand {
+    pub(super) fn of(key: HashedKey<'_>, value: &[u8]) -> Summand {
         Summand {
             // The key's hash seeds the value's. So moving a byte from the key to the value changes
             // the hash.
-            hash: xxh3_64_with_seed(value, xxh3_64_with_seed(key, SEED)),
-            bytes: (key.len() + value.len()) as u64,
+            hash: xxh3_64_with_seed(value, key.hash),
+            bytes: (key.bytes.len() + value.len()) as u64,
         }
     }
 }
 
 impl Totals {
-    pub(super) fn add(&mut self, key: &[u8], value: &[u8]) -> Summand {
-        let row = Summand::of(key, value);
+    pub(super) fn add(&mut self, key: &[u8], value: &[u8]) {
+        self.insert(Summand::of(HashedKey::new(key), value));
+    }
+
+    pub(super) fn insert(&mut self, row: Summand) {
         self.digest = self.digest.wrapping_add(row.hash);
         self.rows += 1;
         self.bytes += row.bytes;
-        row
     }
 
     pub(super) fn remove(&mut self, row: Summand) {

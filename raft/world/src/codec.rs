@@ -17,6 +17,14 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Bytes {
     Bytes::from(bytes.expect("plain data encodes into memory"))
 }
 
+/// Encodes a value like [`encode`], and lends the bytes to `with`. Up to 64 need no allocation.
+pub fn with_encoded<T: Serialize + ?Sized, R>(value: &T, with: impl FnOnce(&[u8]) -> R) -> R {
+    match postcard::to_slice(value, &mut [0; 64]) {
+        Ok(bytes) => with(bytes),
+        Err(_) => with(&encode(value)),
+    }
+}
+
 /// Decodes a value. `None` when the bytes do not encode a `T`, or when bytes remain after it.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     match postcard::take_from_bytes(bytes) {

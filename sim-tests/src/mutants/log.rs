@@ -234,8 +234,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a flush of scattered rows needs more space than expected",
         edits: &[edit(
             "raft/src/store/due.rs",
-            "let changed = overlay.rows() * ROW_PAGES;",
-            "let changed = overlay.rows();",
+            "let changed = self.rows.overlay_rows() * ROW_PAGES;",
+            "let changed = self.rows.overlay_rows();",
         )],
         tests: &["raft/lib::replica::apply::tests::on_a_short_disk"],
     },

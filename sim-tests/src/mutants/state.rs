@@ -147,4 +147,46 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["raft/store_walk::"],
     },
+    Mutant {
+        id: "X118",
+        star: false,
+        what: "a flush does not write the hot rows back",
+        seen: "after a restart sessions are older than the keys",
+        edits: &[edit("raft/src/store/rows.rs", "        self.write_back_all();
+        let frozen", "        let frozen")],
+        tests: &["raft/lib::store::rows::tests::nothing_shows"],
+    },
+    Mutant {
+        id: "X119",
+        star: false,
+        what: "a range lacks the hot rows",
+        seen: "a shard moves without its newest sessions and replies",
+        edits: &[edit("raft/src/store/rows.rs", "self.hot.range(from, to).peekable()", "self.hot.range(from, to).take(0).peekable()")],
+        tests: &["raft/lib::store::rows::tests::nothing_shows"],
+    },
+    Mutant {
+        id: "X120",
+        star: false,
+        what: "a row that becomes hot forgets that it is also stored",
+        seen: "when it is removed, its stored value comes back",
+        edits: &[edit("raft/src/store/rows.rs", "unwrap_or(self.below.is_none())", "unwrap_or(true)")],
+        tests: &["raft/lib::store::rows::tests::nothing_shows"],
+    },
+    Mutant {
+        id: "X121",
+        star: false,
+        what: "a sync of the state file leaves out the pages that are held back",
+        seen: "after a crash the state refers to pages that were never written",
+        edits: &[edit("raft/src/store/throttled_file.rs", "        self.write_held(&mut unsynced)?;
+        *unsynced = 0;", "        *unsynced = 0;")],
+        tests: &["raft/lib::store::throttled_file::tests::a_read_sees"],
+    },
+    Mutant {
+        id: "X122",
+        star: false,
+        what: "a page that is held back is written after a newer, longer one at its place",
+        seen: "the state file has an old page with a valid checksum",
+        edits: &[edit("raft/src/store/throttled_file.rs", "if self.holds(offset..offset + data.len() as u64) {", "if false {")],
+        tests: &["raft/lib::store::throttled_file::tests::a_read_sees"],
+    },
 ];
