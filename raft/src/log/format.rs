@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 /// Records start at multiples of this, so that no append touches a sector that holds synced bytes.
 /// Only recovery rewrites such a sector, and it keeps a copy meanwhile (`last_record.rs`).
-pub(super) const SECTOR: u64 = 512;
+pub(crate) const SECTOR: u64 = 512;
 /// Bytes of one copy of the segment header. There are two.
 pub(super) const HEADER_COPY: u64 = 4096;
 /// Offset of the first record.

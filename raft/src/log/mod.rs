@@ -72,6 +72,7 @@ mod space;
 mod writer;
 
 pub use format::MAX_BATCH_BYTES;
+pub(crate) use format::SECTOR;
 pub use maintenance::{Finished, Maintenance};
 pub use reader::{LogReader, Place};
 pub use writer::Log;

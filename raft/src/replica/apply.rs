@@ -29,6 +29,9 @@ use world::sync::lock;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(4);
 /// After this long without an entry, the rows in memory are flushed, and a state file that contains
 /// much free space is rewritten. So deleted data also leaves the disk of an idle server.
+///
+/// On a short disk entries do not put that off. A client that retries a refused write adds one each
+/// time, and would keep the deletions that it waits for from being flushed.
 const IDLE: Duration = Duration::from_secs(10);
 /// Limit for the received snapshots that wait to become the state. There is one transfer at a time,
 /// but some snapshots of earlier ones may still wait.
@@ -213,7 +216,9 @@ impl<M: Machine> Applier<M> {
         if !self.received.is_empty() {
             self.drop_passed().await;
         }
-        self.idle_at = now() + IDLE;
+        if !self.shared.space.is_short() {
+            self.idle_at = now() + IDLE;
+        }
         let force = self.flush_due();
         let overlay = self.shared.options.store.overlay_bytes;
         self.pause += self

@@ -131,6 +131,20 @@ fn on_a_short_disk_rows_are_counted_by_their_pages() {
     });
 }
 
+#[test]
+fn a_trickle_of_entries_puts_off_a_flush_unless_the_disk_is_short() {
+    block_on_test(async {
+        let (shared, mut applier, _ends) = applier(&disk("a")).await;
+        for (index, free, puts_off) in [(1, 1 << 30, true), (2, 8 << 20, false)] {
+            crate::replica::disk_watch::note(&shared, free);
+            let due = now();
+            applier.idle_at = due;
+            applier.entries(vec![committed(index, b"")]).await.unwrap();
+            assert_eq!(applier.idle_at > due, puts_off);
+        }
+    });
+}
+
 /// A snapshot is complete, and the core has accepted it. The switch still waits for a running write
 /// to the log. Meanwhile another leader sends a snapshot, which is complete as well.
 #[test]

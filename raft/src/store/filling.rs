@@ -10,8 +10,8 @@ use redb::Durability;
 
 /// Bytes of redb's page cache while a generation is being filled.
 const FILL_CACHE: usize = 8 << 20;
-/// Bytes of rows in each commit before the last. These commits are not synced. Each needs twice as
-/// much free space, so long ones would need more of a nearly full disk than the rows take.
+/// Bytes of rows in each commit before the last. Each needs twice as much free space, so long ones
+/// would need more of a nearly full disk than the rows take.
 const FILL_BATCH: usize = 1 << 20;
 
 /// A generation that is being filled in key order. Dropping it before `finish` removes its file.
@@ -63,14 +63,18 @@ impl Filling {
         Ok(true)
     }
 
-    /// Commits the batch: durably if it is the last one, which has the stamp.
+    /// Commits the batch. The last one has the stamp.
     fn commit(&mut self, meta: Option<&Meta>) -> Result<(), StoreError> {
         let place = &self.place;
         // In the worst case the leaf pages are half full.
         let batch = 2 * self.batch_bytes as u64;
-        check_free(&place.disk, &place.path(), self.reserve + batch)?;
+        let needed = self.reserve + batch;
+        check_free(&place.disk, &place.path(), needed)?;
+        // A commit that is not durable leaves its pages in redb's cache, where the next check of
+        // the free space does not see them. So it needs space for the whole cache.
+        let is_tight = check_free(&place.disk, &place.path(), needed + FILL_CACHE as u64).is_err();
         let generation = self.generation.as_ref().expect("open until finished");
-        let durability = if meta.is_some() {
+        let durability = if meta.is_some() || is_tight {
             Durability::Immediate
         } else {
             Durability::None
@@ -112,5 +116,41 @@ impl Drop for Filling {
             drop(generation);
             self.place.remove();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use world::disk::{SimDisk, SimDiskOptions};
+
+    /// Rows just over 16 KiB take twice their length, the most that is expected of them.
+    #[test]
+    fn a_copy_leaves_the_reserve_or_is_refused() {
+        const RESERVE: u64 = 512 << 10;
+        let mut complete = Vec::new();
+        for capacity in (12..=24).map(|n| n << 18) {
+            let options = SimDiskOptions {
+                capacity,
+                sparse: true,
+                ..SimDiskOptions::default()
+            };
+            let disk = SimDisk::new("disk", 1, options).disk();
+            let copy = || {
+                let mut filling = Filling::create(Place::new(&disk, 1), RESERVE, 0)?;
+                for key in 0..130 {
+                    filling.add(vec![key].into(), vec![key; 16 << 10].into())?;
+                }
+                filling.finish(&Stamp::default(), FILL_CACHE)
+            };
+            let (copy, free) = (copy(), disk.free().unwrap());
+            // The pages above the rows are not in the estimate.
+            assert!(free > RESERVE * 3 / 4, "{free} of {capacity} are free");
+            complete.push(copy.is_ok());
+        }
+        assert!(
+            complete.is_sorted() && !complete[0] && complete[12],
+            "{complete:?}"
+        );
     }
 }

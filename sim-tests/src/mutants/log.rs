@@ -407,4 +407,28 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["raft-protocol/durability::a_node_that_lost_its_state"],
     },
+    Mutant {
+        id: "X123",
+        star: false,
+        what: "on a nearly full disk each entry puts off the flush of an idle server",
+        seen: "I17: a client that retries a refused write keeps deletions from freeing space",
+        edits: &[edit(
+            "raft/src/replica/apply.rs",
+            "if !self.shared.space.is_short() {",
+            "if true {",
+        )],
+        tests: &["raft/lib::replica::apply::tests::a_trickle"],
+    },
+    Mutant {
+        id: "X124",
+        star: false,
+        what: "on a nearly full disk a tiny entry counts with its length, not with its sector",
+        seen: "refused writes fill the disk with their entries, and the server stops",
+        edits: &[edit(
+            "raft/src/replica/apply/flushing.rs",
+            "entries() * SECTOR >=",
+            "entries() * SECTOR / 16 >=",
+        )],
+        tests: &["sim-tests/kv_scenarios::disks::refused_writes"],
+    },
 ];

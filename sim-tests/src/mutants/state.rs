@@ -189,4 +189,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit("raft/src/store/throttled_file.rs", "if self.holds(offset..offset + data.len() as u64) {", "if false {")],
         tests: &["raft/lib::store::throttled_file::tests::a_read_sees"],
     },
+    Mutant {
+        id: "X125",
+        star: false,
+        what: "a copy of the state checks the free space without the pages that wait in its cache",
+        seen: "I20: a rewrite takes the last bytes of the disk, and the server stops",
+        edits: &[edit(
+            "raft/src/store/filling.rs",
+            "if meta.is_some() || is_tight {",
+            "if meta.is_some() || is_tight && batch == 0 {",
+        )],
+        tests: &["raft/lib::store::filling::tests::a_copy_leaves"],
+    },
 ];

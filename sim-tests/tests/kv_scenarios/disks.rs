@@ -132,6 +132,30 @@ async fn fill(cluster: &KvCluster) -> usize {
     cluster.nodes.run(filling).await
 }
 
+/// Each refused write adds a tiny entry to the log, which uses up its number in the session.
+#[madsim::test]
+async fn refused_writes_do_not_fill_the_disk() {
+    let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
+    put_all(&cluster, 0..1, |_| 0).await;
+    leave_free(&cluster, 1, &[1, 2, 3], Some(KEPT / 2));
+    sleep(Duration::from_secs(2)).await;
+    let insist = |_| {
+        let c = cluster.clone();
+        cluster.nodes.client_node().spawn(async move {
+            let client = c.client();
+            for _ in 0..400 {
+                let put = client.put(&key(0), b"").await;
+                c.nodes.assert_no_fatal();
+                assert!(matches!(put, Err(WriteError::Full(_))), "{put:?}");
+            }
+        })
+    };
+    for client in [0; 6].map(insist) {
+        client.await.expect("a client panicked");
+    }
+    cluster.nodes.finish().await;
+}
+
 /// On full disks writes are refused, while reads, deletes and restarts work. Deleting makes space
 /// for as much data again.
 #[madsim::test]

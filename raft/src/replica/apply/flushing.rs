@@ -5,6 +5,7 @@
 
 use super::reads::MAX_WAITING_READS;
 use super::{Applier, MAX_RECEIVED};
+use crate::log::SECTOR;
 use crate::machine::Machine;
 use crate::replica::error::Fatal;
 use crate::replica::shared::APPLY_WINDOW_BYTES;
@@ -43,7 +44,16 @@ impl<M: Machine> Applier<M> {
     /// Whether a flush is due although the overlay may be small: because of the log, of a short
     /// disk, or because entries wait for it.
     pub(super) fn flush_due(&self) -> bool {
-        self.unflushed >= self.flush_log_bytes() || self.pages() >= 1 || self.budget() == 0
+        let log = self.unflushed >= self.flush_log_bytes() || self.records_fill_the_disk();
+        log || self.pages() >= 1 || self.budget() == 0
+    }
+
+    /// Whether the entries since the last flush may take too much of a short disk. However small an
+    /// entry is, one that arrives alone takes a sector of the log.
+    fn records_fill_the_disk(&self) -> bool {
+        let space = &self.shared.space;
+        let entries = || self.store.applied_index() - self.store.durable().index;
+        space.is_short() && entries() * SECTOR >= space.share() as u64
     }
 
     /// Bytes of entries after which the state is flushed; fewer on a short disk.
