@@ -21,8 +21,9 @@ use std::time::Duration;
 
 /// Real time for finding a smaller plan that fails.
 const MINIMISE: Duration = Duration::from_secs(120);
-/// Number of seeds of [`ensemble`]. Those of neighbouring seeds do not overlap.
-const ENSEMBLE: u64 = 40;
+/// Number of seeds of [`ensemble`]: 27 mixed plans, and three of each focus. Those of neighbouring
+/// seeds do not overlap.
+const ENSEMBLE: u64 = 81;
 
 /// The value of an environment variable, unless it is empty.
 fn said(variable: &str) -> Option<String> {

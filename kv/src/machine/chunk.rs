@@ -54,19 +54,20 @@ fn outgoing(value: &Bytes, now_ms: u64) -> Result<Bytes, String> {
     Ok(head.to_row())
 }
 
-/// Reads a chunk of a frozen copy. Times are relative to the freeze, so all members of the group
-/// send the same rows at any time.
+/// Reads a chunk of a frozen copy: one row, and more up to `max_bytes`. Times are relative to the
+/// freeze, so all members of the group send the same rows at any time.
 pub fn export(
     rows: &Rows,
     shard: ShardId,
     here: &ShardRow,
     from: &Cursor,
+    max_bytes: usize,
 ) -> Result<Chunk, StoreError> {
     let behind_deadlines = [DEADLINES + 1];
     let first = from.key.as_ref().max(&behind_deadlines[..]);
     let start = [&keys::copy(shard, here.incarnation)[..], first].concat();
     let end = keys::copy_end(shard, here.incarnation);
-    let found = rows.range(&start, &end, CHUNK_ROWS, CHUNK_BYTES)?;
+    let found = rows.range(&start, &end, CHUNK_ROWS, max_bytes)?;
     let mut chunk = Chunk {
         rows: Vec::with_capacity(found.len()),
         changes: here.changes,

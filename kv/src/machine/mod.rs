@@ -53,6 +53,8 @@ pub struct KvMachine {
     group: GroupId,
     site: Site,
     wakeup: Arc<Wakeup>,
+    /// Limit for the chunks that this member sends. Members may have different ones.
+    chunk_bytes: usize,
     meta: Meta,
     layout: Layout,
     /// Shards that are not Absent.
@@ -95,11 +97,18 @@ impl KvMachine {
             group,
             site: Site { group, node: 0 },
             wakeup,
+            chunk_bytes: chunk::CHUNK_BYTES,
             meta: Meta::default(),
             layout: Layout::default(),
             shards: BTreeMap::new(),
             dead: BTreeMap::new(),
         }
+    }
+
+    /// Lowers the limit for the chunks of a moving shard, which is [`chunk::CHUNK_BYTES`].
+    pub fn with_chunk_bytes(mut self, bytes: usize) -> KvMachine {
+        self.chunk_bytes = self.chunk_bytes.min(bytes);
+        self
     }
 
     /// Why a shard is not served here, or `None` if it is.
@@ -178,7 +187,8 @@ impl KvMachine {
 
     /// Reports the state of a shard to the simulation, and notifies the mover.
     fn shard_changed(&self, at: LogPosition, shard: ShardId) {
-        let row = self.shards.get(&shard).map(|here| &here.row);
+        let here = self.shards.get(&shard);
+        let row = here.map(|here| &here.row);
         observe(
             self.site,
             "ownership",
@@ -189,6 +199,7 @@ impl KvMachine {
                 ("incarnation", row.map_or(0, |r| r.incarnation)),
                 ("config", self.meta.config),
                 ("index", at.index),
+                ("bytes", here.map_or(0, |here| here.counters.bytes)),
             ],
         );
         self.wakeup.changed();

@@ -331,6 +331,6 @@ impl KvMachine {
         if !row.frozen {
             return Ok(PullReply::Freeze);
         }
-        Ok(PullReply::Chunk(chunk::export(rows, shard, row, from)?))
+        chunk::export(rows, shard, row, from, self.chunk_bytes).map(PullReply::Chunk)
     }
 }

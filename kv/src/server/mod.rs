@@ -81,7 +81,8 @@ async fn start(
         .await
         .map_err(Fatal::Other)?;
     let wakeup = Arc::new(Wakeup::default());
-    let machine = KvMachine::new(group, wakeup.clone());
+    let machine =
+        KvMachine::new(group, wakeup.clone()).with_chunk_bytes(options.replica.store.chunk_bytes);
     let own = Options {
         level: LEVEL,
         ..options.replica

@@ -203,6 +203,7 @@ impl<M: Machine> Applier<M> {
                 self.reply(&mut replies);
                 self.wait_for_flush().await?;
             }
+            trace::applies(self.shared.site, &entry, &self.shared.options);
             let reply = self.execute(&entry, &mut turn).await?;
             self.store.applied(entry.index, entry.term, self.time_ms);
             self.unflushed += entry.size();

@@ -4,6 +4,7 @@ mod steps;
 
 pub(super) use steps::StepTrace;
 
+use super::Options;
 use crate::log::Log;
 use raft_protocol::{
     AppendVerdict, Body, Core, Entry, HeartbeatVerdict, Index, Membership, Message, NodeId,
@@ -107,6 +108,18 @@ fn sum(entry: &Entry) -> u64 {
     }
 }
 
+/// An entry that is about to be applied, and the limit for those before it that are not flushed.
+pub(super) fn applies(site: Site, entry: &Entry, options: &Options) {
+    if LISTENING {
+        let fields = [
+            ("index", entry.index),
+            ("bytes", entry.size() as u64),
+            ("limit", options.max_unflushed_bytes as u64),
+        ];
+        observe(site, "applies", &fields);
+    }
+}
+
 /// Ticks between two reports of the same sizes.
 const SIZES_TICKS: u32 = 40;
 
@@ -119,7 +132,7 @@ impl SizeTrace {
     pub(super) fn tick(
         &mut self,
         site: Site,
-        sizes: impl FnOnce() -> [(&'static str, usize, usize); 3],
+        sizes: impl FnOnce() -> [(&'static str, usize, usize); 4],
     ) {
         if !LISTENING {
             return;

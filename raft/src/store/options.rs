@@ -23,7 +23,7 @@ pub struct StoreOptions {
     /// is sent must leave them, because the log and the flushes stop the server when the disk is
     /// full. A rewrite and a received snapshot leave a quarter: they free the old file.
     pub reserve_bytes: u64,
-    /// Bytes of a snapshot chunk.
+    /// Bytes of a chunk of a snapshot. State machines may use it for their own transfers.
     pub chunk_bytes: usize,
     /// Pause between two steps, of 1 MiB each, of the scrub that verifies the current generation.
     pub scrub_pause: Duration,

@@ -1,14 +1,16 @@
 //! Draws the plan of a seed.
 //!
-//! Swarm testing (Groce et al., ISSTA 2012): every seed turns each family of faults on or off and
-//! draws its rates, because faults that are all on at once hide each other. Beside these
-//! independent faults (`families`) there are schedules that chance rarely produces (`templates`,
-//! `steer`, `sequences`).
+//! Seeds 1, 4, 7, … draw a *mixed* plan, by swarm testing (Groce et al., ISSTA 2012): it turns each
+//! family of faults on or off and draws its rates, because faults that are all on at once hide each
+//! other. Beside these independent faults (`families`) there are schedules that chance rarely
+//! produces (`templates`, `steer`, `sequences`). `steer`, `sequences` and `operators` draw from
+//! generators of their own: the faults drawn before them do not depend on what they draw.
 //!
-//! `steer`, `sequences` and `operators` draw from generators of their own: the faults drawn before
-//! them do not depend on what they draw.
+//! Every other seed draws a *focused* plan (`focus`): a small cluster, and one kind of trouble many
+//! times over.
 
 mod families;
+mod focus;
 mod operators;
 mod options;
 mod sequences;
@@ -31,33 +33,16 @@ struct Drawing {
 
 /// The plan of a seed: always the same for the same seed.
 pub fn plan(seed: u64) -> Plan {
-    let mut draw = Rng::new(seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ 0x484f_4c44);
-    let options = options::draw(&mut draw);
     let mut drawing = Drawing {
-        draw,
-        options,
+        draw: Rng::new(seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ 0x484f_4c44),
+        options: Options::default(),
         events: Vec::new(),
         spoiled: Vec::new(),
     };
-    drawing.independent();
-    drawing.templates();
-    if drawing.options.over_budget {
-        drawing.beyond();
+    match seed % 3 {
+        1 => drawing.mixed(seed),
+        rest => drawing.focused(seed / 3 * 2 + rest / 2),
     }
-    // Later stages draw from generators of their own; see the top of this file.
-    drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5354_4545);
-    drawing.steer();
-    drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5345_5155);
-    drawing.sequences();
-    drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5245_4449);
-    drawing.options.redis = drawing.draw.pick(&[0, 1, 2, 2, 3]);
-    drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x4d45_4d42);
-    drawing.operators();
-    let spared = drawing.options.spared;
-    drawing
-        .events
-        .retain(|e| spared == 0 || !e.fault.touches(spared));
-    drawing.leave_one();
     drawing.events.sort_by_key(|e| e.at_ms);
     Plan {
         seed,
@@ -68,6 +53,29 @@ pub fn plan(seed: u64) -> Plan {
 }
 
 impl Drawing {
+    fn mixed(&mut self, seed: u64) {
+        self.options = options::draw(&mut self.draw);
+        self.independent();
+        self.templates();
+        if self.options.over_budget {
+            self.beyond();
+        }
+        // Later stages draw from generators of their own; see the top of this file.
+        let generator = |stage: u64| Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ stage);
+        self.draw = generator(0x5354_4545);
+        self.steer();
+        self.draw = generator(0x5345_5155);
+        self.sequences();
+        self.draw = generator(0x5245_4449);
+        self.options.redis = self.draw.pick(&[0, 1, 2, 2, 3]);
+        self.draw = generator(0x4d45_4d42);
+        self.operators();
+        let spared = self.options.spared;
+        self.events
+            .retain(|e| spared == 0 || !e.fault.touches(spared));
+        self.leave_one();
+    }
+
     fn add(&mut self, at_ms: u64, for_ms: u64, fault: Fault) {
         self.events.push(Event {
             at_ms,

@@ -33,6 +33,8 @@ pub enum Fault {
     /// A server is cut off in one direction. With `hears` it still receives, and nobody receives
     /// what it sends; otherwise it is the other way round.
     OneWay { who: Target, hears: bool },
+    /// A server is cut off from the other members of its group. Everybody else reaches it.
+    CutFromPeers(Target),
     /// A group falls into two sides that do not hear each other. Node n + 1 is on the second side
     /// when bit n of `side` is set.
     Split { group: u64, side: u64 },
@@ -120,18 +122,23 @@ pub enum Fault {
         skip: u64,
         nth: u64,
     },
+    /// A server's process is killed. It starts again at once, and loses its power inside the `nth`
+    /// change of its disk. That may tear a sector of the log that is being overwritten.
+    PowerOffInRecovery { who: Target, nth: u64 },
     /// The schedule of figure 8: each new leader of the group loses its power as soon as its first
     /// entry is on its own disk, or as soon as it has committed something (half of the time each).
     /// It comes back `back_ms` later.
     LeaderChain { group: u64, back_ms: u64 },
 
-    // Damage to a disk while its server is down.
+    // Damage to a disk. Its server is down meanwhile, except in `Decay`.
     /// A server comes back with an empty disk under the same id.
     EmptyDisk(Target),
     /// A server comes back with its disk as it was when the event began.
     OldDisk(Target),
     /// One bit flips. `at` chooses the file, the byte and the bit.
     Rot { who: Target, part: Part, at: u64 },
+    /// One bit flips in a quarter of all blocks, whether the server runs or not.
+    Decay { who: Target, part: Part },
     /// A block, chosen by `at`, holds the content of another block, or with `stale` its own content
     /// before the last sync.
     WrongBlock {
@@ -156,6 +163,12 @@ pub enum Fault {
     DiskFull { who: Target, left: u64 },
     /// `percent` of the disk's jobs stall for 100 to 500 ms each.
     DiskStall { who: Target, percent: u64 },
+    /// `percent` of the jobs that the disk begins hang for `by_ms` each, also after the event.
+    DiskHang {
+        who: Target,
+        percent: u64,
+        by_ms: u64,
+    },
 
     // Clocks.
     /// The server's clock runs fast (or slow, below 0) by `ppm` parts per million.
@@ -189,6 +202,9 @@ pub enum Fault {
         b: u64,
         every_ms: u64,
     },
+    /// Over and over a stranger speaks in the name of the shard's newest owner. It tells the other
+    /// groups that the shard has arrived, and the controllers that the configuration is settled.
+    FalseArrival { shard: u32 },
 }
 
 /// Whom a fault is aimed at.
@@ -211,6 +227,7 @@ impl Fault {
         match self {
             Isolate(_)
             | OneWay { .. }
+            | CutFromPeers(_)
             | Split { .. }
             | SplitAll { .. }
             | Bridge { .. }
@@ -232,14 +249,20 @@ impl Fault {
             | PauseWhen { .. }
             | PowerOffInside { .. }
             | PowerOffInsideWhen { .. }
+            | PowerOffInRecovery { .. }
             | LeaderChain { .. } => "moment",
-            EmptyDisk(_) | OldDisk(_) | Rot { .. } | WrongBlock { .. } | LostFile { .. } => {
-                "damage"
-            }
-            DiskError { .. } | DiskFull { .. } | DiskStall { .. } => "disk",
+            EmptyDisk(_)
+            | OldDisk(_)
+            | Rot { .. }
+            | Decay { .. }
+            | WrongBlock { .. }
+            | LostFile { .. } => "damage",
+            DiskError { .. } | DiskFull { .. } | DiskStall { .. } | DiskHang { .. } => "disk",
             ClockRate { .. } | ClockJump { .. } => "clock",
             Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } => "members",
-            Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } => "shards",
+            Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } | FalseArrival { .. } => {
+                "shards"
+            }
         }
     }
 
@@ -249,6 +272,7 @@ impl Fault {
         match self {
             Isolate(who)
             | OneWay { who, .. }
+            | CutFromPeers(who)
             | Flap { who, .. }
             | HalfOpen(who)
             | CutFromClients { who, .. }
@@ -257,14 +281,17 @@ impl Fault {
             | Stutter { who, .. }
             | CrashLoop { who, .. }
             | PowerOffInside { who, .. }
+            | PowerOffInRecovery { who, .. }
             | EmptyDisk(who)
             | OldDisk(who)
             | Rot { who, .. }
+            | Decay { who, .. }
             | WrongBlock { who, .. }
             | LostFile { who, .. }
             | DiskError { who, .. }
             | DiskFull { who, .. }
             | DiskStall { who, .. }
+            | DiskHang { who, .. }
             | ClockRate { who, .. }
             | ClockJump { who, .. }
             | Replace(who)
@@ -283,7 +310,9 @@ impl Fault {
             | LeaderChain { group, .. } => Aim::Group(*group),
             SplitAll { .. } | PowerCut => Aim::Everybody,
             Messages { .. } | Latency { .. } => Aim::Nobody,
-            Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } => Aim::Nobody,
+            Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } | FalseArrival { .. } => {
+                Aim::Nobody
+            }
         }
     }
 

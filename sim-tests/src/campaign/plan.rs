@@ -27,6 +27,8 @@ pub struct Plan {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Options {
+    /// The subject of a focused plan; empty for a mixed one. See [`super::draw`].
+    pub focus: String,
     /// Number of groups: 1, 2, …
     pub groups: u64,
     /// How many groups have joined when the load begins: 1 to this.
@@ -44,6 +46,11 @@ pub struct Options {
     /// Most bytes of entries in one append message. A small limit mostly means one entry per
     /// message.
     pub append_bytes: usize,
+    /// Most bytes of a chunk of a snapshot or of a moving shard, with small limits; 0: it follows
+    /// the length of the values.
+    pub chunk_bytes: usize,
+    /// The first member of each group speaks only the oldest protocol, as during an upgrade.
+    pub old_member: bool,
     /// Number of clients.
     pub clients: u64,
     /// Operations that each client has under way at a time, all in one session per shard.
@@ -86,10 +93,19 @@ pub struct Options {
     pub uneven_disks: bool,
     /// Number of operations of each client that their caller abandons.
     pub hasty: u64,
+    /// Timeout of a client's operation (ms).
+    pub deadline_ms: u64,
+    /// One more client starts anew for each operation, and so opens session after session.
+    pub visitor: bool,
     /// Number of clients of the Redis ports. In old plans there are none.
     pub redis: u64,
     /// Most bytes of uncommitted commands that a leader accepts (KiB); 0: the default.
     pub uncommitted_kib: u64,
+    /// The faults are so mild that every operation is answered within this time (ms; I31). 0: no
+    /// such promise.
+    pub answered_ms: u64,
+    /// The faults are so mild that no member needs a snapshot (I31).
+    pub no_snapshots: bool,
     /// After the load phase only a quorum of each group is healed; the other members stay broken
     /// forever.
     pub core_only: bool,
@@ -141,6 +157,7 @@ pub enum Work {
 impl Default for Options {
     fn default() -> Self {
         Options {
+            focus: String::new(),
             groups: 3,
             joined: 2,
             replicas: 3,
@@ -149,6 +166,8 @@ impl Default for Options {
             shards: 6,
             small_limits: true,
             append_bytes: 1 << 20,
+            chunk_bytes: 0,
+            old_member: false,
             clients: 5,
             depth: 1,
             keys: 12,
@@ -168,8 +187,12 @@ impl Default for Options {
             filler_bytes: 0,
             uneven_disks: false,
             hasty: 0,
+            deadline_ms: 20_000,
+            visitor: false,
             redis: 0,
             uncommitted_kib: 0,
+            answered_ms: 0,
+            no_snapshots: false,
             core_only: false,
             broken: Broken::Down,
             broken_leader: false,

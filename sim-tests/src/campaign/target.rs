@@ -78,6 +78,8 @@ pub enum Moment {
     Leads,
     /// It asks for votes.
     Stands,
+    /// It has chosen a candidate. The vote is not on its disk yet.
+    Chooses,
     /// It gives its vote.
     Votes,
     /// It hands a numbered write to its log.

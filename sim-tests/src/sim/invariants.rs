@@ -61,6 +61,9 @@
 //!   Checked by [`super::ledger`] at every tick and every request for a vote.
 //! - I30: a key is gone at its deadline, and its rows are deleted. Checked by `reads`, at every
 //!   read, and by the campaign, when the cluster is quiet.
+//! - I31: mild faults are hardly felt. A plan that has no others promises that every operation is
+//!   answered in time, or that no member needs a snapshot. Checked by the campaign, during the
+//!   faults.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

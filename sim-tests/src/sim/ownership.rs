@@ -4,7 +4,8 @@
 //! - I11: no shard is accepted by two groups, and no group reads or writes a shard that it does not
 //!   accept, or refuses one that it does. A shard that is to leave is served until its new owner
 //!   asks for it.
-//! - I12: no group gives up its copy of a shard before a newer one is served.
+//! - I12: no group gives up its copy of a shard before a newer one is served, and that has the
+//!   same size.
 //! - I13: a copy that was handed off is not served again. Copies that are served one after another
 //!   have ever higher incarnations, whichever groups hold them.
 //! - I15: a group enters configuration n + 1 after n.
@@ -24,6 +25,8 @@ struct Change {
     index: u64,
     accepts: bool,
     incarnation: u64,
+    /// Bytes of its keys and values at that index.
+    bytes: u64,
 }
 
 #[derive(Default)]
@@ -66,6 +69,7 @@ impl Owners {
             index: field(event, "index"),
             accepts: field(event, "accepts") == 1,
             incarnation: field(event, "incarnation"),
+            bytes: field(event, "bytes"),
         };
         let changes = self.changes.entry((shard, group)).or_default();
         if changes
@@ -114,7 +118,16 @@ impl Owners {
             newest.1,
             newest.0
         );
-        *newest = served;
+        let (incarnation, sender) = std::mem::replace(newest, served);
+        let mut of_sender = self.changes[&(shard, sender)].iter();
+        if let Some(sent) = of_sender.rfind(|c| c.incarnation == incarnation) {
+            assert!(
+                sent.bytes == change.bytes,
+                "I12: shard {shard} left group {sender} with {} bytes, and has {} in group {group}",
+                sent.bytes,
+                change.bytes
+            );
+        }
     }
 
     /// Checks a request that was refused in the state at `index`.

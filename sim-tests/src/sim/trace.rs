@@ -16,7 +16,7 @@ const SHOWN: usize = 80;
 
 /// Kinds of events that only the checks see. They come all the time, and would push the others out
 /// of a report.
-const PERIODIC: [&str; 3] = ["tick", "heartbeat", "reply"];
+const PERIODIC: [&str; 4] = ["tick", "heartbeat", "reply", "applies"];
 
 /// The events of one run.
 #[derive(Default)]

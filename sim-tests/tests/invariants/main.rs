@@ -353,6 +353,16 @@ fn i12_the_only_whole_copy_is_kept() {
 }
 
 #[test]
+fn i12_a_shard_arrives_with_its_size() {
+    let mut grown = owner(2, 1, true, 2);
+    *grown.3.last_mut().expect("its bytes") = ("bytes", 1);
+    breaks(
+        "I12",
+        vec![owner(1, 1, true, 1), owner(1, 2, false, 1), grown],
+    );
+}
+
+#[test]
 fn i13_what_was_given_away_is_not_seen_again() {
     let given = vec![
         owner(1, 1, true, 1),
@@ -426,6 +436,18 @@ fn i20_sizes_are_bounded() {
         "I20",
         vec![event(1, "sizes", &[("mail", 11), ("limit", 10)])],
     );
+}
+
+#[test]
+fn i20_what_is_not_flushed_is_bounded() {
+    let applies = |index| {
+        event(
+            1,
+            "applies",
+            &[("index", index), ("bytes", 6), ("limit", 10)],
+        )
+    };
+    breaks("I20", vec![applies(1), applies(2), applies(3)]);
 }
 
 #[test]

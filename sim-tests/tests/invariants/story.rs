@@ -162,6 +162,7 @@ pub fn shard(group: u64, index: u64, state: ShardState, incarnation: u64) -> Rep
         ("index", index),
         ("accepts", accepts.into()),
         ("incarnation", incarnation),
+        ("bytes", 0),
     ];
     (group, 1, "ownership", fields.into())
 }

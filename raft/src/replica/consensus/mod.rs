@@ -14,6 +14,7 @@ mod reads;
 mod snapshots;
 mod step_aside;
 
+use super::admission::COMMAND_BYTES;
 use super::error::{ProposeError, ReadError};
 use super::log_task::LogOp;
 use super::peers::Peers;
@@ -422,8 +423,12 @@ impl Consensus {
             options.max_unapplied_bytes + options.cache_log_bytes + options.cache_log_bytes / 4;
         let log = log.max(start) + options.max_uncommitted_bytes + IN_FLIGHT_BYTES;
         let (core, inside, reads) = (&self.core, self.internal.len(), self.reads.len());
+        // The server's own commands have an eighth more. Each kind is admitted one at least.
+        let most_commands = options.max_uncommitted_bytes / 8 * 9 / COMMAND_BYTES + 2;
+        let commands = self.proposals.len() + self.waiters.len();
         self.sizes.tick(self.shared.site, || {
             [
+                ("waiting commands", commands, most_commands),
                 ("log in memory", core.status().log_bytes, log),
                 ("news from the replica's own tasks", inside, INBOX),
                 ("read batches under way", reads, READS),

@@ -39,7 +39,7 @@ impl Drawing {
 
     /// Members lose their power, or are suspended for longer than an election timeout, when they
     /// write a step of a change. A change takes milliseconds, so other faults seldom meet it.
-    fn interrupt_change(&mut self, at: u64, group: u64) {
+    pub(super) fn interrupt_change(&mut self, at: u64, group: u64) {
         let moment = Moment::ChangesMembers;
         for _ in 0..self.draw.between(0, 4) {
             // Each member writes each step, and a replacement has three.

@@ -44,7 +44,11 @@ impl Drawing {
         // space for it; so no shards move.
         options.core_only = false;
         self.events.retain(|e| e.fault.family() != "shards");
-        options.filler_bytes = self.draw.pick(&[600, 4000, 16_000]);
+        // Filling many disks with short values would take as long as five other runs.
+        options.filler_bytes = match options.groups * options.replicas {
+            ..=3 => self.draw.pick(&[600, 4000, 16_000]),
+            _ => self.draw.pick(&[16_000, 16_000, 40_000]),
+        };
         options.uneven_disks = self.draw.percent(40);
         options.disk_kib = match options.uneven_disks {
             true => 9 << 10,

@@ -45,7 +45,7 @@ pub(super) fn leader(group: u64) -> Target {
     Target { group, member }
 }
 
-fn follower(group: u64) -> Target {
+pub(super) fn follower(group: u64) -> Target {
     let member = Member::Follower(0);
     Target { group, member }
 }

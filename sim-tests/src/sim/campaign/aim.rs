@@ -37,6 +37,12 @@ impl Nemesis {
                 .collect(),
             Fault::OneWay { hears: true, .. } => hit.iter().map(|k| Cut::Speech(*k)).collect(),
             Fault::OneWay { hears: false, .. } => hit.iter().map(|k| Cut::Hearing(*k)).collect(),
+            Fault::CutFromPeers(who) => {
+                let mut peers = self.members(who.group);
+                peers.retain(|peer| !hit.contains(peer));
+                let pairs = hit.iter().flat_map(|a| peers.iter().map(|b| (*a, *b)));
+                pairs.flat_map(|(a, b)| both(a, b)).collect()
+            }
             Fault::Split { side, .. } | Fault::SplitAll { side } => sides(*side),
             Fault::Bridge { a, b, .. } => {
                 let key = |n: u64| hit.get(n.wrapping_sub(1) as usize).copied();

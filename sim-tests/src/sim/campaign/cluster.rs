@@ -37,7 +37,13 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         replica.max_kept_log_bytes = options.kept_kib << 10;
         // The client that fills disks fills half of each.
         let filler_share = if fills_disks { disk as usize / 256 } else { 0 };
-        replica.store.chunk_bytes = (options.padding / 4).max(filler_share).max(512);
+        replica.store.chunk_bytes = match options.chunk_bytes {
+            0 => (options.padding / 4).max(filler_share).max(512),
+            bytes => bytes,
+        };
+    }
+    if options.old_member && replica.node == 1 {
+        replica.protocol.1 = replica.protocol.0;
     }
     if disk > 0 {
         replica.log.reserve_bytes = disk / 2;
@@ -51,7 +57,8 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
     }
 }
 
-fn disk_options(plan: &Plan) -> SimDiskOptions {
+/// The latency and faults of every disk.
+pub(super) fn disk_options(plan: &Plan) -> SimDiskOptions {
     let options = &plan.options;
     let (least, most) = options.disk_us;
     SimDiskOptions {

@@ -1,4 +1,4 @@
-//! Damage to the files of a disk while its server is down.
+//! Damage to the files of a disk.
 //!
 //! Never damages what a log cannot tell from a torn write: bytes of the last record, a block that
 //! contains any of them, or the newest segment while older ones exist. A member that lost its last
@@ -6,6 +6,7 @@
 
 use crate::campaign::fault::{Fault, Part};
 use world::disk::SimDisk;
+use world::random::random_u64;
 
 const BLOCK: u64 = 4096;
 /// Records begin at multiples of this size, after the two headers of a segment.
@@ -53,6 +54,28 @@ pub fn damage(disk: &SimDisk, fault: &Fault) -> bool {
     }
 }
 
+/// Flips a bit in a quarter of the blocks that may be damaged, except the headers of each file.
+/// False when that hit none.
+pub fn decay(disk: &SimDisk, part: Part) -> bool {
+    let mut any = false;
+    for (name, len) in disk.files().iter().filter(|(name, _)| is_in(part, name)) {
+        let blocks = (RECORDS as u64..*len).step_by(BLOCK as usize);
+        let hit = blocks.filter(|_| random_u64().is_multiple_of(4));
+        for block in hit.take_while(|block| can_be_told(disk, name, block + BLOCK)) {
+            any |= disk.flip_bit(name, block + random_u64() % BLOCK, random_u64() as u8);
+        }
+    }
+    any
+}
+
+fn is_in(part: Part, name: &str) -> bool {
+    match part {
+        Part::Log => name.starts_with("log/"),
+        Part::State => name.contains("state-"),
+        Part::Any => true,
+    }
+}
+
 fn is_only_segment(disk: &SimDisk, name: &str) -> bool {
     let files = disk.files();
     let mut segments = files.iter().filter(|(n, _)| n.ends_with(".seg"));
@@ -79,15 +102,10 @@ fn can_be_told(disk: &SimDisk, name: &str, end: u64) -> bool {
 
 /// A file of this part with at least `least` bytes, chosen by `at`; and its length.
 fn pick(disk: &SimDisk, part: Part, at: u64, least: u64) -> Option<(String, u64)> {
-    let of = |name: &str| match part {
-        Part::Log => name.starts_with("log/"),
-        Part::State => name.contains("state-"),
-        Part::Any => true,
-    };
     let files = disk.files();
     let fitting: Vec<_> = files
         .into_iter()
-        .filter(|(name, len)| *len >= least && of(name))
+        .filter(|(name, len)| *len >= least && is_in(part, name))
         .collect();
     let index = (at % fitting.len().max(1) as u64) as usize;
     fitting.into_iter().nth(index)

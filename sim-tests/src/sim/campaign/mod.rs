@@ -42,6 +42,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use traffic::Traffic;
 use work::Resting;
+use world::Site;
 use world::sync::lock;
 
 /// Limit for a question to the controllers after everything is healed.
@@ -129,6 +130,15 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     }
     // A server that reports damage that the nemesis did not do has lost what it synced.
     crate::sim::ledger::strict();
+    if options.no_snapshots {
+        trace::check(|_, event| {
+            let Site { group, node } = event.site;
+            assert!(
+                event.kind != "install",
+                "I31: {group}/{node} needs a snapshot"
+            );
+        });
+    }
     view::install();
     network::install();
     world::clock::inject::clear();
@@ -183,7 +193,9 @@ async fn converge(
     disk_filler: DiskFiller,
 ) {
     // An order whose sender was aborted may still reach the controllers.
-    sleep(Duration::from_secs(12)).await;
+    if plan.events.iter().any(|e| e.fault.family() == "shards") {
+        sleep(Duration::from_secs(12)).await;
+    }
     ensure_joined(&machines.cluster).await;
     let id = liveness::id(&plan.options);
     // Deletions do not reach a member while its group does not know where it is.

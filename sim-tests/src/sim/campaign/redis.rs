@@ -66,6 +66,10 @@ async fn run(mut redis: RecordingRedis, options: Options, number: u64, stop: Arc
         let at = key(&options, n, false);
         if redis.unknown() >= MOST_UNKNOWN {
             let _ = redis.perform(&at, Call::Get).await;
+        } else if random_u64().is_multiple_of(20) {
+            redis
+                .across_slots(&at, format!("other-{count}").as_bytes())
+                .await;
         } else if random_u64().is_multiple_of(3) {
             let at = expiring_key(random_u64() % EXPIRING);
             expire(&mut redis, at.as_bytes(), expiring(number, count)).await;
@@ -83,6 +87,10 @@ async fn run(mut redis: RecordingRedis, options: Options, number: u64, stop: Arc
                 }
             }
         }
+        assert!(
+            options.answered_ms == 0 || redis.unknown() == 0,
+            "I31: Redis client {number} does not learn the outcome of a write"
+        );
         sleep(between(0, 2 * options.pause_ms)).await;
     }
 }

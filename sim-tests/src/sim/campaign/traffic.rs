@@ -31,6 +31,7 @@ pub(super) struct Traffic {
     clients: Clients,
     disk_filler: DiskFiller,
     filling: JoinHandle<()>,
+    visiting: JoinHandle<()>,
     asking: Vec<JoinHandle<()>>,
     untouched: JoinHandle<()>,
     redis: Vec<JoinHandle<()>>,
@@ -45,6 +46,9 @@ impl Traffic {
         let disk_filler = DiskFiller::new(cluster.clone(), options, recorder.clone());
         let filling = disk_filler.clone().run(clients.stop.clone());
         let filling = cluster.nodes.client_node().spawn(filling);
+        let stop = clients.stop.clone();
+        let visiting = work::visit(cluster.clone(), options.clone(), recorder.clone(), stop);
+        let visiting = cluster.nodes.client_node().spawn(visiting);
         let newest = Newest::default();
         let asking = ask_controllers(cluster, options.ctrlers, &newest, &clients.stop);
         let spared = spared(cluster, options.spared).await;
@@ -65,6 +69,7 @@ impl Traffic {
             clients,
             disk_filler,
             filling,
+            visiting,
             asking,
             untouched,
             redis,
@@ -80,6 +85,7 @@ impl Traffic {
         self.filling
             .await
             .expect("the client that fills disks panicked");
+        self.visiting.await.expect("the visitor panicked");
         for client in self.redis {
             client.await.expect("a Redis client panicked");
         }

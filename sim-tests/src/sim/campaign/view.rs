@@ -38,6 +38,7 @@ fn moment(event: &Event) -> Option<Moment> {
     Some(match event.kind {
         "role" if leads(event) => Moment::Leads,
         "stand" => Moment::Stands,
+        "vote-request" if field(event, "granted") > field(event, "pre_vote") => Moment::Chooses,
         "vote" => Moment::Votes,
         "write" => Moment::Writes,
         "sync" => Moment::Synced,

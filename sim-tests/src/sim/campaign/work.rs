@@ -16,10 +16,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use world::random::random_u64;
 
-/// Timeout of one operation. After it, the outcome is unknown or the operation was certainly not
-/// done.
-const DEADLINE: Duration = Duration::from_secs(20);
-
 /// Limit for an operation on a shard of the spared group: several disk stalls and an election.
 const SPARED: Duration = Duration::from_secs(5);
 
@@ -61,6 +57,28 @@ pub async fn untouched(
     }
 }
 
+/// The client of [`Options::visitor`]. Runs until `stop`.
+pub async fn visit(
+    cluster: KvCluster,
+    options: Options,
+    recorder: Recorder,
+    stop: Arc<AtomicBool>,
+) {
+    let mut count = 0;
+    while options.visitor && !stop.load(Ordering::Relaxed) {
+        count += 1;
+        let client = cluster.client_within(Duration::from_millis(options.deadline_ms));
+        operation(
+            &recorder.recording(client, VISITOR),
+            &options,
+            VISITOR,
+            count,
+        )
+        .await;
+        sleep(between(0, options.pause_ms)).await;
+    }
+}
+
 /// Running clients.
 pub struct Clients {
     /// What they record their operations in.
@@ -79,6 +97,8 @@ pub struct Resting {
 
 /// The client number of [`untouched`].
 const UNTOUCHED: u64 = 1_000_000;
+/// The client number of [`visit`].
+const VISITOR: u64 = UNTOUCHED + 1;
 /// Added to a client's number in the tokens that it writes at the end, so that they are unique.
 const LAST: u64 = 3_000_000;
 
@@ -129,7 +149,7 @@ impl Clients {
             let node = cluster.nodes.client_node();
             let task = node.spawn(async move {
                 // All operations that it has under way go through the same sessions.
-                let within = cluster.client_within(DEADLINE);
+                let within = cluster.client_within(Duration::from_millis(options.deadline_ms));
                 let lane = |lane| {
                     let number = client * options.depth + lane;
                     let recording = recorder.recording(within.clone(), number);
@@ -229,6 +249,12 @@ async fn perform(recording: RecordingClient, options: Options, number: u64, stop
             if given_up {
                 world::mark!("campaign: a caller gave up");
             }
+        } else if options.answered_ms > 0 {
+            let limit = Duration::from_millis(options.answered_ms);
+            assert!(
+                timeout(limit, operation).await.is_ok(),
+                "I31: client {number} has no answer after {limit:?}"
+            );
         } else {
             operation.await;
         }

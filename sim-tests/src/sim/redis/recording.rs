@@ -6,6 +6,7 @@ use crate::history::{Answer, Call, short};
 use crate::sim::recorder::Recorder;
 use crate::sim::trace::now_us;
 use bytes::Bytes;
+use kv_client::slot::slot;
 use kv_redis::Reply;
 
 /// A Redis client that records its operations in a [`Recorder`].
@@ -77,6 +78,23 @@ impl RecordingRedis {
             other => other,
         };
         let _ = self.record(&[one, other], Call::Append(value), called, answered);
+    }
+
+    /// Writes two keys with one command, unless they are of the same slot.
+    ///
+    /// # Panics
+    /// When that is not refused.
+    pub async fn across_slots(&mut self, one: &[u8], other: &[u8]) {
+        if slot(one) == slot(other) {
+            return;
+        }
+        let set = command(&[b"MSET", one, b"refused", other, b"refused"]);
+        if let Some(Ok(reply)) = self.client.pipeline(one, &[set]).await.pop() {
+            assert!(
+                matches!(&reply, Reply::Error(text) if text.starts_with("CROSSSLOT ")),
+                "I20: a write to keys of two slots was answered {reply:?}"
+            );
+        }
     }
 
     /// Reads a key, and sets it to what `next` makes of its value, unless the key was changed in

@@ -1,5 +1,4 @@
-//! Disks that lose or corrupt data while their server is down, and disks that fail, fill up or
-//! stall while it runs.
+//! Disks that lose or corrupt data, and disks that fail, fill up or stall.
 
 use super::moments::BLINK;
 use super::{Nemesis, Running, ms};
@@ -10,6 +9,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::time::sleep;
 use world::disk::{self, SimDisk};
+use world::random::random_u64;
 
 impl Nemesis {
     pub(super) async fn damage(&self, running: &Running<'_>) {
@@ -17,6 +17,11 @@ impl Nemesis {
             let disk = self.machines.cluster.nodes.disk(*key);
             if let Fault::OldDisk(_) = running.fault {
                 self.older_image(running, *key, &disk).await;
+                continue;
+            }
+            if let Fault::Decay { part, .. } = running.fault {
+                self.machines.spoil(*key, false);
+                self.works(running, damage::decay(&disk, *part));
                 continue;
             }
             self.machines.hold(*key, Down::Power).await;
@@ -36,11 +41,17 @@ impl Nemesis {
     /// within the same start would show its age. Only peers that have met the newer start can
     /// refuse the copy, so it is restored only after all members have served and heard each other
     /// for 5 s.
+    ///
+    /// # Panics
+    /// When the server finds a leader with that disk (I19).
     async fn older_image(&self, running: &Running<'_>, key: Key, disk: &SimDisk) {
         let image = disk.image();
-        self.machines.blink(key, BLINK).await;
-        sleep(running.long).await;
-        let (group, _) = self.machines.site(key);
+        // The copy will start with the newest boot number, or with a lower one.
+        for _ in 0..1 + random_u64() % 2 {
+            self.machines.blink(key, BLINK).await;
+            sleep(running.long / 2).await;
+        }
+        let (group, node) = self.machines.site(key);
         let serves = |key: &Key| self.machines.serves(*key);
         let mut calm = true;
         for _ in 0..50 {
@@ -54,6 +65,16 @@ impl Nemesis {
             self.works(running, true);
         }
         self.machines.release(key);
+        // Peers that lose their own disks forget whom they have met.
+        if calm && !self.plan.options.over_budget {
+            sleep(ms(1500)).await;
+            let status = self.machines.cluster.replica(group, node).await;
+            let leader = status.and_then(|status| status.leader);
+            assert!(
+                leader.is_none(),
+                "I19: {group}/{node} runs on an older image of its disk, and follows {leader:?}"
+            );
+        }
     }
 
     pub(super) async fn disk(&self, running: &Running<'_>) {
@@ -71,17 +92,36 @@ impl Nemesis {
                 self.works(running, self.any_up(&running.hit));
                 self.with_failing_disk(running, full).await;
             }
-            Fault::DiskStall { percent, .. } => {
-                let before = self.plan.options.stall_ppm as f64 / 1e6;
-                let stall = |disk: &SimDisk, on: bool| {
-                    let mut options = disk.options();
-                    options.stall = if on { *percent as f64 / 100.0 } else { before };
-                    disk.set_options(options);
-                };
-                self.works(running, self.any_up(&running.hit));
-                self.with_late_disk(running, stall).await;
+            Fault::DiskStall { percent, .. } => self.stall(running, *percent, None).await,
+            Fault::DiskHang { percent, by_ms, .. } => {
+                self.stall(running, *percent, Some(ms(*by_ms))).await;
             }
             other => unreachable!("no fault of disks: {other:?}"),
+        }
+    }
+
+    /// Delays `percent` of the jobs, by the usual time of a stall unless `by` is given.
+    async fn stall(&self, running: &Running<'_>, percent: u64, by: Option<Duration>) {
+        let usual = cluster::disk_options(&self.plan);
+        let stall = |disk: &SimDisk, on: bool| {
+            let mut options = disk.options();
+            (options.stall, options.stalled) = match on {
+                true => (
+                    percent as f64 / 100.0,
+                    by.map_or(usual.stalled, |by| (by, by)),
+                ),
+                false => (usual.stall, usual.stalled),
+            };
+            disk.set_options(options);
+        };
+        self.works(running, self.any_up(&running.hit));
+        for key in &running.hit {
+            self.machines.disk_is_late(*key);
+            self.switch(*key, &stall, running.long).await;
+            if let Some(by) = by {
+                sleep(by).await;
+            }
+            self.machines.disk_hurries(*key);
         }
     }
 
@@ -115,15 +155,6 @@ impl Nemesis {
             self.machines.disk_fails(*key);
             self.switch(*key, &set, running.long).await;
             self.machines.disk_works(*key);
-        }
-    }
-
-    /// Switches a fault on and off again that only delays the server.
-    async fn with_late_disk(&self, running: &Running<'_>, set: impl Fn(&SimDisk, bool)) {
-        for key in &running.hit {
-            self.machines.disk_is_late(*key);
-            self.switch(*key, &set, running.long).await;
-            self.machines.disk_hurries(*key);
         }
     }
 

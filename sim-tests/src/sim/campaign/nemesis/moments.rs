@@ -2,12 +2,13 @@
 //! chosen disk operation.
 
 use super::{Nemesis, Running, ms};
-use crate::campaign::fault::{Fault, Member, Moment, Target};
+use crate::campaign::fault::{Down, Fault, Member, Moment, Target};
 use crate::sim::campaign::view;
 use crate::sim::nodes::Key;
 use ctrler_client::config::GroupId;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use world::disk::SimDiskOptions;
 use world::random::random_u64;
 
 /// How long a machine is without power after a failure at a chosen moment.
@@ -49,6 +50,11 @@ impl Nemesis {
             } => {
                 if let Ok(key) = timeout(long, self.come(*group, *moment, *skip)).await {
                     self.power_off_inside(running, &[key], *nth, ms(2000)).await;
+                }
+            }
+            Fault::PowerOffInRecovery { nth, .. } => {
+                for key in &running.hit {
+                    self.power_off_in_recovery(running, *key, *nth).await;
                 }
             }
             Fault::LeaderChain { group, back_ms } => {
@@ -94,6 +100,27 @@ impl Nemesis {
                 self.machines.blink(*key, BLINK).await;
             }
         }
+    }
+
+    async fn power_off_in_recovery(&self, running: &Running<'_>, key: Key, nth: u64) {
+        let disk = self.machines.cluster.nodes.disk(key);
+        let tear = |torn_overwrites| {
+            disk.set_options(SimDiskOptions {
+                torn_overwrites,
+                ..disk.options()
+            });
+        };
+        self.machines.hold(key, Down::Process).await;
+        // An aborted task is dropped when it would run next.
+        sleep(ms(1)).await;
+        // A start also overwrites the header of a state file, and a torn one is a lost state.
+        if !disk.files().iter().any(|(name, _)| name.ends_with(".redb")) {
+            tear(0.5);
+        }
+        self.machines.release(key);
+        self.power_off_inside(running, &[key], nth, running.long)
+            .await;
+        tear(0.0);
     }
 
     /// Fails the power of the leader, and of every later leader once it has synced or committed

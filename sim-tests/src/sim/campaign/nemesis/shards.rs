@@ -6,6 +6,7 @@ use crate::sim::campaign::liveness::leading;
 use crate::sim::campaign::orders::Change;
 use ctrler_client::ClientError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use kv::mover::wire::{GroupRef, MoveCall, MoveRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -51,6 +52,16 @@ impl Nemesis {
                 };
                 let _ = timeout(running.long, back_and_forth).await;
             }
+            Fault::FalseArrival { shard } => {
+                let lies = async {
+                    loop {
+                        let told = self.claim_arrival(*shard).await;
+                        self.works(running, told.is_some());
+                        sleep(ms(20)).await;
+                    }
+                };
+                let _: Result<(), _> = timeout(running.long, lies).await;
+            }
             other => unreachable!("no order to the controllers: {other:?}"),
         }
     }
@@ -67,6 +78,33 @@ impl Nemesis {
         };
         let moved = controller.move_shard(shard, group, patience).await;
         self.made(moved.as_ref(), Change::Move(shard, group))
+    }
+
+    /// Says in the name of a shard's newest owner that it has the shard. `None`: there is no owner,
+    /// or the controllers do not answer.
+    async fn claim_arrival(&self, shard: ShardId) -> Option<()> {
+        let cluster = &self.machines.cluster;
+        let controller = cluster.controller();
+        let config = controller.query(None, HURRY).await.ok()?;
+        let owner = (*config.shards.get(shard as usize)?)?;
+        let identity = config.groups.get(&owner)?;
+        let settled = controller.settled(owner, identity.clone(), config.num, true, HURRY);
+        settled.await.ok()?;
+        let party = |group, uid| GroupRef { group, uid };
+        for (group, other) in config.groups.iter().filter(|(group, _)| **group != owner) {
+            let arrived = MoveCall {
+                from: party(owner, identity.uid),
+                to: party(*group, other.uid),
+                num: config.num,
+                request: MoveRequest::Arrived {
+                    shards: vec![shard],
+                },
+            };
+            for node in cluster.members(*group) {
+                cluster.ask_as_a_group(*group, node, &arrived).await;
+            }
+        }
+        Some(())
     }
 
     /// True when a group joined.
