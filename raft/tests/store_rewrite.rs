@@ -197,6 +197,25 @@ fn a_rewrite_may_use_a_part_of_the_reserve() {
     });
 }
 
+#[test]
+fn a_rewrite_runs_although_the_reserve_is_nearly_used_up() {
+    block_on_test(async {
+        let sim = sim_disk("a", 13);
+        let options = StoreOptions {
+            reserve_bytes: 16_000_000,
+            ..eager()
+        };
+        let (mut store, _) = grown(&sim, options, 20).await;
+        sim.set_options(world::disk::SimDiskOptions {
+            capacity: sim.used() + 3_000_000,
+            ..sim.options()
+        });
+        store.maybe_flush(false);
+        let ended = timeout(Duration::from_secs(10), store.done()).await;
+        assert!(matches!(ended, Ok(Ok(Done::Rewritten))), "no rewrite");
+    });
+}
+
 /// All rows are deleted during a rewrite, which still copies them. The size of the fresh file must
 /// be compared with the rows in it, not with those left after the deletions. Otherwise the file
 /// would never seem too large.

@@ -32,6 +32,7 @@ fn peer() -> Hello {
         address: String::new(),
         era: 0,
         next: 0,
+        registered: false,
     }
 }
 

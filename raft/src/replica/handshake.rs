@@ -30,7 +30,7 @@ pub(super) fn link(shared: &Arc<Shared>, to: NodeId, address: &str) -> Link {
 /// any.
 pub(super) fn hello(shared: &Shared, to: Option<(u64, u64)>) -> Hello {
     let next = lock(&shared.members).membership.next;
-    let era = shared.era();
+    let (era, registered) = (shared.era(), shared.is_registered());
     let identity = lock(&shared.identity);
     Hello {
         protocol: shared.options.protocol,
@@ -46,6 +46,7 @@ pub(super) fn hello(shared: &Shared, to: Option<(u64, u64)>) -> Hello {
         address: shared.own_address.clone(),
         era,
         next,
+        registered,
     }
 }
 
@@ -131,6 +132,7 @@ pub(super) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, Strin
             PeerCheck::Refused(reason) => return Err(reason),
             PeerCheck::Updated => record(shared, peer),
         }
+        shared.note_address(peer);
     }
     Ok(hello(shared, None))
 }

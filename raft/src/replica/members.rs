@@ -64,6 +64,22 @@ impl Shared {
         self.options.peers.get(&node).cloned().or_else(said)
     }
 
+    /// Whether this node runs at the address that its log names for it.
+    pub(super) fn is_registered(&self) -> bool {
+        let known = lock(&self.members);
+        known.membership.addresses.get(&self.options.node) == Some(&self.own_address)
+    }
+
+    /// Takes in where a member says that it is. This node's log may lack the entry by which it has
+    /// moved, and could not get that from a leader or candidate which it cannot answer.
+    pub(super) fn note_address(&self, peer: &Hello) {
+        let members = lock(&self.members).membership.members();
+        let mut registered = lock(&self.registered);
+        registered.insert(peer.node, peer.address.clone());
+        registered
+            .retain(|node, _| members.contains(node) && (*node != peer.node || peer.registered));
+    }
+
     /// Era, and an index at which the membership in force was committed. `None` unless this node
     /// leads, has committed an entry of its term, and that membership is committed.
     ///
@@ -122,7 +138,8 @@ impl Shared {
         nodes.remove(&0);
         // The member that this one replaces was at the same address.
         let reached = |node| {
-            let address = self.address(node)?;
+            let said = lock(&self.registered).get(&node).cloned();
+            let address = said.or_else(|| self.address(node))?;
             (address != self.own_address).then_some((node, address))
         };
         nodes.into_iter().filter_map(reached).collect()

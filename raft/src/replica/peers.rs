@@ -20,6 +20,8 @@ const CHANGES: u16 = 3;
 pub(super) struct Peers {
     shared: Arc<Shared>,
     peers: BTreeMap<NodeId, Peer>,
+    /// [`Shared::is_registered`] when it was last looked at.
+    registered: bool,
 }
 
 struct Peer {
@@ -31,11 +33,24 @@ struct Peer {
 
 impl Peers {
     pub(super) fn new(shared: Arc<Shared>) -> Peers {
-        let peers = BTreeMap::new();
-        let mut peers = Peers { shared, peers };
+        let mut peers = Peers {
+            registered: shared.is_registered(),
+            shared,
+            peers: BTreeMap::new(),
+        };
         let others = peers.shared.others();
         peers.follow(&others, |_| false);
         peers
+    }
+
+    /// Ends all connections once the log names this member's address. Those that [`Peers::follow`]
+    /// then makes say so in their hellos, also to a member that never gets that entry. A leader
+    /// keeps its connections: it was elected, so it is reached.
+    pub(super) fn introduce_anew(&mut self, leads: bool) {
+        let before = std::mem::replace(&mut self.registered, self.shared.is_registered());
+        if self.registered && !before && !leads {
+            self.peers.clear();
+        }
     }
 
     /// Connects to these members, at these addresses. Ends the other connections, except for those

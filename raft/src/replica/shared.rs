@@ -189,6 +189,8 @@ pub(super) struct Shared {
     /// The highest feature levels that the other members' builds can read, as they said when they
     /// were last reached.
     pub(super) levels: Mutex<BTreeMap<NodeId, u32>>,
+    /// The addresses of members whose hellos say that their own logs name them.
+    pub(super) registered: Mutex<BTreeMap<NodeId, String>>,
     /// One permit, held while the identity file is replaced. Closed when the replica ends: a server
     /// that was admitted starts again in the same process, and then the file is no longer this
     /// replica's.
@@ -277,6 +279,7 @@ impl Shared {
             disk,
             identity: Mutex::new(identity),
             levels: Mutex::default(),
+            registered: Mutex::default(),
             saving: Arc::new(Semaphore::new(1)),
             view: Mutex::new(View {
                 status: core.status(),

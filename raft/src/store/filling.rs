@@ -13,12 +13,17 @@ const FILL_CACHE: usize = 8 << 20;
 /// Bytes of rows in each commit before the last. Each needs twice as much free space, so long ones
 /// would need more of a nearly full disk than the rows take.
 const FILL_BATCH: usize = 1 << 20;
+/// The same when space is tight.
+const TIGHT_BATCH: usize = 128 << 10;
 
 /// A generation that is being filled in key order. Dropping it before `finish` removes its file.
 pub(super) struct Filling {
     pub(super) place: Place,
     /// Bytes that must stay free on the disk.
     reserve: u64,
+    /// The disk has no space for a usual batch and the whole cache. Commits are then short, and
+    /// durable: others leave their pages in the cache, where no check of the free space sees them.
+    is_tight: bool,
     generation: Option<Generation>,
     batch: Vec<(Bytes, Bytes)>,
     batch_bytes: usize,
@@ -38,6 +43,7 @@ impl Filling {
         // generation number.
         let generation = opened.inspect_err(|_| place.remove())?;
         Ok(Filling {
+            is_tight: is_tight(&place, reserve),
             place,
             reserve,
             generation: Some(generation),
@@ -57,7 +63,12 @@ impl Filling {
         self.totals.add(&key, &value);
         self.batch_bytes += key.len() + value.len();
         self.batch.push((key, value));
-        if self.batch_bytes >= FILL_BATCH {
+        let most = if self.is_tight {
+            TIGHT_BATCH
+        } else {
+            FILL_BATCH
+        };
+        if self.batch_bytes >= most {
             self.commit(None)?;
         }
         Ok(true)
@@ -68,13 +79,10 @@ impl Filling {
         let place = &self.place;
         // In the worst case the leaf pages are half full.
         let batch = 2 * self.batch_bytes as u64;
-        let needed = self.reserve + batch;
-        check_free(&place.disk, &place.path(), needed)?;
-        // A commit that is not durable leaves its pages in redb's cache, where the next check of
-        // the free space does not see them. So it needs space for the whole cache.
-        let is_tight = check_free(&place.disk, &place.path(), needed + FILL_CACHE as u64).is_err();
+        check_free(&place.disk, &place.path(), self.reserve + batch)?;
+        self.is_tight = is_tight(place, self.reserve);
         let generation = self.generation.as_ref().expect("open until finished");
-        let durability = if meta.is_some() || is_tight {
+        let durability = if meta.is_some() || self.is_tight {
             Durability::Immediate
         } else {
             Durability::None
@@ -108,6 +116,12 @@ impl Filling {
             }
         }
     }
+}
+
+/// See [`Filling::is_tight`]. Also true if the disk does not answer; its next use reports that.
+fn is_tight(place: &Place, reserve: u64) -> bool {
+    let usual = (2 * FILL_BATCH + FILL_CACHE) as u64;
+    !place.disk.free().is_ok_and(|free| free >= reserve + usual)
 }
 
 impl Drop for Filling {

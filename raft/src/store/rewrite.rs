@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Copies what `base` sees into the generation at `place`, in key order, and makes that one
 /// current. `None` when cancelled, or when the disk has no space for both files and `reserve`
-/// bytes. Blocks.
+/// bytes, or half of the free ones if that is less. Blocks.
 ///
 /// Nothing is flushed meanwhile, so both generations have the same stamp and the index in `CURRENT`
 /// does not decrease.
@@ -54,6 +54,11 @@ fn copy(
     cancel: &AtomicBool,
 ) -> Result<Option<Base>, StoreError> {
     let (stamp, expected) = base.stamp()?;
+    // Only a rewrite frees space. If it insisted on more than is left, none would ever be freed.
+    let reserve = place
+        .disk
+        .free()
+        .map_or(reserve, |free| reserve.min(free / 2));
     let mut filling = Filling::create(place, reserve, expected.bytes)?;
     for row in base.range(&[], &[])? {
         let (key, value) = row?;

@@ -47,23 +47,30 @@ fn golden_hello() {
         address: "a:1".to_owned(),
         era: 2,
         next: 5,
+        registered: true,
     };
     // Variant 0, then the fields in order, encoded as postcard's variable-length numbers.
     let first = [
         0, 1, 2, 1, 3, 1, 4, 5, 6, 7, 0xac, 2, 1, 8, 9, 2, 10, 0xac, 2,
     ];
     let second = [&first[..], &[0xac, 2]].concat();
-    let golden = [&second[..], &[3, b'a', b':', b'1', 2, 5]].concat();
+    let third = [&second[..], &[3, b'a', b':', b'1', 2, 5]].concat();
+    let golden = [&third[..], &[1]].concat();
     assert_eq!(full.to_bytes()[..], golden);
     // Fields appended by a newer build are ignored.
     let newer = [&golden[..], &[1, 2, 3]].concat();
     assert_eq!(Hello::from_bytes(&newer).as_ref(), Ok(&full));
     for cut in 0..golden.len() {
+        let third = (cut == third.len()).then(|| Hello {
+            registered: false,
+            ..full.clone()
+        });
         // The second form had no address. The original hello had no level either.
         let second = (cut == second.len()).then(|| Hello {
             address: String::new(),
             era: 0,
             next: 0,
+            registered: false,
             ..full.clone()
         });
         let first = (cut == first.len()).then(|| Hello {
@@ -71,9 +78,10 @@ fn golden_hello() {
             address: String::new(),
             era: 0,
             next: 0,
+            registered: false,
             ..full.clone()
         });
-        let expected = first.or(second);
+        let expected = first.or(second).or(third);
         assert_eq!(Hello::from_bytes(&golden[..cut]).ok(), expected, "{cut}");
     }
     let client = Hello {

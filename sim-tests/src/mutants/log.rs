@@ -219,11 +219,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a rewrite requires as much free space as any other copy, so deletions free no space \
                on a full disk",
         seen: "a full disk stays full",
-        edits: &[edit(
-            "raft/src/store/jobs.rs",
-            "let room = (self.options.reserve_bytes / 4,",
-            "let room = (self.options.reserve_bytes,",
-        )],
+        edits: &[
+            edit(
+                "raft/src/store/jobs.rs",
+                "let room = (self.options.reserve_bytes / 4,",
+                "let room = (self.options.reserve_bytes,",
+            ),
+            edit(
+                "raft/src/store/rewrite.rs",
+                "reserve.min(free / 2)",
+                "reserve.max(free.min(1))",
+            ),
+        ],
         tests: &["raft/store_rewrite::a_rewrite_may_use"],
     },
     Mutant {
@@ -430,5 +437,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "entries() * SECTOR / 16 >=",
         )],
         tests: &["sim-tests/kv_scenarios::disks::refused_writes"],
+    },
+    Mutant {
+        id: "X126",
+        star: false,
+        what: "a rewrite insists on its part of the reserve although less than that is free",
+        seen: "I17: the disk stays full after everything was deleted",
+        edits: &[edit(
+            "raft/src/store/rewrite.rs",
+            "reserve.min(free / 2)",
+            "reserve.max(free.min(1))",
+        )],
+        tests: &["raft/store_rewrite::a_rewrite_runs_although"],
     },
 ];

@@ -350,4 +350,36 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/kv_scenarios::members::a_group_continues_after_its_only"],
     },
+    Mutant {
+        id: "M36",
+        star: false,
+        what: "a member that missed the move of another answers it at its old address",
+        seen: "I17: these two are a majority, and elect nobody",
+        edits: &[edit(
+            "raft/src/replica/handshake.rs",
+            "shared.note_address(peer);",
+            "",
+        )],
+        tests: &["sim-tests/kv_scenarios::members::a_member_that_missed_a_move"],
+    },
+    Mutant {
+        id: "M37",
+        star: true,
+        what: "a member that has moved keeps the connections that it made before its log said so",
+        seen: "I17: a peer that never gets that entry does not learn the address",
+        edits: &[edit("raft/src/replica/peers.rs", "self.peers.clear();", "")],
+        tests: &["sim-tests/kv_scenarios::members::a_member_that_missed_a_move"],
+    },
+    Mutant {
+        id: "M38",
+        star: false,
+        what: "members follow any address that a hello names",
+        seen: "a copy of a directory, started elsewhere, takes the place of the member",
+        edits: &[edit(
+            "raft/src/replica/members.rs",
+            "|| peer.registered",
+            "|| !peer.address.is_empty()",
+        )],
+        tests: &["sim-tests/kv_scenarios::members::a_server_at_another_address"],
+    },
 ];

@@ -196,8 +196,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "I20: a rewrite takes the last bytes of the disk, and the server stops",
         edits: &[edit(
             "raft/src/store/filling.rs",
-            "if meta.is_some() || is_tight {",
-            "if meta.is_some() || is_tight && batch == 0 {",
+            "if meta.is_some() || self.is_tight {",
+            "if meta.is_some() {",
         )],
         tests: &["raft/lib::store::filling::tests::a_copy_leaves"],
     },

@@ -475,5 +475,6 @@ pub(super) fn hello() -> Hello {
         address: String::new(),
         era: 0,
         next: 0,
+        registered: false,
     }
 }

@@ -120,6 +120,58 @@ async fn all_servers_are_replaced_at_other_addresses() {
     cluster.nodes.finish().await;
 }
 
+#[madsim::test]
+async fn a_member_that_missed_a_move_while_down_finds_the_one_that_moved() {
+    miss_a_move(true).await;
+}
+
+#[madsim::test]
+async fn a_member_that_missed_a_move_while_cut_off_finds_the_one_that_moved() {
+    miss_a_move(false).await;
+}
+
+/// A member moves while another is down, or hears nothing of the leader. Then the leader dies, and
+/// these two are the majority.
+async fn miss_a_move(is_down: bool) {
+    let cluster = cluster(3).await;
+    cluster.agreed(1).await;
+    let leader = cluster.leader(1).await;
+    let (moves, misses) = (1 + leader % 3, 1 + (leader + 1) % 3);
+    let [leader, misses] = [leader, misses].map(|node| cluster.key(1, node));
+    match is_down {
+        true => cluster.nodes.kill(misses),
+        false => cluster.nodes.partition(&[&[leader], &[misses]]),
+    }
+    cluster.move_server(1, moves).await;
+    cluster.nodes.kill(leader);
+    if is_down {
+        cluster.nodes.start(misses);
+    }
+    eventually("the member that moved leads", LONG, || async {
+        let status = cluster.replica(1, moves).await;
+        status.is_some_and(|status| status.leader == Some(moves))
+    })
+    .await;
+    cluster.nodes.finish().await;
+}
+
+/// It may be a copy of the member's directory, which lacks what the member has promised since.
+#[madsim::test]
+async fn a_server_at_another_address_gets_nothing_until_its_group_is_told() {
+    let cluster = cluster(3).await;
+    cluster.agreed(1).await;
+    let moves = 1 + cluster.leader(1).await % 3;
+    cluster.nodes.crash(cluster.key(1, moves));
+    cluster.readdress(1, moves);
+    cluster.nodes.start(cluster.key(1, moves));
+    sleep(Duration::from_secs(5)).await;
+    let status = cluster.replica(1, moves).await.expect("it answers");
+    assert_eq!(status.leader, None);
+    cluster.add(1, moves).await;
+    cluster.agreed(1).await;
+    cluster.nodes.finish().await;
+}
+
 /// A leader that is cut off with a new server cannot make it a member: the number that it would
 /// give is still free. The next leader gives it.
 #[madsim::test]

@@ -146,6 +146,7 @@ pub fn hello(cluster: u128, group: u64, node: u64) -> Hello {
         address: String::new(),
         era: 0,
         next: 0,
+        registered: false,
     }
 }
 

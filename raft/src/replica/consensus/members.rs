@@ -86,6 +86,7 @@ impl Consensus {
         let followers: BTreeMap<_, _> = known.progress.clone();
         let certain = known.committed && !known.membership.is_unchanged();
         *lock(&self.shared.members) = known;
+        self.peers.introduce_anew(self.role == Role::Leader);
         // Who was removed hears about it before the connection ends.
         self.peers
             .follow(&self.shared.others(), |node| followers.contains_key(&node));

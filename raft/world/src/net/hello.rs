@@ -60,6 +60,10 @@ pub struct Hello {
     /// changed. So a later member that is not known yet differs from a server with wrong flags.
     #[serde(skip)]
     pub next: u64,
+    /// The sender's own log names [`Hello::address`] for it. So a member that has moved differs
+    /// from a copy of its directory that somebody has started elsewhere.
+    #[serde(skip)]
+    pub registered: bool,
 }
 
 /// The encoded form of a hello. Every build, however old, must be able to read it, if only to
@@ -77,6 +81,7 @@ struct Added {
     address: String,
     era: u64,
     next: u64,
+    registered: bool,
 }
 
 impl Default for Added {
@@ -86,6 +91,7 @@ impl Default for Added {
             address: String::new(),
             era: 0,
             next: 0,
+            registered: false,
         }
     }
 }
@@ -97,12 +103,15 @@ impl Added {
         if bytes.is_empty() {
             return Ok(added);
         }
-        let rest;
+        let mut rest;
         (added.level, rest) = postcard::take_from_bytes(bytes)?;
         if rest.is_empty() {
             return Ok(added);
         }
-        ((added.address, added.era, added.next), _) = postcard::take_from_bytes(rest)?;
+        ((added.address, added.era, added.next), rest) = postcard::take_from_bytes(rest)?;
+        if !rest.is_empty() {
+            (added.registered, _) = postcard::take_from_bytes(rest)?;
+        }
         Ok(added)
     }
 }
@@ -124,6 +133,7 @@ impl Hello {
             address: String::new(),
             era: 0,
             next: 0,
+            registered: false,
         }
     }
 
@@ -131,7 +141,13 @@ impl Hello {
     pub fn to_bytes(&self) -> Bytes {
         // Encoding into memory fails only for types that postcard cannot express.
         let first = postcard::to_stdvec(&Wire::V1(self.clone())).expect("a hello is plain data");
-        let added = (self.level, &self.address, self.era, self.next);
+        let added = (
+            self.level,
+            &self.address,
+            self.era,
+            self.next,
+            self.registered,
+        );
         let bytes = postcard::to_extend(&added, first).expect("numbers and a text are plain data");
         Bytes::from(bytes)
     }
@@ -149,11 +165,13 @@ impl Hello {
                     address,
                     era,
                     next,
+                    registered,
                 }) => Ok(Hello {
                     level,
                     address,
                     era,
                     next,
+                    registered,
                     ..hello
                 }),
                 Err(_) => Err(error),

@@ -54,6 +54,7 @@ pub fn hello(node: u64) -> Hello {
         address: String::new(),
         era: 0,
         next: 0,
+        registered: false,
     }
 }
 
