@@ -329,7 +329,8 @@ impl<M: Machine> Replica<M> {
         members::list(&self.shared)
     }
 
-    /// The addresses of the members whose votes count, by number.
+    /// The addresses of the members whose votes count, by number. An address that a member shares
+    /// with the one that it replaces is listed once, under the new number.
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
         self.shared.voters()
     }

@@ -397,6 +397,21 @@ fn the_addresses_of_a_later_leader_are_newer() {
     assert_eq!(at(500, 651, 650), None, "it may not know the newest yet");
 }
 
+/// The controllers refuse a group that names a server twice.
+#[test]
+fn a_member_and_its_successor_at_one_address_are_one_server() {
+    let (replica, _ends) = replica();
+    let addresses = |all: &[(u64, &str)]| all.iter().map(|(n, a)| (*n, a.to_string())).collect();
+    {
+        let membership = &mut lock(&replica.shared.members).membership;
+        membership.outgoing = [(1, 11), (2, 12), (3, 13)].into();
+        membership.voters = [(1, 11), (4, 14)].into();
+        membership.addresses = addresses(&[(1, "a:1"), (2, "b:1"), (3, "c:1"), (4, "c:1")]);
+    }
+    let expected = addresses(&[(1, "a:1"), (2, "b:1"), (4, "c:1")]);
+    assert_eq!(replica.addresses(), expected);
+}
+
 /// A command has waited, for admission or for the inbox, and may now go ahead. A new one finds
 /// space too, before the first is polled again.
 #[test]

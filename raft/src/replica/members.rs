@@ -105,18 +105,21 @@ impl Shared {
         members.iter().map(level).min().unwrap_or(0)
     }
 
-    /// The addresses of the voters. Before the group's birth those of the flags.
+    /// The addresses of the voters, each once. Before the group's birth those of the flags.
     pub(super) fn voters(&self) -> BTreeMap<NodeId, String> {
         let membership = lock(&self.members).membership.clone();
         if membership.voters.is_empty() {
             return self.options.peers.clone();
         }
-        let voters = membership
-            .voters
-            .into_keys()
-            .chain(membership.outgoing.into_keys());
         let reached = |node| Some((node, self.address(node)?));
-        voters.filter_map(reached).collect()
+        let mut all: BTreeMap<_, _> = membership.voters.into_keys().filter_map(reached).collect();
+        for (node, address) in membership.outgoing.into_keys().filter_map(reached) {
+            // A member that is being replaced may have the address of its successor.
+            if !all.values().any(|known| *known == address) {
+                all.insert(node, address);
+            }
+        }
+        all
     }
 
     /// The members with which this node keeps a connection, and their addresses: all that the log

@@ -382,4 +382,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/kv_scenarios::members::a_server_at_another_address"],
     },
+    Mutant {
+        id: "M39",
+        star: true,
+        what: "a group names a server twice while a member is replaced at the same address",
+        seen: "I17: the controllers refuse its join",
+        edits: &[edit(
+            "raft/src/replica/members.rs",
+            "any(|known| *known == address)",
+            "any(|known| known.is_empty())",
+        )],
+        tests: &["raft/lib::replica::handle::tests::a_member_and_its_successor"],
+    },
 ];
