@@ -99,6 +99,18 @@ impl Drawing {
         self.add(0, self.options.load_ms, fault);
     }
 
+    /// Makes the disks of a group of three hang for `by_ms`.
+    fn hang_all_disks(&mut self, group: u64, at: u64, by_ms: u64) {
+        for who in [1, 2, 3].map(|place| node(group, place)) {
+            let hang = Fault::DiskHang {
+                who,
+                percent: 100,
+                by_ms,
+            };
+            self.add(at, 500, hang);
+        }
+    }
+
     /// Gives the cluster this number of groups, which have all joined.
     fn groups(&mut self, groups: u64) {
         (self.options.groups, self.options.joined) = (groups, groups);

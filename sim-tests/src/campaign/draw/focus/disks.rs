@@ -109,17 +109,7 @@ impl Drawing {
             }
         }
         let (at, by_ms) = (self.options.load_ms + 2000, 7000);
-        for who in [1, 2, 3].map(|place| node(GROUP, place)) {
-            self.add(
-                at,
-                500,
-                Fault::DiskHang {
-                    who,
-                    percent,
-                    by_ms,
-                },
-            );
-        }
+        self.hang_all_disks(GROUP, at, by_ms);
         self.options.load_ms = at + by_ms;
     }
 

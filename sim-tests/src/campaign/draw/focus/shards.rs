@@ -60,6 +60,13 @@ impl Drawing {
                 _ => self.add(at, 900, Fault::Rolling { group }),
             }
         }
+        // A release times out, and is in the log twice. For that the disks must begin to hang while
+        // the shard is pulled, which a slow network makes likely.
+        if self.draw.percent(30) {
+            self.options.latency_ms = (10, 40);
+            let (group, at) = (self.kv_group(), self.draw.between(3000, 12_000));
+            self.hang_all_disks(group, at, 9000);
+        }
     }
 
     /// A stranger says that a shard has arrived while it is on its way. Nothing else happens: an

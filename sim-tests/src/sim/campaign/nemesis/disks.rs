@@ -67,6 +67,11 @@ impl Nemesis {
         self.machines.release(key);
         // Peers that lose their own disks forget whom they have met.
         if calm && !self.plan.options.over_budget {
+            // Further starts take its boot number past the one that the peers have met.
+            for _ in 0..random_u64() % 3 {
+                sleep(BLINK).await;
+                self.machines.blink(key, BLINK).await;
+            }
             sleep(ms(1500)).await;
             let status = self.machines.cluster.replica(group, node).await;
             let leader = status.and_then(|status| status.leader);
