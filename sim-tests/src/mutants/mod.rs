@@ -47,7 +47,7 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
     ),
     (
         "all servers run the same build and belong to the same cluster",
-        &["X28", "X56", "X60", "X61", "V06"],
+        &["X28", "X56", "X60", "V06"],
     ),
     (
         "the campaign never continues a group without its majority, which may lose writes",
@@ -55,7 +55,7 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
     ),
     (
         "the bug costs only time or memory",
-        &["S07", "V04", "X55", "X92", "X95", "X97", "X117", "N13"],
+        &["S07", "V04", "X55", "X95", "X97", "X117", "N13"],
     ),
 ];
 
