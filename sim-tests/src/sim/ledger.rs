@@ -163,6 +163,7 @@ struct Group {
 }
 
 thread_local! {
+    static GROUPS: RefCell<BTreeMap<u64, Group>> = RefCell::default();
     /// Nodes whose next start finds another disk (true) or a damaged one (false).
     static REPLACED: RefCell<BTreeMap<(u64, u64), bool>> = RefCell::default();
     /// Nodes whose disk was ever replaced or damaged. When the power fails before recovery has
@@ -194,15 +195,26 @@ pub fn strict() {
     STRICT.with(|s| *s.borrow_mut() = true);
 }
 
+/// Whether this node has removed its state to make space for a snapshot, as I5 allows, and has not
+/// installed one yet.
+pub fn awaits_snapshot(group: u64, node: u64) -> bool {
+    GROUPS.with_borrow(|groups| {
+        let node = groups.get(&group).and_then(|group| group.nodes.get(&node));
+        node.is_some_and(|node| node.stateless)
+    })
+}
+
 /// Installs the checks with an empty ledger.
 pub(super) fn install() {
     REPLACED.with(|r| r.borrow_mut().clear());
     TOUCHED.with(|t| t.borrow_mut().clear());
     STRICT.with(|s| *s.borrow_mut() = false);
-    let mut groups: BTreeMap<u64, Group> = BTreeMap::new();
-    trace::check(move |_, event| {
-        let group = groups.entry(event.site.group).or_default();
-        group.event(event.site.group, event.site.node, event);
+    GROUPS.with_borrow_mut(BTreeMap::clear);
+    trace::check(|_, event| {
+        GROUPS.with_borrow_mut(|groups| {
+            let group = groups.entry(event.site.group).or_default();
+            group.event(event.site.group, event.site.node, event);
+        });
     });
 }
 

@@ -8,6 +8,7 @@ mod members;
 mod story;
 
 use kv_client::api::ShardState;
+use sim_tests::sim::ledger;
 use story::*;
 
 #[test]
@@ -162,6 +163,23 @@ fn i5_a_state_is_removed_only_if_a_quorum_of_others_has_everything() {
     let committed = with(committed, [commit(1, 1, 1, 1)]);
     let remove = |node| event(node, "remove", &[("index", 1)]);
     breaks("I5", with(committed, [remove(3), remove(2)]));
+}
+
+/// At the end of a run, only such a member may lack its state on a sound disk (I7).
+#[test]
+fn a_member_awaits_a_snapshot_from_the_removal_until_the_install() {
+    let committed = with(group(&[1, 2]), elected(1, 1, 0));
+    let committed = with(committed, [commit(1, 1, 1, 1)]);
+    let waiting = |story: &Vec<Reported>| {
+        holds(story.clone());
+        [1, 2, 3].map(|node| ledger::awaits_snapshot(1, node))
+    };
+    assert_eq!(waiting(&committed), [false; 3]);
+    let removed = with(committed, [event(3, "remove", &[("index", 1)])]);
+    assert_eq!(waiting(&removed), [false, false, true]);
+    let reset = event(3, "reset", &[("index", 1), ("term", 1)]);
+    let installed = with(removed, [write(3, 1, 1, 0), reset, sync(3, 1)]);
+    assert_eq!(waiting(&installed), [false; 3]);
 }
 
 /// While members change, the old voters and the new ones count, each on their own (§6).

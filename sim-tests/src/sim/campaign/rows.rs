@@ -8,6 +8,7 @@
 //! counters of a shard must agree with its keys.
 
 use super::machines::Machines;
+use crate::sim::ledger;
 use crate::sim::nodes::Key;
 use ctrler_client::config::{GroupId, ShardId};
 use kv::machine::keys::{
@@ -180,11 +181,12 @@ async fn member(machines: &Machines, key: Key) -> Result<Option<Counted>, StoreE
 }
 
 /// Checks every member's state file (I4); all servers are down. A disk that was damaged may be
-/// unreadable.
+/// unreadable. A run may end while a member's old state has made way for a snapshot.
 pub(super) async fn are_those_of_their_stamps(machines: &Machines) {
     let spoiled = machines.spoiled();
     for key in machines.all() {
         let name = machines.cluster.nodes.name(key);
+        let (group, node) = machines.site(key);
         match member(machines, key).await {
             Ok(Some(counted)) => {
                 let (rows, stamp) = (counted.rows, counted.stamp);
@@ -197,7 +199,7 @@ pub(super) async fn are_those_of_their_stamps(machines: &Machines) {
                     panic!("I14: {name}: its state keeps {what}");
                 }
             }
-            Ok(None) if spoiled.contains(&key) => {}
+            Ok(None) if spoiled.contains(&key) || ledger::awaits_snapshot(group, node) => {}
             Err(_) if spoiled.contains(&key) => {}
             Ok(None) => panic!("I7: {name}: its state is lost, but nothing damaged its disk"),
             Err(error) => panic!("I7: {name}: its state cannot be read: {error}"),
