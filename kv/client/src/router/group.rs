@@ -26,11 +26,14 @@ pub struct Group {
 }
 
 impl Group {
-    /// Takes over the current addresses.
+    /// Takes over the current addresses. If the presumed leader's is gone, the next attempt goes to
+    /// a server that has never failed, or else to the one that failed longest ago: each silent
+    /// server costs seconds.
     pub fn set_servers(&mut self, servers: &[String]) {
         self.servers = servers.to_vec();
         if !self.servers.contains(&self.leader) {
-            self.leader = self.servers.first().cloned().unwrap_or_default();
+            let next = servers.iter().min_by_key(|s| self.avoided.get(*s));
+            self.leader = next.cloned().unwrap_or_default();
         }
         self.avoided.retain(|server, _| servers.contains(server));
     }
@@ -96,5 +99,27 @@ impl Group {
         let mut others = row.filter(|s| *s != server);
         let next = others.clone().next();
         others.find(|s| !self.is_avoided(s)).or(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use world::testing::block_on_test;
+
+    #[test]
+    fn new_addresses_do_not_lead_back_to_silent_servers() {
+        block_on_test(async {
+            let mut group = Group::default();
+            group.set_servers(&["a", "b", "old", "d", "e"].map(String::from));
+            for silent in ["a", "b"] {
+                assert_eq!(group.target(), Some((silent.into(), false)));
+                group.avoid(silent);
+                group.pass_over(silent);
+            }
+            assert_eq!(group.target(), Some(("old".into(), false)));
+            group.set_servers(&["a", "b", "new", "d", "e"].map(String::from));
+            assert_eq!(group.target(), Some(("new".into(), false)));
+        });
     }
 }
