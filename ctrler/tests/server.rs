@@ -20,28 +20,38 @@ const SHORT: Duration = Duration::from_millis(1500);
 type Running = (oneshot::Sender<()>, JoinHandle<Result<(), Fatal>>);
 
 struct Controllers {
+    _claim: Server,
     peers: BTreeMap<u64, String>,
     disks: BTreeMap<u64, SimDisk>,
     running: BTreeMap<u64, Running>,
 }
 
+/// Finds addresses for three servers, and claims them by listening on the port before theirs. They
+/// lie below the ports that the system hands out, so nobody takes one while its server is down.
+async fn free_addresses() -> (Server, BTreeMap<u64, String>) {
+    let address = |port: u64| format!("127.0.0.1:{port}");
+    let bind = async |port| Server::bind(&address(port), Limits::default()).await;
+    'bases: for base in (9000..10_000).step_by(4) {
+        let Ok(claim) = bind(base).await else {
+            continue;
+        };
+        for id in 1..=3 {
+            if bind(base + id).await.is_err() {
+                continue 'bases;
+            }
+        }
+        return (claim, (1..=3).map(|id| (id, address(base + id))).collect());
+    }
+    panic!("no four free ports in a row");
+}
+
 impl Controllers {
     async fn start() -> Controllers {
-        let mut peers = BTreeMap::new();
-        for id in 1..=3 {
-            // The simulation gives its lowest ports to clients. A server that restarts needs a port
-            // that nobody takes in the meantime.
-            let address = if world::testing::SIMULATED {
-                format!("127.0.0.1:{}", 7000 + id)
-            } else {
-                let free = Server::bind("127.0.0.1:0", Limits::default());
-                free.await.unwrap().local_addr().to_string()
-            };
-            peers.insert(id, address);
-        }
+        let (_claim, peers) = free_addresses().await;
         let disk = |id| SimDisk::new(&format!("c{id}"), id, SimDiskOptions::default());
         let disks = peers.keys().map(|id| (*id, disk(*id))).collect();
         let mut all = Controllers {
+            _claim,
             peers,
             disks,
             running: BTreeMap::new(),
