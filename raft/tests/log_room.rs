@@ -65,6 +65,29 @@ fn a_small_disk_is_enough_for_a_log_that_is_cut() {
     });
 }
 
+/// Deletions go on while a disk is nearly full, and each takes a sector of the log. Compacted
+/// entries must give their space back: the rewrite of the state needs it.
+#[test]
+fn compacted_entries_do_not_use_up_a_nearly_full_disk() {
+    block_on_test(async {
+        let capacity = 512 << 10;
+        let disk = disk(capacity);
+        disk.set_options(SimDiskOptions {
+            sparse: true,
+            ..disk.options()
+        });
+        let mut log = open(&disk);
+        for index in 1..=3000 {
+            append(&mut log, index, 10);
+            if index % 20 == 0 {
+                log.purge(&meta(index, 1)).expect("purged");
+                maintain(&mut log);
+                assert!(disk.used() < capacity / 4, "{} at {index}", disk.used());
+            }
+        }
+    });
+}
+
 /// The spare is created while there is enough free space, and removed when less than the reserve is
 /// free.
 #[test]

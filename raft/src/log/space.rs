@@ -9,8 +9,10 @@ use std::io::{Error, ErrorKind};
 
 /// On a short disk a segment takes one part in this many of the free space.
 const SHARE: u64 = 8;
-/// But no less than this many bytes, unless [`LogOptions::segment_bytes`] is less.
-const LEAST: u64 = 1 << 20;
+/// But no less than this many bytes, unless [`LogOptions::segment_bytes`] is less. Compacted
+/// entries keep their space while their segment is in use, so it has to be far less than a nearly
+/// full disk has left. The headers take an eighth of it.
+const LEAST: u64 = 64 << 10;
 /// The shortest segment: both headers and a few records.
 const MIN_SEGMENT_BYTES: u64 = DATA_START + 8 * SECTOR;
 
