@@ -31,7 +31,7 @@ struct Controllers {
 async fn free_addresses() -> (Server, BTreeMap<u64, String>) {
     let address = |port: u64| format!("127.0.0.1:{port}");
     let bind = async |port| Server::bind(&address(port), Limits::default()).await;
-    'bases: for base in (9000..10_000).step_by(4) {
+    'bases: for base in (10_000..11_000).step_by(4) {
         let Ok(claim) = bind(base).await else {
             continue;
         };
