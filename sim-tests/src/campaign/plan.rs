@@ -85,6 +85,8 @@ pub struct Options {
     pub patience_ms: u64,
     /// How long the log on disk may grow for members that need it (KiB), with small limits.
     pub kept_kib: u64,
+    /// How much of the log before its state a member reads at a start (KiB), with small limits.
+    pub recover_kib: u64,
     /// Length of the values that one client stores under new keys until the disks are full (bytes).
     /// Then it deletes most of them and starts again. 0: there is no such client.
     #[serde(alias = "hoard")]
@@ -184,6 +186,7 @@ impl Default for Options {
             disk_kib: 0,
             patience_ms: 0,
             kept_kib: 256,
+            recover_kib: 0,
             filler_bytes: 0,
             uneven_disks: false,
             hasty: 0,

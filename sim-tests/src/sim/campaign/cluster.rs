@@ -35,6 +35,7 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         replica.flush_log_bytes = 3 << 10;
         replica.patience = Duration::from_millis(options.patience_ms);
         replica.max_kept_log_bytes = options.kept_kib << 10;
+        replica.log.recover_bytes = options.recover_kib << 10;
         // The client that fills disks fills half of each.
         let filler_share = if fills_disks { disk as usize / 256 } else { 0 };
         replica.store.chunk_bytes = match options.chunk_bytes {

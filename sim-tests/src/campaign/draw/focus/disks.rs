@@ -41,7 +41,8 @@ impl Drawing {
     pub(super) fn flushes(&mut self) {
         self.long_values();
         self.options.load_ms = 10_000;
-        if self.draw.percent(50) {
+        let overloaded = self.draw.percent(50);
+        if overloaded {
             // Entries arrive faster than they are flushed.
             (self.options.padding, self.options.clients) = (30_000, 5);
             self.options.disk_us = (1000, 20_000);
@@ -52,6 +53,24 @@ impl Drawing {
                 let (who, nth) = (node(GROUP, place), self.draw.between(1, 100));
                 self.add(at, 1000, Fault::PowerOffInside { who, nth });
             }
+        }
+        if !overloaded && self.draw.percent(50) {
+            self.installs();
+        }
+    }
+
+    /// Prolongs the load. A follower misses so much that it needs a snapshot, and the power fails
+    /// while it switches to that.
+    fn installs(&mut self) {
+        // Otherwise a start would not read the segments from before the snapshot.
+        self.options.recover_kib = 64;
+        for _ in 0..3 {
+            let at = self.options.load_ms;
+            let (who, how) = (follower(GROUP), Down::Power);
+            self.add(at, 1000, Fault::Down { who, how });
+            let fault = self.power_off_inside_install(GROUP);
+            self.add(at + 1000, 1000, fault);
+            self.options.load_ms += 2000;
         }
     }
 

@@ -142,13 +142,19 @@ impl Drawing {
         let (who, how) = (follower(group), Down::Power);
         self.add(at, 8000, Fault::Down { who, how });
         self.add(at + 8000, 6000, rough(Scope::Members));
-        let power = Fault::PowerOffInsideWhen {
+        let power = self.power_off_inside_install(group);
+        self.add(at + 8000, 6000, power);
+    }
+
+    /// The power fails while a member switches to a snapshot. That takes about 35 changes of its
+    /// disk, and only the last ten restart the log.
+    pub(in crate::campaign::draw) fn power_off_inside_install(&mut self, group: u64) -> Fault {
+        Fault::PowerOffInsideWhen {
             group,
             moment: Moment::Resets,
             skip: 0,
-            nth: self.draw.between(1, 20),
-        };
-        self.add(at + 8000, 6000, power);
+            nth: self.draw.between(1, 40),
+        }
     }
 }
 
