@@ -128,6 +128,10 @@ async fn call(
 }
 
 /// The call with chunk `number`, and the cursor behind it; `None` if that cannot be read.
+///
+/// An error of the state file ends this replica. After a failed read redb refuses all later ones,
+/// and a damaged page stays so. No transfer would succeed again, and if the group needs one to
+/// commit, nothing else would read the file and notice.
 async fn chunk(
     shared: &Shared,
     snapshot: &Arc<Snapshot>,
@@ -150,6 +154,11 @@ async fn chunk(
         }
         Err(error) if error.is_full() => {
             tracing::info!(%error, "a transfer ends");
+            None
+        }
+        // The number is the receiver's choice, and a wrong one says nothing about this disk.
+        Err(error) if snapshot.is_direct() && number < snapshot.chunks => {
+            shared.fail(error.into());
             None
         }
         Err(error) => {
@@ -390,3 +399,7 @@ async fn step(
     let late = |_| Answer::Refused("installing the snapshot takes long".into());
     timeout(SWITCH, switched).await.unwrap_or_else(late)
 }
+
+#[cfg(test)]
+#[path = "transfer_tests.rs"]
+mod tests;

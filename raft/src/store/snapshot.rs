@@ -96,6 +96,11 @@ impl Snapshot {
         }
     }
 
+    /// Whether it has no file of its own, and is read from the state file.
+    pub fn is_direct(&self) -> bool {
+        matches!(self.source, Source::Direct(_))
+    }
+
     /// Whether the store has closed it; see [`Snapshot::chunk`].
     pub fn is_closed(&self) -> bool {
         matches!(&self.source, Source::Direct(direct) if direct.is_closed())

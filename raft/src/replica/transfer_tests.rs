@@ -1,0 +1,69 @@
+//! What the sender of a snapshot does when it cannot read a chunk.
+
+use super::*;
+use crate::replica::error::Fatal;
+use crate::replica::test_fixtures::{disk, options, shared};
+use crate::store::{Done, Opened, Store, StoreOptions};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use world::disk::{DiskOp, SimDisk, SimDiskOptions};
+use world::testing::block_on_test;
+
+/// A store that is larger than its cache, and a snapshot of it: with a file of its own, or without.
+async fn snapshot(disk: &SimDisk, direct: bool) -> (Box<Store>, Arc<Snapshot>) {
+    let options = StoreOptions {
+        cache_bytes: 16 << 10,
+        reserve_bytes: if direct { u64::MAX / 2 } else { 0 },
+        ..StoreOptions::default()
+    };
+    disk.set_options(SimDiskOptions {
+        capacity: 1 << 30,
+        ..disk.options()
+    });
+    let Ok(Opened::Ready(mut store)) = Store::open(&disk.disk(), options).await else {
+        panic!("fresh")
+    };
+    for key in 0..200 {
+        store.rows_mut().put(&[key], &[key; 1000]).unwrap();
+    }
+    store.applied(1, 1, 1);
+    store.start_snapshot();
+    loop {
+        if let Done::SnapshotTaken(snapshot) = store.done().await.unwrap() {
+            assert_eq!(snapshot.is_direct(), direct);
+            return (store, Arc::new(snapshot));
+        }
+    }
+}
+
+/// What ends the replica, if anything, when chunk `number` is asked for and the next read fails.
+async fn end_after_a_failed_read(direct: bool, number: u64) -> Option<Fatal> {
+    let disk = disk("a");
+    let (store, snapshot) = snapshot(&disk, direct).await;
+    let (shared, _ends) = shared(&disk, options(BTreeMap::new()), &store.stamp());
+    disk.fail_nth(DiskOp::Read, 1, ErrorKind::Other);
+    let read = chunk(&shared, &snapshot, number, Cursor::default()).await;
+    assert!(read.is_none());
+    timeout(Duration::from_millis(1), shared.failed())
+        .await
+        .ok()
+}
+
+#[test]
+fn a_state_file_that_cannot_be_read_ends_the_replica() {
+    block_on_test(async {
+        let end = end_after_a_failed_read(true, 0).await;
+        assert!(matches!(end, Some(Fatal::Store(_))), "{end:?}");
+    });
+}
+
+/// The next transfer gets a new file.
+#[test]
+fn a_spool_that_cannot_be_read_ends_only_the_transfer() {
+    block_on_test(async { assert!(end_after_a_failed_read(false, 0).await.is_none()) });
+}
+
+#[test]
+fn a_receiver_that_wants_a_chunk_too_many_ends_only_the_transfer() {
+    block_on_test(async { assert!(end_after_a_failed_read(true, 1).await.is_none()) });
+}
