@@ -91,7 +91,7 @@ pub struct LogOptions {
     /// newest first, and removes the rest unread.
     pub recover_bytes: u64,
     /// When less than this is free on the disk, nothing is made ahead of use (no spare segment, no
-    /// zeros), and a segment is an eighth of the free space, at least 1 MiB.
+    /// zeros), and a segment is an eighth of the free space, at least 64 KiB.
     pub reserve_bytes: u64,
 }
 

@@ -65,7 +65,7 @@ impl Drawing {
         if self.draw.percent(30) {
             self.options.latency_ms = (10, 40);
             let (group, at) = (self.kv_group(), self.draw.between(3000, 12_000));
-            // With long pulls and restarts it still happens in only one of hundreds of such plans.
+            // Among long pulls and restarts it still hardly ever happens.
             if self.draw.percent(50) {
                 self.options.chunk_bytes = 0;
                 self.events.retain(|event| event.fault.family() == "shards");
