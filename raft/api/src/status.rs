@@ -37,7 +37,7 @@ pub struct ReplicaStatus {
     pub free_bytes: u64,
     /// The free space is below the reserve. The replica then keeps a short log and flushes early.
     pub disk_short: bool,
-    /// Why this leader delays or refuses the writes of clients. `None` if it does not, or does not
-    /// lead.
+    /// Why this leader delays or refuses the writes of clients, or why this follower cannot store
+    /// them. `None` if neither holds.
     pub writes_limited: Option<String>,
 }

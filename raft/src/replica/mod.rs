@@ -22,6 +22,7 @@ mod member_change;
 mod members;
 mod old_state;
 mod options;
+mod outgrown;
 mod peers;
 mod reply_budget;
 mod serving;

@@ -5,6 +5,7 @@ use super::admission::{Admission, Admitted};
 use super::error::{ChangeError, Fatal, ProposeError, ReadError, TransferError};
 use super::members::Known;
 use super::options::Options;
+use super::outgrown::Outgrown;
 use super::reply_budget::ReplyBudget;
 use super::space::{FullDisk, Space};
 use super::wire::ShortDisk;
@@ -206,6 +207,8 @@ pub(super) struct Shared {
     pub(super) log_bytes: AtomicU64,
     /// Free space on the disks of the group.
     pub(super) space: Space,
+    /// Whether this disk is too small for the state.
+    pub(super) outgrown: Mutex<Outgrown>,
     /// Bytes that may be applied before a flush must be complete.
     pub(super) apply_budget: AtomicUsize,
     /// Whether proposals are slowed down so that a follower can catch up.
@@ -275,6 +278,7 @@ impl Shared {
             own_admission: Admission::new(options.max_uncommitted_bytes / OWN_PART),
             mail_space: Arc::new(Semaphore::new(INBOX_MAIL_BYTES)),
             space: Space::new(options.log.reserve_bytes, options.store.reserve_bytes),
+            outgrown: Mutex::default(),
             options,
             disk,
             identity: Mutex::new(identity),

@@ -54,10 +54,13 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// If this node leads: why it refuses or slows down clients' writes.
+    /// Why this node refuses or slows down clients' writes if it leads, else why it stores none.
     fn writes_limited(&self) -> Option<String> {
         if !self.is_leader() {
-            return None;
+            let applied = self.shared.applied.load(Ordering::Relaxed);
+            let advice = lock(&self.shared.outgrown).advice(applied)?;
+            let node = self.shared.options.node;
+            return Some(format!("not stored by node {node}: {advice}"));
         }
         let free = |full: FullDisk| {
             let FullDisk { node, free } = full;

@@ -344,8 +344,25 @@ fn length(shared: &Shared, chunks: u64) -> u64 {
 async fn refused(shared: &Arc<Shared>, (index, chunks): (Index, u64), error: StoreError) -> Answer {
     if error.is_full() {
         old_state::make_way(shared, index, length(shared, chunks)).await;
+        note_outgrown(shared, (index, length(shared, chunks)));
     }
     Answer::Refused(error.to_string())
+}
+
+/// Tells the operator of a snapshot (its index and bytes) that did not fit, unless this replica
+/// ends to make way for it.
+fn note_outgrown(shared: &Shared, snapshot: (Index, u64)) {
+    if shared.is_stopping() {
+        return;
+    }
+    let applied = shared.applied.load(Ordering::Relaxed);
+    let mut outgrown = lock(&shared.outgrown);
+    if outgrown.refused(snapshot, applied, now())
+        && let Some(advice) = outgrown.advice(applied)
+    {
+        let (group, node) = (shared.site.group, shared.site.node);
+        tracing::warn!(group, node, "this member stores no writes: {advice}");
+    }
 }
 
 /// Adds a chunk. After the last one, makes the snapshot durable, and waits until it is the state of

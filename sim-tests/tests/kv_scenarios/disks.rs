@@ -346,6 +346,31 @@ async fn a_follower_with_a_nearly_full_disk_is_heard() {
     cluster.nodes.finish().await;
 }
 
+/// A group outgrows the disk of a member that is away. That member says so until it has the state,
+/// which it gets when keys are deleted. Found by campaign seed 1408405.
+#[madsim::test]
+async fn a_member_that_its_group_has_outgrown_says_so() {
+    let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
+    let follower = cluster.leader(1).await % 3 + 1;
+    let said = || async { cluster.replica(1, follower).await?.writes_limited };
+    cluster.nodes.kill(cluster.key(1, follower));
+    leave_free(&cluster, 1, &[follower], Some(2 * KEPT));
+    put_all(&cluster, 0..450, |n| n as u8).await;
+    cluster.nodes.start(cluster.key(1, follower));
+    eventually("it says that it stores nothing", LONG, || async {
+        let expected = format!("not stored by node {follower}: its disk had no space");
+        said().await.is_some_and(|why| why.starts_with(&expected))
+    })
+    .await;
+
+    assert_eq!(delete_all(&cluster, 10..450).await, 440);
+    cluster.agreed(1).await;
+    let page = cluster.replica(1, follower).await.expect("it answers");
+    assert_eq!(page.writes_limited, None);
+    cluster.nodes.assert_no_fatal();
+    cluster.nodes.finish().await;
+}
+
 /// A shard is given to a group whose disks are nearly full. Its old owner serves it until there is
 /// space for all of it, and no server exits.
 #[madsim::test]
