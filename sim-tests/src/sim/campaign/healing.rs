@@ -58,8 +58,7 @@ fn broken(machines: &Machines, options: &Options, seed: u64) -> BTreeSet<Key> {
     if !options.core_only {
         return broken;
     }
-    let mut spoiled = machines.spoiled();
-    spoiled.extend(machines.to_admit());
+    let lost = machines.lost();
     // The group that no fault touches stays whole.
     let is_spared = |group: &GroupId| options.spared != 0 && *group == options.spared;
     for group in (0..=options.groups).filter(|group| !is_spared(group)) {
@@ -78,7 +77,7 @@ fn broken(machines: &Machines, options: &Options, seed: u64) -> BTreeSet<Key> {
         let mut order = members.clone();
         order.rotate_left((seed.wrapping_add(group) % count as u64) as usize);
         // A stable sort: the seed decides among equals.
-        order.sort_by_key(|key| (!spoiled.contains(key), Some(*key) != leader));
+        order.sort_by_key(|key| (!lost.contains(key), Some(*key) != leader));
         broken.extend(&order[..(count - 1) / 2]);
     }
     broken

@@ -200,8 +200,17 @@ async fn converge(
     let id = liveness::id(&plan.options);
     // Deletions do not reach a member while its group does not know where it is.
     let operator = (!plan.options.core_only).then(|| tokio::spawn(machines.clone().admit_all()));
+    let may_lose_two = plan.options.uneven_disks && !machines.lost().is_empty();
+    let enlarge = || {
+        machines
+            .clone()
+            .enlarge_outgrown(plan.options.disk_kib << 10)
+    };
+    let enlarging = may_lose_two.then(|| tokio::spawn(enlarge()));
     disk_filler.end(&machines, id).await;
-    operator.inspect(|operator| operator.abort());
+    for task in [operator, enlarging].into_iter().flatten() {
+        task.abort();
+    }
     liveness::quiet(&machines, &plan.options, &recorder).await;
     resting.write_once_more(id).await;
     configurations(&machines.cluster, &orders).await;

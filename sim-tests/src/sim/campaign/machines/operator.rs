@@ -3,10 +3,15 @@
 use super::Machines;
 use crate::campaign::fault::Down;
 use crate::sim::nodes::Key;
+use raft::protocol::Role;
 use raft_api::{Goal, Member, MemberChange, MemberKind};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
+use world::disk::SimDiskOptions;
+
+/// How long after healing an operator waits before a disk is enlarged.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 impl Machines {
     /// Empties the disk of a server that is down. From now on an operator wants it replaced.
@@ -56,6 +61,12 @@ impl Machines {
         self.state().to_admit.keys().copied().collect()
     }
 
+    /// Machines that may not count for a majority: those with a damaged disk, or with an address
+    /// that their group does not know.
+    pub fn lost(&self) -> BTreeSet<Key> {
+        &self.spoiled() | &self.to_admit()
+    }
+
     /// Asks once that the server of a machine be admitted, as a new member if it lost its disk.
     /// Fails until it is a voter. The group takes the steps to there alone.
     pub async fn admit(&self, key: Key) -> Result<(), String> {
@@ -89,6 +100,36 @@ impl Machines {
                 let _ = self.admit(key).await;
             }
             sleep(Duration::from_millis(300)).await;
+        }
+    }
+
+    /// Enlarges to `capacity` bytes each disk that its group has outgrown, if that group has lost
+    /// another member too. Runs forever.
+    ///
+    /// A group outgrows the disk of a member that is away. That member is of no use until keys are
+    /// deleted, and with a second loss no majority is left to delete them. The operator acts only
+    /// on what the member's status says, and only when the group has had time to mend itself.
+    pub async fn enlarge_outgrown(self, capacity: u64) {
+        sleep(PATIENCE).await;
+        loop {
+            for key in self.all() {
+                let (group, node) = self.site(key);
+                let mut lost = self.lost().into_iter();
+                let disk = self.cluster.nodes.disk(key);
+                if disk.options().capacity >= capacity
+                    || !lost.any(|other| other != key && self.site(other).0 == group)
+                {
+                    continue;
+                }
+                let status = self.cluster.replica(group, node).await;
+                if status.is_some_and(|s| s.role != Role::Leader && s.writes_limited.is_some()) {
+                    disk.set_options(SimDiskOptions {
+                        capacity,
+                        ..disk.options()
+                    });
+                }
+            }
+            sleep(Duration::from_secs(1)).await;
         }
     }
 }
