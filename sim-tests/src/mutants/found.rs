@@ -267,4 +267,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["kv/machine::operations::a_level_above_this_builds"],
     },
+    Mutant {
+        id: "X130",
+        star: false,
+        what: "a client that learns new addresses goes back to servers that it has found silent",
+        seen: "I18: it times out although a majority answers",
+        edits: &[edit(
+            "kv/client/src/router/group.rs",
+            "servers.iter().min_by_key(|s| self.avoided.get(*s))",
+            "servers.first()",
+        )],
+        tests: &["kv-client/lib::router::group::tests::new_addresses"],
+    },
 ];

@@ -450,4 +450,40 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["raft/store_rewrite::a_rewrite_runs_although"],
     },
+    Mutant {
+        id: "X127",
+        star: false,
+        what: "a segment of the log has 1 MiB, also on a disk that has less free space",
+        seen: "I20: compacted entries keep their space, and the server stops",
+        edits: &[edit(
+            "raft/src/log/space.rs",
+            "(free / SHARE).max(LEAST)",
+            "(free / SHARE).max(16 * LEAST)",
+        )],
+        tests: &["raft/log_room::compacted_entries"],
+    },
+    Mutant {
+        id: "X128",
+        star: false,
+        what: "a leader continues after a read of its state file for a snapshot has failed",
+        seen: "I17: no later transfer succeeds, and a group that needs one stands still",
+        edits: &[edit(
+            "raft/src/replica/transfer.rs",
+            "shared.fail(error.into());",
+            "drop((shared, error));",
+        )],
+        tests: &["raft/lib::replica::transfer::tests::a_state_file_that_cannot"],
+    },
+    Mutant {
+        id: "X129",
+        star: false,
+        what: "a member whose disk is too small for the state does not say so",
+        seen: "I17: it looks healthy, so nobody enlarges the disk when the group needs it",
+        edits: &[edit(
+            "raft/src/replica/transfer.rs",
+            "    if shared.is_stopping() {",
+            "    if shared.is_stopping() || snapshot.0 > 0 {",
+        )],
+        tests: &["sim-tests/kv_scenarios::disks::a_member_that_its_group_has_outgrown"],
+    },
 ];
