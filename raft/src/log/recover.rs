@@ -313,6 +313,7 @@ impl Recovery<'_> {
             obsolete: Vec::new(),
             busy: false,
             free: u64::MAX,
+            free_is_new: false,
             no_spare: false,
             hard_state: recovered.hard_state,
             commit: recovered.commit,

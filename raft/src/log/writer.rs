@@ -34,6 +34,8 @@ pub struct Log {
     pub(super) busy: bool,
     /// Free bytes of the disk at the last write.
     pub(super) free: u64,
+    /// `free` was measured after the last call of [`Log::take_free`].
+    pub(super) free_is_new: bool,
     /// The disk had no space for a spare. Not tried again before the next segment.
     pub(super) no_spare: bool,
     pub(super) hard_state: HardState,
@@ -107,7 +109,8 @@ impl Log {
                 .last()
                 .map_or((base.index, base.term), |e| (e.index, e.term));
             log.sealed = true;
-            segment::remove(&log.disk, &old)
+            segment::remove(&log.disk, &old)?;
+            log.measure_free()
         })
     }
 
@@ -209,9 +212,16 @@ impl Log {
         self.last
     }
 
-    /// Free bytes of the disk at the last write.
-    pub fn free(&self) -> u64 {
-        self.free
+    /// Free bytes of the disk, if a write has measured them since the last call. An older figure
+    /// says nothing: other files have changed since.
+    pub fn take_free(&mut self) -> Option<u64> {
+        std::mem::take(&mut self.free_is_new).then_some(self.free)
+    }
+
+    fn measure_free(&mut self) -> Result<(), LogError> {
+        self.free = self.disk.free()?;
+        self.free_is_new = true;
+        Ok(())
     }
 
     fn fill_due(&self) -> bool {
@@ -254,7 +264,7 @@ impl Log {
             last,
         };
         let mut span = self.encode(&header, base, runs)?;
-        self.free = self.disk.free()?;
+        self.measure_free()?;
         if self.is_used_up(span) {
             self.roll(span)?;
             // The checksums depend on the segment's id and on the record's offset.

@@ -219,14 +219,14 @@ async fn make_room(shared: &Arc<Shared>, batch: &Batch) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// Does blocking work on the log, then publishes its size and the free space.
+/// Does blocking work on the log, then publishes its size, and the free space if that was measured.
 async fn job(
     shared: &Arc<Shared>,
     mut log: Log,
     work: impl FnOnce(&mut Log) -> Result<(), LogError> + Send + 'static,
 ) -> Result<Log, Fatal> {
     let base = log.base_index();
-    let log = shared
+    let mut log = shared
         .disk
         .job(move || {
             work(&mut log)?;
@@ -237,7 +237,9 @@ async fn job(
         world::observe(shared.site, "purge", &[("index", log.base_index())]);
     }
     shared.log_bytes.store(log.bytes(), Ordering::Relaxed);
-    disk_watch::note(shared, log.free());
+    if let Some(free) = log.take_free() {
+        disk_watch::note(shared, free);
+    }
     Ok(log)
 }
 

@@ -209,16 +209,7 @@ fn the_last_batch_of_an_earlier_life_is_sealed() {
 fn a_batch_waits_for_the_space_of_a_copy_of_the_state() {
     block_on_test(async {
         let sim = disk("a");
-        sim.set_options(SimDiskOptions {
-            sparse: true,
-            capacity: 8 << 20,
-            ..sim.options()
-        });
-        let (mut task, ops, shared, mut ends) = begun(&sim).await;
-        let copy = sim.disk().open("copy", Open::Create).expect("created");
-        let left = sim.disk().free().expect("known") - (100 << 10);
-        copy.write_all_at(&vec![1; left as usize], 0)
-            .expect("written");
+        let (mut task, ops, shared, mut ends) = filled_since_the_last_write(&sim, 100 << 10).await;
         disk_watch::note(&shared, sim.disk().free().expect("known"));
 
         let mut large = write(2, 1, 6..=6);
@@ -233,6 +224,69 @@ fn a_batch_waits_for_the_space_of_a_copy_of_the_state() {
         let _ = reply.send(());
         let synced = ends.internal.recv().await;
         assert!(matches!(synced, Some(Internal::Persisted(2))));
+        end(task).await;
+    });
+}
+
+/// A log task whose last write was on an empty disk of 8 MiB, which a file has filled since, but
+/// for `left` bytes.
+async fn filled_since_the_last_write(
+    sim: &SimDisk,
+    left: u64,
+) -> (Task, Ops, Arc<Shared>, Receivers) {
+    sim.set_options(SimDiskOptions {
+        sparse: true,
+        capacity: 8 << 20,
+        ..sim.options()
+    });
+    let begun = begun(sim).await;
+    let copy = sim.disk().open("copy", Open::Create).expect("created");
+    let most = sim.disk().free().expect("known") - left;
+    copy.write_all_at(&vec![1; most as usize], 0)
+        .expect("written");
+    begun
+}
+
+/// Compaction within a segment writes nothing. The free space at the last write, which may be long
+/// ago, must not replace a later measurement.
+#[test]
+fn an_old_measurement_of_the_disk_is_not_published_again() {
+    block_on_test(async {
+        let sim = disk("a");
+        let (task, ops, shared, _ends) = filled_since_the_last_write(&sim, 1 << 20).await;
+        disk_watch::note(&shared, sim.disk().free().expect("known"));
+        let _ = ops.send(LogOp::Purge(SnapshotMeta {
+            index: 3,
+            term: 1,
+            ..SnapshotMeta::default()
+        }));
+        drop(ops);
+        assert!(matches!(task.await, Ok(Ok(()))));
+        assert!(shared.space.free() <= 1 << 20, "{}", shared.space.free());
+    });
+}
+
+/// An install changes the free space by the size of a state. Found by campaign seed 1412279.
+#[test]
+fn the_disk_is_measured_after_an_install() {
+    block_on_test(async {
+        let sim = disk("a");
+        let (task, ops, shared, mut ends) = filled_since_the_last_write(&sim, 1 << 20).await;
+        let _ = ops.send(LogOp::Write(Write {
+            reset: Some(SnapshotMeta {
+                index: 9,
+                term: 1,
+                ..SnapshotMeta::default()
+            }),
+            ..write(2, 1, 10..=10)
+        }));
+        let Some(Apply::Switch { reply, .. }) = ends.apply.recv().await else {
+            panic!("the state is switched first")
+        };
+        let _ = reply.send(());
+        let synced = ends.internal.recv().await;
+        assert!(matches!(synced, Some(Internal::Persisted(2))));
+        assert!(shared.space.free() < 2 << 20, "{}", shared.space.free());
         end(task).await;
     });
 }
