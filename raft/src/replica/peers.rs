@@ -9,6 +9,7 @@ use super::wire::encode_mail;
 use raft_protocol::{Envelope, Message, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use world::clock::now;
 use world::net::{Link, PROTOCOL, common_protocol};
 use world::observe;
 
@@ -139,7 +140,7 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer) {
     // anyway.
     let theirs = peer.mail.peer_protocol().unwrap_or(PROTOCOL);
     let spoken = common_protocol(shared.options.protocol, theirs).unwrap_or(PROTOCOL.0);
-    let short = shared.short_disk();
+    let short = shared.short_disk(now());
     let queued = peer
         .mail
         .mail(CHANNEL, encode_mail(&messages, short, spoken));

@@ -417,11 +417,13 @@ impl Shared {
         is_full.then_some(own).or_else(peer)
     }
 
-    /// What to report to the other members about this disk; nothing unless it is short.
-    pub(super) fn short_disk(&self) -> Option<ShortDisk> {
+    /// What to report to the other members about this disk at `now`; nothing unless it was found
+    /// short a moment ago.
+    pub(super) fn short_disk(&self, now: Instant) -> Option<ShortDisk> {
         let full = self.space.is_full(self.in_flight());
         let free = self.space.left();
-        (full || self.space.is_short()).then_some(ShortDisk { free, full })
+        let reports = (full || self.space.is_short()) && self.space.is_recent(now);
+        reports.then_some(ShortDisk { free, full })
     }
 
     /// Asks all tasks to stop.

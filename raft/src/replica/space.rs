@@ -23,7 +23,8 @@ const LEAST_SHARE: u64 = 8;
 /// occupy pages of twice its length. (It takes another byte in the log.)
 const STATE_COST: u64 = 2;
 /// What another member reported about its disk counts for this long. It may be gone forever since.
-/// (A connected follower answers every heartbeat, and so repeats its report.)
+/// (A connected follower answers every heartbeat, and so repeats its report.) A member reports a
+/// measurement of its own for no longer either.
 const REPORT_VALID: Duration = Duration::from_secs(3);
 
 /// What is known of the free space on this member's disk, and on those of the others.
@@ -34,6 +35,8 @@ pub(super) struct Space {
     full_below: u64,
     /// Bytes free when last measured.
     free: AtomicU64,
+    /// When that was.
+    measured: Mutex<Instant>,
     /// Bytes that the next flush will take.
     unflushed: AtomicU64,
     reports: Mutex<Reports>,
@@ -87,6 +90,7 @@ impl Space {
             short_below,
             full_below,
             free: AtomicU64::new(u64::MAX),
+            measured: Mutex::new(now()),
             unflushed: AtomicU64::new(0),
             reports: Mutex::default(),
             peers: Mutex::default(),
@@ -96,6 +100,12 @@ impl Space {
     /// Bytes free when last measured.
     pub(super) fn free(&self) -> u64 {
         self.free.load(Ordering::Relaxed)
+    }
+
+    /// Whether the last measurement may be reported at `now`. A disk that hangs is not measured any
+    /// more, and its member must not keep the others from writing forever.
+    pub(super) fn is_recent(&self, now: Instant) -> bool {
+        now.saturating_duration_since(*lock(&self.measured)) < REPORT_VALID
     }
 
     /// Takes in how many bytes of rows are applied and not flushed.
@@ -190,14 +200,19 @@ impl Space {
 
     /// Takes in a measurement. The result says what to log about it.
     pub(super) fn note(&self, free: u64) -> Report {
+        let now = now();
         self.free.store(free, Ordering::Relaxed);
-        lock(&self.reports).next(free, self.short_below, now())
+        *lock(&self.measured) = now;
+        lock(&self.reports).next(free, self.short_below, now)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::test_fixtures::{disk, options, shared};
+    use world::clock::sleep;
+    use world::testing::block_on_test;
 
     const SHORT: u64 = 64 << 20;
     const FULL: u64 = 8 << 20;
@@ -238,6 +253,22 @@ mod tests {
         assert_eq!(space.full_peer(4, now()), full(3, FULL + 10));
         space.peer_reports(3, None);
         assert_eq!(space.full_peer(4, now()), None);
+    }
+
+    /// Nor must a member whose disk hangs, and which still talks. Found by campaign seed 1420879.
+    #[test]
+    fn a_full_disk_is_reported_while_it_is_measured() {
+        block_on_test(async {
+            let options = options(BTreeMap::new());
+            let (shared, _ends) = shared(&disk("a"), options, &Default::default());
+            // The time counts from the measurement, not from the start.
+            let moment = Duration::from_millis(2);
+            sleep(moment).await;
+            let last = now() + REPORT_VALID - moment;
+            shared.space.note(1000);
+            assert!(shared.short_disk(last).is_some_and(|disk| disk.full));
+            assert!(shared.short_disk(now() + REPORT_VALID).is_none());
+        });
     }
 
     #[test]

@@ -266,8 +266,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "the copy-on-write files of members differ in size by more than the reserve",
         edits: &[edit(
             "raft/src/replica/peers.rs",
-            "    let short = shared.short_disk();",
-            "    let short = shared.short_disk().filter(|_| count > 1 << 20);",
+            "    let short = shared.short_disk(now());",
+            "    let short = shared.short_disk(now()).filter(|_| count > 1 << 20);",
         )],
         tests: &["sim-tests/kv_scenarios::disks::a_follower"],
     },
