@@ -1,15 +1,16 @@
-//! The manual, `kv/README.md`, names every command of `kvctl` and of the ports for clients of
-//! Redis.
+//! The manual, `kv/README.md` and `kv/docs/redis.md`, names every command of `kvctl` and of the
+//! ports for clients of Redis.
 
 use clap::Subcommand;
 use kv::ctl::args::Command;
 use std::collections::BTreeSet;
 
 const MANUAL: &str = include_str!("../../README.md");
+const REDIS: &str = include_str!("../../docs/redis.md");
 
 /// The words in `code` in the first column of a section's tables. None may be there twice.
-fn listed(section: &str) -> BTreeSet<String> {
-    let (_, rest) = MANUAL.split_once(section).expect("the section exists");
+fn listed(page: &str, section: &str) -> BTreeSet<String> {
+    let (_, rest) = page.split_once(section).expect("the section exists");
     let text = rest.split("\n## ").next().unwrap_or_default();
     let rows = text.lines().filter_map(|line| line.strip_prefix("| "));
     let mut names = BTreeSet::new();
@@ -26,13 +27,13 @@ fn listed(section: &str) -> BTreeSet<String> {
 fn every_redis_command_is_described_and_no_other() {
     let commands = kv_redis::table::COMMANDS.iter();
     let known: BTreeSet<String> = commands.map(|command| command.name.into()).collect();
-    assert_eq!(listed("\n**Commands.**"), known);
+    assert_eq!(listed(REDIS, "\n## Commands\n"), known);
 }
 
 #[test]
 fn every_command_of_kvctl_is_described() {
     let commands = Command::augment_subcommands(clap::Command::new("kvctl"));
-    let listed = listed("\n## kvctl\n");
+    let listed = listed(MANUAL, "\n## kvctl\n");
     for command in commands.get_subcommands() {
         let name = command.get_name();
         assert!(listed.contains(name), "{name} is missing");
