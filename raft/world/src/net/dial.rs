@@ -190,7 +190,7 @@ async fn connect(shared: &Shared) -> Result<Connected, Failure> {
     };
     let stream = stream.map_err(io)?;
     let addresses = (stream.local_addr().ok(), stream.peer_addr().ok());
-    stream.set_nodelay(true).map_err(io)?;
+    let stream = super::socket::prepare(stream).map_err(io)?;
     let own = (shared.hello)();
     let mut wire = Wire::new(stream, MAX_HELLO);
     wire.send(Head::plain(Kind::Hello, 0), own.to_bytes())

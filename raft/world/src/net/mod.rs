@@ -45,6 +45,7 @@ mod ports;
 mod server;
 mod serving;
 mod slots;
+pub mod socket;
 mod stream_port;
 mod wire;
 

@@ -3,6 +3,7 @@
 use super::Limits;
 use super::budget::Budget;
 use super::slots::{Admission, OpenConnections, Slot, Slots};
+use super::socket::{Socket, lengthen_backlog, prepare};
 use crate::clock::{Duration, Instant, now, sleep};
 use crate::log_backoff::LogBackoff;
 use crate::sync::lock;
@@ -11,7 +12,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, yield_now};
 use tracing::warn;
 
@@ -39,6 +40,7 @@ pub(super) struct Ports {
 pub(super) async fn listen(addr: &str) -> io::Result<(TcpListener, SocketAddr)> {
     let name = |e: io::Error| io::Error::new(e.kind(), format!("cannot listen on {addr}: {e}"));
     let listener = TcpListener::bind(addr).await.map_err(name)?;
+    lengthen_backlog(&listener).map_err(name)?;
     let addr = listener.local_addr().map_err(name)?;
     Ok((listener, addr))
 }
@@ -60,7 +62,7 @@ impl Ports {
         &self,
         listener: &TcpListener,
         addr: SocketAddr,
-        start: impl Fn(TcpStream, SocketAddr, Slot) -> AbortHandle,
+        start: impl Fn(Socket, SocketAddr, Slot) -> AbortHandle,
     ) {
         let open = OpenConnections(self.slots.clone());
         loop {
@@ -71,6 +73,10 @@ impl Ports {
                     sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
+            };
+            // It fails when the peer has reset the connection already.
+            let Ok(stream) = prepare(stream) else {
+                continue;
             };
             let number = self.accepted.fetch_add(1, Ordering::Relaxed);
             let start = |slot| start(stream, peer, slot);

@@ -5,6 +5,7 @@ use super::hello::{Hello, MAX_HELLO, PROTOCOL, common_protocol};
 use super::ports::{Ports, listen};
 use super::serving::Serving;
 use super::slots::{PeerKind, Slot};
+use super::socket::Socket;
 use super::stream_port::StreamPort;
 use super::wire::{Wire, WireError};
 use super::{Limits, Service};
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tracing::debug;
 
 /// A server that listens on a port.
@@ -66,7 +67,7 @@ struct ServerState {
 }
 
 /// Serves one connection, from its hello to its end.
-async fn connection(stream: TcpStream, addr: SocketAddr, state: Arc<ServerState>, slot: Slot) {
+async fn connection(stream: Socket, addr: SocketAddr, state: Arc<ServerState>, slot: Slot) {
     let hello_timeout = state.ports.limits.hello_timeout;
     let ended = match timeout(hello_timeout, shake_hands(stream, &state, &slot)).await {
         Ok(Ok((wire, peer, own))) => {
@@ -110,12 +111,10 @@ impl<E: Into<WireError>> From<E> for HandshakeError {
 
 /// Receives the peer's hello and answers it. Returns the peer's hello, then this end's.
 async fn shake_hands(
-    stream: TcpStream,
+    stream: Socket,
     state: &ServerState,
     slot: &Slot,
 ) -> Result<(Wire, Hello, Hello), HandshakeError> {
-    // `Wire` gathers small frames already, so Nagle's algorithm would only add latency.
-    stream.set_nodelay(true)?;
     let mut wire = Wire::new(stream, MAX_HELLO);
     let frame = wire.receive().await?;
     if frame.head.kind != Kind::Hello {

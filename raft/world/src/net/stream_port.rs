@@ -4,13 +4,14 @@
 use super::budget::Share;
 use super::ports::{Ports, listen};
 use super::slots::{PeerKind, Slot};
+use super::socket::Socket;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 
 /// A second port of a [`Server`](super::Server).
 pub struct StreamPort {
@@ -22,7 +23,7 @@ pub struct StreamPort {
 /// A connection that was accepted. Its slot is free again when it is dropped.
 pub struct Connection {
     /// The socket.
-    pub stream: TcpStream,
+    pub stream: Socket,
     /// The other end.
     pub peer: SocketAddr,
     /// What the connection may hold.
@@ -81,7 +82,7 @@ impl StreamPort {
         F: Future<Output = ()> + Send + 'static,
     {
         let ports = &self.ports;
-        let start = |mut stream: TcpStream, peer, slot: Slot| {
+        let start = |mut stream: Socket, peer, slot: Slot| {
             if !slot.keep(PeerKind::Client, &ports.limits) {
                 ports.warn(|| format!("{peer}: refused: all connections for clients are in use"));
                 let refuse = async move {

@@ -3,6 +3,7 @@
 //! One task owns a [`Wire`] and both reads and writes it. Nothing is split or locked.
 
 use super::frame::{self, Frame, FrameError, HEADER, Head, Kind};
+use super::socket::Socket;
 use crate::clock::{Instant, now};
 use bytes::{Buf, Bytes, BytesMut};
 use std::future::{Future, poll_fn};
@@ -10,7 +11,6 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncReadExt, AsyncWrite};
-use tokio::net::TcpStream;
 
 /// Frames are gathered into one write until it reaches this many bytes.
 const BATCH: usize = 256 << 10;
@@ -47,7 +47,7 @@ pub(super) enum WireError {
 
 /// A TCP stream and its buffers.
 pub(super) struct Wire {
-    stream: TcpStream,
+    stream: Socket,
     max_frame: usize,
     /// Bytes that were read and not taken as frames yet.
     input: BytesMut,
@@ -78,7 +78,7 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    pub(super) fn new(stream: TcpStream, max_frame: usize) -> Wire {
+    pub(super) fn new(stream: Socket, max_frame: usize) -> Wire {
         Wire {
             stream,
             max_frame,
@@ -237,7 +237,7 @@ impl Wire {
     }
 
     fn write_some(
-        stream: &mut TcpStream,
+        stream: &mut Socket,
         blocked: &mut bool,
         took: &mut bool,
         cx: &mut Context<'_>,

@@ -1,6 +1,7 @@
 use super::*;
+use crate::net::socket::prepare;
 use crate::testing::block_on_test;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 
 const LONG: usize = 9 << 20;
 
@@ -13,7 +14,7 @@ async fn pair() -> (Wire, Wire) {
     let listener = TcpListener::bind(any).await.expect("a port");
     let address = listener.local_addr().expect("its address");
     let (near, far) = tokio::join!(TcpStream::connect(address), listener.accept());
-    let wire = |stream| Wire::new(stream, 10 << 20);
+    let wire = |stream| Wire::new(prepare(stream).expect("options"), 10 << 20);
     (
         wire(near.expect("connected")),
         wire(far.expect("accepted").0),
