@@ -46,18 +46,21 @@ x-group2: &group2
   KV_DATA: /data
 
 # A container is healthy when its server is ready: it knows a leader and has entered the newest configuration.
+# Failures during the start period do not count: a start may have a long log to apply.
 # The check takes the server's flags from the environment.
 x-ctrler-health: &ctrler-health
   test: ["CMD", "ctrler", "--ready"]
   interval: 5s
   timeout: 5s
   retries: 6
+  start_period: 60s
 
 x-kv-health: &kv-health
   test: ["CMD", "kv", "--ready"]
   interval: 5s
   timeout: 5s
   retries: 6
+  start_period: 60s
 
 services:
   ctrler1:

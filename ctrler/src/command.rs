@@ -40,7 +40,7 @@ pub struct Args {
     #[arg(long, env = "CTRLER_DATA", value_name = "DIR")]
     pub data: PathBuf,
     /// Address to listen on [default: every interface, at the port in --peers]
-    #[arg(long, env = "CTRLER_LISTEN", value_name = "HOST:PORT", value_parser = startup::parse_address)]
+    #[arg(long, env = "CTRLER_LISTEN", value_name = "[HOST]:PORT", value_parser = startup::parse_listen)]
     pub listen: Option<String>,
     /// Number of shards of a new cluster; fixed from then on
     #[arg(
@@ -83,6 +83,8 @@ async fn start(args: Args) -> Result<(), String> {
         };
     }
     startup::init_tracing()?;
+    let flag = if id == 0 { "--join" } else { "--peers" };
+    startup::warn_of_wildcards(flag, peers.0.values());
     let shutdown = startup::shutdown(args.exit_with_stdin)?;
     let disk = Disk::real(args.data).map_err(|e| e.to_string())?;
     let mut replica = Options::new(0, id, peers.0);

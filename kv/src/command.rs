@@ -55,14 +55,14 @@ pub struct Args {
     #[arg(long, env = "KV_DATA", value_name = "DIR")]
     pub data: PathBuf,
     /// Address to listen on [default: every interface, at the port in --peers]
-    #[arg(long, env = "KV_LISTEN", value_name = "HOST:PORT", value_parser = startup::parse_address)]
+    #[arg(long, env = "KV_LISTEN", value_name = "[HOST]:PORT", value_parser = startup::parse_listen)]
     pub listen: Option<String>,
     /// Address to listen on for clients of Redis Cluster
-    #[arg(long, env = "KV_REDIS", value_name = "HOST:PORT", value_parser = startup::parse_address)]
+    #[arg(long, env = "KV_REDIS", value_name = "[HOST]:PORT", value_parser = startup::parse_listen)]
     pub redis: Option<String>,
     /// Address to listen on for any client of Redis: commands are carried to the group that has the
     /// key
-    #[arg(long, env = "KV_REDIS_PROXY", value_name = "HOST:PORT", value_parser = startup::parse_address)]
+    #[arg(long, env = "KV_REDIS_PROXY", value_name = "[HOST]:PORT", value_parser = startup::parse_listen)]
     pub redis_proxy: Option<String>,
     /// Where clients reach --redis [default: the host in --peers, at the port of --redis]
     #[arg(long, env = "KV_REDIS_ANNOUNCE", value_name = "HOST:PORT", value_parser = startup::parse_address)]
@@ -100,6 +100,10 @@ async fn start(args: Args) -> Result<(), String> {
         };
     }
     startup::init_tracing()?;
+    let flag = if id == 0 { "--join" } else { "--peers" };
+    startup::warn_of_wildcards(flag, peers.0.values());
+    startup::warn_of_wildcards("--ctrlers", &args.ctrlers.0);
+    startup::warn_of_wildcards("--redis-announce", &args.redis_announce);
     let shutdown = startup::shutdown(args.exit_with_stdin)?;
     let disk = Disk::real(args.data).map_err(|e| e.to_string())?;
     let mut replica = Options::new(args.group, id, peers.0);

@@ -12,11 +12,13 @@ mod load;
 mod machine;
 mod program;
 
+mod addresses;
 mod bad_input;
 mod damage;
 mod groups;
 mod keys;
 mod kvctl;
+mod logs;
 mod moves;
 mod ops;
 mod recover;

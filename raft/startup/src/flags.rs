@@ -1,5 +1,7 @@
 //! The values of flags that servers share: ids, addresses, numbers. Errors say what was expected.
 
+use crate::listen::{all_interfaces, wildcard_hint};
+use crate::units::parse_size;
 use clap::{Command, Parser};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -7,13 +9,20 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use world::net::LEAST_MEMORY;
-use world::net::address::{check_address, port};
+use world::net::address::check_address;
 
 /// Largest `--connection-memory` in MiB. No part of the budget then reaches 4 GiB.
 const MAX_MEMORY_MIB: usize = 8191;
 
 /// Most members of one group.
 const MAX_PEERS: usize = 15;
+
+/// The items of a list with commas between them, and perhaps one at its end.
+fn items(text: &str) -> impl Iterator<Item = &str> {
+    let text = text.trim_end();
+    let text = text.strip_suffix(',').unwrap_or(text);
+    text.split(',').map(str::trim)
+}
 
 /// The value of `--peers`: addresses by node id, written as "1=HOST:PORT,2=HOST:PORT,…".
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,15 +33,16 @@ impl FromStr for Peers {
 
     fn from_str(text: &str) -> Result<Peers, String> {
         let mut peers = BTreeMap::new();
-        for part in text.split(',').map(str::trim) {
+        for part in items(text) {
             let (id, address) = part.split_once('=').ok_or_else(|| {
                 format!("{part:?} is not a peer: expected ID=HOST:PORT,ID=HOST:PORT,… such as 1=10.0.0.1:7000")
             })?;
-            let id = parse_id(id)?;
+            let (id, address) = (parse_id(id.trim_end())?, address.trim_start());
             check_address(address)?;
             if peers.values().any(|known| known == address) {
+                let hint = wildcard_hint(address).map_or(String::new(), |h| format!("; {h}"));
                 return Err(format!(
-                    "{address} is given twice: expected one address per peer"
+                    "{address} is given twice: expected one address per peer{hint}"
                 ));
             }
             if peers.insert(id, address.to_string()).is_some() {
@@ -73,21 +83,10 @@ impl Peers {
     }
 
     /// The address on which node `id` listens: `given`, or all interfaces at the port of the node's
-    /// own entry. All interfaces include IPv6 when that entry is an IPv6 address.
+    /// own entry. All interfaces include IPv6 unless that entry is an IPv4 address.
     pub fn listen(&self, id: u64, given: Option<&str>) -> Result<String, String> {
         let own = self.own(id)?;
-        Ok(match given {
-            Some(given) => given.to_string(),
-            None => {
-                let all = if own.starts_with('[') {
-                    "[::]"
-                } else {
-                    "0.0.0.0"
-                };
-                // Parsing has checked that there is a port.
-                format!("{all}:{}", port(own).unwrap_or_default())
-            }
-        })
+        Ok(given.map_or_else(|| all_interfaces(own), str::to_string))
     }
 }
 
@@ -100,7 +99,7 @@ impl FromStr for Addresses {
 
     fn from_str(text: &str) -> Result<Addresses, String> {
         let mut addresses: Vec<String> = Vec::new();
-        for address in text.split(',').map(str::trim) {
+        for address in items(text) {
             check_address(address)?;
             if addresses.iter().any(|known| known == address) {
                 return Err(format!(
@@ -163,9 +162,15 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     check_address(text).map(|()| text.to_string())
 }
 
-/// Parses the value of `--connection-memory`, in MiB.
+/// Parses the value of `--connection-memory` into MiB: a number of MiB, or a size with a unit.
 pub fn parse_memory(text: &str) -> Result<usize, String> {
-    within(LEAST_MEMORY >> 20..=MAX_MEMORY_MIB)(text)
+    let least = LEAST_MEMORY >> 20;
+    let with_unit = || usize::try_from(parse_size(text).ok()? >> 20).ok();
+    let mib = text.parse().ok().or_else(with_unit);
+    mib.filter(|mib| (least..=MAX_MEMORY_MIB).contains(mib))
+        .ok_or_else(|| {
+            format!("expected from {least} to {MAX_MEMORY_MIB} MiB, such as 128, 128M or 1G")
+        })
 }
 
 #[cfg(test)]
@@ -174,21 +179,31 @@ mod tests {
 
     #[test]
     fn a_server_listens_on_all_interfaces_of_its_own_entrys_family() {
-        let peers: Peers = "1=[::1]:7001,2=127.0.0.1:7002,3=db3.example:7003"
+        let peers: Peers = "1=[::1]:7001,2=127.0.0.1:7002"
             .parse()
             .expect("well formed");
         let listen = |id, given| peers.listen(id, given);
         assert_eq!(listen(1, None), Ok("[::]:7001".into()));
         assert_eq!(listen(2, None), Ok("0.0.0.0:7002".into()));
-        assert_eq!(listen(3, None), Ok("0.0.0.0:7003".into()));
         assert_eq!(listen(1, Some("[::1]:7000")), Ok("[::1]:7000".into()));
         assert!(listen(4, None).is_err());
     }
 
     #[test]
+    fn a_list_may_end_with_a_comma() {
+        assert_eq!("1=a:1,2=b:1, ".parse::<Peers>(), "1=a:1,2=b:1".parse());
+        assert_eq!("a:1,".parse(), Ok(Addresses(vec!["a:1".into()])));
+        for wrong in [",", "a:1,,", ",a:1", "a:1,,b:1"] {
+            assert!(wrong.parse::<Addresses>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
     fn the_memory_of_connections_has_a_range() {
         assert_eq!(parse_memory("64"), Ok(64));
-        for wrong in ["63", "8192", "1G", "", "-1"] {
+        assert_eq!(parse_memory("128M"), Ok(128));
+        assert_eq!(parse_memory("1G"), Ok(1024));
+        for wrong in ["63", "8192", "8G", "64K", "", "-1"] {
             let error = parse_memory(wrong).expect_err(wrong);
             assert!(error.contains("from 64 to 8191"), "{error}");
         }

@@ -3,24 +3,30 @@
 //!
 //! A server's `main` parses its flags ([`parse`]) and runs its program ([`run`]). The program sets
 //! up logs ([`init_tracing`]) and serves until [`shutdown`] resolves. Exit codes: 0 for success, 1
-//! for an error, 2 for wrong flags. All errors go to standard error and say what was expected.
+//! for an error, 2 for wrong flags, 101 for a panic. All errors go to standard error and say what
+//! was expected.
 
 mod flags;
+mod listen;
+mod log;
+mod units;
 
 pub use flags::{
     Addresses, Peers, parse, parse_address, parse_id, parse_memory, place, within,
     without_empty_variables,
 };
+pub use listen::{parse_listen, warn_of_wildcards, wildcard_hint};
+pub use log::init_tracing;
+pub use units::{parse_duration, parse_size};
 
 use bytes::Bytes;
 use raft_api::ReplicaStatus;
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
 use std::future::Future;
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
-use tracing_subscriber::EnvFilter;
 use world::net::{DEFAULT_MEMORY, Hello, LEAST_MEMORY, Limits, Link};
 
 /// Threads that run a server's tasks: one for the Raft task and one for connections. More do not
@@ -31,26 +37,11 @@ const WORKERS: usize = 2;
 /// thread to thread costs more than a second thread gains.
 const MULTI_THREAD_CORES: usize = 4;
 
+/// Exit code after a panic: that of any Rust program whose main thread panics.
+const PANICKED: i32 = 101;
+
 /// Time that a health check waits for its answer.
 const HEALTH_DEADLINE: Duration = Duration::from_secs(3);
-
-/// Logs to standard error at the levels that `RUST_LOG` sets; `info` by default. Returns an error
-/// when `RUST_LOG` is malformed.
-pub fn init_tracing() -> Result<(), String> {
-    let filter = match std::env::var("RUST_LOG") {
-        Ok(text) if !text.is_empty() => EnvFilter::try_new(&text).map_err(|error| {
-            format!("RUST_LOG={text:?}: {error}; expected levels such as info or raft=debug,info")
-        })?,
-        _ => EnvFilter::new("info"),
-    };
-    // No colour codes in files.
-    let ansi = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(ansi);
-    let _ = log.with_writer(std::io::stderr).try_init();
-    Ok(())
-}
 
 /// The network limits for a server in this process.
 ///
@@ -100,8 +91,9 @@ fn default_memory(available: Option<u64>) -> usize {
 }
 
 /// Runs a program to its end on a new runtime and returns its exit code: 0, or 1 after printing its
-/// error to standard error.
+/// error to standard error. From now on a panic in any task or thread ends the process.
 pub fn run<E: Display>(program: impl Future<Output = Result<(), E>>) -> i32 {
+    exit_on_panic();
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let mut builder = if cores < MULTI_THREAD_CORES {
         tokio::runtime::Builder::new_current_thread()
@@ -124,10 +116,26 @@ pub fn run<E: Display>(program: impl Future<Output = Result<(), E>>) -> i32 {
     }
 }
 
+/// A server that has lost a task would look healthy and do part of its work. One that exits is
+/// started again, and its group serves meanwhile.
+fn exit_on_panic() {
+    std::panic::set_hook(Box::new(|panic| {
+        if world::panic::is_contained() {
+            return;
+        }
+        let trace = Backtrace::capture();
+        if trace.status() == BacktraceStatus::Captured {
+            log::last_words(&trace.to_string());
+        }
+        log::last_words(&format!("error: {panic}").replace('\n', " "));
+        std::process::exit(PANICKED);
+    }));
+}
+
 /// Prints an error to standard error and returns the exit code 1.
 pub fn fail(error: impl Display) -> i32 {
     // Standard error may be closed. The exit code still reports the failure.
-    let _ = writeln!(std::io::stderr(), "error: {error}");
+    log::last_words(&format!("error: {error}"));
     1
 }
 
@@ -155,19 +163,25 @@ async fn stdin_ended() {
 ///
 /// `channel` and `status` are the protocol and the encoded request. Returns the encoded answer.
 pub async fn health(listen: &str, channel: u8, status: Bytes) -> Result<Bytes, String> {
-    let target = match listen.rsplit_once(':') {
-        Some(("0.0.0.0", port)) => format!("127.0.0.1:{port}"),
-        Some(("[::]", port)) => format!("[::1]:{port}"),
-        _ => listen.to_string(),
-    };
-    let link = Link::new(
-        target,
-        Limits::default(),
-        Arc::new(Hello::client),
-        Arc::new(|_: &Hello| Ok(())),
-    );
-    let answer = link.call(channel, status, HEALTH_DEADLINE).await;
-    answer.map_err(|error| error.to_string())
+    let mut errors = Vec::new();
+    for target in listen::from_this_machine(listen) {
+        let link = Link::new(
+            target,
+            Limits::default(),
+            Arc::new(Hello::client),
+            Arc::new(|_: &Hello| Ok(())),
+        );
+        let began = world::clock::now();
+        match link.call(channel, status.clone(), HEALTH_DEADLINE).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => errors.push(error.to_string()),
+        }
+        // A server is there, and hangs.
+        if world::clock::now().duration_since(began) >= HEALTH_DEADLINE / 4 {
+            break;
+        }
+    }
+    Err(errors.join("; "))
 }
 
 /// Whether a member is ready: it knows the group's leader. The error says why not.

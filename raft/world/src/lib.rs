@@ -39,6 +39,7 @@
 //! | [`memory`], [`files`], [`signal`] | the process's memory, open files, termination signals |
 //! | [`sync`], [`fair_gate`] | locks; waiting first come, first served |
 //! | [`log_backoff`] | warnings about a lasting condition at growing intervals |
+//! | [`panic`](mod@panic) | turns the panics of foreign code into errors |
 //! | [`testing`] | runs one test body in either world |
 //!
 //! # Frames
@@ -123,6 +124,7 @@ pub mod log_backoff;
 pub mod memory;
 pub mod net;
 pub mod observe;
+pub mod panic;
 pub mod random;
 pub mod rng;
 pub mod signal;

@@ -1,0 +1,67 @@
+//! Addresses in the flags of a server: how they may be written, and hints for the wrong ones.
+
+use crate::cluster::page;
+use crate::machine::{Ports, TempDir, turn, until};
+use crate::program::{KV, Server, say};
+use std::net::TcpStream;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Starts the only member of a group with these flags, and waits until `--health` succeeds.
+fn alone(dir: &TempDir, flags: &[String]) -> Server {
+    let args = [&["--group=1".into(), "--id=1".into()], flags].concat();
+    let mut server = Server::new(dir.path(), "kv", KV, args);
+    server.start();
+    until("it is healthy", PATIENCE, || {
+        let mut check = server.command();
+        check.arg("--health");
+        (say(check, b"").code == Some(0)).then_some(())
+    });
+    server
+}
+
+#[test]
+fn a_port_alone_and_a_trailing_comma_work_and_wildcards_get_a_hint() {
+    let Some(_turn) = turn() else { return };
+    let (dir, ports) = (TempDir::new(), Ports::find());
+    let [own, ctrler, redis] = [0, 1, 2].map(|n| ports.base + n);
+    let flags = [
+        format!("--peers=1=0.0.0.0:{own},"),
+        format!("--ctrlers=127.0.0.1:{ctrler},"),
+        format!("--listen=:{own}"),
+        format!("--redis=:{redis}"),
+        format!("--redis-announce=[::]:{redis}"),
+        "--connection-memory=128M".into(),
+    ];
+    let server = alone(&dir, &flags);
+    until("both ports answer", PATIENCE, || {
+        TcpStream::connect(("127.0.0.1", redis)).ok()?;
+        page(&format!("127.0.0.1:{own}"))
+    });
+    let said = server.said();
+    for wrong in [
+        format!("--peers: 0.0.0.0:{own}"),
+        format!("--redis-announce: [::]:{redis}"),
+    ] {
+        let hint = format!("{wrong} is an address to listen on");
+        assert!(said.contains(&hint), "{said}");
+    }
+}
+
+/// A name may lead to IPv4 or to IPv6 alone.
+#[test]
+fn a_server_that_is_known_by_name_listens_in_both_families() {
+    let Some(_turn) = turn() else { return };
+    let (dir, ports) = (TempDir::new(), Ports::find());
+    let flags = [
+        format!("--peers=1=localhost:{}", ports.base),
+        format!("--ctrlers=127.0.0.1:{}", ports.base + 1),
+    ];
+    let _server = alone(&dir, &flags);
+    for host in ["127.0.0.1", "[::1]"] {
+        let machine_has_it = std::net::TcpListener::bind(format!("{host}:0")).is_ok();
+        let reached = TcpStream::connect(format!("{host}:{}", ports.base)).is_ok();
+        assert_eq!(reached, machine_has_it, "{host}");
+    }
+}
