@@ -22,8 +22,10 @@ use world::sync::lock;
 
 /// Number of syncs that are measured, and bytes written before each.
 const SYNCS: (usize, usize) = (200, 4096);
-/// Bytes of values in one batch while preloading, and number of batches in flight.
+/// Bytes of values in one batch while preloading, and number of such batches in flight.
 const PRELOAD: (usize, usize) = (64 << 10, 16);
+/// Short batches that are in flight in place of a full one. With many shards all are short.
+const SHORT_BATCHES: usize = 16;
 
 /// What the clients have measured so far.
 #[derive(Default)]
@@ -296,11 +298,13 @@ async fn in_batches(
 ) -> Result<(), Failure> {
     let start = now();
     let shards = client.config().await?.shards.len() as u32;
-    let (slots, mut said) = (Arc::new(tokio::sync::Semaphore::new(PRELOAD.1)), now());
+    let all = PRELOAD.1 * SHORT_BATCHES;
+    let (slots, mut said) = (Arc::new(tokio::sync::Semaphore::new(all)), now());
     let failed: Arc<Mutex<Option<WriteError>>> = Arc::default();
     let mut batches: BTreeMap<u32, Vec<Op>> = BTreeMap::new();
     let send = async |ops: Vec<Op>| {
-        let Ok(permit) = slots.clone().acquire_owned().await else {
+        let share = (ops.len() * SHORT_BATCHES).div_ceil(per_batch) as u32;
+        let Ok(permit) = slots.clone().acquire_many_owned(share).await else {
             return;
         };
         let (client, failed) = (client.clone(), failed.clone());
@@ -332,9 +336,12 @@ async fn in_batches(
     }
     for batch in batches.into_values().filter(|batch| !batch.is_empty()) {
         send(batch).await;
+        if let Some(error) = lock(&failed).take() {
+            return Err(error.into());
+        }
     }
     // All permits are free when all batches are done.
-    let _ = slots.acquire_many(PRELOAD.1 as u32).await;
+    let _ = slots.acquire_many(all as u32).await;
     match lock(&failed).take() {
         Some(error) => Err(error.into()),
         None => Ok(()),

@@ -1,20 +1,29 @@
-//! Lists keys: one bounded step after the other, over all shards.
+//! Lists keys in bounded rounds over all shards. A round asks one full shard for many keys, or many
+//! nearly empty ones for a few each.
 
 use crate::client::Client;
 use crate::error::ReadError;
 use crate::slot;
 use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::future::try_join_all;
 
-/// Keys that a server looks at in one step.
-const STEP: u32 = 1000;
+/// Keys that the servers look at in one round, together.
+const ROUND: usize = 1000;
+/// Most shards that are asked in one round. The others wait for a later one.
+const MAX_WIDTH: usize = 250;
 
 /// The keys that begin with a prefix, page by page. [`Client::keys`] returns it.
 pub struct Keys {
     client: Client,
     prefix: Bytes,
-    /// Where the next step begins: a hash slot in the upper 32 bits, a place within it in the lower
-    /// ones. `None`: all keys have been returned.
-    next: Option<u64>,
+    /// The shards that are begun and not finished, each with the place where it continues: a hash
+    /// slot in the upper 32 bits, a place within it in the lower ones. At most [`MAX_WIDTH`].
+    begun: Vec<(ShardId, u64)>,
+    /// The first slot of which no shard is begun.
+    untouched: u32,
+    /// Shards that the next round asks.
+    width: usize,
     /// The last slot that can have such keys.
     last: u32,
 }
@@ -51,7 +60,9 @@ impl Client {
         Keys {
             client: self.clone(),
             prefix: Bytes::copy_from_slice(prefix),
-            next: Some(start_of(first)),
+            begun: Vec::new(),
+            untouched: first,
+            width: 1,
             last,
         }
     }
@@ -69,15 +80,34 @@ impl Keys {
     ///
     /// [`ReadError::Unavailable`] when the timeout passes.
     pub async fn next(&mut self) -> Result<Option<Vec<Bytes>>, ReadError> {
-        let Some(from) = self.next else {
+        if self.begun.is_empty() && self.untouched > self.last {
             return Ok(None);
-        };
+        }
         let shards = self.client.config().await?.shards.len() as u32;
-        let shard = slot::shard_of((from >> 32) as u32, shards);
-        let (mut keys, next) = self.client.scan(shard, from, STEP).await?;
+        while self.begun.len() < self.width && self.untouched <= self.last {
+            let shard = slot::shard_of(self.untouched, shards);
+            self.begun.push((shard, start_of(self.untouched)));
+            self.untouched = slot::slots(shard, shards).1 + 1;
+        }
+        let asked = self.begun.len().min(self.width);
+        let each = (ROUND / asked) as u32;
+        let step = |&(shard, from): &(ShardId, u64)| self.client.scan(shard, from, each);
+        let steps: Vec<_> = self.begun[..asked].iter().map(step).collect();
+        let answers = try_join_all(steps).await?;
 
-        let behind = next.unwrap_or_else(|| start_of(slot::slots(shard, shards).1 + 1));
-        self.next = Some(behind).filter(|next| (next >> 32) as u32 <= self.last);
+        // No shard advances until all have answered, so a round that fails can be repeated.
+        let (mut keys, mut unfinished) = (Vec::new(), Vec::new());
+        for ((shard, _), (found, next)) in self.begun.iter().zip(answers) {
+            keys.extend(found);
+            let next = next.filter(|next| (next >> 32) as u32 <= self.last);
+            unfinished.extend(next.map(|next| (*shard, next)));
+        }
+        if keys.len() < ROUND / 2 {
+            self.width = (self.width * 2).min(MAX_WIDTH);
+        } else if unfinished.len() > asked / 2 {
+            self.width = self.width.div_ceil(2);
+        }
+        self.begun.splice(..asked, unfinished);
         keys.retain(|key| key.starts_with(&self.prefix));
         Ok(Some(keys))
     }

@@ -71,6 +71,32 @@ fn every_key_with_the_prefix_is_found_once() {
 }
 
 #[test]
+fn many_shards_with_few_keys_are_asked_together() {
+    block_on_test(async {
+        let world = start(LONG).await;
+        let shards = 4096;
+        {
+            let mut config = world.config();
+            config.shards = (0..shards).map(|n| Some(u64::from(1 + n % 2))).collect();
+            config.holders = config.shards.clone();
+        }
+        // Those with the tag are in one shard, which takes several rounds.
+        let wanted = &names("k", 20) | &names("{tag}", 20);
+        for key in &wanted {
+            let group = 1 + slot::shard(key.as_bytes(), shards) % 2;
+            set(&mut world.group(u64::from(group)), key);
+        }
+        world.group(1).shards = shards;
+        world.group(2).shards = shards;
+
+        let (found, pages) = rest(&mut world.client.keys(b"")).await;
+        assert_eq!(found.len(), 40, "each once");
+        assert_eq!(BTreeSet::from_iter(found), wanted);
+        assert!(pages < 40, "{pages} rounds for {shards} shards");
+    });
+}
+
+#[test]
 fn a_prefix_with_a_tag_is_looked_up_in_one_slot() {
     block_on_test(async {
         let world = three_shards().await;
