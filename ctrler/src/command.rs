@@ -79,7 +79,9 @@ async fn start(args: Args) -> Result<(), String> {
         return match postcard::from_bytes(&answer) {
             _ if !args.ready => Ok(()),
             Ok(Response::Status(page)) => startup::ready(&page),
-            other => Err(format!("unexpected answer: {other:?}")),
+            _ => Err(format!(
+                "{listen} answers, but not as a controller of this version"
+            )),
         };
     }
     startup::init_tracing()?;

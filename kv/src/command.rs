@@ -96,7 +96,9 @@ async fn start(args: Args) -> Result<(), String> {
         return match postcard::from_bytes(&answer) {
             _ if !args.ready => Ok(()),
             Ok(Response::Status(page)) => ready(args.group, &page, args.ctrlers.0).await,
-            other => Err(format!("unexpected answer: {other:?}")),
+            _ => Err(format!(
+                "{listen} answers, but not as a kv server of this version"
+            )),
         };
     }
     startup::init_tracing()?;

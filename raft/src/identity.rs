@@ -186,7 +186,7 @@ pub enum IdentityError {
     },
 }
 
-fn name_of(group: u64, node: u64) -> String {
+pub(crate) fn name_of(group: u64, node: u64) -> String {
     let who = match node {
         0 => "a new member".to_owned(),
         node => format!("node {node}"),

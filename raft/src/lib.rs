@@ -125,6 +125,7 @@
 //! - When a disk of the group is nearly full, commands sent with [`Replica::propose_growing`] are
 //!   refused. Deletions, sent with [`Replica::propose`], still work.
 
+mod advice;
 pub mod identity;
 pub mod log;
 pub mod machine;

@@ -223,8 +223,18 @@ impl Client {
 
     /// The address of every controller, with its status or why it did not answer.
     pub async fn status(&self, deadline: Duration) -> Vec<(String, Result<ReplicaStatus, String>)> {
+        self.status_at(self.conn.servers(), deadline).await
+    }
+
+    /// Each of these addresses, with the status of the controller there or why it did not answer.
+    /// All are asked at the same time.
+    pub async fn status_at(
+        &self,
+        servers: Vec<String>,
+        deadline: Duration,
+    ) -> Vec<(String, Result<ReplicaStatus, String>)> {
         let mut pages = Vec::new();
-        for server in self.conn.servers() {
+        for server in servers {
             let conn = self.conn.clone();
             let asked = server.clone();
             pages.push((

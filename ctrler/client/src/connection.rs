@@ -243,13 +243,15 @@ impl ControllerConn {
         failure: Failure,
     ) -> Result<Response, Failure> {
         self.served_by(server);
-        match response {
-            Response::Refused(_) | Response::Full(_) if failure.in_doubt => Err(Failure {
-                in_doubt: true,
-                reason: format!("{} and then refused: {response:?}", failure.reason),
-            }),
-            response => Ok(response),
-        }
+        let why = match response {
+            Response::Refused(refusal) if failure.in_doubt => refusal.to_string(),
+            Response::Full(why) if failure.in_doubt => why,
+            response => return Ok(response),
+        };
+        Err(Failure {
+            in_doubt: true,
+            reason: format!("{} and then refused: {why}", failure.reason),
+        })
     }
 
     /// The server to ask: the presumed leader, or the next in turn.

@@ -23,6 +23,6 @@ pub enum ClientError {
 pub(crate) fn unexpected(response: Response) -> ClientError {
     ClientError::Unavailable(match response {
         Response::Malformed(reason) => format!("a controller of another version: {reason}"),
-        other => format!("a controller gave an answer of the wrong kind: {other:?}"),
+        _ => "a controller gave an answer of the wrong kind".to_owned(),
     })
 }

@@ -120,7 +120,7 @@ impl Session {
                     world::clock::sleep(left(until).min(FULL_PAUSE)).await;
                 }
                 Ok(Response::Refused(refusal)) => {
-                    return Err(ClientError::Unavailable(format!("no session: {refusal:?}")));
+                    return Err(ClientError::Unavailable(format!("no session: {refusal}")));
                 }
                 Ok(other) => return Err(unexpected(other)),
                 Err(Failure { reason, .. }) => return Err(ClientError::Unavailable(reason)),

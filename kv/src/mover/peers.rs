@@ -110,8 +110,11 @@ impl Peers {
         let (used, link) = known.links.entry(key).or_insert_with(|| {
             let check = move |peer: &Hello| match peer.group {
                 Some(there) if there == group => Ok(()),
-                there => Err(format!(
-                    "expected a member of group {group}, found {there:?}"
+                Some(there) => Err(format!(
+                    "expected a member of group {group}, found one of group {there}"
+                )),
+                None => Err(format!(
+                    "expected a member of group {group}, found a client"
                 )),
             };
             let (limits, hello) = (self.limits.clone(), self.hello.clone());

@@ -179,7 +179,10 @@ impl Work {
         let answer = answer?;
         let (next, said) = match &answer {
             MoveReply::Rows(chunk) => (chunk.next.clone(), String::new()),
-            other => (None, format!("{other:?}")),
+            MoveReply::NotYet => (None, "its owner has not entered the configuration".into()),
+            MoveReply::Gone => (None, "its owner does not have it".into()),
+            MoveReply::Refused(why) => (None, why.clone()),
+            _ => (None, "its owner cannot send it now".into()),
         };
         match plan::answered(&asked, num, answer).pop() {
             Some(install) => Ok((install, next)),

@@ -83,7 +83,8 @@ impl RedisPorts {
         if self.cluster.is_none() && self.proxy.is_none() {
             return pending().await;
         }
-        info!(doors = ?self.doors, "Redis ports");
+        let Doors { redis, proxy } = &self.doors;
+        info!(redis, proxy, "Redis ports");
         let Ok(client) = Client::builder(ctrlers.clone()).timeout(PATIENCE).build() else {
             return;
         };

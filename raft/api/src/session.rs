@@ -38,3 +38,16 @@ pub enum Refusal {
     /// The session table has no space for another session, or for another reply.
     Busy,
 }
+
+impl std::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Refusal::SessionExpired => f.write_str("the session has expired"),
+            Refusal::Stale => f.write_str("the reply to this write was acknowledged and deleted"),
+            Refusal::Gap(last) => write!(f, "the writes after number {last} are missing"),
+            Refusal::Window => f.write_str("the session has too many unacknowledged replies"),
+            Refusal::Malformed => f.write_str("a write acknowledges its own reply"),
+            Refusal::Busy => f.write_str("the table of sessions is full"),
+        }
+    }
+}

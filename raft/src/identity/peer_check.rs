@@ -1,6 +1,7 @@
 //! Compares the start that a peer shows with those that were met before.
 
 use super::{Identity, name_of};
+use crate::advice;
 
 /// Result of comparing a peer's hello with what is known of that peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,12 +40,9 @@ impl Identity {
                 self.boot
             ));
         }
-        if let Some(known) = self.met.get(&node).filter(|known| **known != disk) {
+        if self.met.get(&node).is_some_and(|known| *known != disk) {
             world::mark!("identity: an emptied directory is refused");
-            return PeerCheck::Refused(format!(
-                "{who} was met with disk {known:032x} and shows up with disk {disk:032x}: a member \
-                 whose directory was emptied does not come back under its old number"
-            ));
+            return PeerCheck::Refused(advice::emptied(self.group, node));
         }
         let other = self.met.iter().find(|(n, d)| **n != node && **d == disk);
         let other = other.map(|(other, _)| *other);
@@ -58,7 +56,8 @@ impl Identity {
             ));
         }
         if let Some(reason) = self.older_image(disk, boot, nonce, before) {
-            return PeerCheck::Refused(format!("{who} {reason}"));
+            let reason = format!("{who} {reason}");
+            return PeerCheck::Refused(advice::outdated(self.group, node, &reason));
         }
         let known = self.boots.get(&disk) == Some(&(boot, nonce));
         if known && self.met.contains_key(&node) {

@@ -117,6 +117,13 @@ pub struct LogOwner {
     pub disk: u128,
 }
 
+impl std::fmt::Display for LogOwner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let who = crate::identity::name_of(self.group, self.node);
+        write!(f, "{who} with disk {:032x}", self.disk)
+    }
+}
+
 /// What one sync makes durable.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
@@ -161,7 +168,7 @@ pub enum LogError {
         reason: String,
     },
     /// The segments belong to another group, node or disk.
-    #[error("{path} belongs to {found:?}, not to {expected:?}")]
+    #[error("{path} belongs to {found}, not to {expected}")]
     Foreign {
         /// The segment file.
         path: PathBuf,

@@ -112,10 +112,11 @@ impl Chain {
             self.set_base(base)?;
         }
         if self.last() != header.last {
+            let point = |(index, term)| format!("entry {index} of term {term}");
             return Err(format!(
-                "the log ends at {:?} and its header says {:?}",
-                self.last(),
-                header.last
+                "the log ends at {} and its header says {}",
+                point(self.last()),
+                point(header.last)
             ));
         }
         self.batch = header.number;

@@ -13,6 +13,7 @@ use super::handshake::{link, update};
 use super::member_change;
 use super::shared::{Apply, Internal, Shared};
 use super::wire::{Answer, Call, decode, encode};
+use crate::advice::has_remedy;
 use crate::identity::{Identity, IdentityError};
 use raft_protocol::{DiskId, Membership, NodeId};
 use std::collections::BTreeMap;
@@ -38,10 +39,9 @@ const MEMBERS_PAUSE: Duration = Duration::from_millis(250);
 /// Deadline of one call.
 const DEADLINE: Duration = Duration::from_secs(2);
 /// The status of a member that has not met all others.
-const NOT_BOOTSTRAPPED: &str =
-    "not a voter yet: every initial member must be met once before the first vote";
+const NOT_BOOTSTRAPPED: &str = "start all members in --peers; not a voter yet: every initial member must be met once before the first vote";
 /// The status of a server that was started to join a group.
-const NOT_ADMITTED: &str = "no member yet: `kvctl member add` or `replace` admits this server";
+const NOT_ADMITTED: &str = "admit it with `kvctl member add` or `replace`; it is no member yet";
 
 /// The first membership of a group: all initial members, with the disks they had when they met.
 pub(super) fn initial_membership(own: &Identity) -> Membership {
@@ -103,6 +103,9 @@ async fn meet(link: &Link, node: NodeId, disk: DiskId) -> Result<DiskId, NotMet>
     let body = encode(&Call::Meet { disk });
     let body = match link.call(CHANNEL, body, DEADLINE).await {
         Ok(body) => body,
+        Err(CallError::Refused { reason: why, .. }) if has_remedy(&why) => {
+            return Err(NotMet { why, refused: true });
+        }
         Err(error) => {
             return Err(NotMet {
                 refused: matches!(error, CallError::Refused { .. }),
@@ -113,10 +116,13 @@ async fn meet(link: &Link, node: NodeId, disk: DiskId) -> Result<DiskId, NotMet>
     let (why, refused) = match decode::<Answer>(&body) {
         Ok(Answer::Met { disk }) => return Ok(disk),
         Ok(Answer::Refused(reason)) => (reason, true),
-        Ok(other) => (format!("it answered {other:?}"), false),
+        Ok(_) => ("an answer to another request".to_owned(), false),
         Err(reason) => (reason, false),
     };
-    let why = format!("node {node}: {why}");
+    let why = match has_remedy(&why) {
+        true => why,
+        false => format!("node {node}: {why}"),
+    };
     Err(NotMet { why, refused })
 }
 
@@ -246,7 +252,8 @@ async fn meet_all(shared: &Arc<Shared>) -> BTreeMap<NodeId, DiskId> {
             return members;
         }
         let (waits_for, why): (Vec<NodeId>, Vec<String>) = missing.into_iter().unzip();
-        let why = why.join("; ");
+        let remedy = why.iter().find(|why| has_remedy(why)).cloned();
+        let why = remedy.clone().unwrap_or_else(|| why.join("; "));
         // All members start at about the same time, so the first round is not worth a message.
         if round > 1 && (waits_for != reported || round >= next_report) {
             tracing::info!(
@@ -258,7 +265,7 @@ async fn meet_all(shared: &Arc<Shared>) -> BTreeMap<NodeId, DiskId> {
             (reported, next_report) = (waits_for, round * 2);
         }
         world::mark!("birth: it waits for a member");
-        *lock(&shared.not_voting_reason) = Some(format!("{NOT_BOOTSTRAPPED} ({why})"));
+        *lock(&shared.not_voting_reason) = remedy.or(Some(format!("{NOT_BOOTSTRAPPED}; {why}")));
         sleep(MEET_PAUSE).await;
     }
 }

@@ -3,11 +3,18 @@
 use super::space::FullDisk;
 use raft_protocol::{Index, NodeId};
 
+/// Who leads, in words.
+fn leads(leader: Option<NodeId>) -> String {
+    leader.map_or("no leader is known".into(), |node| {
+        format!("node {node} leads")
+    })
+}
+
 /// Why leadership did not move. This is no loss: somebody leads.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// This node does not lead.
-    #[error("not the leader (known leader: {leader:?})")]
+    #[error("not the leader ({})", leads(*.leader))]
     NotLeader {
         /// The leader, if this node knows it.
         leader: Option<NodeId>,
@@ -29,7 +36,7 @@ pub enum TransferError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// This node does not lead. Nothing was changed.
-    #[error("not the leader (known leader: {leader:?})")]
+    #[error("not the leader ({})", leads(*.leader))]
     NotLeader {
         /// The leader, if this node knows it.
         leader: Option<NodeId>,
@@ -52,7 +59,7 @@ pub enum ChangeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This node does not lead. The command was certainly not appended.
-    #[error("not the leader (known leader: {leader:?})")]
+    #[error("not the leader ({})", leads(*.leader))]
     NotLeader {
         /// The leader, if this node knows it.
         leader: Option<NodeId>,

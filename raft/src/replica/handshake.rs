@@ -8,6 +8,7 @@
 use super::error::Fatal;
 use super::shared::Shared;
 use super::wire::Answer;
+use crate::advice;
 use crate::identity::{self, Identity, IdentityError, PeerCheck};
 use raft_protocol::{DiskId, NodeId};
 use std::sync::Arc;
@@ -59,6 +60,14 @@ pub(super) fn check_cluster(own: &Identity, peer: &Hello) -> Result<(), String> 
     }
 }
 
+/// Who has sent a hello, in words.
+pub(super) fn name(peer: &Hello) -> String {
+    match peer.group {
+        Some(group) => identity::name_of(group, peer.node),
+        None => "a client".to_owned(),
+    }
+}
+
 /// Takes in that the group has come to this era. If that is later than this member's, it ends, with
 /// the reason. A member that waits to be admitted has no era.
 pub(super) fn continued_in(shared: &Shared, era: u64) -> Result<(), String> {
@@ -85,8 +94,9 @@ pub(super) fn check(shared: &Shared, node: NodeId, peer: &Hello) -> Result<(), S
     let own = lock(&shared.identity);
     if (peer.group, peer.node) != (Some(own.group), node) {
         return Err(format!(
-            "expected node {node} of group {}, found node {} of group {:?} there",
-            own.group, peer.node, peer.group
+            "expected node {node} of group {}, found {} there",
+            own.group,
+            name(peer)
         ));
     }
     let judged = own
@@ -116,6 +126,11 @@ pub(super) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, Strin
     if let Some((group, node)) = peer.to
         && (group, node) != (own_group, own_node)
     {
+        // The flags of an emptied server name the first members, who may all have been replaced.
+        let is_successor = group == own_group && lock(&shared.members).has_left(node);
+        if is_successor && peer.group == Some(own_group) && peer.node != 0 {
+            shared.judge_member(peer)?;
+        }
         return Err(format!(
             "the caller looks for node {node} of group {group}; this is node {own_node} of \
              group {own_group}"
@@ -219,11 +234,9 @@ pub(super) fn met(shared: &Shared, peer: &Hello, disk: DiskId) -> Answer {
     let recorded = on_record(shared, peer);
     let own = lock(&shared.identity);
     match own.met.get(&peer.node) {
-        Some(known) if *known != disk => {
-            Answer::Refused(emptied(own.group, peer.node, *known, disk))
-        }
+        Some(known) if *known != disk => Answer::Refused(advice::emptied(own.group, peer.node)),
         // This connection is older than a later start of the same disk.
-        Some(_) if is_past(&own, peer) => Answer::Refused(shut_out(peer)),
+        Some(_) if is_past(&own, peer) => Answer::Refused(shut_out(own.group, peer)),
         Some(_) if recorded => Answer::Met { disk: own.disk },
         _ => Answer::Refused("not recorded yet: call again".into()),
     }
@@ -235,19 +248,11 @@ fn is_past(own: &Identity, peer: &Hello) -> bool {
     known.is_some_and(|(boot, _)| *boot > peer.boot)
 }
 
-/// Why a member with another disk than before is refused.
-pub(super) fn emptied(group: u64, node: NodeId, known: DiskId, shown: DiskId) -> String {
-    format!(
-        "node {node} was met with disk {known:032x} and shows up with disk {shown:032x}: a member whose \
-         directory was emptied does not come back under its old number; `kvctl member replace {group} \
-         {node}` admits it as a new one"
-    )
-}
-
-fn shut_out(peer: &Hello) -> String {
-    format!(
-        "node {} was met in a later start of its disk than its boot {}: a copy of its directory was started, \
+fn shut_out(group: u64, peer: &Hello) -> String {
+    let reason = format!(
+        "node {} was met in a later start of its disk than its boot {}; a copy of its directory was started, \
          or this is one",
         peer.node, peer.boot
-    )
+    );
+    advice::outdated(group, peer.node, &reason)
 }

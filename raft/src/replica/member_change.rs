@@ -15,14 +15,14 @@
 
 use super::CHANNEL;
 use super::error::{ChangeError, Fatal};
-use super::handshake::{check_cluster, hello, update};
+use super::handshake::{check_cluster, hello, name, update};
 use super::members::CATCHING_UP;
 use super::shared::{Event, Shared};
 use super::wire::{Admission, Answer, Call, decode, encode};
 use crate::identity::Later;
 use bytes::Bytes;
 use raft_api::{Goal, MemberChange};
-use raft_protocol::{Change, ChangeRefusal, DiskId, NodeId};
+use raft_protocol::{Change, ChangeRefusal, DiskId, Membership, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,15 +103,60 @@ async fn addition(
             address.len()
         ));
     }
-    if address == shared.own_address {
+    let disk = match address == shared.own_address {
         // A repeated command can meet the new member as the leader.
-        return Ok(Change::Add {
-            disk: lock(&shared.identity).disk,
-            address,
-            goal,
-        });
+        true => lock(&shared.identity).disk,
+        false => disk_at(shared, &address).await?,
+    };
+    if let Some(Goal::Replace(old)) = goal {
+        let membership = lock(&shared.members).membership.clone();
+        check_replacement(shared, &membership, old, (disk, &address))?;
     }
-    let answer = ask_for_disk(shared, &address).await;
+    Ok(Change::Add {
+        disk,
+        address,
+        goal,
+    })
+}
+
+/// Checks that the server with this disk, at this address, takes the place of `old`, or has taken
+/// it: to repeat the request is safe. The log would confirm any voter's disk, and replace nobody.
+fn check_replacement(
+    shared: &Shared,
+    membership: &Membership,
+    old: NodeId,
+    (disk, address): (DiskId, &str),
+) -> Result<(), String> {
+    let group = shared.options.group;
+    let votes = |node: NodeId| membership.voters.contains_key(&node);
+    let has_left = !votes(old) && old < membership.next_number();
+    let is_initial = |node: NodeId| lock(&shared.identity).initial.contains_key(&node);
+    match membership.with_disk(disk) {
+        Some(node) if node == old => Err(format!(
+            "node {old} runs at {address} with its data, so nothing was replaced: name a new server \
+             with --with, or start this one with an empty directory first"
+        )),
+        Some(node) if votes(node) && (!has_left || is_initial(node)) => Err(format!(
+            "{address} is node {node} of group {group} already, so nothing was replaced: expected a \
+             server with an empty directory"
+        )),
+        None if has_left && !membership.is_member(old) => {
+            let is_there = |node: &&NodeId| shared.address(**node).as_deref() == Some(address);
+            let command = match membership.voters.keys().find(is_there) {
+                Some(node) => format!("replace {group} {node}"),
+                None => format!("add {group} {address}"),
+            };
+            Err(format!(
+                "run `kvctl member {command}`: node {old} is no member of group {group} any more"
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The disk of the server at an address, if that is a member's or an empty one.
+async fn disk_at(shared: &Arc<Shared>, address: &str) -> Result<DiskId, String> {
+    let answer = ask_for_disk(shared, address).await;
     let answer = answer.map_err(|error| error.to_string())?;
     let Ok(Answer::Described { disk, member }) = decode(&answer) else {
         return Err(format!("{address} runs a version that cannot join a group"));
@@ -124,11 +169,7 @@ async fn addition(
             "{address} has the data of node {member}: a new member starts with an empty directory"
         ));
     }
-    Ok(Change::Add {
-        disk,
-        address,
-        goal,
-    })
+    Ok(disk)
 }
 
 /// Asks the server at an address who it is. An operator may have started it a moment ago.
@@ -154,8 +195,8 @@ fn link_to_disk(shared: &Arc<Shared>, address: &str, disk: Option<DiskId>) -> Li
         check_cluster(&lock(&judge.identity), peer)?;
         match disk {
             _ if peer.group != Some(group) => Err(format!(
-                "expected a server that is started for group {group}, found group {:?}",
-                peer.group
+                "expected a server that is started for group {group}, found {}",
+                name(peer)
             )),
             Some(disk) if disk != peer.disk => Err("another disk is there".to_owned()),
             _ => Ok(()),
@@ -274,8 +315,8 @@ pub(super) fn explain(
         ),
         ChangeRefusal::ReplacedBy(node) => format!("node {node} replaces it already"),
         ChangeRefusal::NoMajority(nodes) => format!(
-            "the members that remain would not be a majority that answers: {}; start or replace those \
-             first",
+            "start or replace the members that do not answer first: those that remain would not be a \
+             majority that answers: {}",
             silent(nodes)
         ),
     })

@@ -1,7 +1,7 @@
 //! The members of the group: who they are, and where they are reached.
 
-use super::handshake::emptied;
 use super::shared::Shared;
+use crate::advice;
 use raft_api::{Member, MemberKind};
 use raft_protocol::{DiskId, Index, Membership, NodeId};
 use std::collections::BTreeMap;
@@ -185,14 +185,14 @@ impl Shared {
         }
         match membership.disk(peer.node) {
             Some(disk) if disk != peer.disk && known.committed => {
-                Err(emptied(group, peer.node, disk, peer.disk))
+                Err(advice::emptied(group, peer.node))
             }
             Some(_) => Ok(()),
-            None if known.has_left(peer.node) => Err(format!(
-                "node {} was removed from group {group} by entry {}: it can be stopped, and its \
-                 directory deleted",
-                peer.node, known.index
-            )),
+            None if known.has_left(peer.node) => {
+                let copy = known.clone();
+                drop(known);
+                Err(self.former_member(peer, &copy))
+            }
             // Its group gives numbers and has given this one, so it is no server with wrong flags.
             None if peer.node >= peer.next => stranger(),
             None => match self.has_room_for(peer.node) {
@@ -202,6 +202,28 @@ impl Shared {
                 )),
             },
         }
+    }
+
+    /// What to do about a caller that has the number of a member that has left. It is that member,
+    /// or a server that has the number from its flags because its directory was emptied.
+    fn former_member(&self, peer: &Hello, known: &Known) -> String {
+        let group = self.options.group;
+        let first_disk = lock(&self.identity).initial.get(&peer.node).copied();
+        if first_disk.is_none_or(|disk| disk == peer.disk) {
+            return format!(
+                "node {} can be stopped, and its directory deleted; it was removed from group {group} \
+                 by entry {}",
+                peer.node, known.index
+            );
+        }
+        // The operator may have spelled the address in another way than the server's flags do.
+        let said = lock(&self.identity).later.addresses.clone();
+        let is_there = |node: &NodeId| {
+            said.get(node) == Some(&peer.address)
+                || self.address(*node).as_ref() == Some(&peer.address)
+        };
+        let successor = known.membership.voters.keys().copied().find(is_there);
+        advice::emptied_again(group, peer.node, &peer.address, successor)
     }
 
     fn has_room_for(&self, node: NodeId) -> bool {
@@ -248,7 +270,7 @@ pub(super) fn not_voting(shared: &Shared) -> Option<String> {
     let node = shared.options.node;
     if known.has_left(node) {
         return Some(format!(
-            "removed from the group by entry {}: this server can be stopped, and its directory deleted",
+            "this server can be stopped, and its directory deleted; it was removed from the group by entry {}",
             known.index
         ));
     }

@@ -3,6 +3,7 @@
 use super::handle::Replica;
 use super::members;
 use super::space::FullDisk;
+use crate::advice::has_remedy;
 use crate::machine::Machine;
 use raft_api::ReplicaStatus;
 use raft_protocol::NodeId;
@@ -23,7 +24,7 @@ impl<M: Machine> Replica<M> {
         let status = view.status;
         let not_voting = match status.abstain {
             Some(abstain) => Some(format!(
-                "damage has destroyed synced log entries: abstains until its log matches a \
+                "damage has destroyed synced log entries; it abstains until its log matches a \
                  leader's through term {} index {}",
                 abstain.term, abstain.index
             )),
@@ -86,7 +87,10 @@ fn refused(refusals: &Mutex<BTreeMap<NodeId, String>>, members: usize) -> Option
     let refusals = lock(refusals);
     let left = members.saturating_sub(refusals.len());
     let said: Vec<&str> = refusals.values().map(String::as_str).collect();
-    (left <= members / 2).then(|| format!("it is not heard: {}", said.join("; ")))
+    (left <= members / 2).then(|| match said.iter().find(|why| has_remedy(why)) {
+        Some(why) => format!("{why}; it is not heard"),
+        None => format!("it is not heard: {}", said.join("; ")),
+    })
 }
 
 #[cfg(test)]

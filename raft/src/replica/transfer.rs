@@ -96,7 +96,11 @@ async fn transfer(
             }
             Ok(Answer::Installed(index)) => return Some(index),
             Ok(other) => {
-                tracing::info!(to, answer = ?other, "snapshot not taken");
+                let reason = match other {
+                    Answer::Refused(reason) => reason,
+                    _ => "the receiver is of another version".to_owned(),
+                };
+                tracing::info!(to, reason, "snapshot not taken");
                 return None;
             }
             Err(reason) => {

@@ -69,7 +69,7 @@ fn copy(
     }
     if filling.totals != expected {
         return Err(base.generation.place.damaged(format_args!(
-            "its rows ({:?}) are not those of its stamp ({expected:?})",
+            "its rows ({}) are not those of its stamp ({expected})",
             filling.totals
         )));
     }

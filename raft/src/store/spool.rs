@@ -122,7 +122,7 @@ pub(super) fn write_spool(
     }
     if totals != expected {
         return Err(base.generation.place.damaged(format_args!(
-            "its rows ({totals:?}) are not those of its stamp ({expected:?})"
+            "its rows ({totals}) are not those of its stamp ({expected})"
         )));
     }
     Ok(Some(Snapshot {

@@ -17,6 +17,13 @@ pub(crate) struct Totals {
     pub(crate) bytes: u64,
 }
 
+impl std::fmt::Display for Totals {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (rows, bytes, digest) = (self.rows, self.bytes, self.digest);
+        write!(f, "{rows} rows, {bytes} bytes, digest {digest:016x}")
+    }
+}
+
 /// What one row adds to the [`Totals`].
 #[derive(Clone, Copy)]
 pub(super) struct Summand {

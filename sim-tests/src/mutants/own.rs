@@ -55,8 +55,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a node is identified by its number and its disk",
         edits: &[edit(
             IDENTITY,
-            "self.met.get(&node).filter(|known| **known != disk) {",
-            "self.met.get(&node).filter(|known| **known != disk && boot == 0) {",
+            "self.met.get(&node).is_some_and(|known| *known != disk) {",
+            "self.met.get(&node).is_some_and(|known| *known != disk && boot == 0) {",
         )],
         tests: &[
             "raft/lib::identity",

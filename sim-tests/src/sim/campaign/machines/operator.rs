@@ -81,7 +81,11 @@ impl Machines {
             address: Some(self.cluster.address(group, node)),
             goal: Some(goal),
         };
-        let new = self.cluster.try_change(group, &change).await?;
+        let new = match self.cluster.try_change(group, &change).await {
+            // Its disk was lost before any peer had met it, so the group was born with the new one.
+            Err(why) if why.starts_with(&format!("node {node} runs at ")) => node,
+            new => new?,
+        };
         let members = self.cluster.membership(group).await;
         let votes = |m: &Member| m.node == new && m.kind == MemberKind::Voter;
         if !members.is_some_and(|m| m.committed && m.members.iter().any(votes)) {
