@@ -7,7 +7,7 @@ pub use super::values::GroupSpec;
 pub use data::{Batch, Cas, Count, Expire, Get, Incr, Json, Key, KeyValue, Mget, Put, Scan};
 pub use members::{MemberCommand, Wait};
 
-use super::values::{parse_share, parse_time, parse_value_size};
+use super::values::{parse_servers, parse_share, parse_time, parse_value_size, whole_seconds};
 use clap::builder::FalseyValueParser;
 use clap::{Args, Subcommand};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
@@ -23,10 +23,15 @@ pub const DEFAULT_CTRLERS: &str = "127.0.0.1:7000,127.0.0.1:7001,127.0.0.1:7002"
 pub struct Common {
     /// Controllers of the cluster; the default is those of `kvctl up`
     #[arg(long, env = "KV_CTRLERS", default_value = DEFAULT_CTRLERS, value_name = "HOST:PORT,…")]
+    #[arg(value_parser = parse_servers)]
     pub ctrlers: Addresses,
     /// Time limit of one operation with its retries, in seconds or as in 500ms, 2s, 1m
     #[arg(long, env = "KV_TIMEOUT", default_value = "10", value_name = "TIME", value_parser = parse_time)]
     pub timeout: Duration,
+    /// Print the result as JSON
+    // Global, so that its value reaches the command's own flag of this name.
+    #[arg(long, global = true)]
+    json: bool,
 }
 
 /// The same flags after the command's name. Clap's global flags cannot do this: `up` has a
@@ -34,7 +39,7 @@ pub struct Common {
 #[derive(Args, Clone, Debug)]
 pub struct Override {
     /// Controllers of the cluster [default: KV_CTRLERS, or those of `kvctl up`]
-    #[arg(long, value_name = "HOST:PORT,…")]
+    #[arg(long, value_name = "HOST:PORT,…", value_parser = parse_servers)]
     ctrlers: Option<Addresses>,
     /// Time limit of one operation with its retries, in seconds or as in 500ms, 2s, 1m [default:
     /// KV_TIMEOUT, or 10]
@@ -114,8 +119,8 @@ pub enum Command {
     /// Apply several writes to one shard atomically, read from standard input
     #[command(
         after_help = "Each line is one write:\n  put KEY VALUE\n  append KEY VALUE\n  delete KEY\n  cas KEY OLD NEW\n\
-        Write keys and values with spaces as a JSON array: [\"put\",\"a key\",\"a value\"]. Empty lines are \
-        skipped.\n\nAll keys must be on one shard. Keys with the same {tag} are. If a cas finds another value, \
+        Write keys and values with spaces as a JSON array: [\"put\",\"a key\",\"a value\"]. In the plain form \
+        quotes are stored. Empty lines and comments, which begin with #, are skipped.\n\nAll keys must be on one shard. Keys with the same {tag} are. If a cas finds another value, \
         nothing is changed and the exit code is 1.\n\n\
         Example:\n  printf 'put {bob}a 1\\nput {bob}b 2\\n' | kvctl batch"
     )]
@@ -192,6 +197,22 @@ impl Command {
                 .clone()
                 .unwrap_or_else(|| before.ctrlers.clone()),
             timeout: own.timeout.unwrap_or(before.timeout),
+            json: before.json,
+        }
+    }
+
+    /// The addresses that this command gives to members, for others to reach them.
+    pub(super) fn members(&self) -> Vec<&str> {
+        match self {
+            Command::Join(with) => {
+                let servers = with.own.groups.iter().flat_map(|group| &group.servers);
+                servers.map(String::as_str).collect()
+            }
+            Command::Member(MemberCommand::Add(with)) => vec![&with.own.address],
+            Command::Member(MemberCommand::Replace(with)) => {
+                with.own.with.as_deref().into_iter().collect()
+            }
+            _ => Vec::new(),
         }
     }
 
@@ -241,7 +262,7 @@ pub struct Leave {
     pub no_wait: bool,
     /// Stop waiting after this time; the groups still leave. (--timeout limits one request to the
     /// controllers)
-    #[arg(long, value_name = "SECS", value_parser = within(1..=31_536_000u64))]
+    #[arg(long, value_name = "TIME", value_parser = whole_seconds(31_536_000))]
     pub wait: Option<u64>,
     /// Allow the last group to leave; no shard is served until another group joins
     #[arg(long)]
@@ -324,7 +345,7 @@ pub struct Bench {
     /// Operations that each client keeps in flight
     #[arg(long, env = "KV_BENCH_DEPTH", default_value_t = 1, value_parser = within(1..=1024u32))]
     pub depth: u32,
-    /// Length of a value, in bytes
+    /// Length of a value, in bytes or as in 16K, 1M
     #[arg(long, env = "KV_BENCH_VALUE", default_value_t = 256, value_parser = parse_value_size)]
     pub value: usize,
     /// Number of different keys
@@ -333,8 +354,8 @@ pub struct Bench {
     /// Share of reads, from 0 to 1
     #[arg(long, env = "KV_BENCH_READS", default_value_t = 0.5, value_parser = parse_share)]
     pub reads: f64,
-    /// Length of the measurement, in seconds
-    #[arg(long, env = "KV_BENCH_SECS", default_value_t = 10, value_parser = within(1..=86_400u64))]
+    /// Length of the measurement, in seconds or as in 90s, 5m
+    #[arg(long, env = "KV_BENCH_SECS", default_value_t = 10, value_parser = whole_seconds(86_400))]
     pub secs: u64,
     /// Connections to each server, shared by the clients
     #[arg(long, env = "KV_BENCH_CONNECTIONS", default_value_t = 1, value_parser = within(1..=256u32))]

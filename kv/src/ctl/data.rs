@@ -266,7 +266,8 @@ pub(super) fn found(outcome: &Outcome) -> String {
             ..
         } => format!("the value is {}", shown_bytes(actual)),
         Outcome::Mismatch { .. } => "the value is different, and too long to be shown".into(),
-        other => format!("unexpected outcome: {other:?}"),
+        Outcome::TooLarge(reason) => reason.clone(),
+        _ => "the server gave an answer to another request".into(),
     }
 }
 
@@ -297,10 +298,8 @@ pub(super) fn describe(outcome: &Outcome, object: &mut Map<String, Value>) {
         Outcome::Aborted | Outcome::Changed => {
             set("changed", false.into());
         }
-        Outcome::Unchanged | Outcome::Forgotten => {}
-        Outcome::Reply(reply) => {
-            set("reply", format!("{reply:?}").into());
-        }
+        // No operation of kvctl has these.
+        Outcome::Unchanged | Outcome::Forgotten | Outcome::Reply(_) => {}
     }
 }
 

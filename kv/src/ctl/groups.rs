@@ -2,7 +2,7 @@
 
 use super::args::{GroupSpec, Join, Move, Unpin};
 use super::table::count;
-use super::{Failure, Io, ask};
+use super::{Failure, Io, ask, unexpected};
 use ctrler_client::config::{Group, GroupId, Record};
 use kv_client::Client;
 use kv_client::api::{KvStatus, Request, Response};
@@ -244,7 +244,7 @@ fn compare(
                 ..
             }) => (group, uid, servers),
             Ok(other) => {
-                silent.push(format!("{server}: unexpected answer {other:?}"));
+                silent.push(format!("{server}: {}", unexpected(&other)));
                 continue;
             }
             Err(error) => {

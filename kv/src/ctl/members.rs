@@ -1,13 +1,16 @@
 //! `member`: who belongs to a group, and changes of that.
 
+mod report;
+
 use super::args::{MemberCommand, Wait, With};
 use super::groups::{MEMBER_DEADLINE, POLL, ask_leader};
 use super::table::Table;
-use super::{Failure, Io, ask, exit};
+use super::{Failure, Io, ask, exit, unexpected};
 use ctrler_client::config::GroupId;
 use kv_client::Client;
 use kv_client::api::{Request, Response};
 use raft_api::{Goal, Member, MemberChange, MemberKind, Members};
+use report::Report;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -111,43 +114,31 @@ impl Group<'_> {
         wait: Wait,
         io: &mut Io<'_>,
     ) -> Result<(), Failure> {
-        let removes = matches!(change, MemberChange::Remove(_));
+        // Only for the report. If nobody answers, the change says why.
+        let before = self.members().await.ok().filter(|before| before.committed);
         let node = if self.group == 0 {
-            let changed = self.client.ctrlers().change_members(change, self.deadline);
-            changed.await?
+            let ctrlers = self.client.ctrlers();
+            ctrlers
+                .change_members(change.clone(), self.deadline)
+                .await?
         } else {
-            let request = Request::ChangeMembers(change);
+            let request = Request::ChangeMembers(change.clone());
             match ask_leader(self.client, self.group, &request, self.deadline).await? {
                 Response::Member(node) => node,
-                other => return Err(Failure::no(format!("unexpected answer {other:?}"))),
+                other => return Err(Failure::no(unexpected(&other))),
             }
         };
         if !wait.no_wait {
             self.wait(node, io).await?;
         }
-        match (wait.json.json, removes) {
-            (true, _) => {
-                io.done(json!({ "group": self.group, "node": node, "waited": !wait.no_wait }))
-            }
-            (false, true) => io.done(format_args!(
-                "node {node} {} group {}",
-                if wait.no_wait {
-                    "leaves"
-                } else {
-                    "was removed from"
-                },
-                self.group
-            )),
-            (false, false) => io.done(format_args!(
-                "node {node} {} group {}",
-                if wait.no_wait {
-                    "was admitted to"
-                } else {
-                    "is a member of"
-                },
-                self.group
-            )),
-        }
+        let report = Report {
+            group: self.group,
+            node,
+            change,
+            before: before.map(|before| before.members),
+            waited: !wait.no_wait,
+        };
+        report.print(wait.json.json, io);
         Ok(())
     }
 

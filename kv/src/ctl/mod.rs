@@ -24,6 +24,7 @@ mod values;
 use args::{Command, Common};
 use kv_client::api::{CHANNEL, Op, Request, Response};
 use kv_client::{BuildError, Client, ReadError, WriteError};
+use startup::wildcard_hint;
 use std::fmt::Display;
 use std::io::Write;
 use std::sync::Arc;
@@ -175,6 +176,9 @@ pub async fn run(
     if let Command::Cas(with) = command {
         data::old_and_new(&with.own)?;
     }
+    for hint in command.members().into_iter().filter_map(wildcard_hint) {
+        io.note(format_args!("warning: {hint}"));
+    }
     reach::controllers(&client, &common).await?;
     let result = match command {
         Command::Get(with) => data::get(&client, &with.own, io).await,
@@ -204,6 +208,16 @@ pub async fn run(
     };
     client.close(CLOSE_PATIENCE).await;
     result
+}
+
+/// Why an answer is not the one that its request asks for.
+fn unexpected(answer: &Response) -> String {
+    match answer {
+        Response::Malformed(why) => format!("a server of another version: {why}"),
+        Response::Invalid(why) | Response::Full(why) => why.clone(),
+        Response::Busy => "the server is busy".to_owned(),
+        _ => "an answer to another request".to_owned(),
+    }
 }
 
 /// Sends one request to one kv server.

@@ -1,10 +1,11 @@
 //! `query`: one configuration, as text and as JSON.
 
 use super::args::Query;
-use super::table::{count, ranges, shards};
+use super::table::{count, folded, ranges, shards};
 use super::{Failure, Io};
-use ctrler_client::config::{Config, ShardId};
+use ctrler_client::config::{Config, GroupId, ShardId};
 use kv_client::Client;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(super) async fn query(
@@ -66,13 +67,18 @@ fn print(config: &Config, io: &mut Io<'_>) -> std::io::Result<()> {
             ranges(nobody)
         )?;
     }
-    for (holder, shard) in config.holders.iter().zip(0..) {
-        if let (Some(group), Some(None)) = (holder, config.shards.get(shard)) {
-            writeln!(
-                io.out,
-                "  shard {shard} is held by group {group} until it has an owner"
-            )?;
+    let mut held: BTreeMap<GroupId, Vec<ShardId>> = BTreeMap::new();
+    for ((holder, owner), shard) in config.holders.iter().zip(&config.shards).zip(0..) {
+        if let (Some(group), None) = (holder, owner) {
+            held.entry(*group).or_default().push(shard);
         }
+    }
+    for (group, list) in held {
+        let list = shards(list);
+        writeln!(
+            io.out,
+            "  held by group {group} until another joins: {list}"
+        )?;
     }
     print_pins(config, io)
 }
@@ -83,11 +89,8 @@ pub(super) fn print_pins(config: &Config, io: &mut Io<'_>) -> std::io::Result<()
         let pins = owned(config, Some(*group)).filter(|shard| config.pins.contains(shard));
         let pins: Vec<ShardId> = pins.collect();
         if !pins.is_empty() {
-            writeln!(
-                io.out,
-                "  pinned to group {group} by move: {}",
-                shards(pins)
-            )?;
+            let line = format!("pinned to group {group} by move: {}", shards(pins));
+            writeln!(io.out, "{}", folded("  ", &line))?;
         }
     }
     Ok(())

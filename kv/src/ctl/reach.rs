@@ -48,12 +48,12 @@ fn failure(errors: &[CallError], strangers: bool) -> Failure {
     let hint = match strangers {
         true => "expected the controllers' addresses in --ctrlers or KV_CTRLERS",
         false => {
-            "is the cluster running? `kvctl up` starts one on this machine. To use another one, set \
+            "is the cluster running? `kvctl up` starts one on this machine.\nTo use another one, set \
              --ctrlers or KV_CTRLERS to the addresses of its controllers"
         }
     };
     Failure {
-        message: format!("no controller answers: {}\n{hint}", list.join("; ")),
+        message: format!("no controller answers: {hint}\n  {}", list.join("\n  ")),
         code: exit::UNAVAILABLE,
     }
 }

@@ -1,15 +1,18 @@
 //! `status`: the state of every server, as the servers report it.
 
+mod ctrlers;
 mod json;
 mod text;
 
 use super::args::{Common, Status};
+use super::members::Group;
 use super::served::not_served;
-use super::{Failure, Io, ask};
+use super::{Failure, Io, ask, unexpected};
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
 use kv_client::Client;
 use kv_client::api::{KvStatus, Request, Response};
 use raft::replica::ReplicaStatus;
+use raft_api::{Member, MemberKind};
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -23,6 +26,8 @@ type Said<T> = (String, Result<T, String>);
 /// The answers of controllers and members to one round of requests.
 struct Picture {
     ctrlers: Vec<Said<ReplicaStatus>>,
+    /// Whether `--ctrlers` still has the address of a former controller, and lacks a present one.
+    outdated: bool,
     /// The latest configuration, or why it is not known.
     config: Result<Config, String>,
     records: BTreeMap<GroupId, Record>,
@@ -37,7 +42,7 @@ pub(super) async fn status(
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
     let Some(pause) = args.watch else {
-        return once(client, common.deadline(), args, io).await;
+        return once(client, common, args, io).await;
     };
     let is_terminal = std::io::stdout().is_terminal();
     loop {
@@ -45,7 +50,7 @@ pub(super) async fn status(
         let shown = {
             let (out, err) = (&mut page, &mut *io.err);
             let mut io = Io { out, err };
-            once(client, common.deadline(), args, &mut io).await
+            once(client, common, args, &mut io).await
         };
         if is_terminal {
             // Cursor to the top left, then clear the screen.
@@ -64,11 +69,11 @@ pub(super) async fn status(
 
 async fn once(
     client: &Client,
-    deadline: Duration,
+    common: &Common,
     args: &Status,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
-    let picture = look(client, deadline).await;
+    let picture = look(client, common).await;
     let printed = match args.json.json {
         true => io.json(&json::to_json(&picture)),
         false => text::print(&picture, io),
@@ -109,10 +114,11 @@ fn leads(page: &KvStatus) -> bool {
     page.replica.leader == Some(page.replica.node)
 }
 
-async fn look(client: &Client, deadline: Duration) -> Picture {
+async fn look(client: &Client, common: &Common) -> Picture {
+    let deadline = common.deadline();
     let short = MEMBER_DEADLINE.min(deadline);
-    let (ctrlers, config, records) = tokio::join!(
-        client.ctrlers().status(short),
+    let ((ctrlers, outdated), config, records) = tokio::join!(
+        ctrlers::look(client.ctrlers(), &common.ctrlers.0, short),
         client.ctrlers().query(None, deadline),
         client.ctrlers().records(deadline),
     );
@@ -153,11 +159,51 @@ async fn look(client: &Client, deadline: Duration) -> Picture {
             groups.entry(group).or_default().extend(said);
         }
     }
+    for (group, said) in &mut groups {
+        advise_group(client, *group, said, short).await;
+    }
     Picture {
         ctrlers,
+        outdated,
         config,
         records,
         groups,
+    }
+}
+
+/// Applies [`advise`] to the servers of a group that have no number.
+async fn advise_group(
+    client: &Client,
+    group: GroupId,
+    said: &mut [Said<KvStatus>],
+    deadline: Duration,
+) {
+    for (at, page) in said {
+        let Some(page) = page.as_mut().ok().filter(|page| page.replica.node == 0) else {
+            continue;
+        };
+        let group = Group {
+            client,
+            group,
+            deadline,
+        };
+        if let Ok(members) = group.members().await {
+            advise(at, &mut page.replica, &members.members);
+        }
+    }
+}
+
+/// Names the command for a server that was started with `--join` and has lost its directory since.
+/// It cannot know itself which member it was: the only one at its address.
+fn advise(at: &str, page: &mut ReplicaStatus, members: &[Member]) {
+    let there = members.iter().filter(|m| m.address.as_deref() == Some(at));
+    if let [was] = there.collect::<Vec<_>>()[..]
+        && (page.node, was.kind) == (0, MemberKind::Voter)
+    {
+        let (group, node) = (page.group, was.node);
+        page.not_voting = Some(format!(
+            "run `kvctl member replace {group} {node}`; the directory of node {node} was emptied"
+        ));
     }
 }
 
@@ -177,7 +223,7 @@ async fn ask_all(
                         (server, Err(error))
                     }
                     Ok(Response::Status(status)) => (server, Ok(*status)),
-                    Ok(other) => (server, Err(format!("unexpected answer {other:?}"))),
+                    Ok(other) => (server, Err(unexpected(&other))),
                     Err(error) => (server, Err(error)),
                 }
             });

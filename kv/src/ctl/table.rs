@@ -35,6 +35,31 @@ impl Table {
     }
 }
 
+/// Columns of a line that [`folded`] keeps to.
+const WIDTH: usize = 100;
+
+/// A text in lines of at most [`WIDTH`] columns, the later ones indented further. A line ends
+/// between sentences ("; ") if it can, else after a colon or a comma, else between words. It never
+/// ends within a `command`, which is there to be copied.
+pub fn folded(indent: &str, text: &str) -> String {
+    let mut lines = String::from(indent);
+    let (mut rest, mut room) = (text, WIDTH.saturating_sub(indent.len()));
+    while let Some((limit, _)) = rest.char_indices().nth(room) {
+        let is_outside = |at: &usize| rest[..*at].matches('`').count() % 2 == 0;
+        let last = |mark: &str| {
+            let ends = rest[..limit].rmatch_indices(mark);
+            ends.map(|(at, _)| at + mark.len()).find(is_outside)
+        };
+        let clause = last(": ").max(last(", ")).filter(|end| *end > limit / 2);
+        let Some(end) = last("; ").or(clause).or_else(|| last(" ")) else {
+            break;
+        };
+        lines.push_str(&format!("{}\n{indent}  ", rest[..end].trim_end()));
+        (rest, room) = (&rest[end..], WIDTH.saturating_sub(indent.len() + 2));
+    }
+    lines + rest
+}
+
 /// "shard 3", "shards 0-4, 7"; numbers ascending.
 pub fn shards(numbers: impl IntoIterator<Item = u32>) -> String {
     let mut n = 0;
@@ -83,4 +108,23 @@ pub fn size(bytes: u64) -> String {
 /// "1 shard", "2 shards".
 pub fn count(n: usize, what: &str) -> String {
     format!("{n} {what}{}", if n == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_text_is_folded_between_its_parts() {
+        assert_eq!(folded("  ", "short; enough"), "  short; enough");
+        let (first, second) = ("ä ".repeat(20), "b ".repeat(40));
+        let text = format!("{first}x; {second}y");
+        assert_eq!(folded(" ", &text), format!(" {first}x;\n   {second}y"));
+        let text = format!("{second}`kvctl member replace 1 3`");
+        assert!(folded("", &text).ends_with("b\n  `kvctl member replace 1 3`"));
+        let list = folded("", &ranges((0..3000).step_by(2)));
+        assert!(list.lines().all(|line| line.len() <= WIDTH), "{list}");
+        assert_eq!(list.split(',').count(), 1500);
+        assert_eq!(folded("", &"c".repeat(300)).len(), 300);
+    }
 }

@@ -4,7 +4,7 @@
 use super::args::Transfer;
 use super::groups::ask_leader;
 use super::members::{Group, RECENT_MS};
-use super::{Failure, Io, exit};
+use super::{Failure, Io, exit, unexpected};
 use ctrler_client::config::GroupId;
 use kv_client::Client;
 use kv_client::api::{Request, Response};
@@ -43,7 +43,7 @@ async fn hand_over(
     }
     match ask_leader(client, group, &Request::Transfer { to }, deadline).await? {
         Response::Leader(leader) => Ok(leader),
-        other => Err(Failure::no(format!("unexpected answer {other:?}"))),
+        other => Err(Failure::no(unexpected(&other))),
     }
 }
 

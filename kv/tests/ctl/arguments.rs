@@ -1,7 +1,7 @@
 //! The command line of `kvctl`: what is accepted, and what an error says was expected.
 
 use clap::{CommandFactory, FromArgMatches, Parser};
-use kv::ctl::args::{Command, Common, DEFAULT_CTRLERS, GroupSpec};
+use kv::ctl::args::{Command, Common, DEFAULT_CTRLERS, GroupSpec, MemberCommand};
 use kv::ctl::data::read_stdin;
 
 #[derive(Parser)]
@@ -36,6 +36,8 @@ fn a_time_is_seconds_or_has_a_unit() {
         ("500ms", 500),
         ("2m", 120_000),
         ("24h", 86_400_000),
+        ("1h30m", 5_400_000),
+        ("30S", 30_000),
     ] {
         assert_eq!(timeout(text), ms, "{text}");
     }
@@ -85,6 +87,52 @@ fn common_flags_are_accepted_before_and_after_the_command() {
     assert_eq!(ctrlers(&["get", "k"]), DEFAULT_CTRLERS);
     assert_eq!(ctrlers(&["--ctrlers", "a:1,b:2", "get", "k"]), "a:1,b:2");
     assert_eq!(ctrlers(&["get", "k", "--ctrlers", "c:3"]), "c:3");
+}
+
+#[test]
+fn json_is_accepted_before_and_after_the_command() {
+    let json = |args: &[&str]| match parse(args).expect("well-formed").command {
+        Command::Get(with) => with.own.json.json,
+        Command::Put(with) => with.own.pair.json.json,
+        Command::Scan(with) => with.own.json,
+        Command::Member(MemberCommand::List(with)) => with.own.json.json,
+        other => panic!("{other:?}"),
+    };
+    for args in [
+        &["--json", "get", "k"][..],
+        &["get", "k", "--json"],
+        &["--json", "get", "--json", "k"],
+        &["--json", "--timeout", "3", "put", "k", "v"],
+        &["--json", "scan"],
+        &["--json", "member", "list", "1"],
+        &["member", "--json", "list", "1"],
+    ] {
+        assert!(json(args), "{args:?}");
+    }
+    assert!(!json(&["put", "k", "--", "--json"]));
+}
+
+#[test]
+fn sizes_seconds_and_addresses_are_read_as_people_type_them() {
+    let command = |args: &[&str]| parse(args).expect("well-formed").command;
+    let Command::Bench(with) = command(&["bench", "--value", "16K", "--secs", "1m30S"]) else {
+        panic!("another command");
+    };
+    assert_eq!((with.own.value, with.own.secs), (16_384, 90));
+    let Command::Leave(with) = command(&["leave", "1", "--wait", "1h30m"]) else {
+        panic!("another command");
+    };
+    assert_eq!(with.own.wait, Some(5400));
+    let Command::Member(MemberCommand::Add(with)) = command(&["member", "add", "1", ":7014"])
+    else {
+        panic!("another command");
+    };
+    assert_eq!(with.own.address, "127.0.0.1:7014");
+
+    let cli = parse(&["--ctrlers", ":7000, b:2,", "get", "k"]).expect("well-formed");
+    assert_eq!(cli.common.ctrlers.0, ["127.0.0.1:7000", "b:2"]);
+    let spec: GroupSpec = "3=:1,[::1]:2,".parse().expect("well-formed");
+    assert_eq!(spec.servers, ["127.0.0.1:1", "[::1]:2"]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ mod child;
 mod up;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use kv::ctl::args::{Command, Common};
 use kv::ctl::batch::read_batch;
 use kv::ctl::data::read_stdin;
@@ -135,10 +135,18 @@ fn suggest(mut error: clap::Error) -> clap::Error {
     error
 }
 
+/// All commands and flags. Those commands that have no result do not offer `--json`.
+fn command() -> clap::Command {
+    let json = Arg::new("json").long("json").action(ArgAction::SetTrue);
+    let hide = |command: clap::Command| command.arg(json.clone().hide(true));
+    let command = Cli::command().mut_subcommand("up", hide);
+    command.mut_subcommand("completions", hide)
+}
+
 /// Parses the command line. If it is wrong, prints why and exits.
 fn parse() -> Cli {
     let args: Vec<OsString> = std::env::args_os().collect();
-    let command = without_empty_variables(Cli::command());
+    let command = without_empty_variables(command());
     let cli = command
         .try_get_matches_from(&args)
         .and_then(|matches| Cli::from_arg_matches(&matches));
@@ -193,7 +201,7 @@ async fn work(cli: Cli) -> Result<(), Failure> {
         Task::Ctl(mut command) => {
             read_stdin(&mut command.values(), &mut std::io::stdin())?;
             let batch = match command {
-                Command::Batch(_) => read_batch(&mut std::io::stdin())?,
+                Command::Batch(_) => read_batch(&mut std::io::stdin(), &mut io)?,
                 _ => Vec::new(),
             };
             kv::ctl::run(&cli.common, &command, batch, &mut io).await
@@ -202,7 +210,7 @@ async fn work(cli: Cli) -> Result<(), Failure> {
         Task::Recover(flags) => kv::ctl::recover::recover(&flags, &mut io).await,
         Task::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "kvctl", &mut script);
+            clap_complete::generate(shell, &mut command(), "kvctl", &mut script);
             Ok(std::io::stdout().write_all(&script)?)
         }
     }

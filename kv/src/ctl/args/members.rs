@@ -1,9 +1,10 @@
 //! Arguments of `member`: the commands that show and change who belongs to a group.
 
 use super::{Json, With};
+use crate::ctl::values::parse_server;
 use clap::{Args, Subcommand};
 use ctrler_client::config::GroupId;
-use startup::{parse_address, parse_id, within};
+use startup::{parse_id, within};
 
 /// `member`
 #[derive(Subcommand, Clone, Debug)]
@@ -13,7 +14,8 @@ pub enum MemberCommand {
     /// Add a server to a group
     ///
     /// The server runs with --join and an empty directory. It first receives the data, and then
-    /// gets a vote. If this command is stopped, the group continues without it.
+    /// gets a vote. If this command is stopped, the group continues without it. If the server is a
+    /// member already, this becomes its address.
     #[command(
         after_help = "Example:\n  kv --group 1 --join 10.0.0.4:7000 --ctrlers … --data /var/kv &\n  \
                       kvctl member add 1 10.0.0.4:7000"
@@ -69,7 +71,7 @@ pub struct Add {
     #[arg(value_parser = within(0..=GroupId::MAX))]
     pub group: GroupId,
     /// Where the server is reached
-    #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
+    #[arg(value_name = "HOST:PORT", value_parser = parse_server)]
     pub address: String,
     /// It only receives the data, until `member promote`
     #[arg(long)]
@@ -89,7 +91,7 @@ pub struct Replace {
     #[arg(value_parser = parse_id)]
     pub node: u64,
     /// Where the new server is reached [default: where the old one was]
-    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_server)]
     pub with: Option<String>,
     /// How to wait, and the output format.
     #[command(flatten)]

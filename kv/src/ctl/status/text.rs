@@ -2,7 +2,7 @@
 
 use super::{Picture, Said, leads, role, speaker};
 use crate::ctl::served::headline;
-use crate::ctl::table::{Table, count, ranges, shards, size};
+use crate::ctl::table::{Table, count, folded, ranges, shards, size};
 use crate::ctl::{Io, query};
 use ctrler_client::config::GroupId;
 use kv_client::api::{KvStatus, ShardState, ShardStatus};
@@ -12,7 +12,7 @@ use std::io::Result;
 
 pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
     if let Some(line) = headline(&picture.not_served()) {
-        writeln!(io.out, "{line}\n")?;
+        writeln!(io.out, "{}\n", folded("", &line))?;
     }
     if let Ok(config) = &picture.config {
         writeln!(
@@ -24,12 +24,16 @@ pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
         )?;
         let nobody: Vec<u32> = query::owned(config, None).collect();
         if !nobody.is_empty() {
-            writeln!(io.out, "  shards without an owner: {}", ranges(nobody))?;
+            print_note(&format!("shards without an owner: {}", ranges(nobody)), io)?;
         }
         query::print_pins(config, io)?;
     }
     writeln!(io.out, "\ncontrollers")?;
     print_members(&picture.ctrlers, |page| page, io)?;
+    if picture.outdated {
+        let note = "set --ctrlers or KV_CTRLERS to these addresses: the controllers have changed";
+        print_note(note, io)?;
+    }
     for (group, members) in &picture.groups {
         print_group(*group, members, picture, io)?;
     }
@@ -57,14 +61,12 @@ fn print_group(
     print_members(members, |page| &page.replica, io)?;
     print_redis_ports(members, io)?;
     let Some(page) = speaker else {
-        return writeln!(io.out, "  no member answers: its shards are not served");
+        let note = "start its members; no member answers: its shards are not served";
+        return print_note(note, io);
     };
     if !leads(page) {
-        writeln!(
-            io.out,
-            "  no leader answers: its shards are not served until a majority of the members runs and \
-             elects one"
-        )?;
+        let note = "start a majority of the members; no leader answers: its shards are not served";
+        print_note(note, io)?;
     }
     print_shards(page, io)
 }
@@ -80,7 +82,7 @@ fn print_redis_ports(members: &[Said<KvStatus>], io: &mut Io<'_>) -> Result<()> 
         ("any Redis client", proxy),
     ] {
         if !ports.is_empty() {
-            writeln!(io.out, "  for {clients}: {}", ports.join(", "))?;
+            print_note(&format!("for {clients}: {}", ports.join(", ")), io)?;
         }
     }
     Ok(())
@@ -95,13 +97,13 @@ fn print_shards(page: &KvStatus, io: &mut Io<'_>) -> Result<()> {
     for (state, list) in by_state {
         let keys: u64 = list.iter().map(|s| s.keys).sum();
         let bytes: u64 = list.iter().map(|s| s.bytes).sum();
-        writeln!(
-            io.out,
-            "  {}: {state}, {}, {}",
+        let line = format!(
+            "{}: {state}, {}, {}",
             shards(list.iter().map(|s| s.shard)),
             count(keys as usize, "key"),
             size(bytes)
-        )?;
+        );
+        print_note(&line, io)?;
     }
     if page.sweeping > 0 {
         writeln!(
@@ -158,9 +160,13 @@ fn print_members<T>(
     }
     table.print(io.out, "  ")?;
     for note in notes {
-        writeln!(io.out, "  {note}")?;
+        print_note(&note, io)?;
     }
     Ok(())
+}
+
+fn print_note(note: &str, io: &mut Io<'_>) -> Result<()> {
+    writeln!(io.out, "{}", folded("  ", note))
 }
 
 /// A member's row. `newest`: the highest commit index among the members, from which its lag is
@@ -190,7 +196,7 @@ fn warnings(page: &ReplicaStatus) -> Vec<String> {
     }
     if page.disk_short {
         warnings.push(format!(
-            "the disk of node {} has only {} free: free more, or delete keys, before writes are refused",
+            "free some space, or delete keys, before writes are refused; the disk of node {} has only {} free",
             page.node,
             size(page.free_bytes)
         ));

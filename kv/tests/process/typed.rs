@@ -1,0 +1,77 @@
+//! Input to kvctl as people type it, and as their editors and shells save it.
+
+use crate::cluster::{Up, kvctl};
+use crate::machine::{TempDir, text_of, turn};
+use crate::program::{bare, say};
+
+#[test]
+fn a_batch_is_read_however_it_was_saved() {
+    let Some(_turn) = turn() else { return };
+    let up = Up::start(1, 1, 1);
+    let batch = |bytes: &[u8]| kvctl(&up.ctrlers, &["batch"], bytes);
+    let values = || up.kvctl(&["mget", "{a}x", "{a}y", "{a}z"]).ok();
+    let text = "\u{feff}[\"Put\", \"{a}x\", \"ä 1\"] # as JSON\n  # a comment\n\n\
+                PUT {a}y #fff\n\u{feff}put {a}z 1 # it's \"one\"\nAppend {a}z 2";
+    let windows = text.replace('\n', "\r\n");
+    let utf16 = |unit: fn(u16) -> [u8; 2]| windows.encode_utf16().flat_map(unit).collect();
+    for saved in [
+        text.into(),
+        windows.clone().into_bytes(),
+        text.replace('\n', "\r").into_bytes(),
+        utf16(u16::to_le_bytes),
+        utf16(u16::to_be_bytes),
+    ] {
+        batch(b"DELETE {a}x\ndelete {a}y\ndelete {a}z\n").ok();
+        let said = batch(&saved);
+        assert_eq!((said.code, said.err.as_str()), (Some(0), ""), "{said:?}");
+        assert_eq!(values(), "{a}x\tä 1\n{a}y\t#fff\n{a}z\t12\n");
+    }
+
+    // Quotes are stored, with one warning.
+    let said = batch("put {a}x \"one\"\nput {a}y 'two'\nput {a}z “3”\n".as_bytes());
+    said.fails(0, "warning: line 1 and 2 more: the quotes are stored");
+    said.fails(0, "JSON");
+    assert_eq!(values(), "{a}x\t\"one\"\n{a}y\t'two'\n{a}z\t“3”\n");
+    assert_eq!(batch(b"put {a}x {\"a\":\"b\"}\nput {a}y 5\"\n").err, "");
+
+    for (wrong, says) in [
+        (&b"put {a}x \"two words\""[..], "as JSON"),
+        (b"put {a}x room #1", "as JSON"),
+        (b"# one\r\nput {a}x # no value", "line 2"),
+        (b"put {a}x 1\nput {a}y \xe4", "line 2: a batch is UTF-8"),
+        (b"p\0u\0t\0 \0a\0 \0b\0", "save the batch as UTF-8"),
+        (b"\xff\xfep\0u", "save the batch as UTF-8"),
+    ] {
+        batch(wrong).fails(2, says);
+    }
+}
+
+#[test]
+fn addresses_that_are_meant_for_something_else_get_a_hint() {
+    let Some(_turn) = turn() else { return };
+    let up = Up::start(1, 1, 1);
+    let member = up.ports.base + 11;
+    let said = up.kvctl(&["member", "add", "9", &format!("0.0.0.0:{member}")]);
+    said.fails(1, "is an address to listen on");
+}
+
+/// Runs the manual's loop with a `docker` that notes its arguments and fails for one of them.
+#[test]
+fn the_upgrade_of_the_manual_stops_at_a_failure() {
+    let Some(_turn) = turn() else { return };
+    let blocks = include_str!("../../README.md").split("```");
+    let mut scripts = blocks.filter_map(|block| block.strip_prefix("sh\n"));
+    let script = scripts.find(|script| script.contains("--no-deps"));
+    let script = script.expect("the manual has the loop");
+    for failing in ["build", "kv1-1"] {
+        let dir = TempDir::new();
+        let docker =
+            format!("docker() {{ echo \"$*\" >> calls; case \"$*\" in *{failing}) false; esac; }}");
+        let mut shell = bare("sh");
+        shell.current_dir(dir.path());
+        let said = say(shell, format!("{docker}\n{script}").as_bytes());
+        assert_eq!(said.code, Some(1), "{said:?}");
+        let calls = text_of(&dir.path().join("calls"));
+        assert!(calls.ends_with(&format!("{failing}\n")), "{calls}");
+    }
+}
