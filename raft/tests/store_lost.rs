@@ -6,7 +6,7 @@ use raft::store::{Opened, Store, StoreError};
 use std::time::Duration;
 use store_common::*;
 use world::clock::sleep;
-use world::disk::{SimDisk, SimDiskOptions};
+use world::disk::{DiskOp, SimDisk, SimDiskOptions};
 use world::testing::block_on_test;
 
 /// A way to lose a state, and the file that the reason must name.
@@ -117,6 +117,162 @@ fn damage_found_at_run_time_is_remembered() {
         drop(store);
         let (_, reason) = open_lost(&sim).await;
         assert!(!reason.is_empty());
+    });
+}
+
+const STATE: &str = "state-1.redb";
+/// Where redb's header is in that file.
+const HEADER: usize = 3 * 4096;
+
+/// A disk with a state that was flushed at indexes 5 and 6, and the rows at both.
+async fn flushed_twice(is_closed: bool) -> (SimDisk, [Content; 2]) {
+    let sim = sim_disk("a", 13);
+    let mut store = receiver(&sim).await;
+    let before = content(store.rows());
+    apply(&mut store, &[("own", "newer")]);
+    flush(&mut store).await.unwrap();
+    let rows = [before, content(store.rows())];
+    if is_closed {
+        store.close().await.unwrap();
+    }
+    sim.process_kill();
+    (sim, rows)
+}
+
+/// Starts on a damaged disk. The state must be lost, or be one that was flushed; the log has the
+/// rest. Either way the store must work from then on. True when the state was lost.
+async fn survives(sim: &SimDisk, rows: &[Content; 2], what: &str) -> bool {
+    let (mut store, is_lost) = match Store::open(&sim.disk(), options()).await {
+        Ok(Opened::Lost(store, _)) => (store, true),
+        Ok(Opened::Ready(store)) => {
+            let flushed = &rows[store.stamp().index as usize - 5];
+            assert_eq!(content(store.rows()), *flushed, "{what}");
+            (store, false)
+        }
+        Err(error) => panic!("{what}: {error}"),
+    };
+    apply(&mut store, &[("again", "1")]);
+    let expected = content(store.rows());
+    store.close().await.expect(what);
+    assert_eq!(content(open(sim).await.rows()), expected, "{what}");
+    sim.process_kill();
+    is_lost
+}
+
+#[test]
+fn no_flipped_bit_in_the_headers_prevents_a_start() {
+    block_on_test(async {
+        for is_closed in [false, true] {
+            let (sim, rows) = flushed_twice(is_closed).await;
+            let sound = sim.image();
+            let mut lost = 0;
+            for at in (0..20).chain(HEADER..HEADER + 320) {
+                // Each bit of the fields that no checksum covers, and of the slots' versions.
+                let bits = match at.wrapping_sub(HEADER) {
+                    9 | 16..32 | 64 | 192 => 0..8,
+                    _ => at % 8..at % 8 + 1,
+                };
+                for bit in bits {
+                    sim.restore(&sound);
+                    assert!(sim.flip_bit(STATE, at as u64, bit as u8));
+                    let what = format!("byte {at}, bit {bit}, closed: {is_closed}");
+                    lost += usize::from(survives(&sim, &rows, &what).await);
+                }
+            }
+            assert!(lost > 128, "{lost}");
+        }
+    });
+}
+
+#[test]
+fn a_state_that_is_cut_short_or_has_garbage_for_a_header_is_lost() {
+    block_on_test(async {
+        for is_closed in [false, true] {
+            let (sim, rows) = flushed_twice(is_closed).await;
+            let sound = sim.image();
+            for len in [0, 100, 4096, HEADER, HEADER + 100, 4 * 4096, 5 * 4096] {
+                sim.restore(&sound);
+                assert!(sim.truncate(STATE, len as u64));
+                assert!(survives(&sim, &rows, &format!("{len} bytes")).await);
+            }
+            for (from, fill) in [(0, 0), (0, 0xff), (9, 0), (9, 0xff), (64, 2), (64, 3)] {
+                sim.restore(&sound);
+                assert!(sim.overwrite(STATE, (HEADER + from) as u64, &[fill; 256]));
+                assert!(survives(&sim, &rows, &format!("{fill} from {from}")).await);
+            }
+        }
+    });
+}
+
+/// Files that pass their checksums were written like that, by another build.
+#[test]
+fn an_unknown_format_ends_the_start_and_condemns_nothing() {
+    type Change = fn(&mut [u8]);
+    let formats: [(&str, Change); 3] = [
+        (STATE, |file| {
+            file[7] = 2;
+            let sum = crc32fast::hash(&file[..16]);
+            file[16..20].copy_from_slice(&sum.to_le_bytes());
+        }),
+        (STATE, |file| {
+            let slot = &mut file[HEADER + 64..HEADER + 192];
+            slot[0] = 4;
+            let sum = xxhash_rust::xxh3::xxh3_128(&slot[..112]);
+            slot[112..].copy_from_slice(&sum.to_le_bytes());
+        }),
+        ("CURRENT", |file| {
+            let (body, sum) = file.split_last_chunk_mut().unwrap();
+            body[0] = 1;
+            *sum = crc32fast::hash(body).to_le_bytes();
+        }),
+    ];
+    block_on_test(async move {
+        for (name, change) in formats {
+            let (sim, rows) = flushed_twice(true).await;
+            let sound = sim.read(name).unwrap();
+            let mut newer = sound.clone();
+            change(&mut newer);
+            assert!(sim.overwrite(name, 0, &newer));
+            let Err(error) = Store::open(&sim.disk(), options()).await else {
+                panic!("{name} is accepted");
+            };
+            assert!(error.to_string().contains("is not known"), "{error}");
+            assert_eq!(sim.read(name).unwrap(), newer);
+            assert!(sim.overwrite(name, 0, &sound));
+            assert_eq!(content(open(&sim).await.rows()), rows[1]);
+        }
+    });
+}
+
+#[test]
+fn errors_of_the_system_end_the_start_and_condemn_nothing() {
+    use std::io::ErrorKind::{Other, PermissionDenied, StorageFull};
+    block_on_test(async {
+        let (sim, rows) = flushed_twice(false).await;
+        let sound = sim.image();
+        for (op, kind) in [
+            (DiskOp::Read, Other),
+            (DiskOp::Read, PermissionDenied),
+            (DiskOp::Write, StorageFull),
+            (DiskOp::Sync, Other),
+        ] {
+            let mut failed = 0;
+            for nth in 1..20 {
+                sim.restore(&sound);
+                sim.fail_nth(op, nth, kind);
+                let opened = Store::open(&sim.disk(), options()).await;
+                sim.clear_faults();
+                sim.process_kill();
+                match opened {
+                    Ok(Opened::Ready(_)) => {}
+                    Err(StoreError::Io { .. }) => failed += 1,
+                    Ok(Opened::Lost(_, why)) => panic!("{op:?} {nth}: lost: {why}"),
+                    Err(error) => panic!("{op:?} {nth}: {error}"),
+                }
+                assert_eq!(content(open(&sim).await.rows()), rows[1]);
+            }
+            assert!(failed > 0, "{op:?}");
+        }
     });
 }
 

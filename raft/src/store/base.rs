@@ -1,6 +1,7 @@
 //! A reader's view of one generation file.
 
 use super::generation::{Generation, Place};
+use super::header::Commit;
 use super::schema::{META, META_KEY, Meta, ROWS};
 use super::{Stamp, StoreError, Totals};
 use bytes::Bytes;
@@ -22,11 +23,12 @@ impl Base {
     /// Views the last commit.
     pub(super) fn view(generation: Generation) -> Result<Base, StoreError> {
         let place = &generation.place;
-        let read = generation
-            .database
-            .begin_read()
-            .map_err(|e| place.redb(e))?;
-        let table = read.open_table(ROWS).map_err(|e| place.redb(e))?;
+        let (read, table) = place.guarded(|| {
+            let read = generation.database.begin_read();
+            let read = read.map_err(|e| place.redb(e))?;
+            let table = read.open_table(ROWS).map_err(|e| place.redb(e))?;
+            Ok((read, table))
+        })?;
         Ok(Base {
             generation,
             read: Arc::new(read),
@@ -42,18 +44,41 @@ impl Base {
         place.must_exist()?;
         let base = Base::view(place.open(cache_bytes)?)?;
         let (stamp, totals) = base.stamp()?;
+        if base.generation.commit == Commit::Previous {
+            base.verify(totals)?;
+        }
         Ok((base, stamp, totals))
+    }
+
+    /// Reads all rows and checks that they add up to `expected`.
+    fn verify(&self, expected: Totals) -> Result<(), StoreError> {
+        let mut totals = Totals::default();
+        for row in self.range(&[], &[])? {
+            let (key, value) = row?;
+            totals.add(&key, &value);
+        }
+        let place = &self.generation.place;
+        match totals == expected {
+            true => Ok(()),
+            false => Err(place.damaged("its rows are not those of its stamp")),
+        }
     }
 
     /// The stamp that was committed with these rows.
     pub(super) fn stamp(&self) -> Result<(Stamp, Totals), StoreError> {
         let place = &self.generation.place;
-        let table = self.read.open_table(META).map_err(|e| place.redb(e))?;
-        let found = table.get(META_KEY).map_err(|e| place.redb(e))?;
+        let found = place.guarded(|| {
+            let table = self.read.open_table(META).map_err(|e| place.redb(e))?;
+            let found = table.get(META_KEY).map_err(|e| place.redb(e))?;
+            Ok(found.map(|bytes| bytes.value().to_vec()))
+        })?;
         let Some(bytes) = found else {
             return Err(place.damaged("it has no stamp"));
         };
-        let meta: Meta = postcard::from_bytes(bytes.value())
+        if let Some(&variant @ Meta::VARIANTS..0x80) = bytes.first() {
+            return Err(StoreError::unknown_format(&place.path(), variant + 1));
+        }
+        let meta: Meta = postcard::from_bytes(&bytes)
             .map_err(|e| place.damaged(format_args!("its stamp does not decode: {e}")))?;
         Ok(meta.split())
     }
@@ -63,10 +88,11 @@ impl Base {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        match self.table.get(key) {
+        let place = &self.generation.place;
+        place.guarded(|| match self.table.get(key) {
             Ok(found) => Ok(found.map(|value| Bytes::copy_from_slice(value.value()))),
-            Err(error) => Err(self.generation.place.redb(error)),
-        }
+            Err(error) => Err(place.redb(error)),
+        })
     }
 
     /// Rows with `from <= key < to` in key order; an empty `to` means to the end. `from` must not
@@ -83,16 +109,23 @@ impl Base {
             Excluded(to)
         };
         let place = self.generation.place.clone();
-        let rows = self
-            .table
-            .range::<&[u8]>((Included(from), upper))
-            .map_err(|e| place.redb(e))?;
-        Ok(rows.map(move |row| {
-            let (key, value) = row.map_err(|e| place.redb(e))?;
-            Ok((
-                Bytes::copy_from_slice(key.value()),
-                Bytes::copy_from_slice(value.value()),
-            ))
+        let mut rows = Some(place.guarded(|| {
+            let rows = self.table.range::<&[u8]>((Included(from), upper));
+            rows.map_err(|e| place.redb(e))
+        })?);
+        Ok(std::iter::from_fn(move || {
+            let row = place.guarded(|| {
+                let Some(row) = rows.as_mut().and_then(Iterator::next) else {
+                    return Ok(None);
+                };
+                let (key, value) = row.map_err(|e| place.redb(e))?;
+                let copy = Bytes::copy_from_slice;
+                Ok(Some((copy(key.value()), copy(value.value()))))
+            });
+            if row.is_err() {
+                rows = None;
+            }
+            row.transpose()
         }))
     }
 }

@@ -32,17 +32,16 @@ impl Current {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Current> {
-        let (body, sum) = bytes.split_last_chunk::<4>()?;
-        if crc32fast::hash(body).to_le_bytes() != *sum {
-            return None;
-        }
-        postcard::from_bytes(body).ok()
+        postcard::from_bytes(intact(bytes)?).ok()
     }
 
     /// Reads `CURRENT`. `Ok(None)` when it is absent; an inner error when it is damaged.
     pub(super) fn read(disk: &Disk) -> Result<Option<Result<Current, String>>, StoreError> {
         match disk.read(CURRENT, MAX_BYTES) {
             Ok(bytes) => {
+                if let Some(&[variant @ 1..0x80, ..]) = intact(&bytes) {
+                    return Err(StoreError::unknown_format(&disk.path(CURRENT), variant + 1));
+                }
                 let current = Current::decode(&bytes);
                 Ok(Some(
                     current.ok_or_else(|| "its checksum does not match".to_string()),
@@ -65,6 +64,12 @@ impl Current {
         }
         Ok(())
     }
+}
+
+/// The bytes before the checksum, if that matches.
+fn intact(bytes: &[u8]) -> Option<&[u8]> {
+    let (body, sum) = bytes.split_last_chunk::<4>()?;
+    (crc32fast::hash(body).to_le_bytes() == *sum).then_some(body)
 }
 
 /// Notes that a generation is damaged, as far as the disk allows. The server stops with the same

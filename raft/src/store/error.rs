@@ -72,7 +72,9 @@ impl StoreError {
         use redb::Error;
         match error {
             Error::Io(source) => StoreError::from_io(path, source),
+            // An intact header of another version does not reach redb.
             Error::Corrupted(_)
+            | Error::UpgradeRequired(_)
             | Error::TableTypeMismatch { .. }
             | Error::TableIsMultimap(_)
             | Error::TableIsNotMultimap(_)
@@ -86,6 +88,13 @@ impl StoreError {
                 source: io::Error::other(other.to_string()),
             },
         }
+    }
+
+    /// An intact file in a format that this build does not know. That is no damage: another build
+    /// can read it.
+    pub(super) fn unknown_format(path: &Path, format: u8) -> StoreError {
+        let why = format!("format {format} is not known: expected the build that wrote it");
+        StoreError::from_io(path, io::Error::new(io::ErrorKind::Unsupported, why))
     }
 
     /// Maps an error of the disk. `InvalidData` is how a checksummed file reports damage.

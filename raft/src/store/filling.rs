@@ -76,6 +76,10 @@ impl Filling {
 
     /// Commits the batch. The last one has the stamp.
     fn commit(&mut self, meta: Option<&Meta>) -> Result<(), StoreError> {
+        self.place.clone().guarded(|| self.write_batch(meta))
+    }
+
+    fn write_batch(&mut self, meta: Option<&Meta>) -> Result<(), StoreError> {
         let place = &self.place;
         // In the worst case the leaf pages are half full.
         let batch = 2 * self.batch_bytes as u64;

@@ -3,6 +3,7 @@
 use super::StoreError;
 use super::checksums::{ChecksummedFile, Damage};
 use super::current::condemn;
+use super::header::{self, Commit};
 use super::layer::Layer;
 use super::schema::{META, META_KEY, Meta, ROWS};
 use super::throttled_file::ThrottledFile;
@@ -24,8 +25,31 @@ pub(super) struct Place {
 #[derive(Clone)]
 pub(super) struct Generation {
     pub(super) place: Place,
-    pub(super) database: Arc<Database>,
+    pub(super) database: Arc<OpenDatabase>,
     pub(super) paged: ChecksummedFile,
+    /// The commit at which it was opened.
+    pub(super) commit: Commit,
+}
+
+/// A database whose closing, which is a commit of redb, is [guarded](Place::guarded).
+pub(super) struct OpenDatabase(Option<Database>, Place);
+
+impl std::ops::Deref for OpenDatabase {
+    type Target = Database;
+
+    fn deref(&self) -> &Database {
+        self.0.as_ref().expect("open until dropped")
+    }
+}
+
+impl Drop for OpenDatabase {
+    fn drop(&mut self) {
+        // Damage is noted on the disk, for the next start.
+        let _ = self.1.guarded(|| {
+            self.0 = None;
+            Ok(())
+        });
+    }
 }
 
 impl Place {
@@ -59,14 +83,37 @@ impl Place {
     ) -> Result<Generation, StoreError> {
         let paged = ChecksummedFile::open_reporting(&self.disk, &self.name(), self.damage.clone())
             .map_err(|e| self.io(e))?;
-        let database = Database::builder()
-            .set_cache_size(cache_bytes)
-            .create_with_backend(ThrottledFile::new(paged.clone(), max_held))
-            .map_err(|e| self.redb(e))?;
+        // An empty file becomes a database.
+        let commit = match paged.blocks().map_err(|e| self.io(e))? {
+            0 => Commit::Newest,
+            _ => header::check(&paged).map_err(|e| self.io(e))?,
+        };
+        let database = self.guarded(|| {
+            Database::builder()
+                .set_cache_size(cache_bytes)
+                .create_with_backend(ThrottledFile::new(paged.clone(), max_held))
+                .map_err(|e| self.redb(e))
+        })?;
         Ok(Generation {
             place: self.clone(),
-            database: Arc::new(database),
+            database: Arc::new(OpenDatabase(Some(database), self.clone())),
             paged,
+            commit,
+        })
+    }
+
+    /// Runs calls of redb on this file. redb panics on some contents that it does not expect, so a
+    /// panic is damage.
+    pub(super) fn guarded<T>(
+        &self,
+        calls: impl FnOnce() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        world::panic::contain(calls).unwrap_or_else(|panic| {
+            let reason = format!("redb cannot continue with it: {panic}");
+            if !self.damage.disk_failed() {
+                self.damage.report(&reason);
+            }
+            Err(self.io(std::io::Error::other(reason)))
         })
     }
 
@@ -148,6 +195,11 @@ pub(super) fn commit_layer(
     meta: &Meta,
 ) -> Result<(), StoreError> {
     let place = &generation.place;
+    place.guarded(|| write_layer(generation, layer, meta))
+}
+
+fn write_layer(generation: &Generation, layer: &Layer, meta: &Meta) -> Result<(), StoreError> {
+    let place = &generation.place;
     let write = begin(generation, Durability::Immediate)?;
     {
         let mut rows = write.open_table(ROWS).map_err(|e| place.redb(e))?;
@@ -197,4 +249,34 @@ pub(super) fn put_meta(
         .insert(META_KEY, &bytes[..])
         .map_err(|e| place.redb(e))?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::current::condemned;
+    use super::*;
+    use redb::StorageBackend;
+    use world::disk::{SimDisk, SimDiskOptions};
+
+    #[test]
+    fn a_panic_is_damage_unless_the_disk_has_failed() {
+        for disk_fails in [false, true] {
+            let sim = SimDisk::new("a", 1, SimDiskOptions::default());
+            let place = Place::new(&sim.disk(), 1);
+            let generation = place.open(1 << 20).unwrap();
+            if disk_fails {
+                let options = sim.options();
+                sim.set_options(SimDiskOptions {
+                    capacity: sim.used(),
+                    ..sim.options()
+                });
+                generation.paged.write(1 << 30, &[1; 4096]).unwrap_err();
+                sim.set_options(options);
+            }
+            let error = place.guarded::<()>(|| panic!("a page")).unwrap_err();
+            assert!(error.to_string().contains("a page"), "{error}");
+            assert_eq!(matches!(error, StoreError::Io { .. }), disk_fails);
+            assert_eq!(condemned(&sim.disk(), 1).is_none(), disk_fails);
+        }
+    }
 }

@@ -30,7 +30,9 @@
 //!
 //! Every 4 KiB block of a generation has a checksum, which each read verifies ([`checksums`]); a
 //! background scrub also reads blocks that nobody asks for. Damage found at run time is noted in
-//! `CONDEMNED` and stops the server.
+//! `CONDEMNED` and stops the server. Contents that make redb fail or panic are damage too. Errors
+//! of the operating system, and intact files of an unknown format, stop the server and condemn
+//! nothing.
 //!
 //! A start checks `CURRENT`, its generation's stamp, and `CONDEMNED`. When the state is missing or
 //! damaged, [`Store::open`] returns [`Opened::Lost`] with an empty store, which must be filled from
@@ -59,6 +61,7 @@ mod engine;
 mod error;
 mod filling;
 mod generation;
+mod header;
 mod hot;
 mod install;
 mod jobs;

@@ -84,6 +84,9 @@ pub(super) enum Meta {
 }
 
 impl Meta {
+    /// Number of variants. The first byte of the encoded form says which one it is.
+    pub(super) const VARIANTS: u8 = 2;
+
     pub(super) fn new(stamp: Stamp, totals: Totals) -> Meta {
         let live_bytes = totals.bytes;
         match stamp.split() {

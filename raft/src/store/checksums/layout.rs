@@ -90,17 +90,24 @@ pub(super) fn encode_head(id: u64) -> Page {
     page
 }
 
-/// Decodes the file's first page and returns the file's id.
+/// Decodes the file's first page and returns the file's id. Damage is `InvalidData`; an intact page
+/// of another version is `Unsupported`.
 pub(super) fn decode_head(page: &Page) -> io::Result<u64> {
-    let refuse = |why: String| Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    let refuse = |kind, why: String| Err(io::Error::new(kind, why));
     if page[..7] != MAGIC[..] || crc32fast::hash(&page[..16]) != u32_at(page, 16) {
-        return refuse("the first page is damaged".into());
+        return refuse(
+            io::ErrorKind::InvalidData,
+            "the first page is damaged".into(),
+        );
     }
     if page[7] != VERSION {
-        return refuse(format!(
-            "format version {} is not known (this program knows {VERSION})",
-            page[7]
-        ));
+        return refuse(
+            io::ErrorKind::Unsupported,
+            format!(
+                "format version {} is not known (this program knows {VERSION})",
+                page[7]
+            ),
+        );
     }
     Ok(u64_at(page, 8))
 }

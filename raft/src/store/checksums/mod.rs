@@ -44,6 +44,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use world::disk::{Disk, File, Open};
 use world::sync::lock;
@@ -57,17 +58,34 @@ const UNVERIFIED: u64 = 1;
 /// Reports damage from the backend to the owner of the database. redb wraps the backend's errors,
 /// so they do not always say what happened.
 #[derive(Clone, Debug, Default)]
-pub struct Damage(Arc<Mutex<Option<String>>>);
+pub struct Damage {
+    found: Arc<Mutex<Option<String>>>,
+    disk_failed: Arc<AtomicBool>,
+}
 
 impl Damage {
     /// The first damage found, if any.
     pub fn get(&self) -> Option<String> {
-        lock(&self.0).clone()
+        lock(&self.found).clone()
+    }
+
+    /// Whether the operating system has failed an operation. Whatever redb does after that says
+    /// nothing about the contents.
+    pub(super) fn disk_failed(&self) -> bool {
+        self.disk_failed.load(Ordering::Relaxed)
+    }
+
+    /// Notes the error of an operation, if it is one of the operating system.
+    fn watch<T>(&self, done: io::Result<T>) -> io::Result<T> {
+        done.inspect_err(|error| {
+            let failed = error.kind() != io::ErrorKind::InvalidData;
+            self.disk_failed.fetch_or(failed, Ordering::Relaxed);
+        })
     }
 
     /// Notes damage, unless some was noted before.
-    fn report(&self, what: &str) {
-        lock(&self.0).get_or_insert_with(|| what.to_string());
+    pub(super) fn report(&self, what: &str) {
+        lock(&self.found).get_or_insert_with(|| what.to_string());
     }
 }
 
@@ -121,6 +139,7 @@ impl ChecksummedFile {
         }
         let id = match layout::decode_head(&head) {
             Ok(id) => id,
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => return Err(error),
             // An interrupted creation: it syncs the first page before it writes another.
             Err(_) if len <= BLOCK as u64 => create(disk, name, &file)?,
             Err(error) => {
@@ -155,7 +174,7 @@ impl ChecksummedFile {
 
     /// Number of blocks in the file.
     pub fn blocks(&self) -> io::Result<u64> {
-        Ok(layout::blocks_in(self.0.file.len()?))
+        Ok(layout::blocks_in(self.0.damage.watch(self.0.file.len())?))
     }
 }
 
@@ -257,7 +276,12 @@ impl Shared {
         for (block, range) in pieces(first, (out.len() / BLOCK) as u64) {
             let out = &mut out[range];
             let sums = self.sums(block, out.len() / BLOCK)?;
-            self.file.read_exact_at(out, layout::block_offset(block))?;
+            match self.file.read_exact_at(out, layout::block_offset(block)) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    return Err(self.damaged(format!("it ends before block {block} does")));
+                }
+                read => read?,
+            }
             for ((block, content), expected) in (block..).zip(out.chunks_exact(BLOCK)).zip(sums) {
                 if let Some((expected, actual)) = self.mismatch(block, content, expected) {
                     return Err(self.damaged(format!(
@@ -362,7 +386,7 @@ impl Shared {
         if let Some(why) = &*failed {
             return Err(io::Error::other(format!("an earlier change failed: {why}")));
         }
-        let done = change();
+        let done = self.damage.watch(change());
         if let Err(error) = &done {
             *failed = Some(error.to_string());
             self.file.forget();
@@ -380,10 +404,10 @@ impl redb::StorageBackend for ChecksummedFile {
         let (first, start) = (offset / BLOCK as u64, (offset % BLOCK as u64) as usize);
         let end = start + out.len();
         if start == 0 && end.is_multiple_of(BLOCK) {
-            return self.0.read_blocks(first, out);
+            return self.0.damage.watch(self.0.read_blocks(first, out));
         }
         let mut whole = vec![0; end.next_multiple_of(BLOCK)];
-        self.0.read_blocks(first, &mut whole)?;
+        self.0.damage.watch(self.0.read_blocks(first, &mut whole))?;
         out.copy_from_slice(&whole[start..end]);
         Ok(())
     }

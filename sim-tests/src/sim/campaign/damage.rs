@@ -12,6 +12,8 @@ const BLOCK: u64 = 4096;
 /// Records begin at multiples of this size, after the two headers of a segment.
 const SECTOR: usize = 512;
 const RECORDS: usize = 8192;
+/// Where redb's header is in a state file.
+const HEADER: std::ops::Range<u64> = 3 * BLOCK..3 * BLOCK + 320;
 /// The first bytes of a record.
 const MAGIC: &[u8] = b"BTCH";
 
@@ -23,7 +25,10 @@ pub fn damage(disk: &SimDisk, fault: &Fault) -> bool {
             true
         }
         Fault::Rot { part, at, .. } => pick(disk, *part, *at, 1).is_some_and(|(name, len)| {
-            let offset = (at >> 16) % len;
+            // Among all bytes of a state, those without our checksum would hardly ever be hit.
+            let aims = is_in(Part::State, &name) && len >= HEADER.end && (at >> 11) % 3 == 0;
+            let bytes = if aims { HEADER } else { 0..len };
+            let offset = bytes.start + (at >> 16) % (bytes.end - bytes.start);
             can_be_told(disk, &name, offset + 1) && disk.flip_bit(&name, offset, (at >> 8) as u8)
         }),
         Fault::WrongBlock {
