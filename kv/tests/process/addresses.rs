@@ -1,6 +1,6 @@
 //! Addresses in the flags of a server: how they may be written, and hints for the wrong ones.
 
-use crate::cluster::page;
+use crate::cluster::{Up, kvctl, page};
 use crate::machine::{Ports, TempDir, turn, until};
 use crate::program::{KV, Server, say};
 use std::net::TcpStream;
@@ -63,5 +63,25 @@ fn a_server_that_is_known_by_name_listens_in_both_families() {
         let machine_has_it = std::net::TcpListener::bind(format!("{host}:0")).is_ok();
         let reached = TcpStream::connect(format!("{host}:{}", ports.base)).is_ok();
         assert_eq!(reached, machine_has_it, "{host}");
+    }
+}
+
+#[test]
+fn a_port_for_clients_of_redis_as_a_controller_gets_a_hint() {
+    let Some(_turn) = turn() else { return };
+    let (up, dir) = (Up::start(1, 1, 1), TempDir::new());
+    let ports = [1011, 2011].map(|above| format!("127.0.0.1:{}", up.ports.base + above));
+    let hint = "this is a port for clients of Redis";
+    for address in &ports {
+        kvctl(address, &["get", "k", "--timeout=30"], b"").fails(3, hint);
+    }
+    let flags = [
+        format!("--peers=1=127.0.0.1:{}", up.ports.base + 40),
+        format!("--ctrlers={}", ports.join(",")),
+    ];
+    let server = alone(&dir, &flags);
+    for address in &ports {
+        let line = format!("{address}: {hint}");
+        until(&line, PATIENCE, || server.said().find(&line));
     }
 }

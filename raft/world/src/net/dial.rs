@@ -3,19 +3,16 @@
 
 use super::CallError;
 use super::calling::Calling;
-use super::frame::{Frame, FrameError, Head, Kind};
-use super::hello::{Hello, MAX_HELLO, common_protocol};
+use super::connect::{Connected, Failure, connect};
 use super::link::Shared;
-use super::wire::{Wire, WireError};
-use crate::clock::{Duration, Instant, Sleep, now, sleep_until, timeout};
+use super::wire::WireError;
+use crate::clock::{Duration, Instant, Sleep, now, sleep_until};
 use crate::log_backoff::LogBackoff;
 use std::future::{Future, poll_fn};
-use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
-use tokio::net::TcpStream;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 /// Pause after a failed attempt to connect: the first, and the longest after doubling.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -29,20 +26,9 @@ const KEPT_BACKOFF: Duration = Duration::from_millis(250);
 /// A connection that lasted this long counts as a success: the next attempt follows at once.
 const SUCCESS: Duration = Duration::from_secs(1);
 
-/// Why there is no connection.
-enum Failure {
-    NotConnected(String),
-    Refused(String),
-}
-
-impl From<WireError> for Failure {
-    fn from(e: WireError) -> Self {
-        Failure::NotConnected(e.to_string())
-    }
-}
-
-/// A connection after its hellos: the stream, this end's hello, the peer's hello.
-type Connected = (Wire, Hello, Hello);
+/// The reason of a refusal when the peer answers in RESP.
+const REDIS: &str = "this is a port for clients of Redis: expected a server's own port, the one in \
+                     its --peers";
 
 /// Runs until the last clone of the link is dropped.
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -115,16 +101,13 @@ async fn wait(shared: &Shared, ended: Option<Instant>, backoff: Duration) -> boo
     .await
 }
 
-/// Tries to connect once, for at most `connect_timeout`. `None` when the link is no longer used.
+/// Tries to connect once. `None` when the link is no longer used.
 async fn attempt(shared: &Shared) -> Option<Result<Connected, Failure>> {
-    let limit = shared.limits.connect_timeout;
-    let connected = tokio::select! {
+    tokio::select! {
         biased;
-        connected = timeout(limit, connect(shared)) => connected,
-        () = unused(shared) => return None,
-    };
-    let late = || format!("no connection within {limit:?}");
-    Some(connected.unwrap_or_else(|_| Err(Failure::NotConnected(late()))))
+        connected = connect(shared) => Some(connected),
+        () = unused(shared) => None,
+    }
 }
 
 /// Resolves when the link is no longer used.
@@ -165,6 +148,15 @@ fn fail_calls(shared: &Shared, failure: Failure, refusals: &mut LogBackoff) {
             debug!("{target}: cannot connect: {reason}");
             shared.not_sent(reason)
         }
+        Failure::Redis => {
+            if refusals.is_due(now()) {
+                warn!("{target}: {REDIS}");
+            }
+            CallError::Refused {
+                target: target.clone(),
+                reason: REDIS.into(),
+            }
+        }
         Failure::Refused(reason) => {
             // Logged at a higher level: two clusters or incompatible versions are mixed up.
             if refusals.is_due(now()) {
@@ -177,55 +169,4 @@ fn fail_calls(shared: &Shared, failure: Failure, refusals: &mut LogBackoff) {
         }
     };
     shared.fail_all(&error, &error);
-}
-
-/// Resolves the name, connects and exchanges hellos.
-async fn connect(shared: &Shared) -> Result<Connected, Failure> {
-    let io = |e: std::io::Error| Failure::from(WireError::from(e));
-    let target = shared.target.as_str();
-    let stream = match (TcpStream::connect(target).await, loopback_name(target)) {
-        // The name service takes precedence. Where it does not know the name, RFC 6761 defines it.
-        (Err(_), Some(loopback)) => TcpStream::connect(loopback).await,
-        (connected, _) => connected,
-    };
-    let stream = stream.map_err(io)?;
-    let addresses = (stream.local_addr().ok(), stream.peer_addr().ok());
-    let stream = super::socket::prepare(stream).map_err(io)?;
-    let own = (shared.hello)();
-    let mut wire = Wire::new(stream, MAX_HELLO);
-    wire.send(Head::plain(Kind::Hello, 0), own.to_bytes())
-        .await?;
-    let Frame { head, body } = wire.receive().await?;
-    match head.kind {
-        Kind::Hello => {}
-        Kind::Refused => {
-            return Err(Failure::Refused(
-                String::from_utf8_lossy(&body).into_owned(),
-            ));
-        }
-        found => {
-            let expected = "a hello or a refusal";
-            return Err(WireError::from(FrameError::Unexpected { expected, found }).into());
-        }
-    }
-    let peer = Hello::from_bytes(&body).map_err(WireError::from)?;
-    // The kernel can connect a socket to itself when the target is a local port of the ephemeral
-    // range on which nobody listens.
-    if peer == own && addresses.0 == addresses.1 {
-        return Err(Failure::NotConnected(
-            "connected to itself: nobody listens".into(),
-        ));
-    }
-    common_protocol(own.protocol, peer.protocol).map_err(Failure::Refused)?;
-    (shared.check)(&peer).map_err(Failure::Refused)?;
-    wire.set_max_frame(shared.limits.max_frame);
-    Ok((wire, own, peer))
-}
-
-/// The loopback address for names under ".localhost", which name servers need not know (RFC 6761).
-fn loopback_name(target: &str) -> Option<(Ipv4Addr, u16)> {
-    let (name, port) = target.rsplit_once(':')?;
-    let is_local = name.to_ascii_lowercase().ends_with(".localhost");
-    let port = port.parse().ok()?;
-    is_local.then_some((Ipv4Addr::LOCALHOST, port))
 }

@@ -2,6 +2,7 @@
 //! background task ([`dial`]) connects and sends them.
 
 use super::dial;
+use super::names::Names;
 use super::{CallError, Hello, Limits};
 use crate::clock::{Duration, Instant, now, timeout};
 use crate::fair_gate::FairGate;
@@ -52,6 +53,7 @@ pub(super) struct Shared {
     pub(super) limits: Limits,
     pub(super) hello: HelloSource,
     pub(super) check: HelloCheck,
+    pub(super) names: Arc<Names>,
     /// Bytes that may still be queued.
     space: Semaphore,
     /// Where calls wait for that space.
@@ -221,8 +223,20 @@ impl Link {
         hello: HelloSource,
         check: HelloCheck,
     ) -> Link {
+        Link::with_names(target.into(), limits, hello, check, Names::system())
+    }
+
+    /// Like [`Link::new`], with another name service.
+    pub(super) fn with_names(
+        target: String,
+        limits: Limits,
+        hello: HelloSource,
+        check: HelloCheck,
+        names: Arc<Names>,
+    ) -> Link {
         let shared = Shared {
-            target: target.into(),
+            target,
+            names,
             space: Semaphore::new(limits.send_queue.min(u32::MAX as usize)),
             turn: FairGate::default(),
             limits,

@@ -34,6 +34,7 @@ pub mod address;
 mod budget;
 mod calling;
 mod completions;
+mod connect;
 mod dial;
 mod drain;
 mod frame;
@@ -41,6 +42,7 @@ mod heartbeat;
 mod hello;
 pub mod inject;
 mod link;
+mod names;
 mod ports;
 mod server;
 mod serving;
@@ -90,7 +92,8 @@ pub struct Limits {
     pub frame_timeout: Duration,
     /// Time for a new connection to send its hello.
     pub hello_timeout: Duration,
-    /// Time for a link's attempt to connect, hellos included.
+    /// Time for a link to connect to one address, and the same again for the hellos. The lookup of
+    /// a name has its own time.
     pub connect_timeout: Duration,
     /// Silence after which a link that expects something drops its connection. It pings after half
     /// of this time, and after five times this when idle (once this, when kept by [`Link::keep`]).

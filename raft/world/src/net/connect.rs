@@ -1,0 +1,179 @@
+//! One attempt of a link to connect: to the addresses of its target side by side, each with its own
+//! time for the connection and for the hellos.
+
+use super::frame::{Frame, FrameError, Head, Kind, MARK};
+use super::hello::{Hello, MAX_HELLO, common_protocol};
+use super::link::Shared;
+use super::wire::{Wire, WireError};
+use crate::clock::{Duration, sleep, timeout};
+use std::future::{Future, pending, poll_fn};
+use std::io;
+use std::net::SocketAddr;
+use std::task::Poll;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// Head start of an address over the next one, unless it fails sooner (RFC 8305).
+const HEAD_START: Duration = Duration::from_millis(250);
+
+/// While only addresses in doubt are tried, calls fail after this time and turn to other servers:
+/// such an address is likely to be dead.
+const DOUBT: Duration = Duration::from_millis(100);
+
+/// Silence after a hello, after which a peer that never answered is asked if it speaks RESP.
+const SUSPICION: Duration = Duration::from_millis(200);
+
+/// First bytes of the replies in RESP to something that is no command.
+const RESP: &[u8] = b"-+";
+
+/// Why there is no connection.
+pub(super) enum Failure {
+    NotConnected(String),
+    Refused(String),
+    /// The peer answers in the protocol of Redis.
+    Redis,
+}
+
+impl From<WireError> for Failure {
+    fn from(e: WireError) -> Self {
+        match e {
+            WireError::Frame(FrameError::Mark { found }) if RESP.contains(&found) => Failure::Redis,
+            e => Failure::NotConnected(e.to_string()),
+        }
+    }
+}
+
+/// A connection after its hellos: the stream, this end's hello, the peer's hello.
+pub(super) type Connected = (Wire, Hello, Hello);
+
+/// Finds the target's addresses, connects and exchanges hellos.
+pub(super) async fn connect(shared: &Shared) -> Result<Connected, Failure> {
+    let found = shared.names.find(&shared.target).await;
+    let found = found.map_err(Failure::NotConnected)?;
+    let Some(doubt) = found.doubt else {
+        return race(shared, &found.list).await;
+    };
+    let mut racing = std::pin::pin!(race(shared, &found.list));
+    loop {
+        match timeout(DOUBT, racing.as_mut()).await {
+            // Whoever refuses there need not be the target.
+            Ok(ended) => return ended.map_err(|_| Failure::NotConnected(doubt)),
+            Err(_) => {
+                let error = shared.not_sent(&doubt);
+                shared.fail_all(&error, &error);
+            }
+        }
+    }
+}
+
+/// The first connection to one of the addresses whose hellos succeed.
+async fn race(shared: &Shared, addresses: &[SocketAddr]) -> Result<Connected, Failure> {
+    let mut waiting = addresses.iter().copied();
+    let (mut running, mut failures) = (Vec::new(), Vec::new());
+    loop {
+        running.extend(waiting.next().map(|a| (a, Box::pin(reach(shared, a)))));
+        if running.is_empty() {
+            return Err(summary(failures));
+        }
+        let first = poll_fn(|cx| {
+            let mut all = running.iter_mut().enumerate();
+            let ended = all.find_map(|(at, (_, one))| match one.as_mut().poll(cx) {
+                Poll::Ready(ended) => Some((at, ended)),
+                Poll::Pending => None,
+            });
+            ended.map_or(Poll::Pending, Poll::Ready)
+        });
+        let ended = match waiting.len() {
+            0 => Some(first.await),
+            _ => timeout(HEAD_START, first).await.ok(),
+        };
+        let Some((at, ended)) = ended else { continue };
+        let (address, _) = running.remove(at);
+        match ended {
+            Ok(connected) => {
+                shared.names.connected(&shared.target, address);
+                return Ok(connected);
+            }
+            Err(failure) => failures.push(failure),
+        }
+    }
+}
+
+/// One failure for all addresses. An answer says more than the lack of one.
+fn summary(failures: Vec<Failure>) -> Failure {
+    let mut reasons = Vec::new();
+    for failure in failures {
+        match failure {
+            Failure::NotConnected(reason) if reasons.contains(&reason) => {}
+            Failure::NotConnected(reason) => reasons.push(reason),
+            answer => return answer,
+        }
+    }
+    Failure::NotConnected(reasons.join(", and "))
+}
+
+/// Connects to one address and exchanges hellos.
+async fn reach(shared: &Shared, address: SocketAddr) -> Result<Connected, Failure> {
+    let limit = shared.limits.connect_timeout;
+    let late = |what| Failure::NotConnected(format!("no {what} within {limit:?}"));
+    let stream = timeout(limit, TcpStream::connect(address)).await;
+    let stream = stream.map_err(|_| late("connection"))?;
+    let stream = stream.map_err(WireError::from)?;
+    let redis = async {
+        if shared.lock().connection == 0 {
+            sleep(SUSPICION).await;
+            if speaks_resp(address).await.unwrap_or(false) {
+                return;
+            }
+        }
+        pending().await
+    };
+    tokio::select! {
+        biased;
+        met = timeout(limit, shake_hands(shared, stream)) => met.map_err(|_| late("hello"))?,
+        () = redis => Err(Failure::Redis),
+    }
+}
+
+/// Redis takes a hello for the beginning of a line, and waits for the rest. So this sends a whole
+/// line on a connection of its own. A server of frames takes it for the beginning of a header.
+async fn speaks_resp(address: SocketAddr) -> io::Result<bool> {
+    let mut stream = super::socket::prepare(TcpStream::connect(address).await?)?;
+    stream.write_all(&[MARK, b'\r', b'\n']).await?;
+    stream.flush().await?;
+    Ok(RESP.contains(&stream.read_u8().await?))
+}
+
+async fn shake_hands(shared: &Shared, stream: TcpStream) -> Result<Connected, Failure> {
+    let addresses = (stream.local_addr().ok(), stream.peer_addr().ok());
+    let stream = super::socket::prepare(stream).map_err(WireError::from)?;
+    let own = (shared.hello)();
+    let mut wire = Wire::new(stream, MAX_HELLO);
+    wire.send(Head::plain(Kind::Hello, 0), own.to_bytes())
+        .await?;
+    let Frame { head, body } = wire.receive().await?;
+    match head.kind {
+        Kind::Hello => {}
+        Kind::Refused => {
+            return Err(Failure::Refused(
+                String::from_utf8_lossy(&body).into_owned(),
+            ));
+        }
+        found => {
+            let expected = "a hello or a refusal";
+            return Err(WireError::from(FrameError::Unexpected { expected, found }).into());
+        }
+    }
+    let peer = Hello::from_bytes(&body).map_err(WireError::from)?;
+    // The kernel can connect a socket to itself when the target is a local port of the ephemeral
+    // range on which nobody listens.
+    if peer == own && addresses.0 == addresses.1 {
+        return Err(Failure::NotConnected(
+            "connected to itself: nobody listens".into(),
+        ));
+    }
+    common_protocol(own.protocol, peer.protocol).map_err(Failure::Refused)?;
+    (shared.check)(&peer).map_err(Failure::Refused)?;
+    wire.set_max_frame(shared.limits.max_frame);
+    Ok((wire, own, peer))
+}
