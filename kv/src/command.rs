@@ -1,7 +1,7 @@
 //! The program `kv`: its flags, its start and its health checks. `kvctl up` runs it too, in child
 //! processes.
 
-use crate::redis::RedisOptions;
+use crate::redis::{self, RedisOptions};
 use crate::server::{self, ServerOptions};
 use clap::Parser;
 use ctrler_client::Client;
@@ -67,6 +67,10 @@ pub struct Args {
     /// Where clients reach --redis [default: the host in --peers, at the port of --redis]
     #[arg(long, env = "KV_REDIS_ANNOUNCE", value_name = "HOST:PORT", value_parser = startup::parse_address)]
     pub redis_announce: Option<String>,
+    /// How long a command on a Redis port waits for other servers before it gets an error; keep it
+    /// a fifth below the clients' own timeout [default: 4s]
+    #[arg(long, env = "KV_REDIS_TIMEOUT", value_name = "TIME", value_parser = redis::parse_timeout)]
+    pub redis_timeout: Option<Duration>,
     /// Memory for connections, in MiB, from 64 [default: 1/16 of the machine's or container's
     /// memory, within 64 to 128]
     #[arg(long, env = "KV_CONNECTION_MEMORY", value_name = "MIB", value_parser = startup::parse_memory)]
@@ -119,6 +123,7 @@ async fn start(args: Args) -> Result<(), String> {
             cluster: args.redis,
             proxy: args.redis_proxy,
             announce: args.redis_announce,
+            timeout: args.redis_timeout,
         },
     };
     server::run(options, disk, shutdown)

@@ -9,7 +9,8 @@
 
 use bytes::Bytes;
 
-/// Newest version that is read; Redis 7.0 writes it.
+/// The version that is written, that of Redis 7.0. Any version is read: Redis and Valkey raise it
+/// for new types, and a string is the same in all of them.
 const VERSION: u16 = 10;
 /// The only type that is read: a string.
 const STRING: u8 = 0;
@@ -47,17 +48,16 @@ pub enum PayloadError {
 /// The value of a payload.
 ///
 /// # Errors
-/// It is no payload, of a newer version, no string, or longer than `limit` bytes.
+/// It is no payload, no string, or longer than `limit` bytes.
 pub fn read(payload: &[u8], limit: usize) -> Result<Vec<u8>, PayloadError> {
     let end = payload
         .len()
         .checked_sub(10)
         .ok_or(PayloadError::Checksum)?;
     let (body, footer) = payload.split_at(end);
-    let version = u16::from_le_bytes([footer[0], footer[1]]);
     let sum = u64::from_le_bytes(footer[2..].try_into().map_err(|_| PayloadError::Checksum)?);
     // Redis takes a sum of 0 for "not computed".
-    if version > VERSION || (sum != 0 && sum != checksum(&payload[..end + 2])) {
+    if sum != 0 && sum != checksum(&payload[..end + 2]) {
         return Err(PayloadError::Checksum);
     }
     match body {

@@ -1,8 +1,8 @@
 //! The connections of a port, as CLIENT LIST and CLIENT KILL know them.
 
 use bytes::Bytes;
-use kv_redis::Protocol;
-use std::collections::BTreeMap;
+use kv_redis::{Protocol, Reply, number};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,8 +13,10 @@ use world::sync::lock;
 /// What CLIENT shows of a connection.
 pub(super) struct Client {
     pub(super) id: u64,
-    pub(super) peer: SocketAddr,
-    pub(super) since: Instant,
+    peer: String,
+    /// The server's end of the connection.
+    local: String,
+    since: Instant,
     pub(super) shown: Mutex<Shown>,
     killed: Arc<Notify>,
 }
@@ -24,9 +26,12 @@ pub(super) struct Shown {
     pub(super) name: Bytes,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
-    pub(super) last_command: &'static str,
+    pub(super) last_command: Option<&'static str>,
     pub(super) protocol: Protocol,
     pub(super) active: Option<Instant>,
+    pub(super) read_only: bool,
+    /// Commands since MULTI, and their bytes.
+    pub(super) queued: Option<(usize, usize)>,
 }
 
 /// The connections of a port.
@@ -37,11 +42,14 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// A new connection from this address.
-    pub(super) fn add(&self, peer: SocketAddr) -> Arc<Client> {
+    /// A new connection between these addresses.
+    pub(super) fn add(&self, peer: SocketAddr, local: Option<SocketAddr>) -> Arc<Client> {
+        // A port that listens on IPv6 and IPv4 sees addresses of the latter in the former's form.
+        let text = |at: SocketAddr| SocketAddr::new(at.ip().to_canonical(), at.port()).to_string();
         let client = Arc::new(Client {
             id: self.accepted.fetch_add(1, Ordering::Relaxed) + 1,
-            peer,
+            peer: text(peer),
+            local: local.map(text).unwrap_or_default(),
             since: now(),
             shown: Mutex::default(),
             killed: Arc::default(),
@@ -54,7 +62,7 @@ impl Clients {
         lock(&self.open).remove(&id);
     }
 
-    pub(super) fn all(&self) -> Vec<Arc<Client>> {
+    fn all(&self) -> Vec<Arc<Client>> {
         lock(&self.open).values().cloned().collect()
     }
 
@@ -66,6 +74,91 @@ impl Clients {
     pub(super) fn accepted(&self) -> u64 {
         self.accepted.load(Ordering::Relaxed)
     }
+
+    /// CLIENT LIST, of all or by TYPE type or ID id …. `asking`: the connection that asks, and its
+    /// request.
+    pub(super) fn list(&self, filter: &[Bytes], asking: (u64, &[Bytes])) -> Result<Reply, Reply> {
+        let mut listed = self.all();
+        match filter {
+            [] => {}
+            [option, kind] if option.eq_ignore_ascii_case(b"type") => {
+                if !is_normal(kind)? {
+                    listed.clear();
+                }
+            }
+            [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
+                let ids: Option<BTreeSet<i64>> = ids.iter().map(|id| number::integer(id)).collect();
+                let ids = ids.ok_or_else(|| Reply::error("Invalid client ID"))?;
+                listed.retain(|client| ids.contains(&(client.id as i64)));
+            }
+            _ => return Err(Reply::error("syntax error")),
+        }
+        let line = |client: &Arc<Client>| client.line((client.id == asking.0).then_some(asking.1));
+        Ok(Reply::Text(listed.iter().map(line).collect()))
+    }
+
+    /// CLIENT KILL address, or CLIENT KILL with filters that must all match. Returns the reply, and
+    /// whether the connection that asks is among those found: it closes itself after the reply.
+    pub(super) fn kill(&self, filters: &[Bytes], asking: u64) -> Result<(Reply, bool), Reply> {
+        let found = match filters {
+            [address] => {
+                let mut found = self.all();
+                found.retain(|client| client.peer.as_bytes() == address);
+                found
+            }
+            _ => self.matching(filters, asking)?,
+        };
+        for client in found.iter().filter(|client| client.id != asking) {
+            self.remove(client.id);
+            client.killed.notify_one();
+        }
+        let reply = match filters {
+            [_] if found.is_empty() => Reply::error("No such client"),
+            [_] => Reply::ok(),
+            _ => Reply::count(found.len()),
+        };
+        Ok((reply, found.iter().any(|client| client.id == asking)))
+    }
+
+    /// The connections that match the filters of CLIENT KILL. Of two filters of a kind the last one
+    /// counts.
+    fn matching(&self, filters: &[Bytes], asking: u64) -> Result<Vec<Arc<Client>>, Reply> {
+        let (mut id, mut peer, mut local) = (None, None, None);
+        let (mut normal, mut skips, mut age) = (true, true, 0);
+        let positive = |value: &[u8], name: &str| match number::integer(value) {
+            Some(number @ 1..) => Ok(number as u64),
+            _ => Err(Reply::error(format_args!(
+                "{name} should be greater than 0"
+            ))),
+        };
+        for filter in filters.chunks(2) {
+            match (&filter[0].to_ascii_lowercase()[..], filter.get(1)) {
+                (b"id", Some(value)) => id = Some(positive(value, "client-id")?),
+                (b"maxage", Some(value)) => age = positive(value, "maxage")?,
+                (b"addr", Some(value)) => peer = Some(value),
+                (b"laddr", Some(value)) => local = Some(value),
+                (b"type", Some(value)) => normal = is_normal(value)?,
+                (b"user", Some(value)) if value == "default" => {}
+                (b"user", Some(value)) => {
+                    let user = value.escape_ascii();
+                    return Err(Reply::error(format_args!("No such user '{user}'")));
+                }
+                (b"skipme", Some(value)) if value.eq_ignore_ascii_case(b"yes") => skips = true,
+                (b"skipme", Some(value)) if value.eq_ignore_ascii_case(b"no") => skips = false,
+                _ => return Err(Reply::error("syntax error")),
+            }
+        }
+        let mut found = self.all();
+        found.retain(|client| {
+            normal
+                && !(skips && client.id == asking)
+                && id.is_none_or(|id| id == client.id)
+                && peer.is_none_or(|peer| *peer == client.peer)
+                && local.is_none_or(|local| *local == client.local)
+                && client.since.elapsed().as_secs() >= age
+        });
+        Ok(found)
+    }
 }
 
 impl Client {
@@ -74,7 +167,55 @@ impl Client {
         self.killed.clone()
     }
 
-    pub(super) fn kill(&self) {
-        self.killed.notify_one();
+    /// Its line in CLIENT LIST. `request`: the arguments of CLIENT, if it is the one that asks.
+    pub(super) fn line(&self, request: Option<&[Bytes]>) -> String {
+        let shown = lock(&self.shown).clone();
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        let age = self.since.elapsed().as_secs();
+        let idle = shown.active.map_or(age, |at| at.elapsed().as_secs());
+        let flags = match (shown.queued.is_some(), shown.read_only) {
+            (false, false) => "N",
+            (false, true) => "r",
+            (true, false) => "x",
+            (true, true) => "xr",
+        };
+        let (multi, queued) = shown.queued.map_or((-1, 0), |(n, bytes)| (n as i64, bytes));
+        let (received, arguments) = request.map_or((0, 0), request_bytes);
+        let resp = if shown.protocol == Protocol::V3 { 3 } else { 2 };
+        // Clients and tools expect all fields of Redis, in its order.
+        format!(
+            "id={} addr={} laddr={} fd=0 name={} age={age} idle={idle} flags={flags} db=0 sub=0 \
+             psub=0 ssub=0 multi={multi} qbuf={received} qbuf-free=0 argv-mem={arguments} \
+             multi-mem={queued} rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem={} events=r cmd={} \
+             user=default redir=-1 resp={resp} lib-name={} lib-ver={}\n",
+            self.id,
+            self.peer,
+            self.local,
+            text(&shown.name),
+            received + arguments + queued,
+            shown.last_command.unwrap_or("NULL"),
+            text(&shown.library),
+            text(&shown.library_version),
+        )
+    }
+}
+
+/// Bytes of CLIENT with these arguments: on the wire, and of the words alone.
+fn request_bytes(arguments: &[Bytes]) -> (usize, usize) {
+    let lengths = || arguments.iter().map(Bytes::len).chain(["client".len()]);
+    let head = |number: usize| number.to_string().len() + "$\r\n".len();
+    let words: usize = lengths().map(|len| head(len) + len + 2).sum();
+    (head(arguments.len() + 1) + words, lengths().sum())
+}
+
+/// Whether a type of client is the one that all connections have.
+fn is_normal(kind: &Bytes) -> Result<bool, Reply> {
+    match &kind.to_ascii_lowercase()[..] {
+        b"normal" => Ok(true),
+        b"master" | b"replica" | b"slave" | b"pubsub" => Ok(false),
+        _ => Err(Reply::error(format_args!(
+            "Unknown client type '{}'",
+            kind.escape_ascii()
+        ))),
     }
 }

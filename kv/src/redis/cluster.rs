@@ -1,18 +1,19 @@
-//! The CLUSTER command: who has which slots.
+//! The commands CLUSTER and ROLE: who has which slots, and who leads.
 
 use super::door::Door;
 use super::errors::not_an_integer;
 use super::keys;
-use super::store::Kind;
+use super::store::{Kind, Store};
 use super::topology::{Member, View};
 use bytes::Bytes;
 use kv_client::slot;
 use kv_redis::{Reply, number};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// Answers a subcommand.
-pub(super) async fn answer(door: &Arc<Door>, args: &[Bytes]) -> Reply {
+pub(super) async fn answer(door: &Arc<Door>, store: &Store, args: &[Bytes]) -> Reply {
     let name = args[0].to_ascii_lowercase();
     if let (b"keyslot", [key]) = (&name[..], &args[1..]) {
         return Reply::Integer(slot::slot(key).into());
@@ -23,7 +24,7 @@ pub(super) async fn answer(door: &Arc<Door>, args: &[Bytes]) -> Reply {
     let view = door.topology.view().await;
     let own = (door.topology.group(), door.topology.node());
     match (&name[..], &args[1..]) {
-        (b"slots", []) => slots(&view),
+        (b"slots", []) => slots(&view, own),
         (b"shards", []) => shards(&view),
         (b"nodes", []) => Reply::Text(nodes(&view, own, None)),
         (b"replicas" | b"slaves", [node]) => {
@@ -39,11 +40,11 @@ pub(super) async fn answer(door: &Arc<Door>, args: &[Bytes]) -> Reply {
         (b"myid", []) => Reply::bulk(id(own.0, own.1)),
         (b"myshardid", []) => Reply::bulk(id(own.0, 0)),
         (b"links", []) => Reply::Array(Vec::new()),
-        (b"countkeysinslot", [slot]) => match keys_of_slot(door, slot, None).await {
+        (b"countkeysinslot", [slot]) => match keys_of_slot(store, slot, None).await {
             Ok(keys) => Reply::count(keys.len()),
             Err(error) => error,
         },
-        (b"getkeysinslot", [slot, count]) => match keys_of_slot(door, slot, Some(count)).await {
+        (b"getkeysinslot", [slot, count]) => match keys_of_slot(store, slot, Some(count)).await {
             Ok(keys) => Reply::Array(keys.into_iter().map(Reply::Bulk).collect()),
             Err(error) => error,
         },
@@ -62,9 +63,51 @@ pub(super) async fn answer(door: &Arc<Door>, args: &[Bytes]) -> Reply {
     }
 }
 
+/// ROLE. The proxy port takes all writes, so it is a master without replicas.
+pub(super) async fn role(door: &Door) -> Reply {
+    let status = door.store.status();
+    let master = |replicas| {
+        let offset = Reply::Integer(status.commit as i64);
+        Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(replicas)])
+    };
+    if door.kind == Kind::Proxy {
+        return master(Vec::new());
+    }
+    let view = door.topology.view().await;
+    let member = |node| {
+        view.member(status.group, node)
+            .filter(|m| m.answers && m.redis.is_some())
+    };
+    if status.leader == Some(status.node) {
+        let replica = |(node, matched): &(u64, u64)| {
+            let (host, port) = address(member(*node)?);
+            let parts = [host, port.to_string(), matched.to_string()];
+            Some(Reply::Array(parts.map(Reply::bulk).into()))
+        };
+        let followers = status
+            .matched
+            .iter()
+            .filter(|(node, _)| *node != status.node);
+        return master(followers.filter_map(replica).collect());
+    }
+    let leader = status.leader.and_then(member);
+    let (host, port) = leader.map(address).unwrap_or_default();
+    let (state, offset) = match leader {
+        Some(_) => ("connected", status.applied as i64),
+        None => ("connect", -1),
+    };
+    Reply::Array(vec![
+        Reply::bulk("slave"),
+        Reply::bulk(host),
+        Reply::Integer(port),
+        Reply::bulk(state),
+        Reply::Integer(offset),
+    ])
+}
+
 /// The keys of a slot, at most `count` if it is given.
 async fn keys_of_slot(
-    door: &Door,
+    store: &Store,
     slot: &[u8],
     count: Option<&Bytes>,
 ) -> Result<Vec<Bytes>, Reply> {
@@ -74,7 +117,7 @@ async fn keys_of_slot(
         None => i64::MAX,
     };
     match (u32::try_from(slot), usize::try_from(most)) {
-        (Ok(slot), Ok(most)) if slot < slot::SLOTS => keys::of_slot(&door.store, slot, most).await,
+        (Ok(slot), Ok(most)) if slot < slot::SLOTS => keys::of_slot(store, slot, most).await,
         _ if count.is_some() => Err(Reply::error("Invalid slot or number of keys")),
         _ => Err(Reply::error("Invalid slot")),
     }
@@ -95,7 +138,24 @@ fn address(member: &Member) -> (String, i64) {
     (host.to_owned(), port.parse().unwrap_or(0))
 }
 
-fn slots(view: &View) -> Reply {
+/// The servers that CLUSTER SLOTS names for a group, the master first. It has no way to mark one as
+/// failed, and several clients refuse to work at all when a range is missing. So without a leader
+/// it names a server that answers: that one says CLUSTERDOWN, and MOVED once there is a leader.
+fn servers(view: &View, group: u64, own: (u64, u64)) -> Vec<&Member> {
+    let mut servers = view.members(group);
+    servers.retain(|member| member.answers);
+    if servers.is_empty() {
+        // Clients would take a follower of another group for a further master.
+        let leader = view
+            .groups()
+            .into_iter()
+            .find_map(|other| view.serving(other));
+        servers.extend(leader.or_else(|| view.member(own.0, own.1)));
+    }
+    servers
+}
+
+fn slots(view: &View, own: (u64, u64)) -> Reply {
     let node = |member: &Member| {
         let (host, port) = address(member);
         Reply::Array(vec![
@@ -107,10 +167,15 @@ fn slots(view: &View) -> Reply {
     };
     let range = |(first, last, group): (u32, u32, u64)| {
         let mut range = vec![Reply::Integer(first.into()), Reply::Integer(last.into())];
-        range.extend(view.members(group).into_iter().map(node));
-        Reply::Array(range)
+        range.extend(servers(view, group, own).into_iter().map(node));
+        (range.len() > 2).then_some(Reply::Array(range))
     };
-    Reply::Array(view.ranges().into_iter().map(range).collect())
+    Reply::Array(view.ranges().into_iter().filter_map(range).collect())
+}
+
+/// Whether a member is shown as failed: a master is unless it leads.
+fn has_failed(member: &Member, master: bool) -> bool {
+    !member.answers || (master && !member.leads)
 }
 
 fn shards(view: &View) -> Reply {
@@ -120,8 +185,9 @@ fn shards(view: &View) -> Reply {
             .map(|(name, value)| (Reply::bulk(name), value));
         Reply::Map(pairs.collect())
     };
-    let node = |member: &Member| {
+    let node = |(place, member): (usize, &Member)| {
         let (host, port) = address(member);
+        let failed = has_failed(member, place == 0);
         pairs(vec![
             ("id", Reply::bulk(id(member.group, member.node))),
             ("port", Reply::Integer(port)),
@@ -129,12 +195,12 @@ fn shards(view: &View) -> Reply {
             ("endpoint", Reply::bulk(host)),
             (
                 "role",
-                Reply::bulk(if member.leads { "master" } else { "replica" }),
+                Reply::bulk(if place == 0 { "master" } else { "replica" }),
             ),
             ("replication-offset", Reply::Integer(0)),
             (
                 "health",
-                Reply::bulk(if member.answers { "online" } else { "fail" }),
+                Reply::bulk(if failed { "fail" } else { "online" }),
             ),
         ])
     };
@@ -145,7 +211,8 @@ fn shards(view: &View) -> Reply {
             .filter(|(.., owner)| *owner == group);
         let slots = ranges.flat_map(|(first, last, _)| [first, last]);
         let slots = slots.map(|slot| Reply::Integer(slot.into())).collect();
-        let nodes = view.members(group).into_iter().map(node).collect();
+        let nodes = view.members(group).into_iter().enumerate();
+        let nodes = nodes.map(node).collect();
         pairs(vec![
             ("slots", Reply::Array(slots)),
             ("nodes", Reply::Array(nodes)),
@@ -158,12 +225,14 @@ fn shards(view: &View) -> Reply {
 fn nodes(view: &View, own: (u64, u64), followers_of: Option<&Bytes>) -> String {
     let mut lines = String::new();
     for group in view.groups() {
-        let leader = view.leader(group).map(|leader| id(group, leader.node));
+        let members = view.members(group);
+        let leader = members.first().map(|master| id(group, master.node));
         if followers_of.is_some_and(|id| leader.as_deref().map(str::as_bytes) != Some(&id[..])) {
             continue;
         }
-        for member in view.members(group) {
-            if followers_of.is_some() && member.leads {
+        for (place, member) in members.into_iter().enumerate() {
+            let is_master = place == 0;
+            if followers_of.is_some() && is_master {
                 continue;
             }
             let (host, port) = address(member);
@@ -172,10 +241,14 @@ fn nodes(view: &View, own: (u64, u64), followers_of: Option<&Bytes>) -> String {
             } else {
                 ""
             };
-            let role = if member.leads { "master" } else { "slave" };
-            let fail = if member.answers { "" } else { ",fail" };
+            let role = if is_master { "master" } else { "slave" };
+            let fail = if has_failed(member, is_master) {
+                ",fail"
+            } else {
+                ""
+            };
             let master = match &leader {
-                Some(leader) if !member.leads => leader,
+                Some(leader) if !is_master => leader,
                 _ => "-",
             };
             let state = if member.answers {
@@ -188,7 +261,7 @@ fn nodes(view: &View, own: (u64, u64), followers_of: Option<&Bytes>) -> String {
                 id(group, member.node),
                 view.num
             );
-            if member.leads {
+            if is_master {
                 for (first, last, _) in view.ranges().iter().filter(|(.., g)| *g == group) {
                     lines += &match first == last {
                         true => format!(" {first}"),
@@ -203,29 +276,25 @@ fn nodes(view: &View, own: (u64, u64), followers_of: Option<&Bytes>) -> String {
 }
 
 fn info(view: &View) -> String {
-    let assigned: u32 = view
-        .ranges()
-        .iter()
-        .map(|(first, last, _)| last - first + 1)
-        .sum();
+    let ranges = view.ranges();
+    let count = |counts: &dyn Fn(u64) -> bool| -> u32 {
+        let counted = ranges.iter().filter(|(.., group)| counts(*group));
+        counted.map(|(first, last, _)| last - first + 1).sum()
+    };
+    let assigned = count(&|_| true);
+    let served = count(&|group| view.serving(group).is_some());
     let groups = view.groups();
     let members: usize = groups.iter().map(|group| view.members(*group).len()).sum();
-    let owners = groups
-        .iter()
-        .filter(|group| view.ranges().iter().any(|(.., g)| g == *group));
-    let state = if assigned == slot::SLOTS {
-        "ok"
-    } else {
-        "fail"
-    };
+    let owners: BTreeSet<u64> = ranges.iter().map(|(.., group)| *group).collect();
+    let state = if served == slot::SLOTS { "ok" } else { "fail" };
     let lines = [
         format!("cluster_state:{state}"),
         format!("cluster_slots_assigned:{assigned}"),
-        format!("cluster_slots_ok:{assigned}"),
+        format!("cluster_slots_ok:{served}"),
         "cluster_slots_pfail:0".into(),
-        "cluster_slots_fail:0".into(),
+        format!("cluster_slots_fail:{}", assigned - served),
         format!("cluster_known_nodes:{members}"),
-        format!("cluster_size:{}", owners.count()),
+        format!("cluster_size:{}", owners.len()),
         format!("cluster_current_epoch:{}", view.num),
         format!("cluster_my_epoch:{}", view.num),
         "cluster_stats_messages_sent:0".into(),

@@ -1,8 +1,12 @@
 //! The COMMAND command: what the table of commands says.
 
 use bytes::Bytes;
-use kv_redis::table::{self, COMMANDS, Command};
+use kv_redis::table::{self, COMMANDS, Command, KeySpec};
 use kv_redis::{Reply, glob};
+
+/// Names that COMMAND INFO and DOCS take: a reply is some hundred times as long as a name. More are
+/// refused.
+const MAX_NAMES: usize = 512;
 
 /// Answers a subcommand.
 pub(super) fn answer(args: &[Bytes]) -> Reply {
@@ -12,6 +16,9 @@ pub(super) fn answer(args: &[Bytes]) -> Reply {
     match (&name.to_ascii_lowercase()[..], rest) {
         (b"count", []) => Reply::count(COMMANDS.len()),
         (b"info", []) => Reply::Array(COMMANDS.iter().map(info).collect()),
+        (b"info" | b"docs", names) if names.len() > MAX_NAMES => {
+            Reply::error(format_args!("more than {MAX_NAMES} names of commands"))
+        }
         (b"info", names) => {
             let info = |name: &Bytes| find(name).map_or(Reply::Null, info);
             Reply::Array(names.iter().map(info).collect())
@@ -20,23 +27,18 @@ pub(super) fn answer(args: &[Bytes]) -> Reply {
         (b"docs", names) => Reply::Map(names.iter().filter_map(find).map(docs).collect()),
         (b"list", []) => names(|_| true),
         (b"list", [filter, kind, value]) if filter.eq_ignore_ascii_case(b"filterby") => {
+            let named = |category: &str| value.eq_ignore_ascii_case(category.as_bytes());
             match &kind.to_ascii_lowercase()[..] {
                 b"pattern" => names(|c| glob::matches(value, c.name.as_bytes(), true)),
-                b"aclcat" => names(|c| c.categories.split(' ').any(|c| c.as_bytes() == value)),
+                b"aclcat" => names(|c| c.categories.split(' ').any(named)),
                 b"module" => Reply::Array(Vec::new()),
                 _ => Reply::error("syntax error"),
             }
         }
-        (b"getkeys", [name, arguments @ ..]) => match find(name) {
-            None => Reply::error("Invalid command specified"),
-            Some(command) if !command.takes(arguments.len() + 1) => {
-                Reply::error("Invalid number of arguments specified for command")
-            }
-            Some(command) => match keys(command, arguments) {
-                keys if keys.is_empty() => Reply::error("The command has no key arguments"),
-                keys => Reply::Array(keys),
-            },
-        },
+        (b"getkeys", request) => keys(request, |key, _| key),
+        (b"getkeysandflags", request) => keys(request, |key, flags| {
+            Reply::Array(vec![key, Reply::Set(words(flags, ""))])
+        }),
         _ => Reply::error("syntax error"),
     }
 }
@@ -48,7 +50,7 @@ pub(super) fn help(command: &Command) -> Reply {
     let names = command
         .subcommands()
         .iter()
-        .map(|known| known.name.to_uppercase());
+        .map(|known| known.word().to_uppercase());
     Reply::Array(
         std::iter::once(title)
             .chain(names)
@@ -57,12 +59,21 @@ pub(super) fn help(command: &Command) -> Reply {
     )
 }
 
+/// A command by its name, or a subcommand by a name such as `client|list`.
 fn find(name: &Bytes) -> Option<&'static Command> {
-    table::find(&name.to_ascii_lowercase())
+    let mut words = name.splitn(2, |byte| *byte == b'|');
+    let command = table::find(&words.next()?.to_ascii_lowercase())?;
+    words
+        .next()
+        .map_or(Some(command), |word| command.subcommand(word))
 }
 
 fn names(filter: impl Fn(&Command) -> bool) -> Reply {
-    let commands = COMMANDS.iter().filter(|command| filter(command));
+    let family = |command: &'static Command| std::iter::once(command).chain(command.subcommands());
+    let commands = COMMANDS
+        .iter()
+        .flat_map(family)
+        .filter(|command| filter(command));
     Reply::Array(commands.map(|command| Reply::bulk(command.name)).collect())
 }
 
@@ -75,6 +86,7 @@ fn words(text: &str, prefix: &str) -> Vec<Reply> {
 
 fn info(command: &Command) -> Reply {
     let (first, last, step) = command.keys;
+    let tips = command.tips.split_whitespace().map(Reply::bulk);
     Reply::Array(vec![
         Reply::bulk(command.name),
         Reply::Integer(command.arity.into()),
@@ -83,10 +95,40 @@ fn info(command: &Command) -> Reply {
         Reply::Integer(last.into()),
         Reply::Integer(step.into()),
         Reply::Set(words(command.categories, "@")),
-        // Tips and key specifications: clients do without.
-        Reply::Set(Vec::new()),
-        Reply::Set(Vec::new()),
-        Reply::Array(Vec::new()),
+        Reply::Set(tips.collect()),
+        Reply::Set(command.key_specs().into_iter().map(key_spec).collect()),
+        match command.subcommands() {
+            [] => Reply::Set(Vec::new()),
+            subcommands => Reply::Array(subcommands.iter().map(info).collect()),
+        },
+    ])
+}
+
+fn map<const N: usize>(pairs: [(&str, Reply); N]) -> Reply {
+    Reply::Map(pairs.map(|(name, value)| (Reply::bulk(name), value)).into())
+}
+
+fn key_spec(spec: KeySpec) -> Reply {
+    let number = |number: i32| Reply::Integer(number.into());
+    let search = |kind: &str, spec| map([("type", Reply::bulk(kind)), ("spec", spec)]);
+    // It counts from the first key, or from the end.
+    let last = if spec.last < 0 {
+        spec.last
+    } else {
+        spec.last - spec.first
+    };
+    let range = [
+        ("lastkey", number(last)),
+        ("keystep", number(spec.step)),
+        ("limit", number(0)),
+    ];
+    map([
+        ("flags", Reply::Set(words(spec.flags, ""))),
+        (
+            "begin_search",
+            search("index", map([("index", number(spec.first))])),
+        ),
+        ("find_keys", search("range", map(range))),
     ])
 }
 
@@ -98,18 +140,34 @@ fn docs(command: &Command) -> (Reply, Reply) {
     ];
     let pairs = pairs.into_iter().filter(|(_, text)| !text.is_empty());
     let pairs = pairs.map(|(name, text)| (Reply::bulk(name), Reply::bulk(text)));
-    (Reply::bulk(command.name), Reply::Map(pairs.collect()))
+    let mut pairs: Vec<_> = pairs.collect();
+    if let subcommands @ [_, ..] = command.subcommands() {
+        let subcommands = Reply::Map(subcommands.iter().map(docs).collect());
+        pairs.push((Reply::bulk("subcommands"), subcommands));
+    }
+    (Reply::bulk(command.name), Reply::Map(pairs))
 }
 
-/// The keys among a command's arguments, without its name.
-fn keys(command: &Command, arguments: &[Bytes]) -> Vec<Reply> {
-    let (first, last, step) = command.keys;
-    let last = match last {
-        0.. => last as usize,
-        _ => (arguments.len() as i32 + 1 + last).max(0) as usize,
-    };
-    let places = (first as usize..=last).step_by(step.max(1) as usize);
-    let places = places.filter(|place| *place > 0);
-    let keys = places.filter_map(|place| arguments.get(place - 1));
-    keys.map(|key| Reply::Bulk(key.clone())).collect()
+/// The keys of a request, each as `show` makes it of the key and its flags.
+fn keys(request: &[Bytes], show: impl Fn(Reply, &str) -> Reply) -> Reply {
+    let name = request.first().map(|name| name.to_ascii_lowercase());
+    let command = name.and_then(|name| table::find(&name));
+    let command = command.and_then(|command| match request.get(1) {
+        Some(word) if !command.subcommands().is_empty() => command.subcommand(word),
+        _ => Some(command),
+    });
+    match command {
+        None => Reply::error("Invalid command specified"),
+        Some(command) if command.uses.is_empty() => {
+            Reply::error("The command has no key arguments")
+        }
+        Some(command) if !command.takes(request.len()) => {
+            Reply::error("Invalid number of arguments specified for command")
+        }
+        Some(command) => {
+            let keys = command.keys_of(request).into_iter();
+            let keys = keys.map(|(key, flags)| show(Reply::Bulk(key.clone()), flags));
+            Reply::Array(keys.collect())
+        }
+    }
 }

@@ -45,7 +45,8 @@ const LIMITS: Limits = Limits {
 
 /// Serves one connection to its end.
 pub(super) async fn serve(door: Arc<Door>, mut connection: Connection) {
-    let mut session = Session::new(door.clone(), connection.peer);
+    let local = connection.stream.local_addr().ok();
+    let mut session = Session::new(door.clone(), connection.peer, local);
     let killed = session.killed();
     let (read, mut write) = tokio::io::split(connection.stream);
     let mut served = Served {
@@ -198,6 +199,9 @@ impl<R: AsyncRead + Unpin> Served<'_, R> {
             };
             match request {
                 Ok(None) => {
+                    if self.pending.is_empty() && self.half.is_none() {
+                        self.session.caught_up();
+                    }
                     self.shrink();
                     return;
                 }

@@ -7,6 +7,7 @@ use crate::server::service::KvService;
 use kv_client::Client;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::Semaphore;
 use world::clock::{Instant, now};
 
@@ -32,10 +33,11 @@ impl Door {
         service: KvService,
         client: Client,
         topology: Arc<Topology>,
+        timeout: Duration,
     ) -> Arc<Door> {
         Arc::new(Door {
             kind,
-            store: Store::new(kind, service, client, topology.clone()),
+            store: Store::new(kind, service, client, topology.clone(), timeout),
             topology,
             clients: Clients::default(),
             values: Arc::new(Semaphore::new(VALUES)),

@@ -1,16 +1,14 @@
-//! What a server says of itself: INFO, CONFIG, CLIENT LIST and the like.
+//! What a server says of itself: INFO, CONFIG and the like.
 
-use super::clients::{Client, Clients};
 use super::door::Door;
 use super::errors::{not_an_integer, wrong_number};
 use super::keys;
 use super::store::Kind;
 use bytes::Bytes;
 use kv_client::api::MAX_VALUE;
-use kv_redis::{Op, Protocol, Read, Reply, glob, number};
+use kv_redis::{Op, Read, Reply, glob, number};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use world::sync::lock;
 
 /// The version of Redis whose replies are given.
 pub(super) const REDIS_VERSION: &str = "7.0.15";
@@ -109,88 +107,6 @@ pub(super) fn about_key(command: &str, args: &[Bytes]) -> Result<Op, Reply> {
     }))
 }
 
-/// A connection's line in CLIENT LIST.
-pub(super) fn client(client: &Client) -> String {
-    let shown = lock(&client.shown).clone();
-    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    let age = client.since.elapsed().as_secs();
-    let idle = shown
-        .active
-        .map_or(age, |active| active.elapsed().as_secs());
-    let resp = if shown.protocol == Protocol::V3 { 3 } else { 2 };
-    format!(
-        "id={} addr={} laddr= fd=0 name={} age={age} idle={idle} flags=N db=0 sub=0 psub=0 ssub=0 \
-         multi=-1 cmd={} user=default resp={resp} lib-name={} lib-ver={}",
-        client.id,
-        client.peer,
-        text(&shown.name),
-        shown.last_command,
-        text(&shown.library),
-        text(&shown.library_version),
-    )
-}
-
-/// CLIENT LIST, of all or by TYPE type or ID id ….
-pub(super) fn list(clients: &Clients, filter: &[Bytes]) -> Reply {
-    let mut listed = clients.all();
-    match filter {
-        [] => {}
-        [option, kind] if option.eq_ignore_ascii_case(b"type") => {
-            match &kind.to_ascii_lowercase()[..] {
-                b"normal" => {}
-                b"master" | b"replica" | b"slave" | b"pubsub" => listed.clear(),
-                _ => return unknown_type(kind),
-            }
-        }
-        [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
-            let ids: Option<Vec<i64>> = ids.iter().map(|id| number::integer(id)).collect();
-            let Some(ids) = ids else {
-                return Reply::error("Invalid client ID");
-            };
-            listed.retain(|client| ids.contains(&(client.id as i64)));
-        }
-        _ => return Reply::error("syntax error"),
-    }
-    Reply::Text(listed.iter().map(|listed| client(listed) + "\n").collect())
-}
-
-fn unknown_type(kind: &Bytes) -> Reply {
-    Reply::error(format_args!(
-        "Unknown client type '{}'",
-        kind.escape_ascii()
-    ))
-}
-
-/// CLIENT KILL address, or CLIENT KILL ID id, or CLIENT KILL ADDR address.
-pub(super) fn kill(clients: &Clients, filter: &[Bytes]) -> Reply {
-    let (kind, value, old) = match filter {
-        [address] => (b"addr".to_vec(), address, true),
-        [kind, value] => (kind.to_ascii_lowercase(), value, false),
-        _ => return Reply::error("syntax error"),
-    };
-    match &kind[..] {
-        b"id" if number::integer(value).is_none_or(|id| id <= 0) => {
-            return Reply::error("client-id should be greater than 0");
-        }
-        b"id" | b"addr" => {}
-        _ => return Reply::error("syntax error"),
-    }
-    let of_value = |client: &Client| match &kind[..] {
-        b"id" => client.id.to_string().as_bytes() == value,
-        b"addr" => client.peer.to_string().as_bytes() == value,
-        _ => false,
-    };
-    let found: Vec<Arc<Client>> = clients.all().into_iter().filter(|c| of_value(c)).collect();
-    for client in &found {
-        client.kill();
-    }
-    match old {
-        true if found.is_empty() => Reply::error("No such client"),
-        true => Reply::ok(),
-        false => Reply::count(found.len()),
-    }
-}
-
 /// Memory of the process, bytes. 0 where the system does not say it.
 fn resident() -> u64 {
     if cfg!(madsim) {
@@ -227,6 +143,7 @@ pub(super) async fn info(door: &Arc<Door>, args: &[Bytes]) -> Reply {
     let cluster = door.kind == Kind::Cluster;
     let mode = if cluster { "cluster" } else { "standalone" };
     let leads = door.kind == Kind::Proxy || door.store.leads();
+    let followers = if leads { door.topology.followers() } else { 0 };
     section(
         "Server",
         vec![
@@ -269,7 +186,7 @@ pub(super) async fn info(door: &Arc<Door>, args: &[Bytes]) -> Reply {
         "Replication",
         vec![
             format!("role:{}", if leads { "master" } else { "slave" }),
-            format!("connected_slaves:{}", door.topology.followers()),
+            format!("connected_slaves:{followers}"),
             format!("master_repl_offset:{}", status.commit),
         ],
     );

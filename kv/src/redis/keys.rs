@@ -130,16 +130,16 @@ async fn delete(store: &Store, keys: Vec<Bytes>, flow: &Arc<Flow>) -> Reply {
 }
 
 /// Commands on all keys.
-pub(super) async fn answer(door: &Arc<Door>, name: &str, args: &[Bytes]) -> Reply {
+pub(super) async fn answer(door: &Arc<Door>, store: &Store, name: &str, args: &[Bytes]) -> Reply {
     let result = match name {
-        "scan" => scan(&door.store, args).await,
-        "keys" => keys(&door.store, &args[0]).await,
+        "scan" => scan(store, args).await,
+        "keys" => keys(store, &args[0]).await,
         "dbsize" => size(door).await.map(|size| Reply::Integer(size as i64)),
-        "randomkey" => random_key(&door.store).await,
+        "randomkey" => random_key(store).await,
         "flushall" | "flushdb" => match args {
-            [] => flush(&door.store).await,
+            [] => flush(store).await,
             [mode] if mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async") => {
-                flush(&door.store).await
+                flush(store).await
             }
             _ => Err(Reply::error("syntax error")),
         },

@@ -9,7 +9,7 @@
 //! Both ports are linearizable. On the cluster port a write is sent once, and an outcome that is
 //! not known is reported as an error that clients do not retry. On the proxy port the server's own
 //! client carries the command to the group that has the key, and repeats it under one number until
-//! its outcome is known.
+//! its outcome is known or its time is over (`patience`).
 
 mod clients;
 mod cluster;
@@ -19,10 +19,12 @@ mod door;
 mod errors;
 mod info;
 mod keys;
+mod patience;
 mod ports;
 mod session;
 mod store;
 mod topology;
 
+pub(crate) use patience::parse_timeout;
 pub use ports::RedisOptions;
 pub(crate) use ports::RedisPorts;

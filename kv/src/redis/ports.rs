@@ -2,6 +2,7 @@
 
 use super::connection::serve;
 use super::door::Door;
+use super::patience::TIMEOUT;
 use super::store::Kind;
 use super::topology::Topology;
 use crate::server::service::{Doors, KvService};
@@ -11,9 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
 use world::net::{Hello, Limits, Server, StreamPort};
-
-/// Time that a command on the proxy port has: it outlasts a change of leader and a shard's move.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Sent to a connection that exceeds the limit of connections.
 const REFUSAL: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -27,6 +25,8 @@ pub struct RedisOptions {
     pub proxy: Option<String>,
     /// Where clients reach the cluster port, when that is not the server's own host and port.
     pub announce: Option<String>,
+    /// How long a command waits for other servers before it gets an error; by default 4 s.
+    pub timeout: Option<Duration>,
 }
 
 /// Ports that are bound.
@@ -34,6 +34,7 @@ pub(crate) struct RedisPorts {
     cluster: Option<StreamPort>,
     proxy: Option<StreamPort>,
     doors: Doors,
+    timeout: Duration,
 }
 
 impl RedisPorts {
@@ -70,6 +71,7 @@ impl RedisPorts {
             cluster,
             proxy,
             doors,
+            timeout: options.timeout.unwrap_or(TIMEOUT),
         })
     }
 
@@ -85,14 +87,20 @@ impl RedisPorts {
         }
         let Doors { redis, proxy } = &self.doors;
         info!(redis, proxy, "Redis ports");
-        let Ok(client) = Client::builder(ctrlers.clone()).timeout(PATIENCE).build() else {
+        let Ok(client) = Client::builder(ctrlers.clone()).build() else {
             return;
         };
         let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::client));
         let topology = Topology::new(service.clone(), asking, limits);
         let run = async |kind, port: Option<StreamPort>| match port {
             Some(port) => {
-                let door = Door::new(kind, service.clone(), client.clone(), topology.clone());
+                let door = Door::new(
+                    kind,
+                    service.clone(),
+                    client.clone(),
+                    topology.clone(),
+                    self.timeout,
+                );
                 let start = |connection| serve(door.clone(), connection);
                 port.serve(REFUSAL, start).await;
             }

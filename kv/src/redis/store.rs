@@ -1,18 +1,19 @@
 //! Where commands on keys are carried out: by this server's replica, or by the group that has the
 //! key.
 
+use super::patience::{Allowed, Patience, Place};
 use super::topology::Topology;
 use crate::machine::command::Command;
 use crate::server::service::KvService;
 use bytes::Bytes;
-use ctrler_client::config::ShardId;
+use ctrler_client::config::{Config, ShardId};
 use kv_client::api::{Op, Outcome, Request, Response};
-use kv_client::{Client, ReadError, WriteError, slot};
+use kv_client::{Client, WriteError, slot};
 use kv_redis::{Read, Reply};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
-use world::clock::{now, sleep};
+use world::clock::{Instant, now, sleep, timeout};
 
 /// Which port a connection came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,9 +24,8 @@ pub(super) enum Kind {
     Proxy,
 }
 
-/// Time for one command on the cluster port.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How long a command waits for a shard that is on its way here, or for a leader.
+/// How long a command on the cluster port waits for a shard that is on its way here, or for a
+/// leader.
 const ARRIVAL: Duration = Duration::from_secs(2);
 /// Pause between two looks.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -71,12 +71,16 @@ impl Drop for Hold {
     }
 }
 
-/// The keys behind a port.
+/// The keys behind a port, as one command sees them: it knows how long that may wait.
 pub(super) struct Store {
     kind: Kind,
-    service: KvService,
+    service: Arc<KvService>,
     client: Client,
     topology: Arc<Topology>,
+    timeout: Duration,
+    /// The patience of the command's connection, and when the command was begun. Without a command
+    /// each step has the whole timeout.
+    command: Option<(Arc<Patience>, Instant)>,
 }
 
 /// Why a read has no reply yet.
@@ -107,13 +111,75 @@ impl Store {
         service: KvService,
         client: Client,
         topology: Arc<Topology>,
+        timeout: Duration,
     ) -> Store {
         Store {
             kind,
-            service,
+            service: Arc::new(service),
             client,
             topology,
+            timeout,
+            command: None,
         }
+    }
+
+    /// The patience of a new connection.
+    pub(super) fn patience(&self) -> Arc<Patience> {
+        Patience::new(self.timeout)
+    }
+
+    /// The same keys for a command that a connection begins now.
+    pub(super) fn within(&self, patience: &Arc<Patience>) -> Store {
+        Store {
+            kind: self.kind,
+            service: self.service.clone(),
+            client: self.client.clone(),
+            topology: self.topology.clone(),
+            timeout: self.timeout,
+            command: Some((patience.clone(), now())),
+        }
+    }
+
+    /// The time that the next step may wait for a place, or the reply if it has none.
+    pub(super) fn allow(&self, place: Place) -> Result<Allowed, Reply> {
+        let allowed = match &self.command {
+            Some((patience, begun)) => patience.allow(*begun, place),
+            None => self.patience().allow(now(), place),
+        };
+        allowed.ok_or_else(|| self.unavailable("a command before this one has run out of time"))
+    }
+
+    /// The reply to a command that was not carried out, and never will be.
+    pub(super) fn unavailable(&self, reason: &str) -> Reply {
+        match self.kind {
+            Kind::Cluster => down(reason),
+            // After a word of Redis Cluster, clients send a whole pipeline again, with the commands
+            // that were carried out.
+            Kind::Proxy => Reply::Error(format!(
+                "UNAVAILABLE the command was not carried out: {reason}"
+            )),
+        }
+    }
+
+    /// A step on the proxy port: a call of the server's own client about one shard, in the time
+    /// that the command has. A write that the client reports as unavailable is never sent later.
+    pub(super) async fn carry<T, E: Into<WriteError>, F: Future<Output = Result<T, E>>>(
+        &self,
+        shard: ShardId,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Reply> {
+        let owner = self.config().await?.shards.get(shard as usize).copied();
+        let allowed = self.allow(Place::Group(owner.flatten()))?;
+        let result = call(self.client.with_timeout(allowed.left())).await;
+        result.map_err(|error| {
+            allowed.failed();
+            match error.into() {
+                WriteError::Invalid(reason) => Reply::error(reason),
+                WriteError::Full(reason) => Reply::Error(format!("MISCONF {reason}")),
+                WriteError::Unavailable(reason) => self.unavailable(&reason),
+                WriteError::Unknown(reason) => unknown(&reason),
+            }
+        })
     }
 
     pub(super) fn kind(&self) -> Kind {
@@ -142,10 +208,19 @@ impl Store {
 
     /// Number of shards of the cluster.
     pub(super) async fn shards(&self) -> Result<u32, Reply> {
-        match self.client.config().await {
-            Ok(config) if !config.shards.is_empty() => Ok(config.shards.len() as u32),
-            Ok(_) => Err(down("no configuration yet")),
-            Err(error) => Err(down(&error.to_string())),
+        Ok(self.config().await?.shards.len() as u32)
+    }
+
+    /// The newest configuration that the server's own client has seen.
+    async fn config(&self) -> Result<Arc<Config>, Reply> {
+        let allowed = self.allow(Place::Controllers)?;
+        match self.client.with_timeout(allowed.left()).config().await {
+            Ok(config) if !config.shards.is_empty() => Ok(config),
+            Ok(_) => Err(self.unavailable("no configuration yet")),
+            Err(error) => {
+                allowed.failed();
+                Err(self.unavailable(&error.to_string()))
+            }
         }
     }
 
@@ -174,30 +249,29 @@ impl Store {
             let _turn = flow.turn.lock().await;
             self.shards().await?
         };
-        if self.kind == Kind::Proxy {
-            return self.client.batch(ops).await.map_err(write_error);
-        }
         let shard = shard_of(slot, shards);
+        if self.kind == Kind::Proxy {
+            let write = |client: Client| async move { client.batch(ops).await };
+            return self.carry(shard, write).await;
+        }
+        let allowed = self.allow(Place::Shard(shard))?;
         let grows = ops.iter().any(Op::stores);
         let command = Command::Execute { shard, ops };
         let started = now();
         let mut hold = None;
         loop {
-            let response = self.service.execute(&command, grows, PATIENCE).await;
+            let response = self.service.execute(&command, grows, allowed.left()).await;
             let refusal = match response {
                 Response::Written(outcomes) => return Ok(outcomes),
                 Response::Unknown => {
-                    // Not a word that clients take as "try again".
-                    return Err(Reply::Error(
-                        "UNKNOWN the leader changed: the command may or may not have taken effect"
-                            .into(),
-                    ));
+                    allowed.failed();
+                    return Err(unknown("the leader changed, or did not commit it in time"));
                 }
-                other => self.refusal(slot, shard, other).await,
+                other => self.refusal_in(&allowed, slot, shard, other).await,
             };
             match refusal {
                 Refusal::Reply(reply) => return Err(reply),
-                Refusal::Wait(reply) if started.elapsed() > ARRIVAL => return Err(reply),
+                Refusal::Wait(reply) if gives_up(started, &allowed) => return Err(reply),
                 Refusal::Wait(reply) => {
                     if hold.is_none() {
                         hold = flow.hold();
@@ -225,12 +299,12 @@ impl Store {
             replies.pop().unwrap_or_else(missing)
         };
         let (reads, limit) = (vec![read], limit as u64);
+        let shard = shard_of(slot, self.shards().await?);
         if self.kind == Kind::Proxy {
-            let found = self.client.read_within(reads, limit).await;
-            let found = found.map_err(read_error)?;
+            let read = |client: Client| async move { client.read_within(reads, limit).await };
+            let found = self.carry(shard, read).await?;
             return found.map(one).map_err(|bytes| Unread::Long(bytes as usize));
         }
-        let shard = shard_of(slot, self.shards().await?);
         let request = Request::Read {
             shard,
             reads,
@@ -251,8 +325,8 @@ impl Store {
         count: u32,
     ) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
         if self.kind == Kind::Proxy {
-            let found = self.client.scan(shard, from, count).await;
-            return found.map_err(read_error);
+            let scan = |client: Client| async move { client.scan(shard, from, count).await };
+            return self.carry(shard, scan).await;
         }
         let slot = slot::slots(shard, self.shards().await?).0;
         let request = Request::Scan { shard, from, count };
@@ -270,23 +344,42 @@ impl Store {
         request: Request,
         read_only: bool,
     ) -> Result<Response, Reply> {
+        let allowed = self.allow(Place::Shard(shard))?;
         let started = now();
         loop {
             let response = match read_only || self.leads() {
-                true => self.service.answer(request.clone(), PATIENCE).await,
+                true => {
+                    // The replica's own deadline begins when it has room for the read.
+                    let answer = self.service.answer(request.clone(), allowed.left());
+                    let answer = timeout(allowed.left(), answer).await;
+                    answer.unwrap_or(Response::Busy)
+                }
                 false => self.service.not_the_leader(),
             };
             let refusal = match response {
                 answer @ (Response::Replies(_) | Response::Long(_) | Response::Keys { .. }) => {
                     return Ok(answer);
                 }
-                other => self.refusal(slot, shard, other).await,
+                other => self.refusal_in(&allowed, slot, shard, other).await,
             };
             match refusal {
-                Refusal::Wait(_) if started.elapsed() < ARRIVAL => sleep(PAUSE).await,
+                Refusal::Wait(_) if !gives_up(started, &allowed) => sleep(PAUSE).await,
                 Refusal::Reply(reply) | Refusal::Wait(reply) => return Err(reply),
             }
         }
+    }
+
+    /// The same as [`Store::refusal`], in the time that the command has left.
+    async fn refusal_in(
+        &self,
+        allowed: &Allowed,
+        slot: u32,
+        shard: ShardId,
+        response: Response,
+    ) -> Refusal {
+        let refusal = timeout(allowed.left(), self.refusal(slot, shard, response)).await;
+        allowed.failed();
+        refusal.unwrap_or_else(|_| Refusal::Reply(down("the slot's leader was not found in time")))
     }
 
     /// What a refusal means to a client of the cluster port.
@@ -312,6 +405,7 @@ impl Store {
                 let view = self.topology.view().await;
                 let own = self.topology.group();
                 let member = leader.and_then(|(node, _)| view.member(own, node));
+                let member = member.filter(|member| member.answers);
                 // The view has no members of a group that has left.
                 let owner = view.owner(shard).filter(|owner| *owner != own);
                 let member = member.or_else(|| view.leader(owner?));
@@ -332,7 +426,19 @@ pub(super) fn shard_of(slot: u32, shards: u32) -> ShardId {
     (u64::from(slot) * u64::from(shards) / u64::from(slot::SLOTS)) as ShardId
 }
 
+/// Whether a command that has waited since `started` for a shard or a leader waits no longer.
+fn gives_up(started: Instant, allowed: &Allowed) -> bool {
+    // A write that is proposed in its last moment would have an unknown outcome.
+    let over = started.elapsed() > ARRIVAL || allowed.left() < 10 * PAUSE;
+    if over {
+        allowed.ran_out();
+    }
+    over
+}
+
+/// Clients split the address at its last colon, and take brackets for a part of the host's name.
 fn moved(slot: u32, address: &str) -> Reply {
+    let address = address.replace(['[', ']'], "");
     Reply::Error(format!("MOVED {slot} {address}"))
 }
 
@@ -344,22 +450,11 @@ fn unexpected(response: &Response) -> Reply {
     Reply::error(format_args!("unexpected answer {response:?}"))
 }
 
-fn read_error(error: ReadError) -> Reply {
-    match error {
-        ReadError::Invalid(reason) => Reply::error(reason),
-        ReadError::Unavailable(reason) => down(&reason),
-    }
-}
-
-fn write_error(error: WriteError) -> Reply {
-    match error {
-        WriteError::Invalid(reason) => Reply::error(reason),
-        WriteError::Full(reason) => Reply::Error(format!("MISCONF {reason}")),
-        WriteError::Unavailable(reason) => down(&reason),
-        WriteError::Unknown(reason) => Reply::Error(format!(
-            "UNKNOWN the command may or may not have taken effect: {reason}"
-        )),
-    }
+/// Not a word that clients take as "try again".
+fn unknown(reason: &str) -> Reply {
+    Reply::Error(format!(
+        "UNKNOWN the command may or may not have taken effect: {reason}"
+    ))
 }
 
 /// The hash slot of all keys; an error when they are in several.

@@ -30,6 +30,7 @@ pub(super) struct Member {
     pub(super) node: NodeId,
     /// The address of the cluster port, if there is one.
     pub(super) redis: Option<String>,
+    /// It says so itself, and no member knows a leader of a later term.
     pub(super) leads: bool,
     /// It answered the last time.
     pub(super) answers: bool,
@@ -59,14 +60,21 @@ impl View {
         members.find(|member| (member.group, member.node) == (group, node))
     }
 
-    /// The members of a group that have a cluster port, the leader first.
+    /// The leader of a group, if clients of the cluster port can reach it.
+    pub(super) fn serving(&self, group: GroupId) -> Option<&Member> {
+        self.leader(group).filter(|leader| leader.redis.is_some())
+    }
+
+    /// The members of a group that have a cluster port. The first one is what Redis calls the
+    /// master: the leader, or without one a member that is silent, if any is.
     pub(super) fn members(&self, group: GroupId) -> Vec<&Member> {
         let mut members: Vec<&Member> = self
             .members
             .iter()
             .filter(|member| member.group == group && member.redis.is_some())
             .collect();
-        members.sort_by_key(|member| (!member.leads, member.node));
+        let led = self.serving(group).is_some();
+        members.sort_by_key(|member| (!member.leads, !led && member.answers, member.node));
         members
     }
 
@@ -119,7 +127,9 @@ impl View {
                 server,
                 node: said.node,
                 redis: said.doors.redis,
-                leads: leaders.get(&group).is_some_and(|l| l.1 == said.node),
+                // Its followers still name a leader that has stepped down.
+                leads: said.leader == Some(said.node)
+                    && leaders.get(&group).is_some_and(|l| l.0 == said.term),
                 answers: true,
             }),
             None => {
@@ -371,5 +381,17 @@ mod tests {
         let later = vec![silent("d"), heard("b", 2, 2, 5), heard("c", 5, 2, 5)];
         let (view, _) = view.next(&config, later);
         assert_eq!(shown(&view), [b, (5, "c", false, true)]);
+    }
+
+    #[test]
+    fn a_leader_that_has_stepped_down_does_not_lead_although_a_follower_names_it() {
+        let (place, said) = heard("a", 1, 1, 4);
+        let said = said.map(|said| Said {
+            leader: None,
+            ..said
+        });
+        let all = vec![(place, said), heard("b", 2, 1, 4)];
+        let (view, _) = View::default().next(&Config::default(), all);
+        assert_eq!(view.leader(1), None);
     }
 }

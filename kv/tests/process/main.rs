@@ -24,6 +24,8 @@ mod moves;
 mod ops;
 mod recover;
 mod redis;
+mod redis_commands;
+mod redis_outage;
 mod survival;
 mod typed;
 mod usage;

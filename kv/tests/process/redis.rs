@@ -6,10 +6,10 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 /// A connection that speaks RESP2.
-struct Redis(BufReader<TcpStream>);
+pub struct Redis(pub BufReader<TcpStream>);
 
 impl Redis {
-    fn connect(port: u16) -> Redis {
+    pub fn connect(port: u16) -> Redis {
         let stream = TcpStream::connect(("127.0.0.1", port)).expect("the port is open");
         let timeout = Some(Duration::from_secs(40));
         stream.set_read_timeout(timeout).expect("a timeout");
@@ -17,7 +17,7 @@ impl Redis {
     }
 
     /// Sends commands at once, and reads a reply to each.
-    fn pipeline(&mut self, commands: &[&str]) -> Vec<String> {
+    pub fn pipeline(&mut self, commands: &[&str]) -> Vec<String> {
         let lines: String = commands.iter().map(|line| format!("{line}\r\n")).collect();
         let stream = self.0.get_mut();
         stream
@@ -26,12 +26,12 @@ impl Redis {
         commands.iter().map(|_| self.reply()).collect()
     }
 
-    fn ask(&mut self, command: &str) -> String {
+    pub fn ask(&mut self, command: &str) -> String {
         self.pipeline(&[command]).remove(0)
     }
 
     /// A reply, as `redis-cli` would print it on one line.
-    fn reply(&mut self) -> String {
+    pub fn reply(&mut self) -> String {
         let mut line = String::new();
         self.0.read_line(&mut line).expect("the server answers");
         let (kind, rest) = line.trim_end().split_at(1);
@@ -53,7 +53,7 @@ impl Redis {
 }
 
 /// The proxy port of a member of a cluster that `up` runs.
-fn proxy(up: &Up, group: u16, member: u16) -> u16 {
+pub fn proxy(up: &Up, group: u16, member: u16) -> u16 {
     up.ports.base + 2000 + 10 * group + member
 }
 

@@ -111,8 +111,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "clients send the command a second time",
         edits: &[edit(
             STORE,
-            "UNKNOWN the leader changed: the command may or may not have taken effect",
-            "TRYAGAIN the leader changed",
+            "UNKNOWN the command may or may not have taken effect: {reason}",
+            "TRYAGAIN {reason}",
         )],
         tests: &["sim-tests/redis::a_word_that_means"],
     },
@@ -174,13 +174,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a write through the proxy port takes effect once",
         edits: &[edit(
             STORE,
-            "            return self.client.batch(ops).await.map_err(write_error);",
-            "            let first = self.client.batch(ops.clone());
-            let written = match world::clock::timeout(Duration::from_millis(300), first).await {
-                Ok(written) => written,
-                Err(_) => self.client.batch(ops).await,
-            };
-            return written.map_err(write_error);",
+            "async move { client.batch(ops).await };",
+            "async move {
+                let first = client.batch(ops.clone());
+                match world::clock::timeout(Duration::from_millis(300), first).await {
+                    Ok(written) => written,
+                    Err(_) => client.batch(ops).await,
+                }
+            };",
         )],
         tests: &["sim-tests/redis::an_addition"],
     },

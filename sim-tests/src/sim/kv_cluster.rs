@@ -43,6 +43,8 @@ pub struct KvOptions {
     pub adjust: Arc<dyn Fn(&mut Options) + Send + Sync>,
     /// Timeout of one client operation.
     pub deadline: Duration,
+    /// Timeout of a command on the Redis ports; `None`: the servers' default.
+    pub redis_timeout: Option<Duration>,
 }
 
 impl Default for KvOptions {
@@ -55,6 +57,7 @@ impl Default for KvOptions {
             disk: SimDiskOptions::default(),
             adjust: Arc::new(|_| {}),
             deadline: Duration::from_secs(60),
+            redis_timeout: None,
         }
     }
 }
@@ -85,6 +88,7 @@ impl KvOptions {
         let group = replica.group;
         (self.adjust)(&mut replica);
         let (shards, ctrlers, ports) = (self.shards, self.ctrlers, ports.clone());
+        let timeout = self.redis_timeout;
         Arc::new(move |disk, shutdown| {
             let mut replica = replica.clone();
             let own = ports.address(group, place);
@@ -105,7 +109,8 @@ impl KvOptions {
                     redis: RedisOptions {
                         cluster: Some(format!("0.0.0.0:{REDIS_PORT}")),
                         proxy: Some(format!("0.0.0.0:{REDIS_PROXY_PORT}")),
-                        announce: None,
+                        timeout,
+                        ..RedisOptions::default()
                     },
                 };
                 Box::pin(kv::server::run(options, disk, shutdown))

@@ -3,6 +3,7 @@
 #![cfg(madsim)]
 
 mod deadlines;
+mod outage;
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;

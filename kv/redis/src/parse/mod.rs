@@ -158,7 +158,7 @@ pub fn op(name: &str, arguments: &[Bytes], clock: Clock) -> Option<Parsed<Op>> {
                 "lcs" => common_subsequence(args),
                 "copy" => copy(args),
                 "expire" | "pexpire" | "expireat" | "pexpireat" => expire(name, args, clock),
-                "restore" => restore(args, clock),
+                "restore" | "restore-asking" => restore(args, clock),
                 "getbit" => bit_offset(&args[1], false).map(|at| Op::Read(Read::GetBit(key(), at))),
                 "setbit" => set_bit(args),
                 "bitcount" => {

@@ -1,22 +1,24 @@
 //! What a connection remembers, and what each request does with it.
 
+mod lookup;
 mod settings;
 mod transaction;
 
 use super::clients::Client;
 use super::door::Door;
-use super::errors::wrong_number;
-use super::store::{Flow, Unread};
+use super::patience::{Patience, Place};
+use super::store::{Flow, Store, Unread};
 use super::{cluster, info, keys};
 use bytes::Bytes;
 use kv_redis::parse::{self, Clock};
-use kv_redis::table::{self, Command};
+use kv_redis::table::Command;
 use kv_redis::{Protocol, Read, Reply};
+use lookup::known;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use transaction::{Transaction, Watched};
-use world::clock::{now, unix_ms};
+use world::clock::{now, timeout, unix_ms};
 use world::net::BoxFuture;
 use world::sync::lock;
 
@@ -99,9 +101,12 @@ pub(super) struct Session {
     skip: u8,
     /// READONLY was sent: a follower may serve reads.
     read_only: bool,
+    /// CLIENT KILL has named this connection itself: it ends after the reply.
+    closing: bool,
     transaction: Option<Transaction>,
     watched: Vec<Watched>,
     flow: Arc<Flow>,
+    patience: Arc<Patience>,
 }
 
 impl Drop for Session {
@@ -111,15 +116,17 @@ impl Drop for Session {
 }
 
 impl Session {
-    pub(super) fn new(door: Arc<Door>, peer: SocketAddr) -> Session {
-        let client = door.clients.add(peer);
+    pub(super) fn new(door: Arc<Door>, peer: SocketAddr, local: Option<SocketAddr>) -> Session {
+        let client = door.clients.add(peer, local);
         Session {
+            patience: door.store.patience(),
             door,
             client,
             protocol: Protocol::V2,
             mute: false,
             skip: 0,
             read_only: false,
+            closing: false,
             transaction: None,
             watched: Vec::new(),
             flow: Arc::default(),
@@ -152,10 +159,22 @@ impl Session {
         self.flow.begin();
     }
 
+    /// All that has arrived is answered: the next command has the whole time, also when those
+    /// before it have run out of theirs.
+    pub(super) fn caught_up(&self) {
+        self.patience.caught_up();
+    }
+
+    /// The keys, for a command that is begun now.
+    fn store(&self) -> Store {
+        self.door.store.within(&self.patience)
+    }
+
     /// Takes in what a command did. Returns what is sent, unless the client wants no reply.
     pub(super) fn finish(&mut self, done: Done) -> Option<(Shown, Option<OwnedSemaphorePermit>)> {
         if done.counted {
             self.flow.end();
+            self.patience.replied();
         }
         if let Some(watched) = done.watched {
             self.watched.extend(watched);
@@ -171,8 +190,8 @@ impl Session {
 
     /// Repeats a read whose reply is long. `Err`: it has become longer.
     pub(super) async fn repeat(&self, long: &LongRead) -> Result<Reply, usize> {
-        let (read, store) = (long.read.clone(), &self.door.store);
-        match keys::read(store, read, long.read_only, long.bytes).await {
+        let (read, store) = (long.read.clone(), self.store());
+        match keys::read(&store, read, long.read_only, long.bytes).await {
             Ok(reply) | Err(Unread::Error(reply)) => Ok(reply),
             Err(Unread::Long(bytes)) => Err(bytes),
         }
@@ -191,19 +210,30 @@ impl Session {
 
     /// Begins a request: the command's name, and its arguments.
     pub(super) fn begin(&mut self, arguments: Vec<Bytes>) -> Begun {
+        let begun = self.take(arguments);
+        let mut shown = lock(&self.client.shown);
+        shown.read_only = self.read_only;
+        shown.queued = self.transaction.as_ref().map(|t| (t.commands(), t.bytes));
+        match begun {
+            Begun::Now(done) if self.closing => Begun::Quit(done),
+            begun => begun,
+        }
+    }
+
+    fn take(&mut self, arguments: Vec<Bytes>) -> Begun {
         self.door.count_command();
         // A web page can make a browser send a form here. Its lines must not be taken for commands.
         if arguments[0].eq_ignore_ascii_case(b"post") || arguments[0].eq_ignore_ascii_case(b"host:")
         {
             return Begun::Quit(Done::reply(Reply::error("this port does not speak HTTP")));
         }
-        let command = match known(&arguments) {
-            Ok(command) => command,
+        let (command, name) = match known(&arguments) {
+            Ok(found) => found,
             Err(reply) => return self.refuse(reply),
         };
         {
             let mut shown = lock(&self.client.shown);
-            shown.last_command = command.name;
+            shown.last_command = Some(name);
             shown.active = Some(now());
         }
         if self.transaction.is_some()
@@ -261,14 +291,15 @@ impl Session {
                 Err(reply) => self.now(reply),
             },
             name => {
-                let door = self.door.clone();
+                let (door, store) = (self.door.clone(), self.store());
                 let name = name.to_owned();
                 let args: Vec<Bytes> = args.to_vec();
                 self.later(Phase::Alone, async move {
                     match &name[..] {
-                        "cluster" => cluster::answer(&door, &args).await,
+                        "cluster" => cluster::answer(&door, &store, &args).await,
+                        "role" => cluster::role(&door).await,
                         "info" => info::info(&door, &args).await,
-                        _ => keys::answer(&door, &name, &args).await,
+                        _ => keys::answer(&door, &store, &name, &args).await,
                     }
                 })
             }
@@ -292,14 +323,27 @@ impl Session {
     /// A command that changes keys and may return a long value. It cannot be repeated when there is
     /// memory for the reply, so few of them are under way at once, on all connections together.
     fn later_with_value(&self, command: impl Future<Output = Reply> + Send + 'static) -> Begun {
-        let values = self.door.values.clone();
-        let command = async move {
+        let (values, store) = (self.door.values.clone(), self.store());
+        let permit = async move {
+            let allowed = store.allow(Place::Memory)?;
+            let permit = timeout(allowed.left(), values.acquire_owned()).await;
             // It is never closed.
-            let permit = values.acquire_owned().await.ok();
+            permit.map(Result::ok).map_err(|_| {
+                allowed.ran_out();
+                store.unavailable(
+                    "too many commands that change keys and return values are under way",
+                )
+            })
+        };
+        let command = async move {
+            let (permit, reply) = match permit.await {
+                Ok(permit) => (permit, command.await),
+                Err(refusal) => (None, refusal),
+            };
             Done {
                 counted: true,
                 permit,
-                ..Done::reply(command.await)
+                ..Done::reply(reply)
             }
         };
         Begun::Later(Phase::Alone, Box::pin(command))
@@ -307,12 +351,11 @@ impl Session {
 
     /// A command on keys.
     fn run(&mut self, op: kv_redis::Op) -> Begun {
-        let (door, flow, read_only) = (self.door.clone(), self.flow.clone(), self.read_only);
+        let (store, flow, read_only) = (self.store(), self.flow.clone(), self.read_only);
         match op {
             kv_redis::Op::Read(read) => {
                 let command = async move {
-                    let shown = match keys::read(&door.store, read.clone(), read_only, SHORT).await
-                    {
+                    let shown = match keys::read(&store, read.clone(), read_only, SHORT).await {
                         Ok(reply) | Err(Unread::Error(reply)) => Shown::Reply(reply),
                         Err(Unread::Long(bytes)) => Shown::Long(LongRead {
                             bytes,
@@ -329,61 +372,11 @@ impl Session {
                 Begun::Later(Phase::Read, Box::pin(command))
             }
             kv_redis::Op::Write(write) if write.returns_value() => {
-                self.later_with_value(async move { keys::write(&door.store, write, &flow).await })
+                self.later_with_value(async move { keys::write(&store, write, &flow).await })
             }
             kv_redis::Op::Write(write) => self.later(Phase::Write, async move {
-                keys::write(&door.store, write, &flow).await
+                keys::write(&store, write, &flow).await
             }),
         }
     }
-}
-
-/// The command of a request, if the number of its arguments is right.
-fn known(arguments: &[Bytes]) -> Result<&'static Command, Reply> {
-    let name = arguments[0].to_ascii_lowercase();
-    let Some(command) = table::find(&name) else {
-        return Err(unknown(arguments));
-    };
-    if !command.takes(arguments.len()) {
-        return Err(wrong_number(command.name));
-    }
-    let subcommands = command.subcommands();
-    if let Some(given) = arguments.get(1)
-        && !subcommands.is_empty()
-    {
-        let same = |name: &str| given.eq_ignore_ascii_case(name.as_bytes());
-        match subcommands.iter().find(|known| same(known.name)) {
-            None => {
-                return Err(Reply::error(format_args!(
-                    "unknown subcommand '{}'. Try {} HELP.",
-                    beginning(given, 128),
-                    command.name.to_uppercase()
-                )));
-            }
-            Some(known) if !known.takes(arguments.len()) => {
-                return Err(wrong_number(&format!("{}|{}", command.name, known.name)));
-            }
-            Some(_) => {}
-        }
-    }
-    Ok(command)
-}
-
-fn unknown(arguments: &[Bytes]) -> Reply {
-    let mut shown = String::new();
-    for argument in &arguments[1..] {
-        if shown.len() >= 128 {
-            break;
-        }
-        shown += &format!("'{}' ", beginning(argument, 128 - shown.len()));
-    }
-    let name = beginning(&arguments[0], 128);
-    Reply::error(format_args!(
-        "unknown command '{name}', with args beginning with: {shown}"
-    ))
-}
-
-/// The first `most` bytes as text.
-fn beginning(bytes: &[u8], most: usize) -> std::borrow::Cow<'_, str> {
-    String::from_utf8_lossy(&bytes[..bytes.len().min(most)])
 }

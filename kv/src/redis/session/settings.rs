@@ -122,13 +122,17 @@ impl Session {
             Kind::Cluster => "cluster",
             Kind::Proxy => "standalone",
         };
+        let role = match self.door.kind == Kind::Proxy || self.door.store.leads() {
+            true => "master",
+            false => "replica",
+        };
         let pairs = [
             ("server", Reply::bulk("redis")),
             ("version", Reply::bulk(info::REDIS_VERSION)),
             ("proto", Reply::Integer(version)),
             ("id", Reply::Integer(self.client.id as i64)),
             ("mode", Reply::bulk(mode)),
-            ("role", Reply::bulk("master")),
+            ("role", Reply::bulk(role)),
             ("modules", Reply::Array(Vec::new())),
         ];
         Reply::Map(
@@ -180,12 +184,21 @@ impl Session {
                 }
                 Reply::ok()
             }
-            (b"info", []) => Reply::Text(info::client(&self.client) + "\n"),
-            (b"list", filter) => info::list(&self.door.clients, filter),
-            (b"kill", filter) => info::kill(&self.door.clients, filter),
+            (b"info", []) => Reply::Text(self.client.line(Some(args))),
+            (b"list", filter) => {
+                let listed = self.door.clients.list(filter, (self.client.id, args));
+                listed.unwrap_or_else(|error| error)
+            }
+            (b"kill", filters) => match self.door.clients.kill(filters, self.client.id) {
+                Ok((reply, itself)) => {
+                    self.closing |= itself;
+                    reply
+                }
+                Err(error) => error,
+            },
             (b"reply", [mode]) => {
                 match &mode.to_ascii_lowercase()[..] {
-                    b"on" => self.mute = false,
+                    b"on" => (self.mute, self.skip) = (false, 0),
                     b"off" => self.mute = true,
                     // Neither this command nor the next one has a reply.
                     b"skip" => self.skip = 2,

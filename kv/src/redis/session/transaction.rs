@@ -26,6 +26,13 @@ pub(super) struct Transaction {
     pub(super) bytes: usize,
 }
 
+impl Transaction {
+    /// Number of commands that are queued.
+    pub(super) fn commands(&self) -> usize {
+        self.steps.len()
+    }
+}
+
 enum Step {
     Op(kv_redis::Op),
     /// Answered without the store.
@@ -111,12 +118,12 @@ impl Session {
             Op::Redis(kv_redis::Op::Read(_)) => true,
             _ => false,
         });
-        let (door, flow) = (self.door.clone(), self.flow.clone());
+        let (store, flow) = (self.store(), self.flow.clone());
         let command = async move {
             if ops.is_empty() {
                 return Reply::Array(replies.into_iter().flatten().collect());
             }
-            match door.store.write(ops, &flow).await {
+            match store.write(ops, &flow).await {
                 Ok(outcomes) => transacted(replies, outcomes, expectations),
                 Err(error) => error,
             }
@@ -136,10 +143,10 @@ impl Session {
             return self.now(Reply::error(text));
         }
         let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
-        let (door, read_only) = (self.door.clone(), self.read_only);
+        let (store, read_only) = (self.store(), self.read_only);
         let command = async move {
             let versions = Read::Versions(keys.clone());
-            let found = door.store.read(versions, read_only, usize::MAX).await;
+            let found = store.read(versions, read_only, usize::MAX).await;
             let (reply, watched) = match found {
                 Ok(Reply::Array(versions)) => {
                     let version = |reply| match reply {

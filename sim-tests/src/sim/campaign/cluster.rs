@@ -18,6 +18,8 @@ pub(super) fn options(plan: &Plan) -> KvOptions {
         replicas: options.replicas,
         shards: options.shards,
         disk: disk_options(plan),
+        // Where every outcome must be learned (I31), the servers wait longer than the faults last.
+        redis_timeout: (options.answered_ms > 0).then_some(Duration::from_secs(30)),
         adjust: Arc::new(move |replica| adjust(&options, replica)),
         deadline: Duration::from_secs(60),
     }

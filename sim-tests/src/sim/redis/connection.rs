@@ -117,7 +117,7 @@ fn judge(reply: Reply) -> Answered {
         return Ok(reply);
     };
     match text.split(' ').next() {
-        Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN" | "MISCONF") => {
+        Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN" | "UNAVAILABLE" | "MISCONF") => {
             Err(Failure::Refused(text.clone()))
         }
         Some("UNKNOWN") => Err(Failure::Unknown(text.clone())),

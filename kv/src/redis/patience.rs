@@ -1,0 +1,140 @@
+//! How long commands wait for other servers.
+//!
+//! A client that gets no reply sends its command again, and that is a new command. So a reply comes
+//! before clients give up, also the last reply of a pipeline:
+//!
+//! - A command has the timeout, counted from the reply before it. One that takes many steps
+//!   continues beyond that while each step is answered within the spare time.
+//! - Once a command has run out of time, those that the client has sent behind it do not wait for
+//!   the same place again. For other places they have the spare time.
+//! - Once the spare time has run out too, they wait for nothing.
+
+use ctrler_client::config::{GroupId, ShardId};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use world::clock::{Instant, now};
+use world::sync::lock;
+
+/// Time for a command unless a flag sets another. It outlasts a change of leader and a shard's
+/// move, and with the spare time it is less than the 5 s after which common clients give up.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(4);
+/// The spare time is the timeout divided by this.
+const SPARE: u32 = 8;
+
+/// Parses the value of `--redis-timeout`.
+pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = startup::parse_duration(text)?;
+    match (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&timeout) {
+        true => Ok(timeout),
+        false => Err(format!("{text:?} is out of range: expected 100ms to 1h")),
+    }
+}
+
+/// What a command waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Place {
+    /// The server's first configuration.
+    Controllers,
+    /// A group, on the proxy port. `None`: no group has the shard.
+    Group(Option<GroupId>),
+    /// A shard, on the cluster port.
+    Shard(ShardId),
+    /// Memory for a long reply.
+    Memory,
+}
+
+/// The time that the commands of one connection have.
+pub(super) struct Patience {
+    timeout: Duration,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// When the last reply was ready.
+    replied: Option<Instant>,
+    overdue: Option<Overdue>,
+}
+
+/// Commands have run out of time, and others were sent behind them.
+struct Overdue {
+    since: Instant,
+    /// What they waited for: at most one place for each command that was under way.
+    places: BTreeSet<Place>,
+    /// One of them had only the spare time.
+    spent: bool,
+}
+
+/// The time that one step of a command has.
+pub(super) struct Allowed {
+    until: Instant,
+    place: Place,
+    spare: bool,
+    patience: Arc<Patience>,
+}
+
+impl Patience {
+    pub(super) fn new(timeout: Duration) -> Arc<Patience> {
+        Arc::new(Patience {
+            timeout,
+            state: Mutex::default(),
+        })
+    }
+
+    /// A reply is ready: the client does not wait without hearing anything.
+    pub(super) fn replied(&self) {
+        lock(&self.state).replied = Some(now());
+    }
+
+    /// All that the client has sent is answered. What it sends next has the whole time.
+    pub(super) fn caught_up(&self) {
+        lock(&self.state).overdue = None;
+    }
+
+    /// The time for a step of a command that was begun at `begun`. `None`: it has none.
+    pub(super) fn allow(self: &Arc<Self>, begun: Instant, place: Place) -> Option<Allowed> {
+        let mut state = lock(&self.state);
+        // A connection that many tasks of a client share may never catch up.
+        state
+            .overdue
+            .take_if(|overdue| overdue.since.elapsed() > self.timeout);
+        let spare = now() + self.timeout / SPARE;
+        let until = match &state.overdue {
+            Some(overdue) if overdue.spent || overdue.places.contains(&place) => return None,
+            Some(_) => spare,
+            None => spare.max(begun.max(state.replied.unwrap_or(begun)) + self.timeout),
+        };
+        Some(Allowed {
+            until,
+            place,
+            spare: state.overdue.is_some(),
+            patience: self.clone(),
+        })
+    }
+}
+
+impl Allowed {
+    pub(super) fn left(&self) -> Duration {
+        self.until.saturating_duration_since(now())
+    }
+
+    /// The step has waited without success.
+    pub(super) fn ran_out(&self) {
+        let mut state = lock(&self.patience.state);
+        let overdue = state.overdue.get_or_insert_with(|| Overdue {
+            since: now(),
+            places: BTreeSet::new(),
+            spent: false,
+        });
+        overdue.places.insert(self.place);
+        overdue.spent |= self.spare;
+    }
+
+    /// Notes a step that has ended without a result, if its time is over.
+    pub(super) fn failed(&self) {
+        if self.left().is_zero() {
+            self.ran_out();
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Commands of the Redis ports about connections, servers and commands, and values that come from
+//! other servers.
+
+use crate::cluster::Up;
+use crate::machine::until;
+use crate::redis::{Redis, proxy};
+use std::io::{Read, Write};
+use std::time::Duration;
+
+fn is_closed(redis: &mut Redis) -> bool {
+    matches!(redis.0.read(&mut [0]), Ok(0))
+}
+
+#[test]
+fn replies_are_turned_off_skipped_and_turned_on() {
+    let Some(_turn) = crate::machine::turn() else {
+        return;
+    };
+    let up = Up::start(1, 1, 1);
+    let mut redis = Redis::connect(proxy(&up, 1, 1));
+    for (sent, replies) in [
+        ("client reply skip,client reply on", &["OK"][..]),
+        ("client reply skip,incr n,incr n", &["2"]),
+        ("client reply skip,client reply skip,incr n,incr n", &["4"]),
+        (
+            "client reply off,client reply skip,client reply on",
+            &["OK"],
+        ),
+        (
+            "client reply skip,client reply off,incr n,reset",
+            &["RESET"],
+        ),
+    ] {
+        let lines = format!("{sent},echo end,").replace(',', "\r\n");
+        let stream = redis.0.get_mut();
+        stream.write_all(lines.as_bytes()).expect("it is open");
+        let heard = std::iter::repeat_with(|| redis.reply()).take_while(|reply| reply != "end");
+        assert_eq!(heard.collect::<Vec<_>>(), replies, "{sent}");
+    }
+}
+
+#[test]
+fn connections_are_described_and_closed_by_filters() {
+    let Some(_turn) = crate::machine::turn() else {
+        return;
+    };
+    let up = Up::start(1, 1, 1);
+    let port = proxy(&up, 1, 1);
+    let [mut redis, mut queuing, mut third] = [(); 3].map(|()| Redis::connect(port));
+    let info = redis.ask("client info");
+    let names = info.split(' ').filter_map(|field| field.split('=').next());
+    assert_eq!(
+        names.collect::<Vec<_>>().join(" "),
+        "id addr laddr fd name age idle flags db sub psub ssub multi qbuf qbuf-free argv-mem \
+         multi-mem rbs rbp obl oll omem tot-mem events cmd user redir resp lib-name lib-ver"
+    );
+    for field in [
+        &format!(" laddr=127.0.0.1:{port} "),
+        " qbuf=26 ",
+        " cmd=client|info ",
+    ] {
+        assert!(info.contains(field), "{info}");
+    }
+    let id = queuing.ask("client id");
+    queuing.pipeline(&["multi", "incr n", "get n"]);
+    let line = redis.ask(&format!("client list id {id}"));
+    for field in [" flags=x ", " multi=2 ", " cmd=get "] {
+        assert!(line.contains(field), "{line}");
+    }
+
+    assert_eq!(third.ask("ping"), "PONG");
+    for (filters, reply) in [
+        ("type pubsub", "0"),
+        ("laddr 127.0.0.1:1", "0"),
+        ("maxage 1000", "0"),
+        (&format!("id {id} addr 127.0.0.1:1"), "0"),
+        ("type other", "-ERR Unknown client type 'other'"),
+        ("user other", "-ERR No such user 'other'"),
+        ("skipme maybe", "-ERR syntax error"),
+        ("id 1 type", "-ERR syntax error"),
+        (&format!("id {id} user default type normal"), "1"),
+        (&format!("laddr 127.0.0.1:{port}"), "1"),
+        ("skipme no", "1"),
+    ] {
+        assert_eq!(
+            redis.ask(&format!("client kill {filters}")),
+            reply,
+            "{filters}"
+        );
+    }
+    assert!([redis, queuing, third].iter_mut().all(is_closed));
+}
+
+#[test]
+fn clients_learn_subcommands_and_the_places_of_keys() {
+    let Some(_turn) = crate::machine::turn() else {
+        return;
+    };
+    let up = Up::start(1, 1, 1);
+    let mut redis = Redis::connect(proxy(&up, 1, 1));
+    let encoding = "[object|encoding 3 [readonly] 2 2 1 [@keyspace @read @slow] \
+        [nondeterministic_output] [[flags [RO] begin_search [type index spec [index 2]] \
+        find_keys [type range spec [lastkey 0 keystep 1 limit 0]]]] []]";
+    assert!(redis.ask("command").contains(encoding));
+    assert!(
+        redis
+            .ask("command docs memory")
+            .contains(" subcommands [memory|doctor [summary ")
+    );
+    for (asked, reply) in [
+        (
+            "info OBJECT|encoding get|key",
+            &format!("[{encoding} nil]")[..],
+        ),
+        (
+            "list filterby pattern cl*help",
+            "[client|help cluster|help]",
+        ),
+        ("getkeys memory usage k samples 5", "[k]"),
+        ("getkeys mset a 1 b 2", "[a b]"),
+        (
+            "getkeys client list",
+            "-ERR The command has no key arguments",
+        ),
+        ("getkeys object other k", "-ERR Invalid command specified"),
+        ("getkeysandflags set k get", "[[k [OW update]]]"),
+        ("getkeysandflags set k v get", "[[k [RW access update]]]"),
+        ("getkeysandflags bitfield k get u8 0", "[[k [RO access]]]"),
+        (
+            "getkeysandflags bitop or a b c",
+            "[[a [OW update]] [b [RO access]] [c [RO access]]]",
+        ),
+    ] {
+        assert_eq!(redis.ask(&format!("command {asked}")), reply, "{asked}");
+    }
+}
+
+#[test]
+fn members_say_their_roles() {
+    let Some(_turn) = crate::machine::turn() else {
+        return;
+    };
+    let up = Up::start(1, 2, 1);
+    let ports = [1, 2].map(|member| proxy(&up, 1, member));
+    for port in ports {
+        let role = Redis::connect(port).ask("role");
+        assert!(
+            role.starts_with("[master ") && role.ends_with(" []]"),
+            "{role}"
+        );
+    }
+    until("each names the other", Duration::from_secs(40), || {
+        let mut roles = ports.map(|port| (Redis::connect(port - 1000).ask("role"), port - 1000));
+        roles.sort();
+        let [(master, leader), (replica, follower)] = roles;
+        let named = master.contains(&format!(" [[127.0.0.1 {follower} "));
+        let follows = replica.starts_with(&format!("[slave 127.0.0.1 {leader} connected "));
+        (named && follows).then_some(())
+    });
+}
+
+/// What DUMP returned on Redis 7.4.7, Redis 8.8.0 and Valkey 9.1.0: text, a number, and a value
+/// that is compressed.
+const DUMPS: [[&str; 3]; 3] = [
+    [
+        "000568656c6c6f0c00a804ebb69f1ebe43",
+        "00c139300c0056e2dee769d696f0",
+        "00c30a405002616261e042010161620c005feb6bce4bf43a0c",
+    ],
+    [
+        "000568656c6c6f0e00112907093607347b",
+        "00c139300e00efcf3258c0cf1cc8",
+        "00c30a405002616261e042010161620e00e6c68771e2edb034",
+    ],
+    [
+        "000568656c6c6f5000ac5816e7fb6647fe",
+        "00c13930500052be23b60dae6f4d",
+        "00c30a405002616261e0420101616250005bb7969f2f8cc3b1",
+    ],
+];
+
+/// MIGRATE sends SELECT and a RESTORE for each key; in a cluster RESTORE-ASKING.
+#[test]
+fn strings_of_newer_servers_are_restored() {
+    let Some(_turn) = crate::machine::turn() else {
+        return;
+    };
+    let up = Up::start(1, 1, 1);
+    let port = proxy(&up, 1, 1);
+    for (port, name) in [(port, "RESTORE"), (port - 1000, "RESTORE-ASKING")] {
+        let mut redis = Redis::connect(port);
+        let values = ["hello", "12345", &"ab".repeat(40)];
+        for (dump, value) in DUMPS.iter().flat_map(|dumps| dumps.iter().zip(values)) {
+            let bytes = (0..dump.len())
+                .step_by(2)
+                .map(|at| format!("\\x{}", &dump[at..at + 2]));
+            let restore = format!("{name} k 900000 \"{}\"", bytes.collect::<String>());
+            let replace = format!("{restore} REPLACE");
+            let replies = redis.pipeline(&["select 0", &replace, "get k", "persist k", &restore]);
+            let busy = "-BUSYKEY Target key name already exists.";
+            assert_eq!(replies, ["OK", "OK", value, "1", busy], "{dump}");
+            let damaged = redis.ask(&replace.replacen("\\x00", "\\x01", 1));
+            assert_eq!(damaged, "-ERR DUMP payload version or checksum are wrong");
+        }
+    }
+}
