@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
-use world::clock::{now, timeout};
+use world::clock::{now, timeout, unix_ms};
 use world::sync::lock;
 
 /// The handle of a running replica. Cheap to clone.
@@ -213,6 +213,11 @@ impl<M: Machine> Replica<M> {
         self.shared.is_leader()
     }
 
+    /// Whether this node leads, however far it has applied the log.
+    pub fn is_elected(&self) -> bool {
+        self.leader().0 == Some(self.shared.options.node)
+    }
+
     /// Log time of the last command applied here, in milliseconds.
     pub fn applied_time(&self) -> u64 {
         self.shared.time_ms.load(Ordering::Relaxed)
@@ -222,6 +227,14 @@ impl<M: Machine> Replica<M> {
     /// not lead.
     pub fn log_time(&self) -> Option<u64> {
         self.is_leader().then(|| self.shared.log_time())
+    }
+
+    /// The latest time of day that the clocks of a majority have reached, in milliseconds since
+    /// 1970. `None` when this node has not heard a majority lately, as followers usually have not.
+    pub fn time_of_day(&self) -> Option<u64> {
+        let own = (self.shared.options.node, unix_ms().max(0) as u64);
+        let members = lock(&self.shared.members);
+        lock(&self.shared.clocks).reached(&members.membership, own, now())
     }
 
     /// Waits until something was applied, or the role, term or leader has changed, since the last
@@ -357,6 +370,15 @@ impl<M: Machine> Replica<M> {
     /// reached yet.
     pub fn common_level(&self) -> u32 {
         self.shared.common_level()
+    }
+
+    /// The same for the members that were reached since this one started. For a leader those are a
+    /// majority.
+    pub fn reached_level(&self) -> u32 {
+        let members = lock(&self.shared.members).membership.members();
+        let levels = lock(&self.shared.levels);
+        let reached = members.iter().filter_map(|node| levels.get(node).copied());
+        reached.fold(self.shared.options.level, u32::min)
     }
 
     /// Where a member is reached, if this one knows it.

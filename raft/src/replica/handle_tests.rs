@@ -56,7 +56,7 @@ fn append(entries: impl IntoIterator<Item = Body>) -> Bytes {
         commit: 0,
         entries: entries.collect(),
     };
-    encode_mail(&[append], None, PROTOCOL.1)
+    encode_mail(&[append], None, None, PROTOCOL.1)
 }
 
 /// Sends mail until no more is accepted. Returns how many were.

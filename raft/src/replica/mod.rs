@@ -33,6 +33,7 @@ mod status;
 #[cfg(test)]
 mod test_fixtures;
 mod throttle;
+mod time_of_day;
 mod trace;
 mod transfer;
 pub mod unsafe_recovery;

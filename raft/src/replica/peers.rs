@@ -141,9 +141,9 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer) {
     let theirs = peer.mail.peer_protocol().unwrap_or(PROTOCOL);
     let spoken = common_protocol(shared.options.protocol, theirs).unwrap_or(PROTOCOL.0);
     let short = shared.short_disk(now());
-    let queued = peer
-        .mail
-        .mail(CHANNEL, encode_mail(&messages, short, spoken));
+    let unix_ms = u64::try_from(world::clock::unix_ms()).ok();
+    let mail = encode_mail(&messages, short, unix_ms, spoken);
+    let queued = peer.mail.mail(CHANNEL, mail);
     observe(
         shared.site,
         "send",

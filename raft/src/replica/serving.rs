@@ -11,8 +11,9 @@ use raft_protocol::Message;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
-use world::clock::timeout;
+use world::clock::{now, timeout};
 use world::net::{BoxFuture, Hello, Service};
+use world::sync::lock;
 
 /// Serves this replica alone on a port. A server that also has clients implements [`Service`]
 /// itself, and forwards to this one what arrives on [`CHANNEL`](super::CHANNEL).
@@ -59,7 +60,14 @@ impl<M: Machine> Replica<M> {
             return;
         };
         match decode_mail(&body, shared.options.protocol.1) {
-            Ok(Mail { messages, short }) => {
+            Ok(Mail {
+                messages,
+                short,
+                unix_ms,
+            }) => {
+                if let Some(unix_ms) = unix_ms {
+                    lock(&shared.clocks).report(peer.node, unix_ms, now());
+                }
                 shared.space.peer_reports(peer.node, short);
                 // Messages may take more memory than their encoding.
                 let bytes: usize = messages.iter().map(Message::size).sum();

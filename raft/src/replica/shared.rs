@@ -217,6 +217,8 @@ pub(super) struct Shared {
     pub(super) time_ms: AtomicU64,
     /// Of a leader: the log time when it became one, and the time of the clock then.
     pub(super) lead_time: Mutex<(u64, Instant)>,
+    /// The other members' times of day.
+    pub(super) clocks: Mutex<super::time_of_day::Clocks>,
     /// Why this node may not vote, apart from damage to its log.
     pub(super) not_voting_reason: Mutex<Option<String>>,
     /// When a follower last answered while a snapshot was sent to it.
@@ -298,6 +300,7 @@ impl Shared {
             slowed: AtomicBool::new(false),
             time_ms: AtomicU64::new(stamp.time_ms),
             lead_time: Mutex::new((0, now())),
+            clocks: Mutex::default(),
             not_voting_reason: Mutex::new(None),
             receiver_heard: Mutex::new(None),
             refusals: Mutex::default(),

@@ -21,7 +21,8 @@ use std::sync::Arc;
 /// A reader of the first form cannot skip a message of an unknown kind, and so drops the mail. In
 /// the second form it skips just that message. This is used to report a short disk: the second form
 /// may begin with an item of kind [`SHORT`] or [`FULL`] and the number of free bytes, which older
-/// builds skip. (Builds that know only [`FULL`] refuse writes when they see it.)
+/// builds skip. (Builds that know only [`FULL`] refuse writes when they see it.) An item of kind
+/// [`CLOCK`] has the sender's time of day.
 const MAIL_V1: u8 = 0;
 const MAIL_V2: u8 = 1;
 /// The sender's disk is nearly full. This is in the place of a message's kind; the kinds of
@@ -29,6 +30,8 @@ const MAIL_V2: u8 = 1;
 const FULL: u8 = 127;
 /// The sender's disk is short.
 const SHORT: u8 = 126;
+/// The sender's time of day, milliseconds since 1970.
+const CLOCK: u8 = 125;
 /// The first protocol version with the second form.
 const LENGTHS: u16 = 2;
 
@@ -39,6 +42,8 @@ pub(super) struct Mail {
     pub(super) messages: Vec<Message>,
     /// The free bytes of the sender's disk, if that is short.
     pub(super) short: Option<u64>,
+    /// The sender's time of day, milliseconds since 1970.
+    pub(super) unix_ms: Option<u64>,
 }
 
 /// The state of a disk that is short.
@@ -51,17 +56,25 @@ pub(super) struct ShortDisk {
 }
 
 /// Encodes consensus messages for a peer. `protocol` is the version used with it. `short` describes
-/// the sender's disk if that is short; version 1 cannot express it.
-pub(super) fn encode_mail(messages: &[Message], short: Option<ShortDisk>, protocol: u16) -> Bytes {
+/// the sender's disk if that is short, and `unix_ms` is its time of day. Version 1 has neither.
+pub(super) fn encode_mail(
+    messages: &[Message],
+    short: Option<ShortDisk>,
+    unix_ms: Option<u64>,
+    protocol: u16,
+) -> Bytes {
     if protocol < LENGTHS {
         let body = postcard::to_extend(messages, vec![MAIL_V1]);
         return body.expect("messages are plain data").into();
     }
-    let mut body = Vec::with_capacity(1 + messages.iter().map(Message::size).sum::<usize>());
+    let mut body = Vec::with_capacity(16 + messages.iter().map(Message::size).sum::<usize>());
     body.push(MAIL_V2);
     if let Some(ShortDisk { free, full }) = short {
         let kind = if full { FULL } else { SHORT };
         with_length(&mut body, &(kind, free));
+    }
+    if let Some(unix_ms) = unix_ms {
+        with_length(&mut body, &(CLOCK, unix_ms));
     }
     for message in messages {
         with_length(&mut body, message);
@@ -83,7 +96,7 @@ pub(super) fn decode_mail(body: &[u8], protocol: u16) -> Result<Mail, String> {
     match body.split_first() {
         Some((&MAIL_V1, rest)) => Ok(Mail {
             messages: decode(rest)?,
-            short: None,
+            ..Mail::default()
         }),
         Some((&MAIL_V2, mut rest)) if protocol >= LENGTHS => {
             let mut mail = Mail::default();
@@ -96,6 +109,9 @@ pub(super) fn decode_mail(body: &[u8], protocol: u16) -> Result<Mail, String> {
                     Ok(message) => mail.messages.push(message),
                     Err(_) if matches!(message.first(), Some(&(FULL | SHORT))) => {
                         mail.short = decode::<(u8, u64)>(message).ok().map(|(_, free)| free);
+                    }
+                    Err(_) if message.first() == Some(&CLOCK) => {
+                        mail.unix_ms = decode::<(u8, u64)>(message).ok().map(|(_, ms)| ms);
                     }
                     Err(_) => world::mark!("mail: a message of an unknown kind is left out"),
                 }
@@ -262,7 +278,7 @@ mod tests {
     fn mail_of(messages: Vec<Message>) -> Mail {
         Mail {
             messages,
-            short: None,
+            ..Mail::default()
         }
     }
 
@@ -271,20 +287,30 @@ mod tests {
     fn a_short_disk_is_reported_before_the_messages() {
         for (full, kind) in [(true, 127), (false, 126)] {
             let disk = Some(ShortDisk { free: 300, full });
-            let mail = encode_mail(&votes(), disk, 2);
+            let mail = encode_mail(&votes(), disk, None, 2);
             let front = [1, 3, 0, 0, 0, kind, 0xac, 2];
             assert_eq!(mail[..8], front);
             assert!(decode::<Message>(&front[5..]).is_err());
             let short = Mail {
                 messages: votes(),
                 short: Some(300),
+                unix_ms: None,
             };
             assert_eq!(decode_mail(&mail, 2), Ok(short));
             assert_eq!(
-                encode_mail(&votes(), disk, 1),
-                encode_mail(&votes(), None, 1)
+                encode_mail(&votes(), disk, None, 1),
+                encode_mail(&votes(), None, None, 1)
             );
         }
+    }
+
+    #[test]
+    fn the_time_of_day_is_an_item_that_older_builds_skip() {
+        let mail = encode_mail(&votes(), None, Some(300), 2);
+        assert_eq!(mail[..8], [1, 3, 0, 0, 0, 125, 0xac, 2]);
+        assert!(decode::<Message>(&mail[5..8]).is_err());
+        let read = decode_mail(&mail, 2).expect("its own mail");
+        assert_eq!((read.messages, read.unix_ms), (votes(), Some(300)));
     }
 
     /// Mail of each protocol version keeps its bytes and stays readable.
@@ -292,8 +318,8 @@ mod tests {
     fn golden_mail() {
         let first = [0, 2, 3, 0xac, 2, 1, 3, 5, 1];
         let second = [1, 4, 0, 0, 0, 3, 0xac, 2, 1, 3, 0, 0, 0, 3, 5, 1];
-        assert_eq!(encode_mail(&votes(), None, 1)[..], first);
-        assert_eq!(encode_mail(&votes(), None, 2)[..], second);
+        assert_eq!(encode_mail(&votes(), None, None, 1)[..], first);
+        assert_eq!(encode_mail(&votes(), None, None, 2)[..], second);
         assert_eq!(decode_mail(&first, 2), Ok(mail_of(votes())));
         assert_eq!(decode_mail(&second, 2), Ok(mail_of(votes())));
         assert_eq!(decode_mail(&first, 1), Ok(mail_of(votes())));
@@ -304,9 +330,9 @@ mod tests {
     #[test]
     fn one_unknown_message_leaves_the_others() {
         let mixed = [
-            &encode_mail(&votes()[..1], None, 2)[..],
+            &encode_mail(&votes()[..1], None, None, 2)[..],
             &[3, 0, 0, 0, 200, 1, 7],
-            &encode_mail(&votes()[1..], None, 2)[1..],
+            &encode_mail(&votes()[1..], None, None, 2)[1..],
         ];
         assert_eq!(decode_mail(&mixed.concat(), 2), Ok(mail_of(votes())));
     }
@@ -323,7 +349,7 @@ mod tests {
         for body in bad {
             assert!(decode_mail(body, 2).is_err(), "{body:?}");
         }
-        let all = encode_mail(&votes(), None, 2);
+        let all = encode_mail(&votes(), None, None, 2);
         let whole = [1, 9, all.len()];
         for cut in 0..all.len() {
             assert_eq!(

@@ -1,4 +1,4 @@
-//! Monotonic time. Holdfast uses wall-clock time nowhere.
+//! Monotonic time, and the time of day for keys that expire at one.
 //!
 //! In simulation every node has its own clock, which the harness can speed up, slow down or make
 //! jump (`clock::inject`). Servers measure and wait through this module only, so that a node with a
@@ -14,15 +14,24 @@ mod sim;
 #[cfg(madsim)]
 pub use sim::{Instant, Sleep, inject, sleep, sleep_until, timeout};
 
-/// The time of day, in milliseconds since 1970. It may jump. Nothing that servers promise depends
-/// on it: clients ask for it, or name a moment by it.
+/// The time of day, in milliseconds since 1970. It may jump. Nothing depends on it but keys for
+/// which a client has named a time of day.
 #[allow(
     clippy::disallowed_methods,
     reason = "the only place that reads the time of day"
 )]
 pub fn unix_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as i64)
+    since.map_or(0, |since| since.as_millis() as i64) + ahead_ms()
+}
+
+#[cfg(madsim)]
+use sim::ahead_ms;
+
+/// By how much a fault has put the time of day ahead.
+#[cfg(not(madsim))]
+fn ahead_ms() -> i64 {
+    0
 }
 
 /// The current time of this node's clock.

@@ -65,6 +65,18 @@ thread_local! {
     /// Whether any node's clock differs from the simulation's. Few runs change one; the others skip
     /// the lookup.
     static ANY: Cell<bool> = const { Cell::new(false) };
+    /// By how many milliseconds the time of day of a node is ahead, if it is wrong.
+    static AHEAD: RefCell<BTreeMap<NodeId, i64>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// By how many milliseconds the time of day of the current node is ahead.
+pub(super) fn ahead_ms() -> i64 {
+    AHEAD.with_borrow(|ahead| {
+        if ahead.is_empty() || Handle::try_current().is_err() {
+            return 0;
+        }
+        ahead.get(&madsim::plugin::node()).copied().unwrap_or(0)
+    })
 }
 
 /// The clock of the current node, if the harness has changed it.
@@ -77,7 +89,7 @@ fn own() -> Option<Clock> {
 
 /// Clock faults, for the harness.
 pub mod inject {
-    use super::{ANY, CLOCKS, Clock, MILLION};
+    use super::{AHEAD, ANY, CLOCKS, Clock, MILLION};
     use madsim::task::NodeId;
     use std::time::Duration;
 
@@ -108,9 +120,16 @@ pub mod inject {
         change(node, |clock| clock.shown += by);
     }
 
+    /// Sets the node's time of day ahead of the true one by `ms` (negative: behind). Its monotonic
+    /// clock is not affected.
+    pub fn set_time_of_day(node: NodeId, ms: i64) {
+        AHEAD.with_borrow_mut(|ahead| ahead.insert(node, ms));
+    }
+
     /// Resets all clocks to the simulation's time. To be called at the start of a run.
     pub fn clear() {
         CLOCKS.with(|c| c.borrow_mut().clear());
+        AHEAD.take();
         ANY.set(false);
     }
 }
