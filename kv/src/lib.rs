@@ -51,7 +51,9 @@
 //!
 //! **Expiry goes by log time**, the time that the leader stamps into each entry. It continues
 //! across leaders and never goes back. A key disappears for all readers and writers at one position
-//! of the log, whatever the members' clocks say. Its rows are deleted later, in bounded steps.
+//! of the log, whatever the members' clocks say. Its rows are deleted later, in bounded steps. A
+//! key that was given a time of day also ends at the first entry whose time of day, that of a
+//! majority's clocks, has reached it.
 //!
 //! # The life of a shard on the move
 //!

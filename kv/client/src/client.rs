@@ -5,9 +5,11 @@
 mod keys;
 mod lifetime;
 mod read;
+mod shards;
 
 pub use keys::Keys;
 pub use lifetime::{PutOptions, TimeToLive};
+pub use shards::ShardSize;
 
 use crate::answer::RouteError;
 use crate::api::{MAX_VALUE, Op, Outcome};

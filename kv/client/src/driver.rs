@@ -3,6 +3,7 @@
 
 use crate::answer::{Answer, RouteError};
 use crate::api::{Op, Request};
+use crate::older::Encoded;
 use crate::router::{self, Route, Router};
 use crate::stream::{Attempt, Sending, Step, Stream};
 use crate::write_handle::Pending;
@@ -15,7 +16,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use world::clock::{Instant, now};
-use world::codec::encode;
 use world::net::BoxFuture;
 use world::sync::lock;
 
@@ -219,11 +219,11 @@ impl Task {
     /// Queues a call. New calls are polled in the order in which they were queued, so they enter
     /// the connection in that order.
     fn call(&mut self, call: Call, route: Route, request: &Request) {
-        let body = encode(request);
+        let request = Encoded::new(request);
         let router = self.router.clone();
         let failures = self.stream.failures();
         self.calls.push(Box::pin(async move {
-            let answer = Answer::of(router.call(&route, body, failures).await);
+            let answer = router.ask(&route, request, failures).await;
             (call, route, answer)
         }));
     }

@@ -123,6 +123,8 @@ mod client;
 mod driver;
 mod error;
 mod limits;
+#[doc(hidden)]
+pub mod older;
 mod router;
 pub mod slot;
 #[doc(hidden)]
@@ -133,6 +135,7 @@ mod writers;
 
 pub use api::{Op, Outcome};
 pub use client::{
-    Client, ClientBuilder, CompareAndSet, Current, DEFAULT_TIMEOUT, Keys, PutOptions, TimeToLive,
+    Client, ClientBuilder, CompareAndSet, Current, DEFAULT_TIMEOUT, Keys, PutOptions, ShardSize,
+    TimeToLive,
 };
 pub use error::{BuildError, ReadError, WriteError};

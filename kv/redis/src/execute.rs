@@ -1,29 +1,15 @@
 //! What each command does to a keyspace. Total: whatever the keys hold, there is a reply.
 
-use crate::hyperloglog::Registers;
+use crate::expiry::{self, Over, deadline};
 use crate::limits::{range, too_long};
 use crate::number::{self, Float};
-use crate::op::{Condition, ExpireCondition, Lifetime, Op, Read, SetReply, Write};
-use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, Stat, bits, dump, lcs};
+use crate::op::{Condition, Lifetime, Op, Read, SetReply, Write};
+use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, Stat, bits, dump, hyperloglog, lcs};
 use bytes::Bytes;
 
 const NOT_AN_INTEGER: &str = "value is not an integer or out of range";
-
-/// The deadline of a key from now on; `Err`: it is over already.
-fn deadline<K: Keyspace>(
-    db: &K,
-    lifetime: Lifetime,
-    before: Option<Stat>,
-) -> Result<Option<u64>, ()> {
-    match lifetime {
-        Lifetime::Unlimited => Ok(None),
-        Lifetime::Keep => Ok(before.and_then(|stat| stat.deadline)),
-        Lifetime::Limited(ms) => match u64::try_from(ms) {
-            Ok(ms) if ms > 0 => Ok(Some(db.now_ms().saturating_add(ms))),
-            _ => Err(()),
-        },
-    }
-}
+/// The store carries out such a command itself.
+const OF_A_SHARD: &str = "a command on a whole shard cannot be combined with others";
 
 /// Sets a key, or deletes it when its time is over.
 fn store<K: KeyspaceMut>(
@@ -33,9 +19,9 @@ fn store<K: KeyspaceMut>(
     lifetime: Lifetime,
     before: Option<Stat>,
 ) -> Result<(), K::Error> {
-    match deadline(db, lifetime, before) {
+    match deadline(db.now(), lifetime, before) {
         Ok(deadline) => db.set(key, value, deadline),
-        Err(()) => db.delete(key).map(drop),
+        Err(Over) => db.delete(key).map(drop),
     }
 }
 
@@ -111,10 +97,10 @@ impl Write {
                     return Ok(Reply::Null);
                 };
                 let value = db.read(key, 0..stat.len)?;
-                match deadline(db, *lifetime, Some(stat)) {
+                match deadline(db.now(), *lifetime, Some(stat)) {
                     Ok(deadline) if deadline != stat.deadline => db.set_deadline(key, deadline)?,
                     Ok(_) => {}
-                    Err(()) => drop(db.delete(key)?),
+                    Err(Over) => drop(db.delete(key)?),
                 }
                 Reply::Bulk(value)
             }
@@ -146,7 +132,15 @@ impl Write {
                 key,
                 remaining_ms,
                 condition,
-            } => expire(db, key, *remaining_ms, *condition)?,
+            } => expiry::expire(db, key, *remaining_ms, None, *condition)?,
+            Write::ExpireAt {
+                key,
+                unix_ms,
+                condition,
+            } => {
+                let remaining_ms = unix_ms.saturating_sub(db.now().unix_ms as i64);
+                expiry::expire(db, key, remaining_ms, Some(*unix_ms), *condition)?
+            }
             Write::Persist(key) => {
                 let limited = db.stat(key)?.is_some_and(|stat| stat.deadline.is_some());
                 if limited {
@@ -172,29 +166,9 @@ impl Write {
             Write::SetBit(key, offset, bit) => bits::set(db, key, *offset, *bit)?,
             Write::BitOp(operation, to, from) => bits::combine(db, *operation, to, from)?,
             Write::BitField(key, operations) => bits::fields(db, key, operations)?,
-            Write::PfAdd(key, elements) => {
-                let before = db.get(key)?;
-                let exists = before.is_some();
-                let Some(mut registers) = Registers::read(before) else {
-                    return Ok(Registers::wrong_type());
-                };
-                // Not `any`: every element counts.
-                let changed = elements
-                    .iter()
-                    .fold(false, |changed, e| registers.add(e) | changed);
-                if changed || !exists {
-                    let bytes = registers.to_bytes();
-                    db.write(key, 0, &bytes)?;
-                }
-                Reply::Integer(i64::from(changed || !exists))
-            }
-            Write::PfMerge(to, from) => {
-                let Some(registers) = merged(db, std::iter::once(to).chain(from))? else {
-                    return Ok(Registers::wrong_type());
-                };
-                db.write(to, 0, &registers.to_bytes())?;
-                Reply::ok()
-            }
+            Write::PfAdd(key, elements) => hyperloglog::add(db, key, elements)?,
+            Write::PfMerge(to, from) => hyperloglog::merge(db, to, from)?,
+            Write::Flush => Reply::error(OF_A_SHARD),
         })
     }
 }
@@ -231,18 +205,8 @@ impl Read {
                 }
                 .into(),
             ),
-            Read::Remaining { key, seconds } => match remaining(db, key)? {
-                Err(reply) => reply,
-                Ok(ms) if *seconds => Reply::Integer((ms + 500) / 1000),
-                Ok(ms) => Reply::Integer(ms),
-            },
-            Read::Deadline { key, seconds } => match remaining(db, key)? {
-                Err(reply) => reply,
-                Ok(remaining_ms) => Reply::Moment {
-                    remaining_ms,
-                    seconds: *seconds,
-                },
-            },
+            Read::Remaining { key, seconds } => expiry::remaining(db, key, *seconds)?,
+            Read::Deadline { key, seconds } => expiry::moment(db, key, *seconds)?,
             Read::GetVersion(key) => match db.stat(key)? {
                 Some(stat) => Reply::Array(vec![
                     Reply::Bulk(db.read(key, 0..stat.len)?),
@@ -255,10 +219,7 @@ impl Read {
             Read::BitCount(key, span) => bits::count(db, key, *span)?,
             Read::BitPosition(key, bit, span) => bits::position(db, key, *bit, *span)?,
             Read::BitField(key, fields) => bits::read_fields(db, key, fields)?,
-            Read::PfCount(keys) => match merged(db, keys.iter())? {
-                Some(registers) => Reply::Integer(registers.count() as i64),
-                None => Registers::wrong_type(),
-            },
+            Read::PfCount(keys) => hyperloglog::count(db, keys)?,
             Read::CommonSubsequence { keys, options } => {
                 let (one, other) = (db.get(&keys.0)?, db.get(&keys.1)?);
                 lcs::reply(
@@ -284,14 +245,18 @@ impl Read {
                 Some(_) => Reply::Error(error.clone()),
                 None => absent.map_or(Reply::Null, Reply::Integer),
             },
-            Read::Versions(keys) => {
+            Read::Versions(keys) | Read::Watch(keys) => {
                 let mut versions = Vec::with_capacity(keys.len());
                 for key in keys {
-                    let version = db.stat(key)?.map(|stat| stat.version as i64);
-                    versions.push(version.map_or(Reply::Null, Reply::Integer));
+                    let version = match db.stat(key)? {
+                        None if matches!(self, Read::Watch(_)) => db.absence(key)?,
+                        stat => stat.map(|stat| stat.version),
+                    };
+                    versions.push(version.map_or(Reply::Null, |v| Reply::Integer(v as i64)));
                 }
                 Reply::Array(versions)
             }
+            Read::Sizes => Reply::error(OF_A_SHARD),
             Read::Memory(key) => match db.stat(key)? {
                 Some(stat) => Reply::count(key.len() + stat.len + KEY_BYTES),
                 None => Reply::Null,
@@ -302,19 +267,6 @@ impl Read {
 
 /// Bytes that the store keeps of a key besides itself and its value, about.
 const KEY_BYTES: usize = 64;
-
-/// Milliseconds that a key has left; `Err`: the reply for one without a deadline, or without
-/// existence.
-fn remaining<K: Keyspace>(db: &mut K, key: &Bytes) -> Result<Result<i64, Reply>, K::Error> {
-    Ok(match db.stat(key)? {
-        None => Err(Reply::Integer(-2)),
-        Some(Stat { deadline: None, .. }) => Err(Reply::Integer(-1)),
-        Some(Stat {
-            deadline: Some(deadline),
-            ..
-        }) => Ok(deadline.saturating_sub(db.now_ms()) as i64),
-    })
-}
 
 fn set<K: KeyspaceMut>(
     db: &mut K,
@@ -434,46 +386,4 @@ fn rename<K: KeyspaceMut>(
     db.delete(from)?;
     db.set(to, value, stat.deadline)?;
     Ok(done)
-}
-
-fn expire<K: KeyspaceMut>(
-    db: &mut K,
-    key: &Bytes,
-    remaining_ms: i64,
-    condition: ExpireCondition,
-) -> Result<Reply, K::Error> {
-    let Some(stat) = db.stat(key)? else {
-        return Ok(Reply::Integer(0));
-    };
-    let now = db.now_ms() as i64;
-    let new = now.saturating_add(remaining_ms);
-    let old = stat.deadline.map(|deadline| deadline as i64);
-    let refused = (condition.absent && old.is_some())
-        || (condition.present && old.is_none())
-        || (condition.later && old.is_none_or(|old| new <= old))
-        || (condition.earlier && old.is_some_and(|old| new >= old));
-    if refused {
-        return Ok(Reply::Integer(0));
-    }
-    if new <= now {
-        db.delete(key)?;
-    } else {
-        db.set_deadline(key, Some(new as u64))?;
-    }
-    Ok(Reply::Integer(1))
-}
-
-/// The union of the sets counted under some keys; `None`: one of them holds something else.
-fn merged<'a, K: Keyspace>(
-    db: &mut K,
-    keys: impl Iterator<Item = &'a Bytes>,
-) -> Result<Option<Registers>, K::Error> {
-    let mut union = Registers::default();
-    for key in keys {
-        match Registers::read(db.get(key)?) {
-            Some(registers) => union.merge(&registers),
-            None => return Ok(None),
-        }
-    }
-    Ok(Some(union))
 }

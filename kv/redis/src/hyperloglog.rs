@@ -10,8 +10,12 @@
 //! A set is sparse while its runs take up to 3 000 bytes and no register is above 32, and dense
 //! from then on. The highest bit of the count says that it is not up to date: it is never stored
 //! here, since counting changes nothing.
+//!
+//! At feature level 2 a new value is written over the old one. Runs that join make a sparse value
+//! shorter, and the end of the old one stays behind it. Such a *remnant* is recognised, and ignored
+//! by everything but the writes of that level.
 
-use crate::Reply;
+use crate::{Keyspace, KeyspaceMut, Reply};
 use bytes::Bytes;
 
 /// Number of registers.
@@ -25,6 +29,87 @@ const MAX_SPARSE: usize = 3000;
 const MAX_SPARSE_REGISTER: u8 = 32;
 /// Bytes of a dense value.
 const DENSE: usize = HEADER + REGISTERS * 6 / 8;
+
+/// The header of the sparse values that are written here.
+const SPARSE_HEADER: &[u8; HEADER] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80";
+
+/// `PFADD`.
+pub(crate) fn add<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    elements: &[Bytes],
+) -> Result<Reply, K::Error> {
+    let before = db.get(key)?;
+    let exists = before.is_some();
+    let mut registers = match Registers::at_level(before, db.level()) {
+        Ok(registers) => registers,
+        Err(error) => return Ok(error),
+    };
+    // Not `any`: every element counts.
+    let changed = elements
+        .iter()
+        .fold(!exists, |changed, e| registers.add(e) | changed);
+    if changed {
+        store(db, key, &registers)?;
+    }
+    Ok(Reply::Integer(i64::from(changed)))
+}
+
+/// `PFMERGE`.
+pub(crate) fn merge<K: KeyspaceMut>(
+    db: &mut K,
+    to: &Bytes,
+    from: &[Bytes],
+) -> Result<Reply, K::Error> {
+    match union(db, std::iter::once(to).chain(from))? {
+        Ok(registers) => store(db, to, &registers).map(|()| Reply::ok()),
+        Err(error) => Ok(error),
+    }
+}
+
+/// `PFCOUNT`.
+pub(crate) fn count<K: Keyspace>(db: &mut K, keys: &[Bytes]) -> Result<Reply, K::Error> {
+    let count = |registers: Registers| Reply::Integer(registers.count() as i64);
+    Ok(union(db, keys.iter())?.map_or_else(|error| error, count))
+}
+
+/// The union of the sets under some keys, or the error if one of them holds something else.
+fn union<'a, K: Keyspace>(
+    db: &mut K,
+    keys: impl Iterator<Item = &'a Bytes>,
+) -> Result<Result<Registers, Reply>, K::Error> {
+    let mut union = Registers::default();
+    for key in keys {
+        match Registers::at_level(db.get(key)?, db.level()) {
+            Ok(registers) => union.merge(&registers),
+            Err(error) => return Ok(Err(error)),
+        }
+    }
+    Ok(Ok(union))
+}
+
+/// Replaces the value of a key, which keeps its deadline.
+fn store<K: KeyspaceMut>(db: &mut K, key: &Bytes, registers: &Registers) -> Result<(), K::Error> {
+    if db.level() < 3 {
+        return db.write(key, 0, &registers.to_bytes());
+    }
+    let deadline = db.stat(key)?.and_then(|stat| stat.deadline);
+    db.set(key, registers.to_bytes(), deadline)
+}
+
+/// Takes the first run off a sparse value: its length, and the value of its registers.
+fn next_run(bytes: &mut &[u8]) -> Option<(usize, u8)> {
+    let first = *bytes.split_off_first()?;
+    let (more, register) = match first >> 6 {
+        0 => (usize::from(first), 0),
+        1 => {
+            let low = *bytes.split_off_first()?;
+            (usize::from(u16::from_be_bytes([first & 0x3f, low])), 0)
+        }
+        _ => (usize::from(first & 3), (first >> 2 & 0x1f) + 1),
+    };
+    Some((more + 1, register))
+}
 
 /// The state of a set: for each register the longest run of zeros met, plus one.
 #[derive(Clone, PartialEq, Eq)]
@@ -53,44 +138,70 @@ impl std::fmt::Debug for Registers {
 impl Registers {
     /// What a value says; an absent one is the empty set. `None`: it is something else.
     pub fn read(value: Option<Bytes>) -> Option<Registers> {
-        let mut registers = Registers::default();
-        let Some(value) = value else {
-            return Some(registers);
-        };
-        let (header, rest) = value.split_at_checked(HEADER)?;
-        match (&header[..4], header[4]) {
-            (b"HYLL", 0) if value.len() == DENSE => {
-                registers.dense = true;
-                for (at, register) in registers.runs.iter_mut().enumerate() {
-                    let (byte, bit) = (at * 6 / 8, at * 6 % 8);
-                    let next = rest.get(byte + 1).copied().unwrap_or(0);
-                    *register = (u16::from_le_bytes([rest[byte], next]) >> bit) as u8 & 0x3f;
-                }
-            }
-            (b"HYLL", 1) => registers.read_sparse(rest)?,
-            _ => return None,
-        }
-        Some(registers)
+        Registers::at_level(value, crate::level::NEWEST).ok()
     }
 
-    fn read_sparse(&mut self, mut runs: &[u8]) -> Option<()> {
-        let mut at = 0;
-        while let Some((first, rest)) = runs.split_first() {
-            let (len, register, rest) = match first >> 6 {
-                0 => (usize::from(first & 0x3f) + 1, 0, rest),
-                1 => {
-                    let (low, rest) = rest.split_first()?;
-                    (usize::from(first & 0x3f) << 8 | usize::from(*low), 0, rest)
+    /// The same at a feature level, with the error that a command replies.
+    fn at_level(value: Option<Bytes>, level: u32) -> Result<Registers, Reply> {
+        let wrong_type =
+            || Reply::Error("WRONGTYPE Key is not a valid HyperLogLog string value.".into());
+        let mut registers = Registers::default();
+        let Some(value) = value else {
+            return Ok(registers);
+        };
+        let (header, rest) = value.split_at_checked(HEADER).ok_or_else(wrong_type)?;
+        match (&header[..4], header[4]) {
+            (b"HYLL", 0) if value.len() == DENSE => registers.read_dense(rest),
+            (b"HYLL", 1) => match registers.read_sparse(rest) {
+                Some([]) => {}
+                _ if level < 3 => return Err(wrong_type()),
+                Some(rest) if header == SPARSE_HEADER && registers.has_remnant(rest) => {}
+                _ => {
+                    let error = "INVALIDOBJ Corrupted HLL object detected";
+                    return Err(Reply::Error(error.into()));
                 }
-                _ => (usize::from(first & 3) + 1, (first >> 2 & 0x1f) + 1, rest),
-            };
-            // The longer run of zeros has one more than it says, too.
-            let len = if first >> 6 == 1 { len + 1 } else { len };
+            },
+            _ => return Err(wrong_type()),
+        }
+        Ok(registers)
+    }
+
+    fn read_dense(&mut self, bytes: &[u8]) {
+        self.dense = true;
+        for (at, register) in self.runs.iter_mut().enumerate() {
+            let (byte, bit) = (at * 6 / 8, at * 6 % 8);
+            let next = bytes.get(byte + 1).copied().unwrap_or(0);
+            *register = (u16::from_le_bytes([bytes[byte], next]) >> bit) as u8 & 0x3f;
+        }
+    }
+
+    /// Reads runs up to the last register, and returns the bytes behind them.
+    fn read_sparse<'a>(&mut self, mut bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let mut at = 0;
+        while at < REGISTERS {
+            let (len, register) = next_run(&mut bytes)?;
             self.runs.get_mut(at..at + len)?.fill(register);
             at += len;
-            runs = rest;
         }
-        (at == REGISTERS).then_some(())
+        Some(bytes)
+    }
+
+    /// Whether these bytes can be the end of an earlier value of this set: runs up to the last
+    /// register, none of them higher than now. They may begin in the middle of a run of two bytes.
+    fn has_remnant(&self, rest: &[u8]) -> bool {
+        [rest, &rest[1..]].into_iter().any(|mut bytes| {
+            let mut earlier = Vec::new();
+            while !bytes.is_empty() {
+                match next_run(&mut bytes) {
+                    Some((len, register)) if earlier.len() + len <= REGISTERS => {
+                        earlier.resize(earlier.len() + len, register);
+                    }
+                    _ => return false,
+                }
+            }
+            let now = &self.runs[REGISTERS - earlier.len()..];
+            earlier.iter().zip(now).all(|(earlier, now)| earlier <= now)
+        })
     }
 
     /// The bytes of the value.
@@ -122,9 +233,7 @@ impl Registers {
         {
             return None;
         }
-        let mut value = vec![0; HEADER];
-        value[..5].copy_from_slice(b"HYLL\x01");
-        value[HEADER - 1] = 0x80;
+        let mut value = SPARSE_HEADER.to_vec();
         for run in self.runs.chunk_by(|one, next| one == next) {
             match (run[0], run.len()) {
                 (0, len @ 0..=64) => value.push(len as u8 - 1),
@@ -175,10 +284,6 @@ impl Registers {
         }
         z += m * sigma(f64::from(histogram[0]) / m);
         (0.721_347_520_444_481_7 * m * m / z).round() as u64
-    }
-
-    pub(crate) fn wrong_type() -> Reply {
-        Reply::Error("WRONGTYPE Key is not a valid HyperLogLog string value.".into())
     }
 }
 
@@ -257,5 +362,32 @@ mod tests {
         assert!((98_000..102_000).contains(&count), "{count}");
         assert_eq!(Registers::default().count(), 0);
         assert_eq!(Registers::read(Some(Bytes::from_static(b"hello"))), None);
+    }
+
+    /// A counter gets one to three visitors at a time, and each value is written over the last.
+    #[test]
+    fn every_remnant_is_ignored_and_other_bytes_are_damage() {
+        let mut remnants = 0;
+        for seed in 0..3u32 {
+            let mut registers = Registers::default();
+            let mut before = registers.to_bytes();
+            for visitor in 0..1500u32 {
+                registers.add(format!("{seed}:{visitor}").as_bytes());
+                if visitor % (seed + 1) != 0 {
+                    continue;
+                }
+                let now = registers.to_bytes();
+                if now.len() < before.len() {
+                    remnants += 1;
+                    let stored = Bytes::from([&now, &before[now.len()..]].concat());
+                    assert!(Registers::at_level(Some(stored.clone()), 2).is_err());
+                    assert_eq!(Registers::read(Some(stored)), Some(registers.clone()));
+                }
+                before = now;
+            }
+            let appended = [&before[..], b"hello"].concat();
+            assert_eq!(Registers::read(Some(appended.into())), None);
+        }
+        assert!(remnants >= 3, "{remnants}");
     }
 }

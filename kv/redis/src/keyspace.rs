@@ -4,13 +4,49 @@
 use bytes::Bytes;
 use std::ops::Range;
 
+/// When a key expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deadline {
+    /// Log time, milliseconds.
+    pub log_ms: u64,
+    /// The time of day that was asked for, if one was: milliseconds since 1970. The key expires at
+    /// whichever of the two comes first.
+    pub unix_ms: Option<u64>,
+}
+
+impl Deadline {
+    /// A deadline in log time alone.
+    pub fn at(log_ms: u64) -> Deadline {
+        Deadline {
+            log_ms,
+            unix_ms: None,
+        }
+    }
+
+    /// Milliseconds until it has come; 0 from then on.
+    pub fn remaining(self, now: Now) -> u64 {
+        let by_log = self.log_ms.saturating_sub(now.log_ms);
+        let by_day = self.unix_ms.map(|at| at.saturating_sub(now.unix_ms));
+        by_day.map_or(by_log, |by_day| by_day.min(by_log))
+    }
+}
+
+/// The two clocks of a keyspace. Neither goes back.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Now {
+    /// Log time, milliseconds.
+    pub log_ms: u64,
+    /// Time of day, milliseconds since 1970.
+    pub unix_ms: u64,
+}
+
 /// What is known of a key without reading its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stat {
     /// Length of the value, bytes.
     pub len: usize,
-    /// Log time at which the key expires, milliseconds.
-    pub deadline: Option<u64>,
+    /// When the key expires.
+    pub deadline: Option<Deadline>,
     /// Number of its last change. It rises with every change, also when the key was deleted in
     /// between.
     pub version: u64,
@@ -21,11 +57,22 @@ pub trait Keyspace {
     /// A failed disk.
     type Error;
 
-    /// Log time, milliseconds.
-    fn now_ms(&self) -> u64;
+    /// The time at which deadlines are judged.
+    fn now(&self) -> Now;
+
+    /// The feature level whose behaviour commands have. What a command does at a level that was
+    /// released never changes: members of different builds carry it out.
+    fn level(&self) -> u32;
 
     /// A key, if it exists.
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Self::Error>;
+
+    /// Of a key that does not exist: a number from which the store can tell later whether the key
+    /// has existed since. `None`: it cannot.
+    fn absence(&mut self, key: &Bytes) -> Result<Option<u64>, Self::Error> {
+        let _ = key;
+        Ok(None)
+    }
 
     /// A part of the value of a key that exists. The range lies within it.
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, Self::Error>;
@@ -42,14 +89,19 @@ pub trait Keyspace {
 /// Keys, to be changed.
 pub trait KeyspaceMut: Keyspace {
     /// Sets a key, its value and its deadline.
-    fn set(&mut self, key: &Bytes, value: Bytes, deadline: Option<u64>) -> Result<(), Self::Error>;
+    fn set(
+        &mut self,
+        key: &Bytes,
+        value: Bytes,
+        deadline: Option<Deadline>,
+    ) -> Result<(), Self::Error>;
 
     /// Overwrites a part of a value, which grows with zeros up to there when it is shorter. An
     /// absent key counts as empty and has no deadline; one that exists keeps its own.
     fn write(&mut self, key: &Bytes, offset: usize, bytes: &[u8]) -> Result<(), Self::Error>;
 
     /// Changes the deadline of a key that exists.
-    fn set_deadline(&mut self, key: &Bytes, deadline: Option<u64>) -> Result<(), Self::Error>;
+    fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), Self::Error>;
 
     /// Deletes a key; whether it existed.
     fn delete(&mut self, key: &Bytes) -> Result<bool, Self::Error>;

@@ -3,10 +3,12 @@
 pub mod bits;
 pub mod dump;
 mod execute;
+mod expiry;
 pub mod glob;
 pub mod hyperloglog;
 pub mod keyspace;
 pub mod lcs;
+pub mod level;
 mod limits;
 pub mod memory;
 pub mod number;
@@ -16,7 +18,7 @@ pub mod reply;
 pub mod request;
 pub mod table;
 
-pub use keyspace::{Keyspace, KeyspaceMut, Stat};
+pub use keyspace::{Deadline, Keyspace, KeyspaceMut, Now, Stat};
 pub use op::{Op, Read, Write};
 pub use reply::{Protocol, Reply};
 

@@ -1,6 +1,6 @@
 //! A keyspace in memory, for tests: what the store must do, without the store.
 
-use crate::{Keyspace, KeyspaceMut, Stat};
+use crate::{Deadline, Keyspace, KeyspaceMut, Now, Stat, level};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -9,7 +9,7 @@ use std::ops::Range;
 #[derive(Clone, Debug)]
 struct Entry {
     value: Vec<u8>,
-    deadline: Option<u64>,
+    deadline: Option<Deadline>,
     version: u64,
 }
 
@@ -18,6 +18,8 @@ struct Entry {
 pub struct Memory {
     /// Log time, milliseconds.
     pub now_ms: u64,
+    /// Time of day, milliseconds since 1970.
+    pub unix_ms: u64,
     keys: BTreeMap<Bytes, Entry>,
     changes: u64,
 }
@@ -30,11 +32,11 @@ impl Memory {
     }
 
     fn live(&self, key: &Bytes) -> Option<&Entry> {
-        let live = |entry: &&Entry| entry.deadline.is_none_or(|deadline| deadline > self.now_ms);
+        let live = |entry: &&Entry| entry.deadline.is_none_or(|at| at.remaining(self.now()) > 0);
         self.keys.get(key).filter(live)
     }
 
-    fn change(&mut self, key: &Bytes, value: Vec<u8>, deadline: Option<u64>) {
+    fn change(&mut self, key: &Bytes, value: Vec<u8>, deadline: Option<Deadline>) {
         self.changes += 1;
         let entry = Entry {
             value,
@@ -48,8 +50,15 @@ impl Memory {
 impl Keyspace for Memory {
     type Error = Infallible;
 
-    fn now_ms(&self) -> u64 {
-        self.now_ms
+    fn now(&self) -> Now {
+        Now {
+            log_ms: self.now_ms,
+            unix_ms: self.unix_ms,
+        }
+    }
+
+    fn level(&self) -> u32 {
+        level::NEWEST
     }
 
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Infallible> {
@@ -67,7 +76,12 @@ impl Keyspace for Memory {
 }
 
 impl KeyspaceMut for Memory {
-    fn set(&mut self, key: &Bytes, value: Bytes, deadline: Option<u64>) -> Result<(), Infallible> {
+    fn set(
+        &mut self,
+        key: &Bytes,
+        value: Bytes,
+        deadline: Option<Deadline>,
+    ) -> Result<(), Infallible> {
         self.change(key, value.to_vec(), deadline);
         Ok(())
     }
@@ -83,7 +97,7 @@ impl KeyspaceMut for Memory {
         Ok(())
     }
 
-    fn set_deadline(&mut self, key: &Bytes, deadline: Option<u64>) -> Result<(), Infallible> {
+    fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), Infallible> {
         let value = self.live(key).expect("the key exists").value.clone();
         self.change(key, value, deadline);
         Ok(())

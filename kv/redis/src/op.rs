@@ -28,6 +28,8 @@ pub enum Lifetime {
     Keep,
     /// A number of milliseconds of log time. Zero or less: it is deleted at once.
     Limited(i64),
+    /// Until a time of day, in milliseconds since 1970. One that has come: it is deleted at once.
+    Until(i64),
 }
 
 /// What a `SET` returns.
@@ -155,7 +157,7 @@ pub enum Write {
         /// Also if a key has that name.
         replace: bool,
     },
-    /// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`.
+    /// `EXPIRE`, `PEXPIRE`.
     Expire {
         /// The key.
         key: Bytes,
@@ -187,6 +189,17 @@ pub enum Write {
     PfAdd(Bytes, Vec<Bytes>),
     /// `PFMERGE`: the key of the result, the others.
     PfMerge(Bytes, Vec<Bytes>),
+    /// `EXPIREAT`, `PEXPIREAT`.
+    ExpireAt {
+        /// The key.
+        key: Bytes,
+        /// The time of day, milliseconds since 1970.
+        unix_ms: i64,
+        /// When.
+        condition: ExpireCondition,
+    },
+    /// `FLUSHALL` in one shard. It names no key, and is the only operation of its write.
+    Flush,
 }
 
 /// A part of a value, in bytes or in bits, ends included; negative numbers count from its end.
@@ -265,8 +278,13 @@ pub enum Read {
         /// The error when it does.
         error: String,
     },
-    /// `WATCH`: the version of each key, or no value.
+    /// The version of each key, or no value.
     Versions(Vec<Bytes>),
+    /// `WATCH`: the same, but an absent key may have a version too, which is negative.
+    Watch(Vec<Bytes>),
+    /// `DBSIZE`: three numbers for each shard that the group serves: the shard, its keys, and those
+    /// of them that have a deadline. It names no key, and is the only command of its read.
+    Sizes,
 }
 
 /// A command on keys.
@@ -286,12 +304,14 @@ impl Write {
                 pairs.iter().map(|(key, _)| key).collect()
             }
             Write::Delete(keys) => keys.iter().collect(),
+            Write::Flush => Vec::new(),
             Write::Rename { from, to, .. } | Write::Copy { from, to, .. } => vec![from, to],
             Write::BitOp(_, to, from) | Write::PfMerge(to, from) => {
                 std::iter::once(to).chain(from).collect()
             }
             Write::Set { key, .. }
             | Write::Expire { key, .. }
+            | Write::ExpireAt { key, .. }
             | Write::Restore { key, .. }
             | Write::Append(key, _)
             | Write::SetRange(key, ..)
@@ -337,6 +357,8 @@ impl Write {
             | Write::Rename { .. }
             | Write::Copy { .. }
             | Write::Expire { .. }
+            | Write::ExpireAt { .. }
+            | Write::Flush
             | Write::Persist(_)
             | Write::SetBit(..)
             | Write::BitOp(..)
@@ -368,6 +390,8 @@ impl Write {
                 | Write::DeleteEqual(..)
                 | Write::GetExpire(..)
                 | Write::Expire { .. }
+                | Write::ExpireAt { .. }
+                | Write::Flush
                 | Write::Persist(_)
         )
     }
@@ -380,7 +404,9 @@ impl Read {
             Read::GetAll(keys)
             | Read::Exists(keys)
             | Read::PfCount(keys)
-            | Read::Versions(keys) => keys.iter().collect(),
+            | Read::Versions(keys)
+            | Read::Watch(keys) => keys.iter().collect(),
+            Read::Sizes => Vec::new(),
             Read::CommonSubsequence { keys, .. } => vec![&keys.0, &keys.1],
             Read::Get(key)
             | Read::Length(key)

@@ -5,12 +5,16 @@
 //! the copy was frozen, and that time starts again in the new group. A key lives longer by the
 //! duration of the move, never shorter. The index of deadlines is not sent, but built from the rows
 //! of keys.
+//!
+//! From level 3 on, the buckets of deletions and the time of day travel too, and a key keeps the
+//! time of day at which it expires. A group of level 2 is sent none of these.
 
-use super::keys::{self, DATA, DEADLINES, PIECES, SESSIONS};
-use super::state::{Counters, Cursor, ShardRow};
+use super::keys::{self, DATA, DEADLINES, DELETIONS, FROZEN_AT, PIECES, SESSIONS};
+use super::state::{Counters, Cursor, Row, ShardRow, number};
 use super::value::{Head, PIECE_BYTES, Stored};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
+use kv_redis::Now;
 use raft::session;
 use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};
@@ -44,36 +48,79 @@ pub struct Chunk {
     pub next: Option<Cursor>,
 }
 
-/// Replaces the deadline in the row of a key by the time that is left at `now_ms`.
-fn outgoing(value: &Bytes, now_ms: u64) -> Result<Bytes, String> {
+/// Replaces the deadline in the row of a key by the time that is left at `now`, for a group of this
+/// level.
+fn outgoing(value: &Bytes, now: Now, level: u32) -> Result<Bytes, String> {
     let mut head = Head::from_row(value)?;
-    let Some(deadline) = head.deadline else {
+    let Some(deadline) = head.expires() else {
         return Ok(value.clone());
     };
-    head.deadline = Some(deadline.saturating_sub(now_ms));
+    head.deadline = Some(deadline.remaining(now));
+    head.unix_ms = head.unix_ms.filter(|_| level >= 3);
     Ok(head.to_row())
 }
 
-/// Reads a chunk of a frozen copy: one row, and more up to `max_bytes`. Times are relative to the
-/// freeze, so all members of the group send the same rows at any time.
+/// The first rows from `from` on that a group of this level is sent: those of the keys, then the
+/// others. `from` is without the prefix of the copy.
+fn sent_rows(
+    rows: &Rows,
+    (shard, here, level): (ShardId, &ShardRow, u32),
+    from: &[u8],
+    max_rows: usize,
+    max_bytes: usize,
+) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+    let end = if level >= 3 { u8::MAX } else { DELETIONS };
+    let parts = [
+        (here.generation(), DEADLINES + 1, SESSIONS),
+        (here.incarnation, SESSIONS, end),
+    ];
+    let mut found: Vec<(Bytes, Bytes)> = Vec::new();
+    let size = |(key, value): &(Bytes, Bytes)| key.len() + value.len();
+    for (number, first, end) in parts {
+        let prefix = keys::copy(shard, number);
+        let start = [&prefix[..], from.max(&[first][..])].concat();
+        let end = [&prefix[..], &[end]].concat();
+        let space = max_bytes.saturating_sub(found.iter().map(size).sum());
+        let mut more = rows.range(&start, &end, max_rows - found.len(), space)?;
+        // A range has its first row, however long that is.
+        if !found.is_empty() && more.first().is_some_and(|row| size(row) > space) {
+            break;
+        }
+        let behind = more.last().map(|(row, _)| [&row[..], &[0]].concat());
+        found.append(&mut more);
+        if let Some(behind) = behind
+            && !rows.range(&behind, &end, 1, 1)?.is_empty()
+        {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+/// Reads a chunk of a frozen copy for a group of this level: one row, and more up to `max_bytes`.
+/// Times are relative to the freeze, so all members of the group send the same rows at any time.
 pub fn export(
     rows: &Rows,
     shard: ShardId,
     here: &ShardRow,
     from: &Cursor,
     max_bytes: usize,
+    level: u32,
 ) -> Result<Chunk, StoreError> {
-    let behind_deadlines = [DEADLINES + 1];
-    let first = from.key.as_ref().max(&behind_deadlines[..]);
-    let start = [&keys::copy(shard, here.incarnation)[..], first].concat();
-    let end = keys::copy_end(shard, here.incarnation);
-    let found = rows.range(&start, &end, CHUNK_ROWS, max_bytes)?;
+    let copy = (shard, here, level);
+    let found = sent_rows(rows, copy, &from.key, CHUNK_ROWS, max_bytes)?;
+    let frozen = Now {
+        log_ms: here.frozen_ms,
+        unix_ms: number(rows, &keys::frozen_at(shard, here.incarnation))?,
+    };
     let mut chunk = Chunk {
         rows: Vec::with_capacity(found.len()),
         changes: here.changes,
         next: None,
     };
-    let behind = found.last().map(|(row, _)| [&row[..], &[0]].concat());
+    let behind = found
+        .last()
+        .map(|(row, _)| [&row[keys::COPY_LEN..], &[0]].concat());
     for (row, value) in found {
         let key = row.slice(keys::COPY_LEN..);
         let value = match key.first() {
@@ -83,29 +130,31 @@ pub fn export(
                 })?
             }
             Some(&DATA) => {
-                outgoing(&value, here.frozen_ms).map_err(|reason| rows.damaged(reason))?
+                outgoing(&value, frozen, level).map_err(|reason| rows.damaged(reason))?
             }
             _ => value,
         };
         chunk.rows.push(CopiedRow { key, value });
     }
     if let Some(behind) = behind
-        && !rows.range(&behind, &end, 1, 1)?.is_empty()
+        && !sent_rows(rows, copy, &behind, 1, 1)?.is_empty()
     {
         if chunk.rows.last().is_some_and(|row| row.key[0] == PIECES) {
             world::mark!("move: a long value lies across chunks");
         }
-        let key = Bytes::from(behind).slice(keys::COPY_LEN..);
-        chunk.next = Some(Cursor { key });
+        chunk.next = Some(Cursor { key: behind.into() });
     }
     Ok(chunk)
 }
 
 /// Checks that a row of a chunk can be decoded, and that its key fits to it.
-fn check_row(row: &CopiedRow, changes: u64, now_ms: u64) -> Result<(), String> {
+fn check_row(row: &CopiedRow, changes: u64, now_ms: u64, level: u32) -> Result<(), String> {
     match row.key.first() {
         Some(&DATA) => {
             let head = Head::from_row(&row.value)?;
+            if head.unix_ms.is_some() && level < 3 {
+                return Err("a time of day below level 3".to_owned());
+            }
             if head.change > changes {
                 return Err("a change that the shard has not seen".to_owned());
             }
@@ -123,16 +172,26 @@ fn check_row(row: &CopiedRow, changes: u64, now_ms: u64) -> Result<(), String> {
             session::incoming(&row.key[1..], &row.value, now_ms)
                 .map_err(|_| "a session that cannot be read".to_owned())?;
         }
+        Some(kind @ (&DELETIONS | &FROZEN_AT)) if level >= 3 => {
+            let number = u64::from_row(&row.value).map_err(|error| error.to_string())?;
+            let fits = match *kind {
+                DELETIONS => row.key.len() == 3 && number <= changes,
+                _ => row.key.len() == 1 && number <= i64::MAX as u64,
+            };
+            if !fits {
+                return Err("a deletion or a time of day that cannot be".to_owned());
+            }
+        }
         _ => return Err("a row of no known kind".to_owned()),
     }
     Ok(())
 }
 
-/// Checks that a chunk can be installed at a cursor.
+/// Checks that a chunk can be installed at a cursor, in a group of this level.
 ///
 /// # Errors
 /// The reason says what is wrong with the chunk.
-pub fn check(from: &Cursor, chunk: &Chunk, now_ms: u64) -> Result<(), String> {
+pub fn check(from: &Cursor, chunk: &Chunk, now_ms: u64, level: u32) -> Result<(), String> {
     if chunk.changes > MAX_CHANGES {
         return Err("more changes than can be".to_owned());
     }
@@ -141,7 +200,7 @@ pub fn check(from: &Cursor, chunk: &Chunk, now_ms: u64) -> Result<(), String> {
         if last.is_some_and(|last| *last >= row.key) || row.key < from.key {
             return Err("rows out of order".to_owned());
         }
-        check_row(row, chunk.changes, now_ms)?;
+        check_row(row, chunk.changes, now_ms, level)?;
         last = Some(&row.key);
     }
     match (&chunk.next, last) {
@@ -168,7 +227,8 @@ pub fn counted(key: &[u8], value: &Bytes) -> u64 {
     bytes as u64
 }
 
-/// Installs a chunk that has passed [`check`].
+/// Installs a chunk that has passed [`check`]. Returns the time of day at which its copy was
+/// frozen, or 0 if the chunk does not say it.
 pub fn install(
     rows: &mut Rows,
     shard: ShardId,
@@ -176,14 +236,18 @@ pub fn install(
     chunk: &Chunk,
     now_ms: u64,
     counters: &mut Counters,
-) -> Result<(), StoreError> {
+) -> Result<u64, StoreError> {
+    let mut frozen_at = 0;
     let prefix = keys::copy(shard, incarnation);
     for row in &chunk.rows {
         let kind = row.key.first();
         let key = [&prefix[..], &row.key].concat();
         // Copied, because the slice would keep the whole chunk in memory.
         let mut value = Bytes::copy_from_slice(&row.value);
-        if kind == Some(&SESSIONS) {
+        if kind == Some(&FROZEN_AT) {
+            frozen_at = u64::from_row(&value)?;
+            continue;
+        } else if kind == Some(&SESSIONS) {
             world::mark!("move: a session arrives with its shard");
             value = session::incoming(&row.key[1..], &row.value, now_ms)
                 .map_err(|refusal| rows.damaged(format_args!("session row: {refusal:?}")))?;
@@ -191,15 +255,20 @@ pub fn install(
             let mut head = Head::from_row(&value).map_err(|reason| rows.damaged(reason))?;
             if let Some(left) = head.deadline {
                 world::mark!("move: a key arrives with its deadline");
-                let deadline = now_ms.saturating_add(left);
-                head.deadline = Some(deadline);
+                head.deadline = Some(now_ms.saturating_add(left));
                 value = head.to_row();
-                rows.put(&keys::deadline(shard, incarnation, deadline, &key), &[])?;
             }
+            for index in head
+                .expires()
+                .into_iter()
+                .flat_map(|at| keys::indices(at, &key))
+            {
+                rows.put(&index, &[])?;
+            }
+            counters.add(0, head.deadline.is_some());
         }
-        counters.keys += u64::from(kind == Some(&DATA));
         counters.bytes += counted(&row.key, &value);
         rows.entry(&key)?.set(value);
     }
-    Ok(())
+    Ok(frozen_at)
 }

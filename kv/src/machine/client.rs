@@ -2,7 +2,6 @@
 //!
 //! Each command first checks whether the shard is served here, at this position of the log.
 
-use super::keyspace::Target;
 use super::state::Row;
 use super::write::{self, Executed};
 use super::{KvMachine, Shard, keys, reply};
@@ -36,35 +35,37 @@ fn observe_dropped(site: Site, at: LogPosition, shard: ShardId, table: &Table) {
     }
 }
 
-impl Shard {
-    /// Executes operations, and stores the new size of the shard.
+impl KvMachine {
+    /// Executes operations on a shard that is served here, and stores its new size.
     fn run(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
         shard: ShardId,
         ops: &[Op],
-    ) -> Result<Executed, StoreError> {
-        if self.row.state == ShardState::Leaving {
+    ) -> Result<Vec<Outcome>, StoreError> {
+        let here = &self.shards[&shard];
+        if here.row.state == ShardState::Leaving {
             world::mark!("shard: written while it leaves, before the freeze");
         }
-        let target = Target {
-            shard,
-            incarnation: self.row.incarnation,
-            change: self.row.change(at.index),
-            now_ms: at.time_ms,
-        };
-        let before = self.counters;
-        let executed = write::execute(rows, target, &mut self.counters, ops)?;
-        *self.may_expire.get_mut() |= executed.expires;
-        if self.counters != before {
-            rows.put_hot(&keys::counters(shard), &self.counters.to_row())?;
+        if let [Op::Redis(kv_redis::Op::Write(kv_redis::Write::Flush))] = ops {
+            self.flush(rows, at, shard)?;
+            return Ok(vec![Outcome::Reply(kv_redis::Reply::ok())]);
         }
-        Ok(executed)
+        let target = self.target(shard, here, at.time_ms, here.row.change(at.index));
+        let here = self.served(shard);
+        let before = here.counters;
+        let Executed { outcomes, expires } = write::execute(rows, target, &mut here.counters, ops)?;
+        *here.may_expire.get_mut() |= expires;
+        if here.counters != before {
+            rows.put_hot(&keys::counters(shard), &here.counters.to_row())?;
+        }
+        if expires {
+            self.wakeup.expires();
+        }
+        Ok(outcomes)
     }
-}
 
-impl KvMachine {
     pub(super) fn open(
         &mut self,
         rows: &mut Rows,
@@ -140,10 +141,8 @@ impl KvMachine {
             }
             Verdict::Execute => {}
         }
-        let Executed { outcomes, expires } = here.run(rows, at, shard, ops)?;
-        if expires {
-            self.wakeup.expires();
-        }
+        let outcomes = self.run(rows, at, shard, ops)?;
+        let here = self.served(shard);
         let answer = reply(&Response::Written(outcomes));
         if answer.len() <= MAX_REPLY {
             here.table.store(rows, at, seq, &answer)?;
@@ -169,14 +168,10 @@ impl KvMachine {
         if let Err(reason) = self.check(shard, ops) {
             return Ok(Response::Invalid(reason));
         }
-        let Some(here) = self.shards.get_mut(&shard) else {
+        let Some(incarnation) = self.shards.get(&shard).map(|here| here.row.incarnation) else {
             return Ok(Response::Busy);
         };
-        let Executed { outcomes, expires } = here.run(rows, at, shard, ops)?;
-        let incarnation = here.row.incarnation;
-        if expires {
-            self.wakeup.expires();
-        }
+        let outcomes = self.run(rows, at, shard, ops)?;
         observe(
             self.site,
             "execute",
@@ -187,6 +182,11 @@ impl KvMachine {
             ],
         );
         Ok(Response::Written(outcomes))
+    }
+
+    /// A shard that the command has found here.
+    fn served(&mut self, shard: ShardId) -> &mut Shard {
+        self.shards.get_mut(&shard).expect("ownership was judged")
     }
 
     fn check(&self, shard: ShardId, ops: &[Op]) -> Result<(), String> {

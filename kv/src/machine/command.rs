@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use world::codec::encode;
 
 /// The highest feature level that this build can read.
-pub const LEVEL: u32 = 2;
+pub const LEVEL: u32 = kv_redis::level::NEWEST;
 /// The lowest feature level that this build can read. In level 1 the rows of keys had no hash slot;
 /// no release wrote such rows.
 pub const LEAST_LEVEL: u32 = 2;
@@ -84,11 +84,12 @@ pub enum Command {
         /// The configuration in which it left.
         num: ConfigNum,
     },
-    /// Deletes a bounded number of rows of a copy that was handed off.
+    /// Deletes a bounded number of rows of a copy that was handed off, or of keys that were
+    /// flushed.
     Sweep {
         /// The shard.
         shard: ShardId,
-        /// The configuration with which the copy had come.
+        /// The configuration with which the copy had come, or the generation of the keys.
         incarnation: ConfigNum,
     },
     /// Enters the last of several configurations that change nothing for this group.
@@ -106,6 +107,13 @@ pub enum Command {
     Expire {
         /// The shard.
         shard: ShardId,
+    },
+    /// A command with the time of day at which it was proposed. Level 3.
+    Dated {
+        /// What the clocks of a majority had reached, milliseconds since 1970.
+        unix_ms: u64,
+        /// The command. It is not dated itself.
+        command: Box<Command>,
     },
 }
 
@@ -161,7 +169,31 @@ impl Enter {
 impl Command {
     /// The lowest feature level of a group in which the command may be proposed.
     pub fn level(&self) -> u32 {
-        LEAST_LEVEL
+        match self {
+            Command::Dated { .. } => 3,
+            _ => self
+                .redis()
+                .map(kv_redis::Op::level)
+                .fold(LEAST_LEVEL, u32::max),
+        }
+    }
+
+    /// Whether one of its operations names a time of day.
+    pub fn names_time_of_day(&self) -> bool {
+        let names = |op: &_| matches!(op, kv_redis::Op::Write(write) if write.names_time_of_day());
+        self.redis().any(names)
+    }
+
+    /// Its Redis commands.
+    fn redis(&self) -> impl Iterator<Item = &kv_redis::Op> {
+        let ops = match self {
+            Command::Write { ops, .. } | Command::Execute { ops, .. } => &ops[..],
+            _ => &[],
+        };
+        ops.iter().filter_map(|op| match op {
+            Op::Redis(op) => Some(op),
+            _ => None,
+        })
     }
 
     /// Encodes the command for the log.

@@ -2,10 +2,11 @@
 //! from its deadline on, whether its rows are deleted or not.
 
 use super::command::Ack;
+use super::keys::{DATES, DEADLINES};
+use super::keyspace::Target;
 use super::query::Deadline;
-use super::state::Row;
-use super::value::{self, pieces};
-use super::{KvMachine, keys};
+use super::state::{Counters, Row};
+use super::{KvMachine, absence, keys, value};
 use ctrler_client::config::ShardId;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -16,6 +17,15 @@ const EXPIRE_KEYS: usize = 256;
 const EXPIRE_PIECES: u32 = 64;
 
 impl KvMachine {
+    /// Advances the time of day. It never goes back.
+    pub(super) fn advance(&mut self, rows: &mut Rows, unix_ms: u64) -> Result<(), StoreError> {
+        if unix_ms > self.unix_ms {
+            self.unix_ms = unix_ms;
+            rows.put_hot(keys::TIME_OF_DAY, &unix_ms.to_row())?;
+        }
+        Ok(())
+    }
+
     /// Deletes expired keys of a shard, the earliest deadline first.
     pub(super) fn expire(
         &mut self,
@@ -23,12 +33,18 @@ impl KvMachine {
         at: LogPosition,
         shard: ShardId,
     ) -> Result<Ack, StoreError> {
-        let Some(here) = self.shards.get_mut(&shard).filter(|s| s.row.accepts()) else {
+        let Some(here) = self.shards.get(&shard).filter(|s| s.row.accepts()) else {
             return Ok(Ack::Refused("the shard is not served here".to_owned()));
         };
-        let incarnation = here.row.incarnation;
-        let (from, to) = keys::deadlines(shard, incarnation, at.time_ms);
-        let expired = rows.range(&from, &to, EXPIRE_KEYS, usize::MAX)?;
+        let (target, mut counters) = (self.target(shard, here, at.time_ms, 0), here.counters);
+        let due = |index, until_ms| {
+            let (from, to) = keys::deadlines(shard, target.generation, index, until_ms);
+            rows.range(&from, &to, EXPIRE_KEYS, usize::MAX)
+        };
+        let mut expired = due(DEADLINES, at.time_ms)?;
+        if expired.is_empty() && self.unix_ms > 0 {
+            expired = due(DATES, self.unix_ms)?;
+        }
         if expired.is_empty() {
             return Ok(Ack::Done);
         }
@@ -41,34 +57,33 @@ impl KvMachine {
             let Some((_, key)) = keys::deadline_in(&row) else {
                 return Err(rows.damaged("the row of a deadline is too short"));
             };
-            let Some(head) = rows.take(&keys::data(shard, incarnation, key))? else {
-                return Err(rows.damaged("a deadline of a key that does not exist"));
-            };
-            let len = value::head(rows, &head)?.value.len();
-            if len > value::PIECE_BYTES {
-                for number in 0..pieces(len) {
-                    rows.delete(&keys::piece(shard, incarnation, key, number))?;
-                }
-                dropped += pieces(len);
-            }
-            rows.delete(&row)?;
-            here.counters.keys -= 1;
-            here.counters.bytes -= (key.len() + len) as u64;
+            dropped += delete(rows, &target, key, &mut counters)?;
         }
-        rows.put(&keys::counters(shard), &here.counters.to_row())?;
+        rows.put(&keys::counters(shard), &counters.to_row())?;
+        self.shards
+            .entry(shard)
+            .and_modify(|here| here.counters = counters);
         Ok(Ack::Done)
     }
 
-    /// The earliest deadline of all keys in the shards that are served here.
-    pub(super) fn next_deadline(&self, rows: &Rows) -> Result<Option<Deadline>, StoreError> {
+    /// The earliest time in an index of deadlines ([`DEADLINES`] or [`DATES`]), of all shards that
+    /// are served here.
+    pub(super) fn next_deadline(
+        &self,
+        rows: &Rows,
+        index: u8,
+    ) -> Result<Option<Deadline>, StoreError> {
         let mut next: Option<Deadline> = None;
         for (shard, here) in self.shards.iter().filter(|(_, here)| here.row.accepts()) {
-            if !here.may_expire.get() {
+            if !here.may_expire.get() || (index == DATES && self.unix_ms == 0) {
                 continue;
             }
-            let (from, to) = keys::deadlines(*shard, here.row.incarnation, u64::MAX);
+            let (from, to) = keys::deadlines(*shard, here.row.generation(), index, u64::MAX);
             let first = rows.range(&from, &to, 1, 1)?.pop();
-            here.may_expire.set(first.is_some());
+            // Every key that expires is in this index.
+            if index == DEADLINES {
+                here.may_expire.set(first.is_some());
+            }
             let Some((deadline, _)) = first.as_ref().and_then(|(row, _)| keys::deadline_in(row))
             else {
                 continue;
@@ -79,4 +94,33 @@ impl KvMachine {
         }
         Ok(next)
     }
+}
+
+/// Deletes all rows of an expired key. Returns the number of its pieces.
+fn delete(
+    rows: &mut Rows,
+    target: &Target,
+    key: &[u8],
+    counters: &mut Counters,
+) -> Result<u32, StoreError> {
+    let data = keys::data(target.shard, target.generation, key);
+    let Some(row) = rows.take(&data)? else {
+        return Err(rows.damaged("a deadline of a key that does not exist"));
+    };
+    let head = value::head(rows, &row)?;
+    for number in 0..head.value.pieces() {
+        rows.delete(&keys::piece(target.shard, target.generation, key, number))?;
+    }
+    let Some(deadline) = head.expires() else {
+        return Err(rows.damaged("a deadline of a key that has none"));
+    };
+    for row in keys::indices(deadline, &data) {
+        rows.delete(&row)?;
+    }
+    counters.remove((key.len() + head.value.len()) as u64, true);
+    if target.level >= 3 {
+        let copy = (target.shard, target.incarnation);
+        absence::deleted(rows, copy, absence::bucket(key), head.change)?;
+    }
+    Ok(head.value.pieces())
 }

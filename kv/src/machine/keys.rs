@@ -16,10 +16,16 @@
 //!  ┌────┬───────────┬─────────────────┐
 //!  │ 04 │ shard u32 │ incarnation u64 │  Tombstone: a copy whose rows are being deleted
 //!  └────┴───────────┴─────────────────┘
+//!  ┌────┐
+//!  │ 05 │                                the group's time of day (level 3)
+//!  └────┘
 //!  ┌────┬───────────┬─────────────────┐
 //!  │ 10 │ shard u32 │ incarnation u64 │  prefix of all rows of one copy of a shard
 //!  └────┴───────────┴─────────────────┘
 //!
+//!  ┌──────┬────┬──────────────┬──────────┬──────────┬─────┐
+//!  │ copy │ 64 │ unix ms u64  │ slot u16 │ hash u32 │ key │    expires at a time of day (level 3)
+//!  └──────┴────┴──────────────┴──────────┴──────────┴─────┘
 //!  ┌──────┬────┬──────────────┬──────────┬──────────┬─────┐
 //!  │ copy │ 65 │ deadline u64 │ slot u16 │ hash u32 │ key │    a key that expires; no value
 //!  └──────┴────┴──────────────┴──────────┴──────────┴─────┘
@@ -32,6 +38,12 @@
 //!  ┌──────┬────┬───┐
 //!  │ copy │ 73 │ … │                                           sessions (`raft::session`)
 //!  └──────┴────┴───┘
+//!  ┌──────┬────┬────────────┐
+//!  │ copy │ 74 │ bucket u16 │                                  deletions (`absence`; level 3)
+//!  └──────┴────┴────────────┘
+//!  ┌──────┬────┐
+//!  │ copy │ 75 │                                               time of day at the freeze (level 3)
+//!  └──────┴────┘
 //! ```
 //!
 //! All rows of one copy of a shard have a common prefix, `copy`, and a move copies the rows under
@@ -40,11 +52,16 @@
 //! shard is handed off, a row 04 replaces its row 02, and the rows of the copy are deleted in
 //! bounded steps.
 //!
+//! The rows of keys (64 to 70) are the *generation* of a copy. A flush begins a new generation,
+//! which has a prefix of its own with another number in place of the incarnation, and the old one
+//! is deleted like a copy that was handed off. The other rows stay where they are.
+//!
 //! The keys of a hash slot are a range of rows, in the order of a hash of the key. The position in
 //! that order, slot and hash, is the cursor of a scan. It fits into 46 bits.
 
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::slot;
+use kv_redis::Deadline;
 use raft::store::Key;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -52,10 +69,14 @@ use xxhash_rust::xxh3::xxh3_64;
 pub const META: &[u8] = &[0x00];
 /// Key of the configuration's row.
 pub const LAYOUT: &[u8] = &[0x01];
+/// Key of the row with the group's time of day.
+pub const TIME_OF_DAY: &[u8] = &[0x05];
 const SHARD: u8 = 0x02;
 const COUNTERS: u8 = 0x03;
 const DEAD: u8 = 0x04;
 const COPY: u8 = 0x10;
+/// First byte after the prefix of a copy: the index of deadlines that are times of day.
+pub const DATES: u8 = b'd';
 /// First byte after the prefix of a copy: the index of deadlines.
 pub const DEADLINES: u8 = b'e';
 /// First byte after the prefix of a copy: keys.
@@ -64,6 +85,10 @@ pub const DATA: u8 = b'k';
 pub const PIECES: u8 = b'p';
 /// First byte after the prefix of a copy: sessions.
 pub const SESSIONS: u8 = b's';
+/// First byte after the prefix of a copy: buckets of deletions.
+pub const DELETIONS: u8 = b't';
+/// First byte after the prefix of a copy: the time of day at which it was frozen.
+pub const FROZEN_AT: u8 = b'u';
 /// Length of the prefix of a copy, bytes.
 pub const COPY_LEN: usize = 13;
 
@@ -210,28 +235,41 @@ pub fn place_in(row: &[u8]) -> Option<Place> {
 
 /// Key of the row that indexes a key by its deadline. `data` is the key of the key's own row.
 pub fn deadline(shard: ShardId, incarnation: ConfigNum, deadline_ms: u64, data: &[u8]) -> Vec<u8> {
-    let prefix = copy(shard, incarnation);
-    let place_and_key = data.get(COPY_LEN + 1..).unwrap_or_default();
-    [
-        &prefix[..],
-        &[DEADLINES],
-        &deadline_ms.to_be_bytes(),
-        place_and_key,
-    ]
-    .concat()
+    indexed(&copy(shard, incarnation), DEADLINES, deadline_ms, data)
 }
 
-/// The range of deadlines of a copy up to and including `until_ms`: first key, and end (exclusive).
-pub fn deadlines(shard: ShardId, incarnation: ConfigNum, until_ms: u64) -> (Vec<u8>, Vec<u8>) {
+/// Keys of all rows that index a key with this deadline. `data` is the key of the key's own row.
+pub fn indices(deadline: Deadline, data: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let times = [
+        (DEADLINES, Some(deadline.log_ms)),
+        (DATES, deadline.unix_ms),
+    ];
+    let row = |(index, ms): (u8, Option<u64>)| Some(indexed(&data[..COPY_LEN], index, ms?, data));
+    times.into_iter().filter_map(row)
+}
+
+fn indexed(prefix: &[u8], index: u8, ms: u64, data: &[u8]) -> Vec<u8> {
+    let place_and_key = data.get(COPY_LEN + 1..).unwrap_or_default();
+    [prefix, &[index], &ms.to_be_bytes(), place_and_key].concat()
+}
+
+/// The range of an index ([`DEADLINES`] or [`DATES`]) up to and including `until_ms`: first key,
+/// and end (exclusive).
+pub fn deadlines(
+    shard: ShardId,
+    incarnation: ConfigNum,
+    index: u8,
+    until_ms: u64,
+) -> (Vec<u8>, Vec<u8>) {
     let prefix = copy(shard, incarnation);
     let end = match until_ms.checked_add(1) {
-        Some(behind) => [&prefix[..], &[DEADLINES], &behind.to_be_bytes()].concat(),
-        None => [&prefix[..], &[DEADLINES + 1]].concat(),
+        Some(behind) => [&prefix[..], &[index], &behind.to_be_bytes()].concat(),
+        None => [&prefix[..], &[index + 1]].concat(),
     };
-    ([&prefix[..], &[DEADLINES]].concat(), end)
+    ([&prefix[..], &[index]].concat(), end)
 }
 
-/// The deadline and the client's key in a key made by [`deadline`].
+/// The deadline and the client's key in a key made by [`indices`].
 pub fn deadline_in(row: &[u8]) -> Option<(u64, &[u8])> {
     let rest = row.get(COPY_LEN + 1..)?;
     let (deadline, rest) = rest.split_first_chunk::<8>()?;
@@ -254,6 +292,17 @@ pub fn sessions(shard: ShardId, incarnation: ConfigNum) -> Vec<u8> {
     let mut row = copy(shard, incarnation).to_vec();
     row.push(SESSIONS);
     row
+}
+
+/// Key of a bucket of deletions.
+pub fn deletions(shard: ShardId, incarnation: ConfigNum, bucket: u16) -> Vec<u8> {
+    let prefix = copy(shard, incarnation);
+    [&prefix[..], &[DELETIONS], &bucket.to_be_bytes()].concat()
+}
+
+/// Key of the time of day at which a copy was frozen.
+pub fn frozen_at(shard: ShardId, incarnation: ConfigNum) -> Vec<u8> {
+    [&copy(shard, incarnation)[..], &[FROZEN_AT]].concat()
 }
 
 /// The shard in a key made by [`shard`].

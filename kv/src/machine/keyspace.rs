@@ -7,12 +7,12 @@ mod changes;
 
 pub use changes::Changes;
 
-use super::keys;
 use super::value::{self, Head, PIECE_BYTES, Stored};
+use super::{absence, keys};
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::api::MAX_FOUND_BYTES;
-use kv_redis::{Keyspace, Stat};
+use kv_redis::{Deadline, Keyspace, Now, Stat};
 use raft::store::{Key, Rows, StoreError};
 use std::ops::Range;
 
@@ -70,19 +70,23 @@ pub struct Target {
     pub shard: ShardId,
     /// The configuration with which the copy came to this group.
     pub incarnation: ConfigNum,
-    /// The version that changed keys get.
+    /// The number in the prefix of its keys.
+    pub generation: u64,
+    /// The version that changed keys get. For a read: the highest with which a key was created.
     pub change: u64,
-    /// Log time, milliseconds.
-    pub now_ms: u64,
+    /// Log time and time of day.
+    pub now: Now,
+    /// The feature level of the group.
+    pub level: u32,
 }
 
 impl Target {
     fn data(&self, key: &[u8]) -> Key {
-        keys::data(self.shard, self.incarnation, key)
+        keys::data(self.shard, self.generation, key)
     }
 
     fn piece(&self, key: &[u8], number: u32) -> Vec<u8> {
-        keys::piece(self.shard, self.incarnation, key, number)
+        keys::piece(self.shard, self.generation, key, number)
     }
 
     /// Reads a piece of a value of `len` bytes from its row.
@@ -93,7 +97,7 @@ impl Target {
         number: u32,
         len: usize,
     ) -> Result<Bytes, StoreError> {
-        value::piece(rows, (self.shard, self.incarnation), key, number, len)
+        value::piece(rows, (self.shard, self.generation), key, number, len)
     }
 }
 
@@ -125,63 +129,97 @@ pub struct View<'a> {
     rows: &'a Rows,
     target: Target,
     budget: Budget,
-    /// The last key looked up. Most commands need its length first, then its value.
+    /// The last key looked up, which may have expired. Most commands need its length first, then
+    /// its value.
     last: Option<(Bytes, Option<Head>)>,
     /// See [`View::deadline`].
-    deadline: Option<u64>,
+    deadline: Option<Deadline>,
 }
 
 impl<'a> View<'a> {
-    /// The keys of a copy of a shard at `now_ms` of log time.
+    /// The keys of a copy that was never flushed, at `now_ms` of log time.
     pub fn new(rows: &'a Rows, shard: ShardId, incarnation: ConfigNum, now_ms: u64) -> View<'a> {
+        let target = Target {
+            shard,
+            incarnation,
+            generation: incarnation,
+            change: 0,
+            now: Now {
+                log_ms: now_ms,
+                unix_ms: 0,
+            },
+            level: super::command::LEAST_LEVEL,
+        };
+        View::of(rows, target)
+    }
+
+    /// The keys of a copy of a shard.
+    pub fn of(rows: &'a Rows, target: Target) -> View<'a> {
         View {
             rows,
-            target: Target {
-                shard,
-                incarnation,
-                change: 0,
-                now_ms,
-            },
+            target,
             budget: Budget::default(),
             last: None,
             deadline: None,
         }
     }
 
-    /// The earliest deadline of all existing keys read so far: until then the replies are valid.
-    /// Log time, milliseconds.
-    pub fn deadline(&self) -> Option<u64> {
+    /// The earliest log time, and the earliest time of day, at which a key read so far expires:
+    /// until then the replies are valid.
+    pub fn deadline(&self) -> Option<Deadline> {
         self.deadline
     }
 
-    fn head(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
+    /// The row of a key, even if it has expired.
+    fn row(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
         if self.last.as_ref().is_none_or(|(last, _)| last != key) {
             self.budget.key()?;
             let head = match self.rows.get(&self.target.data(key))? {
                 Some(row) => Some(value::head(self.rows, &row)?),
                 None => None,
             };
-            let head = head.filter(|head| head.lives(self.target.now_ms));
-            if let Some(deadline) = head.as_ref().and_then(|head| head.deadline) {
-                self.deadline = Some(self.deadline.map_or(deadline, |d| d.min(deadline)));
+            let living = head.as_ref().filter(|head| head.lives(self.target.now));
+            if let Some(own) = living.and_then(Head::expires) {
+                let all = self.deadline.get_or_insert(own);
+                all.log_ms = all.log_ms.min(own.log_ms);
+                all.unix_ms = [all.unix_ms, own.unix_ms].into_iter().flatten().min();
             }
             self.last = Some((key.clone(), head));
         }
         Ok(self.last.as_ref().and_then(|(_, head)| head.as_ref()))
+    }
+
+    fn head(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
+        let now = self.target.now;
+        Ok(self.row(key)?.filter(|head| head.lives(now)))
     }
 }
 
 impl Keyspace for View<'_> {
     type Error = Failure;
 
-    fn now_ms(&self) -> u64 {
-        self.target.now_ms
+    fn now(&self) -> Now {
+        self.target.now
+    }
+
+    /// No other member repeats a read, so it has the newest behaviour at every level.
+    fn level(&self) -> u32 {
+        super::command::LEVEL
+    }
+
+    fn absence(&mut self, key: &Bytes) -> Result<Option<u64>, Failure> {
+        let (rows, target) = (self.rows, self.target);
+        if target.level < 3 {
+            return Ok(None);
+        }
+        let last = absence::last_version(rows, &target, key, self.row(key)?)?;
+        Ok(Some(absence::ABSENT | last.max(target.change)))
     }
 
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Failure> {
         Ok(self.head(key)?.map(|head| Stat {
             len: head.value.len(),
-            deadline: head.deadline,
+            deadline: head.expires(),
             version: head.change,
         }))
     }

@@ -16,10 +16,12 @@
 //! Ownership is judged here: for a command at its position in the log, and for a read in the same
 //! state that is read.
 
+pub mod absence;
 pub mod chunk;
 mod client;
 pub mod command;
 mod expiry;
+mod flush;
 pub mod keys;
 pub mod keyspace;
 mod moves;
@@ -33,7 +35,9 @@ pub mod write;
 use bytes::Bytes;
 use command::{Ack, Command, LEAST_LEVEL, LEVEL};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use keyspace::Target;
 use kv_client::api::{Response, ShardState};
+use kv_redis::Now;
 use raft::session::Table;
 use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine};
@@ -57,9 +61,12 @@ pub struct KvMachine {
     chunk_bytes: usize,
     meta: Meta,
     layout: Layout,
+    /// The time of day, milliseconds since 1970. It is kept from the first command on that names
+    /// one, and 0 until then.
+    unix_ms: u64,
     /// Shards that are not Absent.
     shards: BTreeMap<ShardId, Shard>,
-    /// Copies that were handed off and still have rows.
+    /// Copies that were handed off, and generations that were flushed, which still have rows.
     dead: BTreeMap<(ShardId, ConfigNum), Tombstone>,
 }
 
@@ -100,6 +107,7 @@ impl KvMachine {
             chunk_bytes: chunk::CHUNK_BYTES,
             meta: Meta::default(),
             layout: Layout::default(),
+            unix_ms: 0,
             shards: BTreeMap::new(),
             dead: BTreeMap::new(),
         }
@@ -132,6 +140,19 @@ impl KvMachine {
             config: self.meta.config,
             owner,
         })
+    }
+
+    /// The keys of a shard at a log time. `change`: see [`Target::change`].
+    fn target(&self, shard: ShardId, here: &Shard, log_ms: u64, change: u64) -> Target {
+        let unix_ms = self.unix_ms;
+        Target {
+            shard,
+            incarnation: here.row.incarnation,
+            generation: here.row.generation(),
+            change,
+            now: Now { log_ms, unix_ms },
+            level: self.meta.level,
+        }
     }
 
     fn total_shards(&self) -> u32 {
@@ -167,6 +188,7 @@ impl KvMachine {
 
     fn put_meta(&mut self, rows: &mut Rows) -> Result<(), StoreError> {
         rows.put(keys::META, &self.meta.to_row())?;
+        self.wakeup.set_level(self.meta.level);
         self.wakeup.changed();
         Ok(())
     }
@@ -180,6 +202,11 @@ impl KvMachine {
     ) -> Result<(), StoreError> {
         if let Some(here) = self.shards.get(&shard) {
             rows.put(&keys::shard(shard), &here.row.to_row())?;
+            // The row of a frozen copy is stored once.
+            if here.row.frozen && self.unix_ms > 0 {
+                let frozen_at = keys::frozen_at(shard, here.row.incarnation);
+                rows.put(&frozen_at, &self.unix_ms.to_row())?;
+            }
         }
         self.shard_changed(at, shard);
         Ok(())
@@ -224,6 +251,8 @@ impl Machine for KvMachine {
             Some(row) => Layout::from_row(&row)?,
             None => Layout::default(),
         };
+        self.wakeup.set_level(self.meta.level);
+        self.unix_ms = state::number(rows, keys::TIME_OF_DAY)?;
         self.shards.clear();
         self.dead.clear();
         let (from, to) = keys::all_shards();
@@ -255,14 +284,24 @@ impl Machine for KvMachine {
         at: LogPosition,
         command: &[u8],
     ) -> Result<Bytes, StoreError> {
-        let malformed = |reason: &str| Ok(reply(&Response::Malformed(reason.to_owned())));
-        let Some(command) = Command::from_bytes(command) else {
-            return malformed("not a command of this version");
+        // The answer of a build that does not know the command: one may apply the same entry.
+        let unknown = || {
+            Ok(reply(&Response::Malformed(
+                "not a command of this version".to_owned(),
+            )))
         };
         // A group has no level until it is bootstrapped: that command sets it.
-        if self.meta.uid.is_some() && command.level() > self.meta.level {
-            return malformed("a command above the group's level");
-        }
+        let level = self.meta.level.max(LEAST_LEVEL);
+        let command = match Command::from_bytes(command).filter(|c| c.level() <= level) {
+            None => return unknown(),
+            Some(Command::Dated { unix_ms, command }) => {
+                if self.unix_ms > 0 || command.names_time_of_day() {
+                    self.advance(rows, unix_ms)?;
+                }
+                *command
+            }
+            Some(command) => command,
+        };
         let ack = match command {
             Command::Write { shard, seq, ops } => return self.write(rows, at, shard, seq, &ops),
             Command::Open { shard } => return Ok(reply(&self.open(rows, at, shard)?)),
@@ -286,6 +325,7 @@ impl Machine for KvMachine {
             Command::Release { shard, num } => self.release(rows, at, shard, num)?,
             Command::Sweep { shard, incarnation } => self.sweep(rows, shard, incarnation)?,
             Command::Expire { shard } => self.expire(rows, at, shard)?,
+            Command::Dated { .. } => return unknown(),
         };
         Ok(ack.to_bytes())
     }

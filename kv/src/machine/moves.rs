@@ -5,8 +5,8 @@
 
 use super::chunk::{self, Chunk};
 use super::command::{Ack, Enter, Skip};
-use super::state::{Counters, Cursor, Layout, Row, Run, ShardRow, Tombstone, from_runs};
-use super::{KvMachine, Shard, keys};
+use super::state::{Counters, Cursor, Layout, Row, Run, ShardRow, from_runs};
+use super::{KvMachine, Shard, absence, keys};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, SHARDS, ShardId};
 use kv_client::api::ShardState;
@@ -225,9 +225,12 @@ impl KvMachine {
                     Change::Arrive(from) => ShardRow::arriving(num, from),
                     _ => ShardRow::serving(num),
                 };
-                self.shards
-                    .insert(shard, Shard::new(shard, row, Counters::default()));
-                rows.put(&keys::counters(shard), &Counters::default().to_row())?;
+                if row.accepts() && self.meta.level >= 3 {
+                    absence::deleted(rows, (shard, num), absence::ALL_KEYS, 0)?;
+                }
+                let counters = Counters::empty(self.meta.level);
+                self.shards.insert(shard, Shard::new(shard, row, counters));
+                rows.put(&keys::counters(shard), &counters.to_row())?;
             }
             Change::Serve => {
                 world::mark!("shard: Held, then Serving");
@@ -300,6 +303,7 @@ impl KvMachine {
         from: &Cursor,
         chunk: &Chunk,
     ) -> Result<Ack, StoreError> {
+        let level = self.meta.level;
         let Some(here) = self.fenced(shard, num, ShardState::Arriving) else {
             world::mark!("move: rows of a shard that is not arriving");
             return refused("not arriving in this configuration");
@@ -309,10 +313,10 @@ impl KvMachine {
             return refused("not at the cursor of the shard");
         }
         let incarnation = here.row.incarnation;
-        if let Err(reason) = chunk::check(from, chunk, at.time_ms) {
+        if let Err(reason) = chunk::check(from, chunk, at.time_ms, level) {
             return refused(reason);
         }
-        chunk::install(
+        let frozen_at = chunk::install(
             rows,
             shard,
             incarnation,
@@ -320,8 +324,20 @@ impl KvMachine {
             at.time_ms,
             &mut here.counters,
         )?;
-        rows.put(&keys::counters(shard), &here.counters.to_row())?;
         here.row.changes = here.row.changes.max(chunk.changes);
+        if level >= 3 {
+            here.counters.more.created = here.row.changes;
+            // From a group of level 2 no deletions arrive: any key may have been deleted there.
+            let (copy, all) = ((shard, incarnation), absence::ALL_KEYS);
+            if chunk.next.is_none()
+                && rows
+                    .get(&keys::deletions(shard, incarnation, all))?
+                    .is_none()
+            {
+                absence::deleted(rows, copy, all, here.row.changes)?;
+            }
+        }
+        rows.put(&keys::counters(shard), &here.counters.to_row())?;
         match &chunk.next {
             Some(next) => here.row.cursor = next.clone(),
             None => {
@@ -330,6 +346,7 @@ impl KvMachine {
                 *here = Shard::new(shard, here.row.served(), counters);
             }
         }
+        self.advance(rows, frozen_at)?;
         self.put_shard(rows, at, shard)?;
         Ok(Ack::Done)
     }
@@ -350,21 +367,20 @@ impl KvMachine {
         if !here.row.frozen {
             return refused("not even frozen");
         }
-        let incarnation = here.row.incarnation;
-        let dead = Tombstone {
-            bytes: here.counters.bytes,
-            swept: Bytes::new(),
-        };
+        let (incarnation, generation) = (here.row.incarnation, here.row.generation());
+        let bytes = here.counters.bytes;
         self.shards.remove(&shard);
         rows.delete(&keys::shard(shard))?;
         rows.delete(&keys::counters(shard))?;
-        rows.put(&keys::dead(shard, incarnation), &dead.to_row())?;
-        self.dead.insert((shard, incarnation), dead);
+        self.bury(rows, shard, generation, bytes)?;
+        if generation != incarnation {
+            self.bury(rows, shard, incarnation, 0)?;
+        }
         self.shard_changed(at, shard);
         Ok(Ack::Done)
     }
 
-    /// Deletes some rows of a copy that was handed off. When none are left, deletes its tombstone.
+    /// Deletes some rows under a prefix that has a tombstone. When none are left, deletes that too.
     pub(super) fn sweep(
         &mut self,
         rows: &mut Rows,
@@ -376,7 +392,11 @@ impl KvMachine {
         };
         let prefix = keys::copy(shard, incarnation);
         let start = [&prefix[..], &dead.swept].concat();
-        let end = keys::copy_end(shard, incarnation);
+        // The first generation of a copy that is still here shares its prefix with the sessions.
+        let end = match self.shards.get(&shard) {
+            Some(here) if here.row.incarnation == incarnation => keys::sessions(shard, incarnation),
+            _ => keys::copy_end(shard, incarnation).to_vec(),
+        };
         let found = rows.range(&start, &end, SWEEP_ROWS, SWEEP_BYTES)?;
         for (row, value) in &found {
             rows.delete(row)?;

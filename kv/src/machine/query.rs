@@ -36,6 +36,8 @@ pub enum Query {
         from: Cursor,
         /// The group that asks, and its bootstrap id.
         by: (GroupId, u128),
+        /// Its feature level.
+        level: u32,
     },
     /// Which of these shards have arrived here completely. Answered with a list of them.
     Installed {
@@ -79,9 +81,17 @@ pub enum Query {
     },
     /// The earliest deadline of all keys served here. Answered with `Option<Deadline>`.
     Deadline,
+    /// The same for deadlines that are times of day.
+    Date,
+    /// The sizes of all shards that are served here, as `kv_redis::Read::Sizes` describes them.
+    /// Answered with a `Response`.
+    Sizes {
+        /// A shard that must be among them, or the answer is a refusal.
+        shard: Option<ShardId>,
+    },
 }
 
-/// A shard, and the earliest deadline of its keys: log time, milliseconds.
+/// A shard, and the earliest deadline of its keys, milliseconds.
 pub type Deadline = (ShardId, u64);
 
 /// An answer with an end of its validity: the earliest deadline of the keys read, and a response to
@@ -90,25 +100,37 @@ pub type Deadline = (ShardId, u64);
 pub struct Timed;
 
 impl Timed {
-    /// Length of the deadline, bytes.
-    const LEN: usize = 8;
+    /// Length of the deadline, bytes: log time, then time of day.
+    const LEN: usize = 16;
 
-    /// Encodes both. `deadline` is in log time, milliseconds.
-    pub fn encode(deadline: Option<u64>, response: &Response) -> Bytes {
-        encode(&(deadline.unwrap_or(u64::MAX).to_le_bytes(), response))
+    /// Encodes both.
+    pub fn encode(deadline: Option<kv_redis::Deadline>, response: &Response) -> Bytes {
+        let times = [
+            deadline.map(|at| at.log_ms),
+            deadline.and_then(|at| at.unix_ms),
+        ];
+        encode(&(
+            times.map(|ms| ms.unwrap_or(u64::MAX).to_le_bytes()),
+            response,
+        ))
     }
 
-    /// The deadline, or `u64::MAX` if there is none, and the encoded response.
-    pub fn split(mut answer: Bytes) -> (u64, Bytes) {
+    /// The deadline in log time, or `u64::MAX` if there is none, and the encoded response.
+    pub fn split(answer: Bytes) -> (u64, Bytes) {
         if answer.len() < Timed::LEN {
             return (u64::MAX, answer);
         }
-        let deadline = answer.split_to(Timed::LEN);
-        let deadline = deadline
-            .as_ref()
-            .try_into()
-            .map_or(u64::MAX, u64::from_le_bytes);
-        (deadline, answer)
+        (Timed::time(&answer, 0), answer.slice(Timed::LEN..))
+    }
+
+    /// The deadline that is a time of day, or `u64::MAX` if there is none.
+    pub fn date(answer: &[u8]) -> u64 {
+        Timed::time(answer, 8)
+    }
+
+    fn time(answer: &[u8], at: usize) -> u64 {
+        let bytes = answer.get(at..).and_then(<[u8]>::first_chunk);
+        bytes.map_or(u64::MAX, |bytes| u64::from_le_bytes(*bytes))
     }
 }
 

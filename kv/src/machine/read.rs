@@ -1,7 +1,7 @@
 //! Answers to queries. Each answer comes from one state of the rows.
 
-use super::keys::Place;
-use super::keyspace::{Failure, View};
+use super::keys::{DATES, DEADLINES, Place};
+use super::keyspace::{Failure, Target, View};
 use super::query::{
     Arrival, Departure, PENDING_WORK_ENTRIES, Page, PendingWork, PullReply, Query, Timed,
 };
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardState, ShardStatus};
 use kv_client::slot;
+use kv_redis::Reply;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
 use world::codec::encode;
@@ -20,6 +21,8 @@ use world::observe;
 const SCAN_KEYS: usize = 1000;
 /// A step of a scan ends after this many bytes of rows.
 const SCAN_BYTES: usize = 1 << 20;
+/// Most deadlines that one query counts in shards that have no counter of them (level 2).
+const COUNTED_DEADLINES: usize = 16 << 10;
 
 /// The first [`PENDING_WORK_ENTRIES`] entries for each group.
 fn first_of_each<T>(all: impl Iterator<Item = T>, group: impl Fn(&T) -> GroupId) -> Vec<T> {
@@ -33,8 +36,8 @@ fn first_of_each<T>(all: impl Iterator<Item = T>, group: impl Fn(&T) -> GroupId)
 }
 
 /// The response to reads whose replies may have `limit` bytes together.
-fn within(replies: Vec<kv_redis::Reply>, limit: u64) -> Response {
-    let bytes = replies.iter().map(kv_redis::Reply::size).sum::<usize>() as u64;
+fn within(replies: Vec<Reply>, limit: u64) -> Response {
+    let bytes = replies.iter().map(Reply::size).sum::<usize>() as u64;
     match bytes <= limit {
         true => Response::Replies(replies),
         false => Response::Long(bytes),
@@ -58,7 +61,7 @@ impl KvMachine {
                 let get = [kv_redis::Read::Get(key)];
                 self.read_keys(rows, now_ms, shard, &get, |mut replies| {
                     match replies.pop() {
-                        Some(kv_redis::Reply::Bulk(value)) => Response::Value(Some(value)),
+                        Some(Reply::Bulk(value)) => Response::Value(Some(value)),
                         _ => Response::Value(None),
                     }
                 })?
@@ -73,7 +76,9 @@ impl KvMachine {
             Query::Scan { shard, from, count } => {
                 reply(&self.scan(rows, now_ms, shard, from, count)?)
             }
-            Query::Deadline => encode(&self.next_deadline(rows)?),
+            Query::Deadline => encode(&self.next_deadline(rows, DEADLINES)?),
+            Query::Date => encode(&self.next_deadline(rows, DATES)?),
+            Query::Sizes { shard } => reply(&self.sizes(rows, shard)?),
             Query::PendingWork => encode(&self.pending_work()),
             Query::Page => encode(&self.page()),
             Query::Pull {
@@ -81,7 +86,8 @@ impl KvMachine {
                 num,
                 from,
                 by,
-            } => encode(&self.pull(rows, shard, num, &from, by)?),
+                level,
+            } => encode(&self.pull(rows, shard, num, &from, by, level)?),
             Query::Installed { mut shards, num } => {
                 shards.retain(|shard| self.installed(*shard, num));
                 encode(&shards)
@@ -109,7 +115,7 @@ impl KvMachine {
         let Some(here) = self.shards.get(&shard) else {
             return Ok(0);
         };
-        let row = rows.get(&keys::data(shard, here.row.incarnation, &key))?;
+        let row = rows.get(&keys::data(shard, here.row.generation(), &key))?;
         let head = row.map(|row| value::head(rows, &row)).transpose()?;
         Ok(head.map_or(0, |head| head.value.len()))
     }
@@ -139,7 +145,7 @@ impl KvMachine {
         now_ms: u64,
         shard: ShardId,
         reads: &[kv_redis::Read],
-        respond: impl FnOnce(Vec<kv_redis::Reply>) -> Response,
+        respond: impl FnOnce(Vec<Reply>) -> Response,
     ) -> Result<Bytes, StoreError> {
         let refused = |response| Ok(Timed::encode(None, &response));
         let here = match self.served_for_read(shard) {
@@ -153,7 +159,8 @@ impl KvMachine {
                 return refused(Response::Invalid(reason));
             }
         }
-        let mut view = View::new(rows, shard, here.row.incarnation, now_ms);
+        let target = self.target(shard, here, now_ms, here.counters.more.created);
+        let mut view = View::of(rows, target);
         let mut replies = Vec::with_capacity(reads.len());
         for read in reads {
             match read.execute(&mut view) {
@@ -163,7 +170,8 @@ impl KvMachine {
             }
         }
         if let Some(deadline) = view.deadline() {
-            observe(self.site, "deadline", &[("at", deadline), ("time", now_ms)]);
+            let fields = [("at", deadline.log_ms), ("time", now_ms)];
+            observe(self.site, "deadline", &fields);
         }
         Ok(Timed::encode(view.deadline(), &respond(replies)))
     }
@@ -185,9 +193,11 @@ impl KvMachine {
         let Some(from) = Place::from_cursor(from) else {
             return Ok(Response::Invalid(format!("{from} is not a cursor")));
         };
-        let incarnation = here.row.incarnation;
-        let end = keys::data_end(shard, incarnation);
-        let start = keys::data_from(shard, incarnation, from);
+        let Target {
+            generation, now, ..
+        } = self.target(shard, here, now_ms, 0);
+        let end = keys::data_end(shard, generation);
+        let start = keys::data_from(shard, generation, from);
         let count = (count as usize).clamp(1, SCAN_KEYS);
         let mut found = rows.range(&start, &end, count, SCAN_BYTES)?;
         let mut next = None;
@@ -195,9 +205,9 @@ impl KvMachine {
             let last = last[keys::COPY_LEN..].to_vec();
             next = keys::place_in(&last).and_then(Place::next);
             // The other keys at the last place.
-            let behind = [&keys::copy(shard, incarnation)[..], &last, &[0]].concat();
+            let behind = [&keys::copy(shard, generation)[..], &last, &[0]].concat();
             let until = match next {
-                Some(next) => keys::data_from(shard, incarnation, next),
+                Some(next) => keys::data_from(shard, generation, next),
                 None => end.clone(),
             };
             found.append(&mut rows.range(&behind, &until, usize::MAX, usize::MAX)?);
@@ -209,7 +219,7 @@ impl KvMachine {
         let mut keys = Vec::with_capacity(found.len());
         for (row, value) in found {
             let row = row.slice(keys::COPY_LEN..);
-            if value::head(rows, &value)?.lives(now_ms)
+            if value::head(rows, &value)?.lives(now)
                 && let Some(key) = keys::key_in(&row)
             {
                 keys.push(Bytes::copy_from_slice(key));
@@ -217,6 +227,30 @@ impl KvMachine {
         }
         let next = next.map(Place::cursor);
         Ok(Response::Keys { keys, next })
+    }
+
+    /// The sizes of the shards that are served here. Refuses unless `shard` is one of them.
+    fn sizes(&self, rows: &Rows, shard: Option<ShardId>) -> Result<Response, StoreError> {
+        if let Some(Err(refusal)) = shard.map(|shard| self.served_for_read(shard)) {
+            return Ok(refusal);
+        }
+        let (mut numbers, mut left) = (Vec::new(), COUNTED_DEADLINES);
+        for (shard, here) in self.shards.iter().filter(|(_, here)| here.row.accepts()) {
+            let expiring = match here.counters.more.expiring {
+                Some(expiring) => expiring,
+                None if here.counters.keys == 0 || !here.may_expire.get() => 0,
+                None => {
+                    let generation = here.row.generation();
+                    let (from, to) = keys::deadlines(*shard, generation, DEADLINES, u64::MAX);
+                    let found = rows.range(&from, &to, left, SCAN_BYTES)?.len();
+                    left -= found;
+                    found as u64
+                }
+            };
+            numbers.extend([u64::from(*shard), here.counters.keys, expiring]);
+        }
+        let numbers = numbers.into_iter().map(|n| Reply::Integer(n as i64));
+        Ok(Response::Replies(vec![Reply::Array(numbers.collect())]))
     }
 
     /// Whether all migrations for the present configuration are complete: no shard is still to be
@@ -314,6 +348,7 @@ impl KvMachine {
         num: ConfigNum,
         from: &Cursor,
         by: (GroupId, u128),
+        level: u32,
     ) -> Result<PullReply, StoreError> {
         if self.meta.config < num {
             return Ok(PullReply::NotYet);
@@ -331,6 +366,6 @@ impl KvMachine {
         if !row.frozen {
             return Ok(PullReply::Freeze);
         }
-        chunk::export(rows, shard, row, from, self.chunk_bytes).map(PullReply::Chunk)
+        chunk::export(rows, shard, row, from, self.chunk_bytes, level).map(PullReply::Chunk)
     }
 }

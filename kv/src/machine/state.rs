@@ -5,7 +5,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId};
 use kv_client::api::ShardState;
 use raft::LogPosition;
-use raft::store::StoreError;
+use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::path::PathBuf;
 
@@ -96,6 +96,9 @@ pub struct ShardRow {
     /// The version of a changed key is this plus the log index of the change. In a frozen copy: the
     /// highest version that a key can have. The next owner continues above it.
     pub changes: u64,
+    /// The generation that the last flush of this copy began. From level 3 on.
+    #[serde(skip)]
+    pub flushed: Option<u64>,
 }
 
 impl ShardRow {
@@ -110,6 +113,7 @@ impl ShardRow {
             peer_uid: None,
             cursor: Cursor::default(),
             changes: 0,
+            flushed: None,
         }
     }
 
@@ -120,6 +124,11 @@ impl ShardRow {
             peer: Some(from),
             ..ShardRow::serving(incarnation)
         }
+    }
+
+    /// The number in the prefix of the rows of keys.
+    pub fn generation(&self) -> u64 {
+        self.flushed.unwrap_or(self.incarnation)
     }
 
     /// The version of a key that is changed at a log index.
@@ -138,6 +147,7 @@ impl ShardRow {
     pub fn served(&self) -> ShardRow {
         ShardRow {
             changes: self.changes,
+            flushed: self.flushed,
             ..ShardRow::serving(self.incarnation)
         }
     }
@@ -159,9 +169,48 @@ pub struct Counters {
     pub keys: u64,
     /// Bytes of keys and values.
     pub bytes: u64,
+    /// What is counted from level 3 on.
+    #[serde(skip)]
+    pub more: MoreCounters,
 }
 
-/// A copy that was handed off, and whose rows are being deleted.
+/// The counters of a shard that level 2 does not have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoreCounters {
+    /// Number of keys with a deadline. `None`: the shard had keys before they were counted.
+    pub expiring: Option<u64>,
+    /// No key was created by a change with a higher version.
+    pub created: u64,
+}
+
+impl Counters {
+    /// Those of a shard without keys, in a group of this feature level.
+    pub fn empty(level: u32) -> Counters {
+        let mut counters = Counters::default();
+        counters.more.expiring = (level >= 3).then_some(0);
+        counters
+    }
+
+    /// Counts a key that is stored. `bytes`: its length and that of its value.
+    pub fn add(&mut self, bytes: u64, expires: bool) {
+        self.keys += 1;
+        self.bytes += bytes;
+        if let Some(expiring) = &mut self.more.expiring {
+            *expiring += u64::from(expires);
+        }
+    }
+
+    /// The reverse of [`Counters::add`].
+    pub fn remove(&mut self, bytes: u64, expires: bool) {
+        self.keys -= 1;
+        self.bytes -= bytes;
+        if let Some(expiring) = &mut self.more.expiring {
+            *expiring -= u64::from(expires);
+        }
+    }
+}
+
+/// A copy that was handed off, or a generation that was flushed, whose rows are being deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
     /// Bytes of keys and values that are not deleted yet.
@@ -176,19 +225,33 @@ struct LayoutV1 {
     holders: Vec<Run>,
 }
 
-/// A row's value: the variant is its version.
+/// A row's value: the variant is its version. The second one, from level 3 on, adds `More`. It is
+/// used only when there is something to add.
 #[derive(Serialize, Deserialize)]
-enum Versioned<T> {
+enum Versioned<T, More> {
     V1(T),
+    V2(T, More),
 }
 
-fn encode<T: Serialize>(value: T) -> Vec<u8> {
-    postcard::to_stdvec(&Versioned::V1(value)).expect("rows are plain data")
+/// What a row adds that has no second version.
+#[derive(Serialize, Deserialize)]
+enum Nothing {}
+
+fn encode<T: Serialize, More: Serialize>(value: T, more: Option<More>) -> Vec<u8> {
+    let row = match more {
+        None => Versioned::V1(value),
+        Some(more) => Versioned::V2(value, more),
+    };
+    postcard::to_stdvec(&row).expect("rows are plain data")
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8], name: &str) -> Result<T, StoreError> {
-    match postcard::from_bytes::<Versioned<T>>(bytes) {
-        Ok(Versioned::V1(value)) => Ok(value),
+fn decode<T: DeserializeOwned, More: DeserializeOwned>(
+    bytes: &[u8],
+    name: &str,
+) -> Result<(T, Option<More>), StoreError> {
+    match postcard::from_bytes(bytes) {
+        Ok(Versioned::V1(value)) => Ok((value, None)),
+        Ok(Versioned::V2(value, more)) => Ok((value, Some(more))),
         Err(error) => Err(StoreError::Damaged {
             path: PathBuf::from("state"),
             reason: format!("{name}: unreadable, or of a newer version: {error}"),
@@ -198,7 +261,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], name: &str) -> Result<T, StoreError
 
 /// A type that is stored as a row.
 pub trait Row: Sized {
-    /// Encodes it in the newest version.
+    /// Encodes it in the oldest version that can hold it.
     fn to_row(&self) -> Vec<u8>;
     /// Decodes a row. Fails if it is damaged, or of a version that this build does not know.
     fn from_row(bytes: &[u8]) -> Result<Self, StoreError>;
@@ -208,29 +271,56 @@ macro_rules! row {
     ($type:ty, $name:literal) => {
         impl Row for $type {
             fn to_row(&self) -> Vec<u8> {
-                encode(self)
+                encode(self, None::<Nothing>)
             }
             fn from_row(bytes: &[u8]) -> Result<Self, StoreError> {
-                decode(bytes, $name)
+                Ok(decode::<_, Nothing>(bytes, $name)?.0)
             }
         }
     };
 }
 
 row!(Meta, "the group's row");
-row!(ShardRow, "a shard's row");
-row!(Counters, "a shard's counters");
 row!(Tombstone, "the row of a copy handed off");
+row!(u64, "a number of a shard");
+
+impl Row for ShardRow {
+    fn to_row(&self) -> Vec<u8> {
+        encode(self, self.flushed)
+    }
+    fn from_row(bytes: &[u8]) -> Result<ShardRow, StoreError> {
+        let (row, flushed) = decode(bytes, "a shard's row")?;
+        Ok(ShardRow { flushed, ..row })
+    }
+}
+
+impl Row for Counters {
+    fn to_row(&self) -> Vec<u8> {
+        let more = (self.more != MoreCounters::default()).then_some(self.more);
+        encode(self, more)
+    }
+    fn from_row(bytes: &[u8]) -> Result<Counters, StoreError> {
+        let (row, more) = decode(bytes, "a shard's counters")?;
+        let more = more.unwrap_or_default();
+        Ok(Counters { more, ..row })
+    }
+}
+
+/// The number in a row; 0 if there is no such row.
+pub fn number(rows: &Rows, key: &[u8]) -> Result<u64, StoreError> {
+    rows.get(key)?.map_or(Ok(0), |row| u64::from_row(&row))
+}
 
 impl Row for Layout {
     fn to_row(&self) -> Vec<u8> {
-        encode(LayoutV1 {
+        let runs = LayoutV1 {
             owners: to_runs(&self.owners),
             holders: to_runs(&self.holders),
-        })
+        };
+        encode(runs, None::<Nothing>)
     }
     fn from_row(bytes: &[u8]) -> Result<Layout, StoreError> {
-        let runs: LayoutV1 = decode(bytes, "the configuration's row")?;
+        let (runs, _) = decode::<LayoutV1, Nothing>(bytes, "the configuration's row")?;
         match (from_runs(&runs.owners), from_runs(&runs.holders)) {
             (Some(owners), Some(holders)) if owners.len() == holders.len() => {
                 Ok(Layout { owners, holders })

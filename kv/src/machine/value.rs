@@ -8,7 +8,7 @@
 //!  ┌─────────┬──────┬───────┬────────────┬────────────────┬───────────┐
 //!  │ version │ kind │ 1     │ change u64 │ [deadline u64] │ bytes u32 │  longer: only its length
 //!  └─────────┴──────┴───────┴────────────┴────────────────┴───────────┘
-//!  flags: 1 the value is in pieces, 2 the key has a deadline
+//!  flags: 1 the value is in pieces, 2 the key has a deadline, 4 a time of day (u64) follows it
 //! ```
 //!
 //! Numbers are big-endian. `change` is the version of the key: the number of its last change. It
@@ -20,6 +20,7 @@ use super::keys;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::api::MAX_VALUE;
+use kv_redis::{Deadline, Now};
 use raft::store::{Rows, StoreError};
 use std::ops::Range;
 
@@ -34,6 +35,8 @@ const STRING: u8 = 1;
 const PIECES: u8 = 1;
 /// Flag: a deadline follows the change number.
 const EXPIRES: u8 = 2;
+/// Flag, from level 3 on: the time of day that was asked for follows the deadline.
+const DATED: u8 = 4;
 
 /// The row of a key, decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +45,9 @@ pub struct Head {
     pub change: u64,
     /// Log time at which the key expires, milliseconds.
     pub deadline: Option<u64>,
+    /// Time of day at which it expires if that comes first, milliseconds since 1970. Only with a
+    /// deadline.
+    pub unix_ms: Option<u64>,
     /// The value, or its length.
     pub value: Stored,
 }
@@ -90,9 +96,15 @@ pub fn span(number: u32, len: usize) -> Range<usize> {
 }
 
 impl Head {
-    /// Whether the key still exists at this log time.
-    pub fn lives(&self, now_ms: u64) -> bool {
-        self.deadline.is_none_or(|deadline| deadline > now_ms)
+    /// When the key expires.
+    pub fn expires(&self) -> Option<Deadline> {
+        let unix_ms = self.unix_ms;
+        self.deadline.map(|log_ms| Deadline { log_ms, unix_ms })
+    }
+
+    /// Whether the key still exists.
+    pub fn lives(&self, now: Now) -> bool {
+        self.expires().is_none_or(|at| at.remaining(now) > 0)
     }
 
     /// Encodes the row.
@@ -101,13 +113,15 @@ impl Head {
             Stored::Whole(value) => (0, &value[..]),
             Stored::Pieces(len) => (PIECES, &(*len as u32).to_be_bytes()[..]),
         };
-        let expires = if self.deadline.is_some() { EXPIRES } else { 0 };
+        let times = [self.deadline, self.unix_ms].into_iter().flatten();
+        let flags =
+            pieces | self.deadline.map_or(0, |_| EXPIRES) | self.unix_ms.map_or(0, |_| DATED);
         // Exact, or `Bytes` needs a second allocation.
-        let mut row = Vec::with_capacity(HEADER + self.deadline.map_or(0, |_| 8) + rest.len());
-        row.extend_from_slice(&[VERSION, STRING, pieces | expires]);
+        let mut row = Vec::with_capacity(HEADER + 8 * times.clone().count() + rest.len());
+        row.extend_from_slice(&[VERSION, STRING, flags]);
         row.extend_from_slice(&self.change.to_be_bytes());
-        if let Some(deadline) = self.deadline {
-            row.extend_from_slice(&deadline.to_be_bytes());
+        for time in times {
+            row.extend_from_slice(&time.to_be_bytes());
         }
         row.extend_from_slice(rest);
         row.into()
@@ -129,15 +143,18 @@ impl Head {
         if (*version, *kind) != (VERSION, STRING) {
             return unknown("version and kind are", &header[..2]);
         }
-        let mut deadline = None;
-        if flags & EXPIRES != 0 {
+        let (mut deadline, mut unix_ms, mut others) = (None, None, *flags);
+        for (flag, time) in [(EXPIRES, &mut deadline), (DATED, &mut unix_ms)] {
+            if flags & flag == 0 {
+                break;
+            }
             let Some((found, behind)) = rest.split_first_chunk::<8>() else {
                 return unknown("its deadline is", rest);
             };
-            deadline = Some(u64::from_be_bytes(*found));
-            rest = behind;
+            (*time, rest) = (Some(u64::from_be_bytes(*found)), behind);
+            others &= !flag;
         }
-        let value = match flags & !EXPIRES {
+        let value = match others {
             0 if rest.len() <= PIECE_BYTES => Stored::Whole(row.slice_ref(rest)),
             PIECES => match rest.try_into().map(u32::from_be_bytes) {
                 Ok(len) if (PIECE_BYTES + 1..=MAX_VALUE).contains(&(len as usize)) => {
@@ -150,6 +167,7 @@ impl Head {
         Ok(Head {
             change: u64::from_be_bytes(*change),
             deadline,
+            unix_ms,
             value,
         })
     }

@@ -1,6 +1,7 @@
 //! Notifications of new work, from the state machine and the server's port to the background tasks.
 //! They are not part of the state. A lost one delays the work until the next poll.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
@@ -11,9 +12,20 @@ pub struct Wakeup {
     configuration: Notify,
     arrived: Notify,
     deadline: Notify,
+    level: AtomicU32,
 }
 
 impl Wakeup {
+    /// Notifies of the group's feature level.
+    pub fn set_level(&self, level: u32) {
+        self.level.store(level, Ordering::Relaxed);
+    }
+
+    /// The feature level of the group, as far as this member has applied the log. It only rises.
+    pub fn level(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
+    }
+
     /// Notifies that shards, the configuration or the copies to delete have changed.
     pub fn changed(&self) {
         self.work.notify_one();

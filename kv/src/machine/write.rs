@@ -103,13 +103,8 @@ fn run(changes: &mut Changes<'_>, op: &Op) -> Result<Outcome, Failure> {
             value,
         } => compare_and_set(changes, key, expected.as_ref(), value.as_ref())?,
         Op::Redis(op) => Outcome::Reply(op.execute(changes)?),
-        Op::Expect { key, version } => {
-            let found = changes.stat(key)?.map(|stat| stat.version);
-            match found == *version {
-                true => Outcome::Unchanged,
-                false => Outcome::Changed,
-            }
-        }
+        Op::Expect { key, version } if changes.is_unchanged(key, *version)? => Outcome::Unchanged,
+        Op::Expect { .. } => Outcome::Changed,
     })
 }
 

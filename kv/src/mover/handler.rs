@@ -83,7 +83,7 @@ impl MoveHandler<'_> {
         match &ask.request {
             MoveRequest::Installed { .. } => Ok(MoveReply::Installed(self.query(&query).await?)),
             MoveRequest::Size { .. } => Ok(MoveReply::Size(self.query(&query).await?)),
-            MoveRequest::Pull { shard, .. } => {
+            MoveRequest::Pull { shard, .. } | MoveRequest::PullAt { shard, .. } => {
                 let reply: PullReply = self.query(&query).await?;
                 let freeze = match plan::pulled(reply, *shard, ask.num) {
                     Ok(answer) => return Ok(answer),

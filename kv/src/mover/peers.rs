@@ -137,7 +137,10 @@ impl Peers {
         num: ConfigNum,
         request: MoveRequest,
     ) -> Result<MoveReply, String> {
-        let lane = if matches!(request, MoveRequest::Pull { .. }) {
+        let lane = if matches!(
+            request,
+            MoveRequest::Pull { .. } | MoveRequest::PullAt { .. }
+        ) {
             Lane::Bulk
         } else {
             Lane::Talk

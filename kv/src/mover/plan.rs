@@ -2,7 +2,7 @@
 
 use super::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use crate::machine::chunk::Chunk;
-use crate::machine::command::{Command, Enter, Skip};
+use crate::machine::command::{Command, Enter, LEAST_LEVEL, Skip};
 use crate::machine::query::{PendingWork, PullReply, Query};
 use crate::machine::state::Cursor;
 use ctrler_client::config::{Config, ConfigNum, GroupId, Record, ShardId};
@@ -188,6 +188,15 @@ pub fn judge(ask: &MoveCall, me: Option<GroupRef>) -> Step {
         )));
     }
     let (num, by) = (ask.num, (ask.from.group, ask.from.uid));
+    let pull = |shard, from: &Cursor, level| {
+        Step::Query(Query::Pull {
+            shard,
+            num,
+            from: from.clone(),
+            by,
+            level,
+        })
+    };
     match &ask.request {
         MoveRequest::Installed { shards } | MoveRequest::Arrived { shards }
             if shards.len() > super::wire::MAX_SHARDS =>
@@ -197,12 +206,8 @@ pub fn judge(ask: &MoveCall, me: Option<GroupRef>) -> Step {
                 super::wire::MAX_SHARDS
             )))
         }
-        MoveRequest::Pull { shard, from } => Step::Query(Query::Pull {
-            shard: *shard,
-            num,
-            from: from.clone(),
-            by,
-        }),
+        MoveRequest::Pull { shard, from } => pull(*shard, from, LEAST_LEVEL),
+        MoveRequest::PullAt { shard, from, level } => pull(*shard, from, *level),
         MoveRequest::Installed { shards } => Step::Query(Query::Installed {
             shards: shards.clone(),
             num,

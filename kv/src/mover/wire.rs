@@ -59,6 +59,15 @@ pub enum MoveRequest {
         /// The shard.
         shard: ShardId,
     },
+    /// [`MoveRequest::Pull`] by a group above level 2, which can take more kinds of rows.
+    PullAt {
+        /// The shard.
+        shard: ShardId,
+        /// The first row to return.
+        from: Cursor,
+        /// The feature level of the group that asks.
+        level: u32,
+    },
 }
 
 /// The answer to a [`MoveRequest`].

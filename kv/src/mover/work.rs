@@ -5,7 +5,7 @@ use super::peers::bounded;
 use super::plan::{self, MigrationTask};
 use super::wire::{GroupRef, MoveReply, MoveRequest};
 use crate::machine::chunk::CHUNK_BYTES;
-use crate::machine::command::{Ack, Command};
+use crate::machine::command::{Ack, Command, LEAST_LEVEL};
 use crate::machine::state::Cursor;
 use ctrler_client::ClientError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
@@ -102,6 +102,14 @@ impl Work {
         }
     }
 
+    /// Raises the level of a group that has not entered a configuration yet, as far as the builds
+    /// of its members know it. Returns false if that has to be repeated.
+    async fn begin_at_newest_level(&self) -> bool {
+        let level = self.mover.replica.reached_level();
+        level <= self.mover.wakeup.level()
+            || self.mover.propose(Command::Level { level }).await.is_ok()
+    }
+
     /// Waits for the next configuration, and enters it.
     async fn next(&self, after: ConfigNum) {
         loop {
@@ -110,6 +118,7 @@ impl Work {
                 // The usual error is that there is no next configuration yet.
                 if let Ok(config) = self.mover.ctrlers.next(group, after, CONTROL).await
                     && let Some(command) = plan::entering(after, &config)
+                    && (after > 0 || self.begin_at_newest_level().await)
                 {
                     match self.mover.propose(command).await {
                         Ok(Ack::Done) => {
@@ -163,12 +172,20 @@ impl Work {
         from: GroupId,
         cursor: Cursor,
     ) -> Result<(Command, Option<Cursor>), String> {
+        let ask = |request| self.mover.peers.ask(self.me(), from, num, request);
         let asked = MoveRequest::Pull {
             shard,
-            from: cursor,
+            from: cursor.clone(),
         };
-        let request = asked.clone();
-        let mut answer = self.mover.peers.ask(self.me(), from, num, request).await;
+        let (level, mut answer) = (self.mover.wakeup.level(), Ok(MoveReply::Malformed));
+        if level > LEAST_LEVEL {
+            let from = cursor;
+            answer = ask(MoveRequest::PullAt { shard, from, level }).await;
+        }
+        // A build that does not know that request has no rows above level 2.
+        if answer == Ok(MoveReply::Malformed) {
+            answer = ask(asked.clone()).await;
+        }
         if self.mover.is_lost(&answer, from, num).await {
             warn!(
                 group = self.mover.group,

@@ -1,8 +1,8 @@
 //! The commands CLUSTER and ROLE: who has which slots, and who leads.
 
+use super::all_keys;
 use super::door::Door;
 use super::errors::not_an_integer;
-use super::keys;
 use super::store::{Kind, Store};
 use super::topology::{Member, View};
 use bytes::Bytes;
@@ -117,7 +117,7 @@ async fn keys_of_slot(
         None => i64::MAX,
     };
     match (u32::try_from(slot), usize::try_from(most)) {
-        (Ok(slot), Ok(most)) if slot < slot::SLOTS => keys::of_slot(store, slot, most).await,
+        (Ok(slot), Ok(most)) if slot < slot::SLOTS => all_keys::of_slot(store, slot, most).await,
         _ if count.is_some() => Err(Reply::error("Invalid slot or number of keys")),
         _ => Err(Reply::error("Invalid slot")),
     }

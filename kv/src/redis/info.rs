@@ -1,17 +1,22 @@
 //! What a server says of itself: INFO, CONFIG and the like.
 
+use super::all_keys;
 use super::door::Door;
 use super::errors::{not_an_integer, wrong_number};
-use super::keys;
 use super::store::Kind;
 use bytes::Bytes;
 use kv_client::api::MAX_VALUE;
 use kv_redis::{Op, Read, Reply, glob, number};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+use world::clock::timeout;
 
 /// The version of Redis whose replies are given.
 pub(super) const REDIS_VERSION: &str = "7.0.15";
+
+/// How long INFO waits for the groups to count their keys.
+const KEYSPACE_WAIT: Duration = Duration::from_secs(1);
 
 /// Settings that clients ask for. None can be changed.
 const SETTINGS: &[(&str, &str)] = &[
@@ -207,9 +212,13 @@ pub(super) async fn info(door: &Arc<Door>, args: &[Bytes]) -> Reply {
         vec![format!("cluster_enabled:{}", i32::from(cluster))],
     );
     if wants("keyspace") {
-        let keys = keys::size(door).await.unwrap_or(0);
-        let line = format!("db0:keys={keys},expires=0,avg_ttl=0");
-        let lines = if keys > 0 { vec![line] } else { Vec::new() };
+        // Clients ask for this when they connect, so it does not wait long for a group. A part of
+        // the keys is not shown.
+        let lines = match timeout(KEYSPACE_WAIT, all_keys::size(&door.store)).await {
+            Ok(Ok((0, _))) => Vec::new(),
+            Ok(Ok((keys, expires))) => vec![format!("db0:keys={keys},expires={expires},avg_ttl=0")],
+            _ => vec!["keyspace_unavailable:1".to_owned()],
+        };
         section("Keyspace", lines);
     }
     Reply::Text(text)

@@ -1,29 +1,22 @@
-//! Commands on keys, those that concern many shards included.
+//! Commands on keys. On the proxy port those of MGET, EXISTS and DEL may be anywhere: the command
+//! is then carried out in parts, one for each shard.
 
-use super::door::Door;
-use super::errors::not_an_integer;
-use super::store::{Flow, Kind, Store, Unread, shard_of};
+use super::store::{Flow, Kind, Store, Unread, in_part};
 use bytes::Bytes;
-use futures_util::StreamExt;
-use kv_client::api::{MAX_BATCH, Op};
-use kv_client::slot;
-use kv_redis::{Read, Reply, Write, glob, number};
+use ctrler_client::config::ShardId;
+use futures_util::{StreamExt, stream};
+use kv_client::api::{MAX_VALUE, Op, Outcome};
+use kv_client::{Client, slot};
+use kv_redis::{Read, Reply, Write};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Keys that SCAN looks at when the client names no number.
-const SCAN_COUNT: i64 = 10;
-/// Keys of one MGET that are read at once.
+/// Parts of one MGET that are read at once.
 const GETS: usize = 16;
-/// Keys looked at in one step of KEYS and FLUSHALL.
-const STEP: u32 = 1000;
-/// Bytes of the keys that KEYS returns.
-const MAX_KEYS_BYTES: usize = 8 << 20;
-/// Longest pattern, bytes: matching takes up to its length times that of a key.
-const MAX_PATTERN: usize = 1 << 10;
+/// Parts of one EXISTS or DEL that are under way at once.
+const PARTS: usize = 256;
 
-/// Carries out a command that changes nothing. On the proxy port the keys of some commands may be
-/// anywhere. `limit`: most bytes of the reply.
+/// Carries out a command that changes nothing. `limit`: most bytes of the reply.
 pub(super) async fn read(
     store: &Store,
     read: Read,
@@ -33,46 +26,83 @@ pub(super) async fn read(
     let split = store.kind() == Kind::Proxy && read.keys().len() > 1;
     match read {
         Read::GetAll(keys) if split => get_all(store, keys, limit).await,
-        Read::Exists(keys) if split => {
-            let parts = by_shard(store, keys).await?;
-            sum(store, parts.into_iter().map(Read::Exists)).await
-        }
+        Read::Exists(keys) if split => exists(store, keys).await,
         read => store.read(read, read_only, limit).await,
     }
 }
 
+/// Whether a command that changes keys is carried out in parts. Then those behind it must wait, or
+/// they would overtake some of them.
+pub(super) fn has_parts(store: &Store, write: &Write) -> bool {
+    let differ = |pair: &[Bytes]| slot::slot(&pair[0]) != slot::slot(&pair[1]);
+    store.kind() == Kind::Proxy
+        && matches!(write, Write::Delete(keys) if keys.windows(2).any(differ))
+}
+
 /// Carries out a command that may change keys.
 pub(super) async fn write(store: &Store, write: Write, flow: &Arc<Flow>) -> Reply {
-    if let Write::Delete(keys) = &write
-        && store.kind() == Kind::Proxy
-        && keys.len() > 1
-    {
-        return delete(store, keys.clone(), flow).await;
+    let result = match write {
+        Write::Delete(ref keys) if has_parts(store, &write) => delete(store, keys).await,
+        write => {
+            let op = Op::Redis(kv_redis::Op::Write(write));
+            store.write(vec![op], flow).await.map(only_reply)
+        }
+    };
+    result.unwrap_or_else(|error| error)
+}
+
+fn no_reply() -> Reply {
+    Reply::error("the server gave no reply to this command")
+}
+
+fn only_reply(mut outcomes: Vec<Outcome>) -> Reply {
+    outcomes.pop().map_or_else(no_reply, Store::reply)
+}
+
+/// The keys of a command that are in one shard.
+struct Part {
+    shard: ShardId,
+    keys: Vec<Bytes>,
+    /// Where each of them stands in the command.
+    places: Vec<usize>,
+}
+
+/// Divides keys among this number of shards.
+fn divide(keys: &[Bytes], shards: u32) -> Vec<Part> {
+    let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
+    for (place, key) in keys.iter().enumerate() {
+        let shard = slot::shard(key, shards);
+        let part = parts.entry(shard).or_insert_with(|| Part {
+            shard,
+            keys: Vec::new(),
+            places: Vec::new(),
+        });
+        part.keys.push(key.clone());
+        part.places.push(place);
     }
-    run(store, write, flow).await.unwrap_or_else(|error| error)
+    parts.into_values().collect()
 }
 
-async fn run(store: &Store, write: Write, flow: &Arc<Flow>) -> Result<Reply, Reply> {
-    let op = Op::Redis(kv_redis::Op::Write(write));
-    let mut outcomes = store.write(vec![op], flow).await?;
-    let missing = || Reply::error("the server gave no reply to this command");
-    Ok(outcomes.pop().map_or_else(missing, Store::reply))
-}
-
-/// Keys of one slot each, so that every command on them can be carried out.
-async fn by_shard(store: &Store, keys: Vec<Bytes>) -> Result<Vec<Vec<Bytes>>, Reply> {
-    store.shards().await?;
-    let mut slots: BTreeMap<u32, Vec<Bytes>> = BTreeMap::new();
-    for key in keys {
-        slots.entry(slot::slot(&key)).or_default().push(key);
+/// Reads keys of one shard. `limit`: most bytes of the reply.
+async fn read_part(
+    store: &Store,
+    shard: ShardId,
+    read: Read,
+    limit: usize,
+) -> Result<Reply, Unread> {
+    let read = |client: Client| async move { client.read_within(vec![read], limit as u64).await };
+    match store.carry(shard, read).await? {
+        Ok(mut replies) => Ok(replies.pop().unwrap_or_else(no_reply)),
+        Err(bytes) => Err(Unread::Long(bytes as usize)),
     }
-    Ok(slots.into_values().collect())
 }
 
-async fn sum(store: &Store, parts: impl Iterator<Item = Read>) -> Result<Reply, Unread> {
-    let mut sum = 0;
-    for part in parts {
-        match store.read(part, false, usize::MAX).await? {
+async fn exists(store: &Store, keys: Vec<Bytes>) -> Result<Reply, Unread> {
+    let parts = divide(&keys, store.shards().await?).into_iter();
+    let reads = parts.map(|part| read_part(store, part.shard, Read::Exists(part.keys), usize::MAX));
+    let (mut reads, mut sum) = (stream::iter(reads).buffer_unordered(PARTS), 0);
+    while let Some(reply) = reads.next().await {
+        match reply? {
             Reply::Integer(number) => sum += number,
             other => return Ok(other),
         }
@@ -82,239 +112,85 @@ async fn sum(store: &Store, parts: impl Iterator<Item = Read>) -> Result<Reply, 
 
 /// Values of keys anywhere.
 async fn get_all(store: &Store, keys: Vec<Bytes>, limit: usize) -> Result<Reply, Unread> {
-    // Each of those that are read at once may have its part of the limit.
-    let each = limit / GETS;
-    let reads = keys.into_iter().map(|key| async move {
-        match store.read(Read::Get(key.clone()), false, each).await {
-            Err(Unread::Long(bytes)) => Ok((Err(key), bytes)),
-            Err(Unread::Error(error)) => Err(error),
-            Ok(reply) => Ok((Ok(reply.clone()), reply.size())),
-        }
+    // Each of those that are read at once may have its share of the limit.
+    let parts = divide(&keys, store.shards().await?);
+    let each = (limit / parts.len().min(GETS)).min(MAX_VALUE);
+    let reads = parts.into_iter().map(|part| async move {
+        let read = read_part(store, part.shard, Read::GetAll(part.keys.clone()), each);
+        (read.await, part)
     });
-    let mut reads = futures_util::stream::iter(reads).buffered(GETS);
-    let (mut replies, mut bytes) = (Vec::new(), 0);
-    while let Some(read) = reads.next().await {
-        let (reply, size) = read?;
+    let mut reads = stream::iter(reads).buffer_unordered(GETS);
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    while let Some((read, part)) = reads.next().await {
+        let (reply, size) = match read {
+            Ok(reply) => (Some(reply.clone()), reply.size()),
+            Err(Unread::Long(size)) => (None, size),
+            Err(error) => return Err(error),
+        };
         bytes += size;
         // The rest is only counted.
         if bytes <= limit {
-            replies.push(reply);
+            found.push((part, reply, size));
         }
     }
     if bytes > limit {
         return Err(Unread::Long(bytes));
     }
-    let mut all = Vec::with_capacity(replies.len());
-    for reply in replies {
-        all.push(match reply {
-            Ok(reply) => reply,
-            Err(key) => store.read(Read::Get(key), false, limit).await?,
-        });
+    let mut all = vec![Reply::Null; keys.len()];
+    for (part, reply, size) in found {
+        let reply = match reply {
+            Some(reply) => reply,
+            None if size <= MAX_VALUE => {
+                read_part(
+                    store,
+                    part.shard,
+                    Read::GetAll(part.keys),
+                    limit.min(MAX_VALUE),
+                )
+                .await?
+            }
+            // More than one answer of a server can have.
+            None => {
+                let mut values = Vec::new();
+                for key in part.keys {
+                    values.push(read_part(store, part.shard, Read::Get(key), limit).await?);
+                }
+                Reply::Array(values)
+            }
+        };
+        let Reply::Array(values) = reply else {
+            return Ok(reply);
+        };
+        for (place, value) in part.places.into_iter().zip(values) {
+            all[place] = value;
+        }
     }
     Ok(Reply::Array(all))
 }
 
-async fn delete(store: &Store, keys: Vec<Bytes>, flow: &Arc<Flow>) -> Reply {
-    let parts = match by_shard(store, keys).await {
-        Ok(parts) => parts,
-        Err(error) => return error,
-    };
-    let mut deleted = 0;
-    for part in parts {
-        match run(store, Write::Delete(part), flow).await {
-            Ok(Reply::Integer(number)) => deleted += number,
-            Ok(other) | Err(other) => return other,
+async fn delete(store: &Store, keys: &[Bytes]) -> Result<Reply, Reply> {
+    let parts = divide(keys, store.shards().await?).into_iter();
+    let deletes = parts.map(|part| delete_part(store, part.shard, part.keys));
+    let (mut deletes, mut sum) = (stream::iter(deletes).buffer_unordered(PARTS), 0);
+    while let Some(deleted) = deletes.next().await {
+        sum += deleted.map_err(|error| in_part(&error))?;
+    }
+    Ok(Reply::Integer(sum))
+}
+
+/// Deletes keys of one shard: in one write, or slot by slot if their values are too long for that.
+async fn delete_part(store: &Store, shard: ShardId, keys: Vec<Bytes>) -> Result<i64, Reply> {
+    let (mut writes, mut sum) = (vec![keys], 0);
+    while let Some(keys) = writes.pop() {
+        let op = Op::Redis(kv_redis::Op::Write(Write::Delete(keys.clone())));
+        let write = |client: Client| async move { client.batch(vec![op]).await };
+        match only_reply(store.carry(shard, write).await?) {
+            Reply::Integer(deleted) => sum += deleted,
+            error => match divide(&keys, slot::SLOTS) {
+                slots if slots.len() > 1 => writes.extend(slots.into_iter().map(|part| part.keys)),
+                _ => return Err(error),
+            },
         }
     }
-    Reply::Integer(deleted)
-}
-
-/// Commands on all keys.
-pub(super) async fn answer(door: &Arc<Door>, store: &Store, name: &str, args: &[Bytes]) -> Reply {
-    let result = match name {
-        "scan" => scan(store, args).await,
-        "keys" => keys(store, &args[0]).await,
-        "dbsize" => size(door).await.map(|size| Reply::Integer(size as i64)),
-        "randomkey" => random_key(store).await,
-        "flushall" | "flushdb" => match args {
-            [] => flush(store).await,
-            [mode] if mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async") => {
-                flush(store).await
-            }
-            _ => Err(Reply::error("syntax error")),
-        },
-        _ => Err(Reply::error(format_args!("'{name}' is not supported"))),
-    };
-    result.unwrap_or_else(|error| error)
-}
-
-/// The shards whose keys a port lists: on the cluster port those of this group.
-async fn listed(store: &Store) -> Result<Vec<u32>, Reply> {
-    let shards = store.shards().await?;
-    Ok(match store.kind() {
-        Kind::Proxy => (0..shards).collect(),
-        Kind::Cluster => store.own_shards().await,
-    })
-}
-
-/// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]. The cursor is a place in the order of all
-/// keys: hash slot, then a hash of the key.
-async fn scan(store: &Store, args: &[Bytes]) -> Result<Reply, Reply> {
-    let invalid = || Reply::error("invalid cursor");
-    let cursor = number::integer(&args[0]).and_then(|c| u64::try_from(c).ok());
-    let mut cursor = cursor.ok_or_else(invalid)?;
-    let (mut pattern, mut count, mut of_kind) = (None, SCAN_COUNT, true);
-    for option in args[1..].chunks(2) {
-        match (&option[0].to_ascii_lowercase()[..], option.get(1)) {
-            (b"match", Some(given)) => pattern = Some(check_pattern(given)?),
-            (b"count", Some(given)) => {
-                count = number::integer(given).ok_or_else(not_an_integer)?;
-                if count < 1 {
-                    return Err(Reply::error("syntax error"));
-                }
-            }
-            (b"type", Some(given)) => of_kind = given.eq_ignore_ascii_case(b"string"),
-            _ => return Err(Reply::error("syntax error")),
-        }
-    }
-    let total = store.shards().await?;
-    let shards = listed(store).await?;
-    let shard = shard_of((cursor >> 32) as u32, total);
-    let mut rest = shards.iter().copied().filter(|listed| *listed >= shard);
-    let mut found = Vec::new();
-    let mut next = 0;
-    if let Some(first) = rest.next() {
-        if first != shard {
-            cursor = u64::from(slot::slots(first, total).0) << 32;
-        }
-        let count = count.min(i64::from(STEP)) as u32;
-        let (keys, behind) = store.scan(first, cursor, count).await?;
-        found = keys;
-        next = match (behind, rest.next()) {
-            (Some(behind), _) => behind,
-            (None, Some(second)) => u64::from(slot::slots(second, total).0) << 32,
-            (None, None) => 0,
-        };
-    }
-    found.retain(|key| of_kind && pattern.is_none_or(|p| glob::matches(p, key, false)));
-    let keys = found.into_iter().map(Reply::Bulk).collect();
-    Ok(Reply::Array(vec![
-        Reply::bulk(next.to_string()),
-        Reply::Array(keys),
-    ]))
-}
-
-fn check_pattern(pattern: &Bytes) -> Result<&Bytes, Reply> {
-    match pattern.len() {
-        0..=MAX_PATTERN => Ok(pattern),
-        len => Err(Reply::error(format_args!(
-            "a pattern of {len} bytes: the limit is {MAX_PATTERN}"
-        ))),
-    }
-}
-
-/// Calls `take` with all keys, in bounded steps.
-async fn for_all<T>(
-    store: &Store,
-    mut take: impl FnMut(Vec<Bytes>) -> Result<Option<T>, Reply>,
-) -> Result<Option<T>, Reply> {
-    let total = store.shards().await?;
-    for shard in listed(store).await? {
-        let mut cursor = Some(u64::from(slot::slots(shard, total).0) << 32);
-        while let Some(from) = cursor {
-            let (keys, next) = store.scan(shard, from, STEP).await?;
-            if let Some(done) = take(keys)? {
-                return Ok(Some(done));
-            }
-            cursor = next;
-            tokio::task::yield_now().await;
-        }
-    }
-    Ok(None)
-}
-
-async fn keys(store: &Store, pattern: &Bytes) -> Result<Reply, Reply> {
-    let pattern = check_pattern(pattern)?;
-    let (mut found, mut bytes) = (Vec::new(), 0);
-    for_all::<()>(store, |keys| {
-        for key in keys
-            .into_iter()
-            .filter(|key| glob::matches(pattern, key, false))
-        {
-            bytes += key.len() + size_of::<Reply>();
-            if bytes > MAX_KEYS_BYTES {
-                return Err(Reply::error("too many keys for one reply: use SCAN"));
-            }
-            found.push(Reply::Bulk(key));
-        }
-        Ok(None)
-    })
-    .await?;
-    Ok(Reply::Array(found))
-}
-
-/// Some keys of a slot.
-pub(super) async fn of_slot(store: &Store, slot: u32, count: usize) -> Result<Vec<Bytes>, Reply> {
-    let shard = shard_of(slot, store.shards().await?);
-    let (mut found, mut cursor) = (Vec::new(), Some(u64::from(slot) << 32));
-    while let Some(from) = cursor.filter(|from| (from >> 32) as u32 == slot)
-        && found.len() < count
-    {
-        let (keys, next) = store.scan(shard, from, STEP).await?;
-        found.extend(keys.into_iter().filter(|key| slot::slot(key) == slot));
-        cursor = next;
-    }
-    found.truncate(count);
-    Ok(found)
-}
-
-/// Number of keys. Those that have expired count until they are deleted.
-pub(super) async fn size(door: &Arc<Door>) -> Result<u64, Reply> {
-    match door.kind {
-        Kind::Cluster => Ok(door.store.own_keys().await),
-        Kind::Proxy => Ok(door.topology.keys().await),
-    }
-}
-
-async fn random_key(store: &Store) -> Result<Reply, Reply> {
-    let total = store.shards().await?;
-    let mut shards = listed(store).await?;
-    if shards.is_empty() {
-        return Ok(Reply::Null);
-    }
-    let drawn = world::random::random_u64();
-    let start = drawn as usize % shards.len();
-    shards.rotate_left(start);
-    for shard in shards {
-        let (first, last) = slot::slots(shard, total);
-        let slots = u64::from(last - first + 1);
-        let place = (u64::from(first) + (drawn >> 32) % slots) << 32 | (drawn & 0xffff_ffff);
-        // From a random place on, then from the beginning.
-        for from in [place, u64::from(first) << 32] {
-            let (keys, _) = store.scan(shard, from, 1).await?;
-            if let Some(key) = keys.into_iter().next() {
-                return Ok(Reply::Bulk(key));
-            }
-        }
-    }
-    Ok(Reply::Null)
-}
-
-/// Deletes all keys that are there, in bounded steps. Keys set meanwhile may stay.
-async fn flush(store: &Store) -> Result<Reply, Reply> {
-    let total = store.shards().await?;
-    let flow = Arc::new(Flow::default());
-    for shard in listed(store).await? {
-        let mut cursor = Some(u64::from(slot::slots(shard, total).0) << 32);
-        while let Some(from) = cursor {
-            let (keys, next) = store.scan(shard, from, STEP).await?;
-            for keys in by_shard(store, keys).await? {
-                for keys in keys.chunks(MAX_BATCH) {
-                    run(store, Write::Delete(keys.to_vec()), &flow).await?;
-                }
-            }
-            cursor = next;
-        }
-    }
-    Ok(Reply::ok())
+    Ok(sum)
 }

@@ -11,6 +11,7 @@
 //! client carries the command to the group that has the key, and repeats it under one number until
 //! its outcome is known or its time is over (`patience`).
 
+mod all_keys;
 mod clients;
 mod cluster;
 mod commands;

@@ -38,6 +38,8 @@ pub(super) enum Place {
     Controllers,
     /// A group, on the proxy port. `None`: no group has the shard.
     Group(Option<GroupId>),
+    /// Every group.
+    AllGroups,
     /// A shard, on the cluster port.
     Shard(ShardId),
     /// Memory for a long reply.

@@ -8,7 +8,7 @@ use crate::server::service::KvService;
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
 use kv_client::api::{Op, Outcome, Request, Response};
-use kv_client::{Client, WriteError, slot};
+use kv_client::{Client, ShardSize, WriteError, slot};
 use kv_redis::{Read, Reply};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -186,16 +186,30 @@ impl Store {
         self.kind
     }
 
-    /// Shards that this server's group serves.
-    pub(super) async fn own_shards(&self) -> Vec<ShardId> {
-        let served = self.service.served().await;
-        served.into_iter().map(|(shard, _)| shard).collect()
+    /// The sizes of the shards that this server's group serves, as far as this member knows.
+    pub(super) async fn own_sizes(&self) -> Result<Vec<ShardSize>, Reply> {
+        let sizes = self.service.sizes().await;
+        sizes.ok_or_else(|| self.unavailable("this member does not know its shards yet"))
     }
 
-    /// Keys in the shards that this server's group serves.
-    pub(super) async fn own_keys(&self) -> u64 {
-        let served = self.service.served().await;
-        served.into_iter().map(|(_, keys)| keys).sum()
+    /// The shards that this server's group serves, receives or hands over.
+    pub(super) async fn present_shards(&self) -> Result<Vec<ShardId>, Reply> {
+        let shards = self.service.present().await;
+        shards.ok_or_else(|| self.unavailable("this member does not know its shards yet"))
+    }
+
+    /// The sizes of shards anywhere, read linearizably.
+    pub(super) async fn sizes(&self, shards: Vec<ShardId>) -> Result<Vec<ShardSize>, Reply> {
+        let allowed = self.allow(Place::AllGroups)?;
+        let sizes = self
+            .client
+            .with_timeout(allowed.left())
+            .sizes(&shards)
+            .await;
+        sizes.map_err(|error| {
+            allowed.failed();
+            self.unavailable(&error.to_string())
+        })
     }
 
     pub(super) fn status(&self) -> raft_api::ReplicaStatus {
@@ -454,6 +468,16 @@ fn unexpected(response: &Response) -> Reply {
 fn unknown(reason: &str) -> Reply {
     Reply::Error(format!(
         "UNKNOWN the command may or may not have taken effect: {reason}"
+    ))
+}
+
+/// The reply to a command of several writes, one of which has failed with this error.
+pub(super) fn in_part(error: &Reply) -> Reply {
+    let Reply::Error(reason) = error else {
+        return error.clone();
+    };
+    Reply::Error(format!(
+        "UNKNOWN the command may have changed some of its keys: {reason}"
     ))
 }
 

@@ -105,20 +105,15 @@ impl View {
 type Heard = ((GroupId, String), Option<Said>);
 
 impl View {
-    /// The view after this one, and the number of keys. A member that does not answer is as it was,
-    /// without leadership.
-    fn next(&self, config: &Config, heard: Vec<Heard>) -> (View, u64) {
-        let mut leaders: BTreeMap<GroupId, (Term, NodeId, u64)> = BTreeMap::new();
+    /// The view after this one. A member that does not answer is as it was, without leadership.
+    fn next(&self, config: &Config, heard: Vec<Heard>) -> View {
+        let mut leaders: BTreeMap<GroupId, (Term, NodeId)> = BTreeMap::new();
         for ((group, _), said) in &heard {
             let Some(said) = said else { continue };
             let Some(leader) = said.leader else { continue };
-            let keys = if leader == said.node { said.keys } else { 0 };
-            let known = leaders.entry(*group).or_insert((said.term, leader, 0));
+            let known = leaders.entry(*group).or_insert((said.term, leader));
             if said.term > known.0 {
-                *known = (said.term, leader, 0);
-            }
-            if said.term == known.0 {
-                known.2 = known.2.max(keys);
+                *known = (said.term, leader);
             }
         }
         let member = |((group, server), said): Heard| match said {
@@ -144,12 +139,11 @@ impl View {
         };
         let mut members: Vec<Member> = heard.into_iter().filter_map(member).collect();
         members.sort_by_key(|member| (member.group, member.node));
-        let view = View {
+        View {
             num: config.num,
             shards: config.shards.clone(),
             members,
-        };
-        (view, leaders.values().map(|(.., keys)| keys).sum())
+        }
     }
 }
 
@@ -184,7 +178,6 @@ struct Said {
     leader: Option<NodeId>,
     term: Term,
     doors: Doors,
-    keys: u64,
 }
 
 impl Told {
@@ -239,16 +232,11 @@ impl Topology {
         if let Some(view) = self.fresh() {
             return view;
         }
-        let (view, _) = self.look_up().await;
+        let view = self.look_up().await;
         let mut state = lock(&self.state);
         state.looked_up = Some(now());
         state.view = view.clone();
         view
-    }
-
-    /// Keys of the whole cluster.
-    pub(super) async fn keys(&self) -> u64 {
-        self.look_up().await.1
     }
 
     fn fresh(&self) -> Option<Arc<View>> {
@@ -257,11 +245,11 @@ impl Topology {
         (at.elapsed() < FRESH).then(|| state.view.clone())
     }
 
-    /// The present view, and the number of keys.
-    async fn look_up(&self) -> (Arc<View>, u64) {
+    /// The present view.
+    async fn look_up(&self) -> Arc<View> {
         let before = lock(&self.state).view.clone();
         let Some(told) = self.ask_controllers().await else {
-            return (before, 0);
+            return before;
         };
         let servers = told.servers();
         let asked = servers
@@ -269,8 +257,7 @@ impl Topology {
             .map(|(group, server)| self.ask(*group, server));
         let said = futures_util::future::join_all(asked).await;
         let heard = servers.into_iter().zip(said).collect();
-        let (view, keys) = before.next(&told.config, heard);
-        (Arc::new(view), keys)
+        Arc::new(before.next(&told.config, heard))
     }
 
     /// What the controllers say, or said when they answered last. Leaders change while they do not
@@ -313,13 +300,12 @@ impl Topology {
                 term,
                 redis,
                 proxy,
-                keys,
+                ..
             } => Some(Said {
                 node,
                 leader,
                 term,
                 doors: Doors { redis, proxy },
-                keys,
             }),
             _ => None,
         }
@@ -339,7 +325,6 @@ mod tests {
                 redis: Some(format!("redis-{server}")),
                 proxy: None,
             },
-            keys: 10 * term + node,
         };
         ((1, server.to_owned()), Some(said))
     }
@@ -363,23 +348,23 @@ mod tests {
             heard("b", 2, 1, 4),
             heard("c", 3, 3, 3),
         ];
-        let (view, keys) = View::default().next(&config, all);
+        let view = View::default().next(&config, all);
         let (a, b, c) = (
             (1, "a", true, true),
             (2, "b", false, true),
             (3, "c", false, true),
         );
-        assert_eq!((shown(&view), keys), (vec![a, b, c], 41));
+        assert_eq!(shown(&view), [a, b, c]);
 
         // The leader is silent, and the next one is known from its term.
         let later = vec![silent("a"), heard("b", 2, 2, 5), heard("c", 3, 1, 4)];
-        let (view, keys) = view.next(&config, later);
+        let view = view.next(&config, later);
         let (a, b) = ((1, "a", false, false), (2, "b", true, true));
-        assert_eq!((shown(&view), keys), (vec![a, b, c], 52));
+        assert_eq!(shown(&view), [a, b, c]);
 
         // Node 4 replaces node 1 elsewhere, and node 5 replaces node 3 at its address.
         let later = vec![silent("d"), heard("b", 2, 2, 5), heard("c", 5, 2, 5)];
-        let (view, _) = view.next(&config, later);
+        let view = view.next(&config, later);
         assert_eq!(shown(&view), [b, (5, "c", false, true)]);
     }
 
@@ -391,7 +376,7 @@ mod tests {
             ..said
         });
         let all = vec![(place, said), heard("b", 2, 1, 4)];
-        let (view, _) = View::default().next(&Config::default(), all);
+        let view = View::default().next(&Config::default(), all);
         assert_eq!(view.leader(1), None);
     }
 }

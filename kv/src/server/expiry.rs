@@ -1,48 +1,85 @@
 //! Deletes expired keys, and advances the log time while keys have deadlines.
 //!
 //! Keys expire by log time, which advances only with commands. A new leader continues from the last
-//! one. So the leader of an idle group proposes a command at the next deadline, and at least every
-//! second until then. When it fails, keys live at most a second longer, plus the time without a
+//! one, so the time since then is lost. The leader of an idle group therefore proposes a command at
+//! the next deadline, and in between at intervals that grow with the time that it has led. Keys
+//! live longer by at most an eighth of each leadership, or a second of it, plus the time without a
 //! leader.
 
+use super::proposer::Proposer;
 use crate::machine::KvMachine;
-use crate::machine::command::Command;
 use crate::machine::query::{Deadline, Query};
 use crate::machine::wakeup::Wakeup;
 use raft::Replica;
 use std::sync::Arc;
 use std::time::Duration;
-use world::clock::{sleep, timeout};
+use world::clock::{now, sleep, timeout};
 
-/// Longest interval between two commands while keys have deadlines.
-const TICK: Duration = Duration::from_secs(1);
+/// Shortest and longest interval between two commands while keys have deadlines.
+const TICK: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// Between these, the interval is the time of this leadership divided by this.
+const TICK_PART: u32 = 8;
 /// Shortest pause between two checks of the deadlines.
 const PAUSE: Duration = Duration::from_millis(5);
 /// Time limit for one command.
 const PROPOSE: Duration = Duration::from_secs(5);
 
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
-pub(super) async fn run(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>) {
+pub(super) async fn run(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>, proposer: Arc<Proposer>) {
     loop {
-        let mut wait = TICK;
-        if let Some(now) = replica.log_time()
-            && let Some((shard, deadline)) = next(&replica).await
-        {
-            let idle_ms = now.saturating_sub(replica.applied_time());
-            if deadline <= now || idle_ms >= TICK.as_millis() as u64 {
-                let command = Command::Expire { shard }.to_bytes();
-                // After an error the next round tries again, here or on the new leader.
-                let _ = replica.propose_own(command, PROPOSE).await;
-            }
-            wait = Duration::from_millis(deadline.saturating_sub(now)).min(TICK);
+        while !replica.is_leader() {
+            sleep(TICK.0).await;
+            replica.changed().await;
         }
-        sleep(PAUSE).await;
-        let _ = timeout(wait, wakeup.until_deadline()).await;
+        let (term, since) = (replica.leader().1, now());
+        while replica.is_leader() && replica.leader().1 == term {
+            let tick = (since.elapsed() / TICK_PART).clamp(TICK.0, TICK.1);
+            let wait = step(&replica, &proposer, tick).await;
+            sleep(PAUSE).await;
+            tokio::select! {
+                biased;
+                _ = timeout(wait, wakeup.until_deadline()) => {}
+                () = term_ends(&replica, term) => {}
+            }
+        }
     }
 }
 
+/// Resolves soon after the term has changed. This member may lead the next one too.
+async fn term_ends(replica: &Replica<KvMachine>, term: u64) {
+    while replica.leader().1 == term {
+        sleep(TICK.0).await;
+        replica.changed().await;
+    }
+}
+
+/// Proposes a command if a key is due, or if there was none for `tick`. Returns the time until the
+/// next look.
+async fn step(replica: &Replica<KvMachine>, proposer: &Proposer, tick: Duration) -> Duration {
+    let Some(now) = replica.log_time() else {
+        return Duration::ZERO;
+    };
+    let Some((shard, deadline)) = next(replica, Query::Deadline).await else {
+        return TICK.1;
+    };
+    // The milliseconds until the next key is due, and its shard.
+    let mut due = (deadline.saturating_sub(now), shard);
+    if let Some((shard, date)) = next(replica, Query::Date).await
+        && let Some(unix_ms) = replica.time_of_day()
+    {
+        due = due.min((date.saturating_sub(unix_ms), shard));
+    }
+    let idle = Duration::from_millis(now.saturating_sub(replica.applied_time()));
+    let until_due = Duration::from_millis(due.0);
+    if until_due.is_zero() || idle >= tick {
+        proposer.expire(due.1, PROPOSE).await;
+        return until_due.min(tick);
+    }
+    until_due.min(tick - idle)
+}
+
 /// The earliest deadline of the group's keys, and their shard.
-async fn next(replica: &Replica<KvMachine>) -> Option<Deadline> {
-    let answer = replica.inspect(Query::Deadline.to_bytes()).await.ok()?;
+async fn next(replica: &Replica<KvMachine>, query: Query) -> Option<Deadline> {
+    let answer = replica.inspect(query.to_bytes()).await.ok()?;
     postcard::from_bytes(&answer).ok()?
 }

@@ -2,10 +2,11 @@
 
 mod expiry;
 mod forwarder;
+mod proposer;
 pub(crate) mod service;
 
 use crate::machine::KvMachine;
-use crate::machine::command::LEVEL;
+use crate::machine::command::{LEAST_LEVEL, LEVEL};
 use crate::machine::query::{Page, Query};
 use crate::machine::wakeup::Wakeup;
 use crate::mover::{Mover, Peers};
@@ -13,6 +14,7 @@ use crate::redis::{RedisOptions, RedisPorts};
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
 use forwarder::Forwarder;
+use proposer::Proposer;
 use raft::Replica;
 use raft::replica::{Fatal, Options};
 use service::KvService;
@@ -33,7 +35,8 @@ const STAMP_DEADLINE: Duration = Duration::from_secs(5);
 /// Options of a kv server.
 #[derive(Clone)]
 pub struct ServerOptions {
-    /// Options of its replica. The group must be at least 1.
+    /// Options of its replica. The group must be at least 1. With the level of an older build, the
+    /// server tells its group that it knows no higher one.
     pub replica: Options,
     /// The address to listen on.
     pub listen: String,
@@ -84,7 +87,10 @@ async fn start(
     let machine =
         KvMachine::new(group, wakeup.clone()).with_chunk_bytes(options.replica.store.chunk_bytes);
     let own = Options {
-        level: LEVEL,
+        level: match options.replica.level {
+            older @ LEAST_LEVEL..LEVEL => older,
+            _ => LEVEL,
+        },
         ..options.replica
     };
     let (replica, mut running) = Replica::start(own, disk, machine).await?;
@@ -166,7 +172,11 @@ impl Member {
         let mut reporting = Box::pin(mover.report_addresses());
         let mut following = Box::pin(mover.follow_era());
         let mut learning = Box::pin(remember_controllers(replica, ctrlers, flags));
-        let mut expiring = Box::pin(expiry::run(self.replica.clone(), self.wakeup.clone()));
+        let mut expiring = Box::pin(expiry::run(
+            self.replica.clone(),
+            self.wakeup.clone(),
+            service.proposer.clone(),
+        ));
         let mut redis = Box::pin(redis.serve(service.clone(), controllers, self.limits.clone()));
         let mut serving = Box::pin(server.serve(Arc::new(service)));
         loop {
@@ -209,6 +219,7 @@ impl Member {
             group: self.group,
             replica: self.replica.clone(),
             wakeup: self.wakeup.clone(),
+            proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
             forwarder: Arc::new(forwarder),
             doors: Arc::new(redis.doors()),
         }

@@ -4,6 +4,7 @@
 //! it applies the command.
 
 use super::forwarder::Forwarder;
+use super::proposer::{Proposer, Unfit};
 use crate::machine::KvMachine;
 use crate::machine::command::Command;
 use crate::machine::query::{Page, Query, Timed};
@@ -11,6 +12,7 @@ use crate::machine::wakeup::Wakeup;
 use crate::mover::handler::MoveHandler;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
+use kv_client::ShardSize;
 use kv_client::api::{
     CHANNEL, FORWARD_CHANNEL, GROUP_CHANNEL, KvStatus, Op, Request, Response, ShardState,
     ShardStatus, check_key, check_read, check_write,
@@ -20,12 +22,15 @@ use raft::protocol::NodeId;
 use raft::replica::{ChangeError, FullDisk, ProposeError, ReadError, TransferError};
 use std::sync::Arc;
 use std::time::Duration;
-use world::clock::now;
+use world::clock::{now, sleep, unix_ms};
 use world::codec::encode;
 use world::net::{BoxFuture, Hello, Service};
 
 /// Longest deadline of a request. A later one is cut to this.
 const MAX_DEADLINE: Duration = Duration::from_secs(60);
+/// How long a follower waits for its leader to expire a key whose time of day has come by its own
+/// clock, and how often it looks. Then it answers: its clock may be ahead.
+const EXPIRY_WAIT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(20));
 
 /// Where a server's Redis ports are, as its clients reach them: "host:port".
 #[derive(Clone, Debug, Default)]
@@ -42,6 +47,7 @@ pub(crate) struct KvService {
     pub(crate) group: GroupId,
     pub(crate) replica: Replica<KvMachine>,
     pub(super) wakeup: Arc<Wakeup>,
+    pub(super) proposer: Arc<Proposer>,
     pub(super) forwarder: Arc<Forwarder>,
     pub(super) doors: Arc<Doors>,
 }
@@ -134,6 +140,11 @@ impl KvService {
                 }
                 Err(reason) => encode(&Response::Invalid(reason)),
             },
+            Request::Read { shard, reads, .. } if reads == [kv_redis::Read::Sizes] => {
+                let query = Query::Sizes { shard: Some(shard) };
+                let answer = self.read(query.to_bytes(), deadline).await;
+                answer.unwrap_or_else(|refusal| encode(&refusal))
+            }
             Request::Read {
                 shard,
                 reads,
@@ -191,23 +202,31 @@ impl KvService {
         }
     }
 
-    /// Reads keys. If one of them has expired by the leader's time, but not yet by the log time of
-    /// the state, this first advances the log time with a command and reads again. Otherwise the
-    /// key could be absent here and come back under the next leader.
+    /// Reads keys. If one of them has expired by the leader's clocks, but not yet by those of the
+    /// state, this first advances them with a command and reads again. Otherwise the key could be
+    /// absent here and come back under the next leader.
     async fn read_keys(&self, shard: ShardId, query: Query, deadline: Duration) -> Bytes {
-        let (query, end) = (query.to_bytes(), now() + deadline);
+        let (query, start) = (query.to_bytes(), now());
         loop {
-            let left = end.saturating_duration_since(now());
-            let (expires, response) = match self.read(query.clone(), left).await {
-                Ok(answer) => Timed::split(answer),
+            let left = (start + deadline).saturating_duration_since(now());
+            let (date, (expires, response)) = match self.read(query.clone(), left).await {
+                Ok(answer) => (Timed::date(&answer), Timed::split(answer)),
                 Err(refusal) => return encode(&refusal),
             };
-            if self.replica.log_time().is_none_or(|now| expires > now) {
+            let Some(log_ms) = self.replica.log_time() else {
+                let is_due = date < u64::MAX && date as i64 <= unix_ms();
+                if !is_due || start.elapsed() >= EXPIRY_WAIT.0.min(deadline / 2) {
+                    return response;
+                }
+                sleep(EXPIRY_WAIT.1).await;
+                continue;
+            };
+            let has_come = |date| self.replica.time_of_day().is_some_and(|now| date <= now);
+            if expires > log_ms && (date == u64::MAX || !has_come(date)) {
                 return response;
             }
             world::mark!("read: a key has expired since the last command");
-            let expire = Command::Expire { shard }.to_bytes();
-            let _ = self.replica.propose_own(expire, left).await;
+            self.proposer.expire(shard, left).await;
         }
     }
 
@@ -232,12 +251,16 @@ impl KvService {
 
     /// Proposes a client's command. `grows`: it may make the state grow, so a full disk refuses it.
     async fn write(&self, command: Command, grows: bool, deadline: Duration) -> Bytes {
-        let bytes = command.to_bytes();
-        drop(command);
-        self.propose(bytes, grows, deadline).await
-    }
-
-    async fn propose(&self, bytes: Bytes, grows: bool, deadline: Duration) -> Bytes {
+        let bytes = match self.proposer.encode(command, deadline).await {
+            Ok(bytes) => bytes,
+            Err(Unfit::NotLeader) if self.replica.is_elected() => return encode(&Response::Busy),
+            Err(Unfit::NotLeader) => return encode(&self.not_the_leader()),
+            // The answer of an older build. The caller sends the older form.
+            Err(Unfit::TooNew) => {
+                let reason = "an operation above the feature level of the group";
+                return encode(&Response::Malformed(reason.to_owned()));
+            }
+        };
         if self.replica.is_catching_up() {
             return encode(&Response::Busy);
         }
@@ -287,7 +310,15 @@ impl KvService {
         grows: bool,
         deadline: Duration,
     ) -> Response {
-        parse(&self.propose(command.to_bytes(), grows, deadline).await)
+        let mut command = command.clone();
+        // Decided before it is proposed, so that the commands of a pipeline keep their order.
+        if let Command::Execute { ops, .. } = &mut command
+            && let Some(older) = kv_client::older::ops(ops)
+            && matches!(self.proposer.level(deadline).await, Ok(..3))
+        {
+            *ops = older;
+        }
+        parse(&self.write(command, grows, deadline).await)
     }
 
     /// Answers a client's request.
@@ -301,7 +332,7 @@ impl KvService {
     }
 
     /// The shards that this group serves, with the number of their keys. A follower may be behind.
-    pub(crate) async fn served(&self) -> Vec<(ShardId, u64)> {
+    async fn served(&self) -> Vec<(ShardId, u64)> {
         if self.replica.is_catching_up() {
             return Vec::new();
         }
@@ -313,6 +344,25 @@ impl KvService {
         };
         let shards = page.shards.iter().filter(served);
         shards.map(|shard| (shard.shard, shard.keys)).collect()
+    }
+
+    /// The sizes of the shards that this group serves. A follower may be behind. `None`: this
+    /// member cannot tell.
+    pub(crate) async fn sizes(&self) -> Option<Vec<ShardSize>> {
+        let query = Query::Sizes { shard: None }.to_bytes();
+        match parse(&self.replica.inspect(query).await.ok()?) {
+            Response::Replies(replies) if !self.replica.is_catching_up() => {
+                ShardSize::from_reply(replies.first()?)
+            }
+            _ => None,
+        }
+    }
+
+    /// The shards that this group serves, receives or hands over. `None`: this member cannot tell.
+    pub(crate) async fn present(&self) -> Option<Vec<ShardId>> {
+        let shards = self.page().await?.shards.into_iter();
+        let present = shards.filter(|shard| shard.state != ShardState::Held);
+        Some(present.map(|shard| shard.shard).collect())
     }
 
     async fn doors(&self) -> Response {

@@ -2,10 +2,13 @@
 //! send them. So lines are added here, and never changed.
 
 use super::harness::{append, cas, delete, put};
+use kv::machine::absence;
 use kv::machine::chunk::{Chunk, CopiedRow};
 use kv::machine::command::{Ack, Command, Enter, Skip};
 use kv::machine::keys;
-use kv::machine::state::{Counters, Cursor, Layout, Meta, Row, Run, ShardRow, Tombstone};
+use kv::machine::state::{
+    Counters, Cursor, Layout, Meta, MoreCounters, Row, Run, ShardRow, Tombstone,
+};
 use kv::machine::value::{Head, PIECE_BYTES, Stored};
 use kv::mover::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use kv_client::api::{MAX_VALUE, Outcome, Request, Response};
@@ -56,6 +59,13 @@ fn golden_commands() {
     let run = |shards, owner| Run { shards, owner };
     let commands = [
         (Command::Bootstrap { id: 258 }, "008202"),
+        (
+            Command::Dated {
+                unix_ms: 300,
+                command: Box::new(Command::Expire { shard: 9 }),
+            },
+            "0dac020c09",
+        ),
         (Command::Level { level: 2 }, "0102"),
         (Command::Open { shard: 9 }, "0209"),
         (
@@ -134,8 +144,28 @@ fn golden_rows() {
         Counters {
             keys: 2,
             bytes: 300,
+            more: MoreCounters::default(),
         },
         "0002ac02",
+    );
+    check(
+        Counters {
+            keys: 2,
+            bytes: 300,
+            more: MoreCounters {
+                expiring: Some(1),
+                created: 7,
+            },
+        },
+        "0102ac02010107",
+    );
+    check(300u64, "00ac02");
+    check(
+        ShardRow {
+            flushed: Some(9),
+            ..ShardRow::serving(4)
+        },
+        "01020400000000000009",
     );
     check(
         Tombstone {
@@ -199,11 +229,25 @@ fn golden_rows_of_keys() {
         let head = Head {
             change: 300,
             deadline,
+            unix_ms: None,
             value,
         };
         assert_eq!(head.to_row(), golden, "{head:?}");
         assert_eq!(Head::from_row(&golden.to_vec().into()), Ok(head));
     }
+    let dated = Head {
+        change: 300,
+        deadline: Some(258),
+        unix_ms: Some(7),
+        value: Stored::Whole("hi".into()),
+    };
+    let golden = b"\x01\x01\x06\0\0\0\0\0\0\x01\x2c\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\0\x07hi";
+    assert_eq!(dated.to_row()[..], golden[..]);
+    assert_eq!(Head::from_row(&dated.to_row()), Ok(dated));
+    assert_eq!(
+        keys::deletions(9, 4, absence::bucket(b"k"))[13..],
+        *b"t\0\x1d"
+    );
     // The slot (7629), the lower half of the hash, and the key.
     let data = keys::data(9, 4, b"k");
     assert_eq!(data[13..], *b"k\x1d\xcd\x4f\xda\x88\x1dk");
@@ -276,6 +320,11 @@ fn golden_messages() {
         "0205010604020109"
     );
     assert_eq!(hex(&ask(MoveRequest::Size { shard: 9 })), "02050106040309");
+    let (shard, from, level) = (9, Cursor::default(), 3);
+    assert_eq!(
+        hex(&ask(MoveRequest::PullAt { shard, from, level })),
+        "020501060404090003"
+    );
     let answers = [
         (
             MoveReply::Rows(Chunk {

@@ -53,6 +53,8 @@ const GOLDEN: &[(&str, &str)] = &[
         "lcs k l idx minmatchlen 3 withmatchlen",
         "04000f016b016c00010301",
     ),
+    ("set k v pxat 300", "040100016b01760003d80400"),
+    ("pexpireat k 300 gt", "040115016bd80400000100"),
 ];
 
 fn hex(bytes: &[u8]) -> String {
@@ -105,5 +107,18 @@ fn golden_replies() {
     assert_eq!(
         hex(&postcard::to_stdvec(&outcomes).unwrap()),
         "06060600024f4b0106455252206e6f0201030176040cd80401070809"
+    );
+}
+
+#[test]
+fn golden_commands_of_level_3() {
+    let ops = [
+        kv_redis::Op::Write(kv_redis::Write::Flush),
+        kv_redis::Op::Read(Read::Watch(vec!["k".into()])),
+        kv_redis::Op::Read(Read::Sizes),
+    ];
+    assert_eq!(
+        hex(&postcard::to_stdvec(&ops).unwrap()),
+        "0116001501016b0016"
     );
 }

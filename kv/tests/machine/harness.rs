@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kv::machine::KvMachine;
-use kv::machine::command::{Ack, Command, Enter};
+use kv::machine::command::{Ack, Command, Enter, LEAST_LEVEL};
 use kv::machine::query::{Page, Query, Timed};
 use kv::machine::state::Run;
 use kv::machine::wakeup::Wakeup;
@@ -34,10 +34,18 @@ impl One {
         }
     }
 
-    /// A group that has entered configuration 1 and owns its only shard.
+    /// A group of level 2 that has entered configuration 1 and owns its only shard.
     pub fn new() -> One {
+        One::at_level(LEAST_LEVEL)
+    }
+
+    /// The same at another level.
+    pub fn at_level(level: u32) -> One {
         let mut one = One::not_bootstrapped();
         one.apply(&Command::Bootstrap { id: 7 }.to_bytes());
+        if level > LEAST_LEVEL {
+            one.apply(&Command::Level { level }.to_bytes());
+        }
         let owners = vec![Run {
             shards: 1,
             owner: Some(1),

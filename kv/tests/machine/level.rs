@@ -6,6 +6,7 @@
 //! are added here, and never changed.
 
 use super::harness::One;
+use super::redis::op;
 use bytes::Bytes;
 use kv::machine::command::{Command, LEVEL};
 use kv_client::api::{Op, Response};
@@ -228,9 +229,44 @@ fn full_table() -> Run {
     run
 }
 
+/// Redis commands whose effect is another one at level 3: on HyperLogLogs, deadlines, absent keys.
+fn redis() -> Run {
+    let mut run = Run::new();
+    for n in 0..3_000u64 {
+        let (key, ms) = (n * n % 7, n * 37 % 90);
+        let line = match n % 12 {
+            0 => format!("set k{key} {n} px {}", ms + 1),
+            1 => format!("pexpire k{key} {ms} gt"),
+            2 => format!("pexpire k{key} {ms} lt"),
+            3 => format!("del k{key}"),
+            4 => format!("pexpiretime k{key}"),
+            5 => format!("pfmerge all{} h{}", n / 500, n / 500),
+            6 => format!("pfcount h{}", n / 500),
+            _ => format!("pfadd h{} {n} {}", n / 500, n * n),
+        };
+        let (key, version) = ("none".into(), (n % 50 == 0).then_some(u64::MAX));
+        let ops = vec![Op::Expect { key, version }, op(&line)];
+        run.apply(&Command::Execute { shard: 0, ops });
+        run.one.apply(&Command::Expire { shard: 0 }.to_bytes());
+    }
+    for line in ["pfadd h 1072 295", "pfadd h 578", "pfcount h", "pfadd h 1"] {
+        let ops = vec![op(line)];
+        run.apply(&Command::Execute { shard: 0, ops });
+    }
+    run
+}
+
+#[test]
+fn redis_commands_do_at_level_2_what_they_always_did() {
+    assert_eq!(redis().digests(), (0x59f646039538730d, 0xa7ff360c8ed7482));
+}
+
 #[test]
 fn a_log_does_at_level_2_what_it_always_did() {
-    assert_eq!(LEVEL, 2, "a new level adds its own digests here");
+    assert_eq!(
+        LEVEL, 3,
+        "a level that is released adds its own digests here"
+    );
     let digests = [drawn(), limits(), sessions(), full_table()].map(|run| run.digests());
     assert_eq!(
         digests,

@@ -4,6 +4,7 @@ mod golden;
 mod golden_redis;
 mod harness;
 mod level;
+mod level_3;
 mod long_values;
 mod operations;
 mod redis;

@@ -264,7 +264,7 @@ fn a_level_above_this_builds_ends_it_and_is_refused_at_the_next_start() {
     // A new group has the level of its first command, whatever level its members know.
     let meta = Meta::from_row(&one.rows.get(META).unwrap().unwrap()).unwrap();
     assert_eq!(meta.level, LEAST_LEVEL);
-    let same = Ack::from_bytes(&one.apply(&level(LEVEL)));
+    let same = Ack::from_bytes(&one.apply(&level(LEAST_LEVEL)));
     assert!(matches!(same, Ack::Refused(_)), "the group has this level");
 
     // The command that raises it further is an error, which stops the replica.

@@ -5,7 +5,7 @@ mod commands;
 
 use super::harness::One;
 use bytes::Bytes;
-use kv::machine::command::{Ack, Command};
+use kv::machine::command::{Ack, Command, LEVEL};
 use kv::machine::keys;
 use kv::machine::query::{Deadline, Query, Timed};
 use kv::machine::value::PIECE_BYTES;
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use world::rng::Rng;
 
 /// Parses a command as the Redis ports do.
-fn parsed(arguments: &[Bytes]) -> Result<kv_redis::Op, Reply> {
+pub fn parsed(arguments: &[Bytes]) -> Result<kv_redis::Op, Reply> {
     let name = arguments[0].to_ascii_lowercase();
     let name = std::str::from_utf8(&name).expect("names are text");
     let command = table::find(name.as_bytes()).expect("a known command");
@@ -39,7 +39,7 @@ pub fn op(line: &str) -> Op {
 }
 
 impl One {
-    fn execute(&mut self, ops: Vec<Op>) -> Vec<Outcome> {
+    pub fn execute(&mut self, ops: Vec<Op>) -> Vec<Outcome> {
         let command = Command::Execute { shard: 0, ops };
         match postcard::from_bytes(&self.apply(&command.to_bytes())) {
             Ok(Response::Written(outcomes)) => outcomes,
@@ -47,7 +47,7 @@ impl One {
         }
     }
 
-    fn redis(&mut self, line: &str) -> Reply {
+    pub fn redis(&mut self, line: &str) -> Reply {
         match self.execute(vec![op(line)]).pop() {
             Some(Outcome::Reply(reply)) => reply,
             other => panic!("{line}: {other:?}"),
@@ -55,7 +55,7 @@ impl One {
     }
 
     /// The reply to a read, and the earliest deadline of the keys that it found.
-    fn read(&self, line: &str) -> (Reply, Option<u64>) {
+    pub fn read(&self, line: &str) -> (Reply, Option<u64>) {
         let Op::Redis(kv_redis::Op::Read(read)) = op(line) else {
             panic!("{line} is not a read")
         };
@@ -75,7 +75,7 @@ impl One {
     }
 
     /// One step of a scan: keys, and the next cursor.
-    fn scan(&self, from: u64, count: u32) -> (Vec<Bytes>, Option<u64>) {
+    pub fn scan(&self, from: u64, count: u32) -> (Vec<Bytes>, Option<u64>) {
         let query = Query::Scan {
             shard: 0,
             from,
@@ -88,7 +88,7 @@ impl One {
     }
 
     /// Number of rows of deadlines, keys and pieces.
-    fn rows_of_keys(&self) -> usize {
+    pub fn rows_of_keys(&self) -> usize {
         let (from, to) = (keys::copy(0, 1), keys::sessions(0, 1));
         let found = self.rows.range(&from, &to, usize::MAX, usize::MAX);
         found.expect("rows in memory").len()
@@ -100,7 +100,8 @@ impl One {
 #[test]
 fn commands_do_to_rows_what_they_do_to_a_map() {
     for seed in 1..=20 {
-        let (mut one, mut memory, mut rng) = (One::new(), Memory::default(), Rng::new(seed));
+        let (mut one, mut memory, mut rng) =
+            (One::at_level(LEVEL), Memory::default(), Rng::new(seed));
         for number in 0..600 {
             let mut arguments = commands::command(&mut rng);
             if rng.one_in(20) {

@@ -49,11 +49,20 @@ impl Up {
 
     /// Starts it and waits until it is ready.
     pub fn start(groups: u16, replicas: u16, ctrlers: u16) -> Up {
-        Up::start_as(Path::new(KVCTL), groups, replicas, ctrlers)
+        Up::start_with(groups, replicas, ctrlers, &[])
+    }
+
+    /// The same with more flags.
+    pub fn start_with(groups: u16, replicas: u16, ctrlers: u16, flags: &[&str]) -> Up {
+        Up::launch(Path::new(KVCTL), [groups, replicas, ctrlers], flags)
     }
 
     /// The same with another copy of the program.
     pub fn start_as(program: &Path, groups: u16, replicas: u16, ctrlers: u16) -> Up {
+        Up::launch(program, [groups, replicas, ctrlers], &[])
+    }
+
+    fn launch(program: &Path, [groups, replicas, ctrlers]: [u16; 3], more: &[&str]) -> Up {
         let ports = Ports::find();
         let addresses: Vec<String> = (0..ctrlers)
             .map(|n| format!("127.0.0.1:{}", ports.base + n))
@@ -68,7 +77,10 @@ impl Up {
         let mut up = Up {
             child: None,
             program: program.to_path_buf(),
-            flags: flags.to_vec(),
+            flags: flags
+                .into_iter()
+                .chain(more.iter().map(|flag| flag.to_string()))
+                .collect(),
             outs: Vec::new(),
             ctrlers: addresses.join(","),
             ports,

@@ -25,6 +25,7 @@ mod ops;
 mod recover;
 mod redis;
 mod redis_commands;
+mod redis_keys;
 mod redis_outage;
 mod survival;
 mod typed;

@@ -92,6 +92,7 @@ fn head(change: u64) -> Bytes {
     Head {
         change,
         deadline: None,
+        unix_ms: None,
         value,
     }
     .to_row()
@@ -110,7 +111,7 @@ fn a_chunk_that_cannot_be_is_refused_with_a_reason() {
         changes: 7,
         next: Some(Cursor { key: "pd".into() }),
     };
-    assert_eq!(chunk::check(&from, &good, 1), Ok(()));
+    assert_eq!(chunk::check(&from, &good, 1, 2), Ok(()));
     let with = |at: usize, row: CopiedRow| {
         let mut chunk = good.clone();
         chunk.rows[at] = row;
@@ -172,7 +173,7 @@ fn a_chunk_that_cannot_be_is_refused_with_a_reason() {
         ("the last again", next("pc\0\0\0\0"), "behind"),
     ];
     for (what, chunk, reason) in refused {
-        let found = chunk::check(&from, &chunk, 1).expect_err(what);
+        let found = chunk::check(&from, &chunk, 1, 2).expect_err(what);
         assert!(found.contains(reason), "{what}: {found}");
     }
 }

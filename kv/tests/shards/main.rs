@@ -10,6 +10,7 @@ mod client;
 mod group;
 mod known_bugs;
 mod late;
+mod levels;
 mod rules;
 mod steps;
 mod tasks;

@@ -179,7 +179,7 @@ impl World {
             // The old owner will ask the new one, as it does without this message.
             MoveRequest::Arrived { .. } => MoveReply::Noted,
             MoveRequest::Size { .. } => MoveReply::Size(group.ask(&query)),
-            MoveRequest::Pull { shard, .. } => {
+            MoveRequest::Pull { shard, .. } | MoveRequest::PullAt { shard, .. } => {
                 match plan::pulled(group.ask(&query), *shard, ask.num) {
                     Ok(answer) => answer,
                     Err(freeze) => {

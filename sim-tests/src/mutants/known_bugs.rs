@@ -75,10 +75,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "earlier implementations, bug 4",
         edits: &[
             edit(
-                MOVES,
-                "        rows.put(&keys::dead(shard, incarnation), &dead.to_row())?;
-        self.dead.insert",
-                "        self.dead.insert",
+                "kv/src/machine/flush.rs",
+                "        rows.put(&keys::dead(shard, number), &dead.to_row())",
+                "        let _ = (rows, dead.to_row());
+        Ok(())",
             ),
             edit(
                 MOVES,

@@ -16,8 +16,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a key is gone at one log position, for readers and writers",
         edits: &[edit(
             "kv/src/machine/value.rs",
-            "        self.deadline.is_none_or(|deadline| deadline > now_ms)",
-            "        self.deadline.is_none_or(|deadline| deadline > now_ms || now_ms > 0)",
+            "        self.expires().is_none_or(|at| at.remaining(now) > 0)",
+            "        self.expires().is_none_or(|at| at.remaining(now) > 0 || now.log_ms > 0)",
         )],
         tests: &["kv/machine::redis::a_key_is_gone"],
     },
@@ -28,8 +28,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a lock whose owner died is never free again",
         edits: &[edit(
             CHUNK,
-            "    head.deadline = Some(deadline.saturating_sub(now_ms));",
-            "    head.deadline = Some(deadline.saturating_sub(now_ms)).filter(|_| now_ms == 0);",
+            "    head.deadline = Some(deadline.remaining(now));",
+            "    head.deadline = Some(deadline.remaining(now)).filter(|_| now.log_ms == 0);
+    head.unix_ms = head.deadline.and(head.unix_ms);",
         )],
         tests: &["kv/shards::chunks::a_key_keeps_the_time"],
     },
@@ -40,8 +41,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "the log times of two groups have nothing in common",
         edits: &[edit(
             CHUNK,
-            "                let deadline = now_ms.saturating_add(left);",
-            "                let deadline = left.max(now_ms.min(1));",
+            "                head.deadline = Some(now_ms.saturating_add(left));",
+            "                head.deadline = Some(left.max(now_ms.min(1)));",
         )],
         tests: &[
             "kv/shards::chunks::a_key_keeps_the_time",
@@ -55,10 +56,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "the new value is deleted when the old one would have expired",
         edits: &[edit(
             CHANGES,
-            "        if let Some(before) = before {
-            let row = keys::deadline(shard, incarnation, before, data);",
-            "        if let Some(before) = before.filter(|_| now.is_none() && data.is_empty()) {
-            let row = keys::deadline(shard, incarnation, before, data);",
+            "        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {",
+            "        let before = before.filter(|_| now.is_none() && data.is_empty());
+        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {",
         )],
         tests: &[
             "kv/machine::redis::commands_do",
@@ -72,8 +72,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "DBSIZE and the sizes in `kvctl status` grow without end",
         edits: &[edit(
             "kv/src/machine/expiry.rs",
-            "            here.counters.keys -= 1;",
-            "            here.counters.keys -= u64::from(len > value::PIECE_BYTES);",
+            "    counters.remove((key.len() + head.value.len()) as u64, true);",
+            "    counters.remove((key.len() + head.value.len()) as u64, true);
+    counters.keys += u64::from(head.value.pieces() == 0);",
         )],
         tests: &["kv/machine::redis::a_key_is_gone"],
     },
@@ -84,8 +85,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "after a change of leader they live longer by the whole silence",
         edits: &[edit(
             "kv/src/server/expiry.rs",
-            "            if deadline <= now || idle_ms >= TICK.as_millis() as u64 {",
-            "            if deadline <= now || idle_ms >= 1000 * TICK.as_millis() as u64 {",
+            "    if until_due.is_zero() || idle >= tick {",
+            "    let idle = idle.min(tick / 2);
+    if until_due.is_zero() || idle >= tick {",
         )],
         tests: &["sim-tests/redis::deadlines::an_idle_group"],
     },
@@ -95,9 +97,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a transaction sees only whether a watched key exists, not whether it has changed",
         seen: "WATCH compares versions",
         edits: &[edit(
-            "kv/src/machine/write.rs",
-            "            match found == *version {",
-            "            match found.is_some() == version.is_some() {",
+            CHANGES,
+            "            _ => Ok(found == version),",
+            "            _ => Ok(found.is_some() == version.is_some()),",
         )],
         tests: &[
             "kv/machine::redis::a_write_that_expects",
@@ -203,10 +205,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a scan leaves a shard after the first step",
         seen: "a scan finds every key that is there from its beginning to its end",
         edits: &[edit(
-            "kv/src/redis/keys.rs",
-            "            (Some(behind), _) => behind,",
-            "            (Some(behind), None) => behind,
-            (Some(_), Some(second)) => u64::from(slot::slots(second, total).0) << 32,",
+            "kv/src/redis/all_keys.rs",
+            "                    Some(behind) => (from, width) = (behind, width.div_ceil(4)),",
+            "                    Some(_) if rest.len() > 1 => rest = &rest[1..],
+                    Some(behind) => (from, width) = (behind, width.div_ceil(4)),",
         )],
         tests: &["sim-tests/redis::a_scan"],
     },
@@ -285,7 +287,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "the rows of expired keys stay",
         edits: &[edit(
             "kv/src/machine/client.rs",
-            "*self.may_expire.get_mut() |= executed.expires;",
+            "*here.may_expire.get_mut() |= expires;",
             "",
         )],
         tests: &["kv/machine::redis::the_next_deadline"],

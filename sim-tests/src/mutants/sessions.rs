@@ -5,7 +5,7 @@ use super::mutant::{Mutant, edit};
 const CLIENT: &str = "kv/src/machine/client.rs";
 const REPEAT: &str = "            Verdict::Repeat(stored) => return Ok(stored),";
 const AGAIN: &str = "            Verdict::Repeat(_) => {
-                let Executed { outcomes, .. } = here.run(rows, at, shard, ops)?;
+                let outcomes = self.run(rows, at, shard, ops)?;
                 return Ok(reply(&Response::Written(outcomes)));
             }";
 

@@ -238,6 +238,11 @@ impl Nodes {
         inject::jump(self.sim(key), by);
     }
 
+    /// Sets the machine's time of day ahead by this many milliseconds (or behind, below 0).
+    pub fn time_of_day(&self, key: Key, ms: i64) {
+        inject::set_time_of_day(self.sim(key), ms);
+    }
+
     /// Suspends the process until [`Nodes::resume`]; its connections stay open.
     pub fn pause(&self, key: Key) {
         Handle::current().pause(self.sim(key));

@@ -3,7 +3,9 @@
 #![cfg(madsim)]
 
 mod deadlines;
+mod flush;
 mod outage;
+mod time_of_day;
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -29,6 +31,19 @@ async fn groups(groups: u64) -> KvCluster {
     let cluster = KvCluster::with_groups(options, &joined).await;
     cluster.settled().await;
     cluster
+}
+
+/// The reply to a command, whose words are separated by spaces. It is sent again while it is
+/// refused.
+async fn say(cluster: &KvCluster, port: RedisPort, line: &str) -> Reply {
+    let (c, line) = (cluster.clone(), line.to_owned());
+    let said = async move {
+        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let key = words.get(1).copied().unwrap_or_default();
+        let answer = c.redis(port).ask(key, &[command(&words)]).await;
+        answer.unwrap_or_else(|failure| panic!("{line}: {failure:?}"))
+    };
+    cluster.nodes.run(said).await
 }
 
 /// A shard of group 1.

@@ -55,7 +55,8 @@ pub enum Op {
     Expect {
         /// The key.
         key: Bytes,
-        /// Number of its last change; `None`: it does not exist.
+        /// Number of its last change; `None`: it does not exist. Or the number that
+        /// [`kv_redis::Read::Watch`] has returned for it.
         version: Option<u64>,
     },
 }
@@ -155,6 +156,15 @@ pub fn check_write(ops: &[Op]) -> Result<(), String> {
         ));
     }
     for op in ops {
+        match op {
+            Op::Redis(kv_redis::Op::Read(kv_redis::Read::Sizes)) => {
+                return Err("the sizes of shards cannot be read in a write".into());
+            }
+            Op::Redis(kv_redis::Op::Write(kv_redis::Write::Flush)) if ops.len() > 1 => {
+                return Err("a flush must be the only operation of its write".into());
+            }
+            _ => {}
+        }
         op.keys().into_iter().try_for_each(|key| check_key(key))?;
         let value = op.longest();
         if value > MAX_VALUE {

@@ -4,11 +4,12 @@ use crate::answer::{Answer, RouteError};
 use crate::api::{self, Request};
 use crate::client::Client;
 use crate::error::ReadError;
-use crate::{router, slot};
+use crate::older::Encoded;
+use crate::router::{self, Route};
+use crate::slot;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Read, Reply};
-use world::codec::encode;
 
 impl Client {
     /// Returns the value of a key, or `None` when the key does not exist. The read is linearizable:
@@ -114,6 +115,15 @@ impl Client {
         shard: impl Fn(u32) -> ShardId,
         request: impl Fn(ShardId) -> Request,
     ) -> Result<Answer, ReadError> {
+        Ok(self.ask_where(shard, request).await?.0)
+    }
+
+    /// The same, with the server that has answered.
+    pub(super) async fn ask_where(
+        &self,
+        shard: impl Fn(u32) -> ShardId,
+        request: impl Fn(ShardId) -> Request,
+    ) -> Result<(Answer, Route), ReadError> {
         let mut last = None;
         match world::clock::timeout(self.timeout, self.repeat(shard, request, &mut last)).await {
             Ok(result) => result,
@@ -130,22 +140,22 @@ impl Client {
         shard: impl Fn(u32) -> ShardId,
         request: impl Fn(ShardId) -> Request,
         last: &mut Option<String>,
-    ) -> Result<Answer, ReadError> {
+    ) -> Result<(Answer, Route), ReadError> {
         let routes = &self.inner.router;
         let config = match routes.config() {
             Some(config) => config,
             None => routes.first_config().await,
         };
         let shard = shard(config.shards.len() as u32);
-        let body = encode(&request(shard));
+        let request = Encoded::new(&request(shard));
         let mut failures = 0;
         loop {
             let (at, error) = match routes.route(shard) {
                 Err(error) => (None, error),
-                Ok(route) => match Answer::of(routes.call(&route, body.clone(), failures).await) {
+                Ok(route) => match routes.ask(&route, request.clone(), failures).await {
                     Answer::Invalid(reason) => return Err(ReadError::Invalid(reason)),
                     Answer::RouteError(error) => (Some(route), error),
-                    answer => return Ok(answer),
+                    answer => return Ok((answer, route)),
                 },
             };
             failures += 1;

@@ -10,8 +10,9 @@ mod group;
 mod recover;
 mod timing;
 
-use crate::answer::RouteError;
-use crate::api::{CHANNEL, FORWARD_CHANNEL};
+use crate::answer::{Answer, RouteError};
+use crate::api::{CHANNEL, FORWARD_CHANNEL, Response};
+use crate::older::Encoded;
 use bytes::Bytes;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use group::Group;
@@ -161,6 +162,17 @@ impl Router {
             )
         };
         state.links.entry(key).or_insert_with(made).clone()
+    }
+
+    /// Sends a request, and its older form if the server does not take it.
+    pub(crate) async fn ask(&self, route: &Route, request: Encoded, failures: u32) -> Answer {
+        let mut result = self.call(route, request.body, failures).await;
+        if let (Some(older), Ok(answer)) = (request.older, &result)
+            && let Ok(Response::Malformed(_)) = postcard::from_bytes(answer)
+        {
+            result = self.call(route, older, failures).await;
+        }
+        Answer::of(result)
     }
 
     /// Sends a request. `failures` in a row lengthen the time that the server gets.

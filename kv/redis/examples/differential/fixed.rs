@@ -82,11 +82,15 @@ const CONVERSATIONS: &[&[&str]] = &[
         "set w 1", "watch w", "set w 2", "multi", "get w", "exec", "watch w", "multi", "get w", "exec", "watch", "watch w", "multi", "watch w",
         "get w", "exec", "watch w", "set w 3", "unwatch", "multi", "get w", "exec", "watch w", "set w 4", "multi", "discard", "multi", "get w",
         "exec", "unwatch x", "watch w", "multi", "unwatch", "ping", "exec", "watch absent", "del absent", "multi", "ping", "exec",
-        "watch absent", "set absent 1", "del absent", "multi", "ping", "!exec", "watch w", "set w 4", "expire w 100", "multi", "exec",
+        "watch absent", "set absent 1", "del absent", "multi", "ping", "exec", "watch w", "set w 4", "expire w 100", "multi", "exec",
     ],
     &["~hello 3", "set w 1", "watch w", "set w 2", "multi", "get w", "exec", "multi", "get absent", "exec", "reset", "get absent"],
     &[
         "multi", "ping", "ping a", "echo x", "select 0", "client getname", "client setname me", "config get maxmemory", "~time", "object encoding absent", "~exec",
+    ],
+    &[
+        "watch w", "set w 5", "multi", "unwatch", "set w 6", "exec", "watch w", "set w 7", "exec", "multi", "get w", "exec",
+        "multi", "client setname early", "discard", "client getname", "multi", "client setname me", "client getname", "exec",
     ],
     &["multi", "set r 1", "reset", "exec", "get r", "reset x", "client setname me", "reset", "client getname"],
     &["!readonly", "!readwrite", "!asking", "readonly x", "wait 0 0", "wait 0", "wait x 0", "wait 0 x", "wait 0 -1", "~time", "time x", "~lastsave"],

@@ -1,5 +1,6 @@
 //! The same commands for a Redis server and for a second one, or for the commands of this package
-//! over a map. Replies are compared byte by byte, in both versions of the protocol.
+//! over a map. Replies are compared byte by byte, in both versions of the protocol. Half of the
+//! commands are random ones on young keys, the others let keys grow.
 //!
 //! ```sh
 //! redis-server --port 16390 --save "" &
@@ -16,6 +17,7 @@
 
 mod commands;
 mod fixed;
+mod growth;
 mod wire;
 
 use bytes::{Bytes, BytesMut};
@@ -33,6 +35,10 @@ const BATCH: usize = 200;
 const CONNECTIONS: usize = 16;
 /// Differences of a connection that are printed.
 const SHOWN: usize = 5;
+/// The time of day of the map.
+const CLOCK: Clock = Clock {
+    unix_ms: 1_700_000_000_000,
+};
 
 fn main() {
     let (addresses, numbers): (Vec<String>, Vec<String>) =
@@ -51,18 +57,14 @@ fn main() {
     if let Some(other) = &other {
         different += fixed::compare(&redis, other);
     }
-    let connections = (0..CONNECTIONS as u64).map(|connection| {
+    // Fewer connections rather than keys that end young.
+    let connections = (count / (4 * growth::LIFE)).clamp(2, CONNECTIONS);
+    let each = count / connections;
+    let connections = (0..connections as u64).map(|connection| {
         let (redis, other) = (redis.clone(), other.clone());
-        thread::spawn(move || {
-            let count = count / 2 / CONNECTIONS;
-            [Protocol::V2, Protocol::V3]
-                .map(|protocol| {
-                    let seed = seed * 1000 + connection;
-                    compare(&redis, other.as_deref(), count, seed, protocol)
-                })
-                .iter()
-                .sum::<usize>()
-        })
+        let protocol = [Protocol::V2, Protocol::V3][connection as usize % 2];
+        let seed = seed * 1000 + connection;
+        thread::spawn(move || compare(&redis, other.as_deref(), each, seed, protocol))
     });
     let connections: Vec<_> = connections.collect();
     for connection in connections {
@@ -83,17 +85,25 @@ fn compare(redis: &str, other: Option<&str>, count: usize, seed: u64, protocol: 
     let mut other = other.map(connect);
     let mut rng = Rng::new(seed);
     let mut different = 0;
+    let mut memory = Memory::default();
+    memory.unix_ms = CLOCK.unix_ms as u64;
     for batch in 0..count.div_ceil(BATCH) {
-        // Other keys each time: values would become ever longer. They are in one slot, as commands
-        // on several keys demand.
-        let tag = format!("{{{seed}.{version}.{batch}}}");
-        let commands: Vec<Vec<Bytes>> = (0..BATCH)
-            .map(|_| tagged(command(&mut rng), &tag))
-            .collect();
+        // The keys of a batch are in one slot, as commands on several keys demand.
+        let (tag, commands): (_, Vec<_>) = if batch % 2 == 0 {
+            // Other keys each time: values would become ever longer.
+            (batch, (0..BATCH).map(|_| command(&mut rng)).collect())
+        } else {
+            let steps = batch / 2 * (BATCH / 2);
+            let step = |n| growth::step(&mut rng, (steps + n) % growth::LIFE);
+            let commands = (0..BATCH / 2).flat_map(step).collect();
+            (2 * (steps / growth::LIFE) + 1, commands)
+        };
+        let tag = format!("{{{seed}.{tag}}}");
+        let commands: Vec<_> = commands.into_iter().map(|c| tagged(c, &tag)).collect();
         let theirs = redis.ask(&commands);
         let ours = match &mut other {
             Some(other) => other.ask(&commands),
-            None => over_a_map(&commands, protocol),
+            None => over_a_map(&mut memory, &commands, protocol),
         };
         for ((command, theirs), ours) in commands.iter().zip(theirs).zip(ours) {
             if ours != theirs && !(command[0] == "ttl" && is_near(&ours, &theirs)) {
@@ -136,11 +146,10 @@ fn is_near(one: &[u8], other: &[u8]) -> bool {
     }
 }
 
-fn over_a_map(commands: &[Vec<Bytes>], protocol: Protocol) -> Vec<Vec<u8>> {
-    let mut memory = Memory::default();
+fn over_a_map(memory: &mut Memory, commands: &[Vec<Bytes>], protocol: Protocol) -> Vec<Vec<u8>> {
     let replies = commands.iter().map(|command| {
         let mut bytes = BytesMut::new();
-        execute(&mut memory, command).write(protocol, &mut bytes);
+        execute(memory, command).write(protocol, &mut bytes);
         bytes.to_vec()
     });
     replies.collect()
@@ -158,10 +167,7 @@ fn execute(memory: &mut Memory, arguments: &[Bytes]) -> Reply {
         Some(_) => {}
         None => panic!("{name} is not known"),
     }
-    let clock = Clock {
-        unix_ms: 1_700_000_000_000,
-    };
-    match parse::op(name, arguments, clock) {
+    match parse::op(name, arguments, CLOCK) {
         Some(Ok(op)) => match op.execute(memory) {
             Ok(reply) => reply,
             Err(never) => match never {},

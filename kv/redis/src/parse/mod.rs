@@ -26,7 +26,7 @@ fn integer(text: &[u8]) -> Parsed<i64> {
     number::integer(text).ok_or_else(|| Reply::error("value is not an integer or out of range"))
 }
 
-/// Where a request stands in time: absolute moments become distances when it is parsed.
+/// Where a request stands in time: a lifetime must end at a time of day that has a number.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     /// Milliseconds since 1970.
@@ -52,30 +52,28 @@ impl Unit {
         }
     }
 
-    /// Milliseconds from now on; `None`: out of range.
-    fn remaining(self, given: i64, clock: Clock) -> Option<i64> {
+    /// Milliseconds from now on, or since 1970; `None`: out of range.
+    fn milliseconds(self, given: i64, clock: Clock) -> Option<i64> {
         let ms = if self.seconds {
             given.checked_mul(1000)?
         } else {
             given
         };
-        if self.absolute {
-            return ms.checked_sub(clock.unix_ms);
-        }
         // Redis refuses what overflows when it is added to the time of day.
-        clock.unix_ms.checked_add(ms).map(|_| ms)
+        (self.absolute || clock.unix_ms.checked_add(ms).is_some()).then_some(ms)
     }
 
     /// The lifetime that an option or an argument gives to a value; it must be above 0.
     fn lifetime(self, given: &[u8], clock: Clock, name: &str) -> Parsed<Lifetime> {
         let given = integer(given)?;
-        let remaining = if given > 0 {
-            self.remaining(given, clock)
-        } else {
-            None
-        };
+        let ms = self.milliseconds(given, clock).filter(|ms| *ms > 0);
         let invalid = || Reply::error(format_args!("invalid expire time in '{name}' command"));
-        remaining.map(Lifetime::Limited).ok_or_else(invalid)
+        let ms = ms.ok_or_else(invalid)?;
+        Ok(if self.absolute {
+            Lifetime::Until(ms)
+        } else {
+            Lifetime::Limited(ms)
+        })
     }
 }
 
@@ -158,7 +156,7 @@ pub fn op(name: &str, arguments: &[Bytes], clock: Clock) -> Option<Parsed<Op>> {
                 "lcs" => common_subsequence(args),
                 "copy" => copy(args),
                 "expire" | "pexpire" | "expireat" | "pexpireat" => expire(name, args, clock),
-                "restore" | "restore-asking" => restore(args, clock),
+                "restore" | "restore-asking" => restore(args),
                 "getbit" => bit_offset(&args[1], false).map(|at| Op::Read(Read::GetBit(key(), at))),
                 "setbit" => set_bit(args),
                 "bitcount" => {
@@ -382,16 +380,24 @@ fn expire(name: &str, args: &[Bytes], clock: Clock) -> Parsed<Op> {
         absolute: name.ends_with("at"),
     };
     let invalid = || Reply::error(format_args!("invalid expire time in '{name}' command"));
-    Ok(Op::Write(Write::Expire {
-        key: args[0].clone(),
-        remaining_ms: unit
-            .remaining(integer(&args[1])?, clock)
-            .ok_or_else(invalid)?,
-        condition,
+    let ms = unit.milliseconds(integer(&args[1])?, clock);
+    let (key, ms) = (args[0].clone(), ms.ok_or_else(invalid)?);
+    Ok(Op::Write(if unit.absolute {
+        Write::ExpireAt {
+            key,
+            unix_ms: ms,
+            condition,
+        }
+    } else {
+        Write::Expire {
+            key,
+            remaining_ms: ms,
+            condition,
+        }
     }))
 }
 
-fn restore(args: &[Bytes], clock: Clock) -> Parsed<Op> {
+fn restore(args: &[Bytes]) -> Parsed<Op> {
     let mut options = Options { rest: &args[3..] };
     let (mut replace, mut absolute) = (false, false);
     while let Some(option) = options.next() {
@@ -415,7 +421,7 @@ fn restore(args: &[Bytes], clock: Clock) -> Parsed<Op> {
     let lifetime = match integer(&args[1])? {
         ..0 => return Err(Reply::error("Invalid TTL value, must be >= 0")),
         0 => Lifetime::Unlimited,
-        ms if absolute => Lifetime::Limited(ms.saturating_sub(clock.unix_ms)),
+        ms if absolute => Lifetime::Until(ms),
         ms => Lifetime::Limited(ms),
     };
     let value = dump::read(&args[2], MAX_VALUE).map_err(|error| match error {

@@ -1,12 +1,12 @@
 //! The keys of a shard during a write.
 
 use super::{Budget, Failure, Target, join};
-use crate::machine::keys;
 use crate::machine::state::Counters;
 use crate::machine::value::{self, Head, PIECE_BYTES, Stored, pieces, span};
+use crate::machine::{absence, keys};
 use bytes::{Bytes, BytesMut};
 use kv_client::api::MAX_VALUE;
-use kv_redis::{Keyspace, KeyspaceMut, Stat};
+use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Stat};
 use raft::store::{Key, Rows, StoreError};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use std::ops::Range;
 #[derive(Default)]
 struct Value {
     len: usize,
-    deadline: Option<u64>,
+    deadline: Option<Deadline>,
     /// Length of the stored value whose pieces this value still uses, or 0 if it uses none. Such a
     /// piece is read from its row unless it is in `pieces`.
     kept: usize,
@@ -25,7 +25,7 @@ struct Value {
 }
 
 impl Value {
-    fn new(value: Bytes, deadline: Option<u64>) -> Value {
+    fn new(value: Bytes, deadline: Option<Deadline>) -> Value {
         let len = value.len();
         let pieces = match pieces(len) {
             1 => [(0, value)].into(),
@@ -41,10 +41,10 @@ impl Value {
 
     fn stored(head: &Head) -> Value {
         match &head.value {
-            Stored::Whole(value) => Value::new(value.clone(), head.deadline),
+            Stored::Whole(value) => Value::new(value.clone(), head.expires()),
             Stored::Pieces(len) => Value {
                 len: *len,
-                deadline: head.deadline,
+                deadline: head.expires(),
                 kept: *len,
                 pieces: SmallVec::new(),
             },
@@ -68,6 +68,8 @@ struct Touched {
     /// Its value with the changes so far. `None`: it does not exist, or has expired.
     now: Option<Value>,
     changed: bool,
+    /// The write has given it a value while it had none.
+    created: bool,
 }
 
 /// The client's key in the key of its row.
@@ -122,9 +124,7 @@ impl<'a> Changes<'a> {
             Some(row) => Some(value::head(self.rows, row)?),
             None => None,
         };
-        let living = before
-            .as_ref()
-            .filter(|head| head.lives(self.target.now_ms));
+        let living = before.as_ref().filter(|head| head.lives(self.target.now));
         if let Some(Stored::Whole(value)) = living.map(|head| &head.value) {
             self.budget.bytes(value.len())?;
         }
@@ -135,6 +135,7 @@ impl<'a> Changes<'a> {
             row,
             before,
             changed: false,
+            created: false,
         });
         if position > 0 {
             self.positions.insert(key.clone(), position);
@@ -148,10 +149,30 @@ impl<'a> Changes<'a> {
     fn replace(&mut self, key: &Bytes, value: Option<Value>) -> Result<bool, Failure> {
         let touched = self.touch(key)?;
         touched.changed = true;
+        touched.created |= touched.now.is_none() && value.is_some();
         let before = std::mem::replace(&mut touched.now, value);
         let dropped = before.as_ref().map_or(0, |before| before.kept);
         self.budget.bytes(dropped)?;
         Ok(before.is_some())
+    }
+
+    /// Whether a key is as it was when it had this version, which may be that of an absent key.
+    ///
+    /// # Errors
+    /// The disk failed, or the write exceeds a limit.
+    pub fn is_unchanged(&mut self, key: &Bytes, version: Option<u64>) -> Result<bool, Failure> {
+        let found = self.stat(key)?.map(|stat| stat.version);
+        match (found, version) {
+            (None, Some(seen @ absence::ABSENT..)) if self.target.level >= 3 => {
+                let position = self.position(key)?;
+                let Touched {
+                    before, changed, ..
+                } = &self.touched[position];
+                let last = absence::last_version(self.rows, &self.target, key, before.as_ref())?;
+                Ok(!changed && last <= seen - absence::ABSENT)
+            }
+            _ => Ok(found == version),
+        }
     }
 
     /// Stores all changes, and updates the size of the shard. Returns whether a key now expires
@@ -164,14 +185,36 @@ impl<'a> Changes<'a> {
         for touched in std::mem::take(&mut self.touched) {
             if touched.changed {
                 count(counters, client_key(&touched.data), &touched);
-                let deadline = |of: Option<u64>| of.unwrap_or(u64::MAX);
-                let before = touched.before.as_ref().and_then(|before| before.deadline);
+                let before = touched.before.as_ref().and_then(Head::expires);
                 let now = touched.now.as_ref().and_then(|now| now.deadline);
-                expires |= deadline(now) < deadline(before);
+                let left = |of: Option<Deadline>| of.map_or(u64::MAX, |at| at.log_ms);
+                expires |= left(now) < left(before);
+                if self.target.level >= 3 {
+                    self.store_existence(&touched, counters)?;
+                }
                 self.store_key(touched)?;
             }
         }
         Ok(expires)
+    }
+
+    /// Records that a key was created or deleted, for those who watch it while it is absent.
+    fn store_existence(
+        &mut self,
+        touched: &Touched,
+        counters: &mut Counters,
+    ) -> Result<(), StoreError> {
+        let mut version = touched.before.as_ref().map_or(0, |before| before.change);
+        if touched.created {
+            version = self.target.change;
+            counters.more.created = version;
+        }
+        if touched.now.is_some() {
+            return Ok(());
+        }
+        let copy = (self.target.shard, self.target.incarnation);
+        let bucket = absence::bucket(client_key(&touched.data));
+        absence::deleted(self.rows, copy, bucket, version)
     }
 
     fn store_key(&mut self, touched: Touched) -> Result<(), StoreError> {
@@ -184,7 +227,7 @@ impl<'a> Changes<'a> {
         } = touched;
         let key = client_key(&data);
         let deadline = now.as_ref().and_then(|now| now.deadline);
-        self.store_deadline(&data, before.as_ref().and_then(|b| b.deadline), deadline)?;
+        self.store_deadline(&data, before.as_ref().and_then(Head::expires), deadline)?;
         let old = before.as_ref().map_or(0, |before| before.value.pieces());
         let head = self.rows.known(&data, row);
         let Some(mut now) = now else {
@@ -200,7 +243,8 @@ impl<'a> Changes<'a> {
         let change = self.target.change;
         let row = Head {
             change,
-            deadline,
+            deadline: deadline.map(|at| at.log_ms),
+            unix_ms: deadline.and_then(|at| at.unix_ms),
             value,
         };
         head.set(row.to_row());
@@ -219,25 +263,22 @@ impl<'a> Changes<'a> {
         self.drop_pieces(key, pieces(now.len)..old)
     }
 
-    /// Replaces the row in the index of deadlines.
+    /// Replaces the rows in the indices of deadlines.
     fn store_deadline(
         &mut self,
         data: &[u8],
-        before: Option<u64>,
-        now: Option<u64>,
+        before: Option<Deadline>,
+        now: Option<Deadline>,
     ) -> Result<(), StoreError> {
         if before == now {
             return Ok(());
         }
-        let (shard, incarnation) = (self.target.shard, self.target.incarnation);
-        if let Some(before) = before {
-            let row = keys::deadline(shard, incarnation, before, data);
+        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {
             if !self.rows.delete(&row)? {
                 return Err(self.rows.damaged("the row of a key's deadline is missing"));
             }
         }
-        if let Some(now) = now {
-            let row = keys::deadline(shard, incarnation, now, data);
+        for row in now.into_iter().flat_map(|at| keys::indices(at, data)) {
             self.rows.known(&row, None).set(Bytes::new());
         }
         Ok(())
@@ -258,20 +299,23 @@ impl<'a> Changes<'a> {
 /// deleted.
 fn count(counters: &mut Counters, key: &[u8], touched: &Touched) {
     if let Some(before) = &touched.before {
-        counters.keys -= 1;
-        counters.bytes -= (key.len() + before.value.len()) as u64;
+        let bytes = key.len() + before.value.len();
+        counters.remove(bytes as u64, before.deadline.is_some());
     }
     if let Some(now) = &touched.now {
-        counters.keys += 1;
-        counters.bytes += (key.len() + now.len) as u64;
+        counters.add((key.len() + now.len) as u64, now.deadline.is_some());
     }
 }
 
 impl Keyspace for Changes<'_> {
     type Error = Failure;
 
-    fn now_ms(&self) -> u64 {
-        self.target.now_ms
+    fn now(&self) -> Now {
+        self.target.now
+    }
+
+    fn level(&self) -> u32 {
+        self.target.level
     }
 
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Failure> {
@@ -301,7 +345,12 @@ impl Keyspace for Changes<'_> {
 }
 
 impl KeyspaceMut for Changes<'_> {
-    fn set(&mut self, key: &Bytes, value: Bytes, deadline: Option<u64>) -> Result<(), Failure> {
+    fn set(
+        &mut self,
+        key: &Bytes,
+        value: Bytes,
+        deadline: Option<Deadline>,
+    ) -> Result<(), Failure> {
         check_length(value.len())?;
         self.replace(key, Some(Value::new(value, deadline)))?;
         Ok(())
@@ -315,6 +364,7 @@ impl KeyspaceMut for Changes<'_> {
         let rows = &*self.rows;
         let touched = &mut self.touched[position];
         touched.changed = true;
+        touched.created |= touched.now.is_none();
         let now = touched.now.get_or_insert_default();
         let (before, len) = (now.len, now.len.max(end));
         now.len = len;
@@ -356,7 +406,7 @@ impl KeyspaceMut for Changes<'_> {
         self.budget.bytes(found)
     }
 
-    fn set_deadline(&mut self, key: &Bytes, deadline: Option<u64>) -> Result<(), Failure> {
+    fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), Failure> {
         let touched = self.touch(key)?;
         if let Some(now) = &mut touched.now {
             now.deadline = deadline;

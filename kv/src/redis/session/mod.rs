@@ -8,7 +8,7 @@ use super::clients::Client;
 use super::door::Door;
 use super::patience::{Patience, Place};
 use super::store::{Flow, Store, Unread};
-use super::{cluster, info, keys};
+use super::{all_keys, cluster, info, keys};
 use bytes::Bytes;
 use kv_redis::parse::{self, Clock};
 use kv_redis::table::Command;
@@ -17,7 +17,7 @@ use lookup::known;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
-use transaction::{Transaction, Watched};
+use transaction::{Change, Transaction, Watch};
 use world::clock::{now, timeout, unix_ms};
 use world::net::BoxFuture;
 use world::sync::lock;
@@ -57,7 +57,7 @@ pub(super) enum Begun {
 /// A reply, and what the connection remembers from now on.
 pub(super) struct Done {
     reply: Shown,
-    watched: Option<Vec<Watched>>,
+    change: Option<Change>,
     counted: bool,
     /// Held until the reply is written: it may carry a long value.
     permit: Option<OwnedSemaphorePermit>,
@@ -83,7 +83,7 @@ impl Done {
     pub(super) fn reply(reply: Reply) -> Done {
         Done {
             reply: Shown::Reply(reply),
-            watched: None,
+            change: None,
             counted: false,
             permit: None,
         }
@@ -104,7 +104,7 @@ pub(super) struct Session {
     /// CLIENT KILL has named this connection itself: it ends after the reply.
     closing: bool,
     transaction: Option<Transaction>,
-    watched: Vec<Watched>,
+    watched: Watch,
     flow: Arc<Flow>,
     patience: Arc<Patience>,
 }
@@ -128,7 +128,7 @@ impl Session {
             read_only: false,
             closing: false,
             transaction: None,
-            watched: Vec::new(),
+            watched: Watch::default(),
             flow: Arc::default(),
         }
     }
@@ -145,8 +145,7 @@ impl Session {
     /// Bytes that the connection keeps between requests.
     pub(super) fn held(&self) -> usize {
         let queued = self.transaction.as_ref().map_or(0, |t| t.bytes);
-        let watched: usize = self.watched.iter().map(|(key, _)| key.len()).sum();
-        queued + watched
+        queued + self.watched.bytes()
     }
 
     /// Whether a command waits for its shard to arrive: those behind it must not overtake it.
@@ -176,11 +175,8 @@ impl Session {
             self.flow.end();
             self.patience.replied();
         }
-        if let Some(watched) = done.watched {
-            self.watched.extend(watched);
-        }
         let shown = match done.reply {
-            Shown::Reply(reply) => Shown::Reply(reply.at(unix_ms())),
+            Shown::Reply(reply) => Shown::Reply(self.change(done.change, reply).at(unix_ms())),
             long => long,
         };
         let skipped = self.skip > 0;
@@ -299,7 +295,7 @@ impl Session {
                         "cluster" => cluster::answer(&door, &store, &args).await,
                         "role" => cluster::role(&door).await,
                         "info" => info::info(&door, &args).await,
-                        _ => keys::answer(&door, &store, &name, &args).await,
+                        _ => all_keys::answer(&store, &name, &args).await,
                     }
                 })
             }
@@ -374,6 +370,10 @@ impl Session {
             kv_redis::Op::Write(write) if write.returns_value() => {
                 self.later_with_value(async move { keys::write(&store, write, &flow).await })
             }
+            kv_redis::Op::Write(write) if keys::has_parts(&store, &write) => self
+                .later(Phase::Alone, async move {
+                    keys::write(&store, write, &flow).await
+                }),
             kv_redis::Op::Write(write) => self.later(Phase::Write, async move {
                 keys::write(&store, write, &flow).await
             }),

@@ -9,13 +9,55 @@ use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome};
 use kv_redis::parse::{self, Clock};
 use kv_redis::table::Command;
 use kv_redis::{Read, Reply};
+use std::collections::BTreeMap;
 use world::clock::unix_ms;
 
 /// Keys that a connection may watch.
 const MAX_WATCHED: usize = 1024;
 
-/// A key that a transaction depends on, and its version.
-pub(super) type Watched = (Bytes, Option<u64>);
+/// Commands that need other servers and are not one operation. A transaction cannot have them.
+const NOT_QUEUED: [&str; 9] = [
+    "cluster",
+    "role",
+    "info",
+    "scan",
+    "keys",
+    "dbsize",
+    "randomkey",
+    "flushall",
+    "flushdb",
+];
+
+/// What the next transaction of a connection depends on.
+#[derive(Default)]
+pub(super) struct Watch {
+    /// Each key with the version that it had when it was first watched.
+    versions: BTreeMap<Bytes, Option<u64>>,
+    /// A WATCH was refused. A client that sends its commands at once has not seen that.
+    refused: bool,
+}
+
+impl Watch {
+    pub(super) fn clear(&mut self) {
+        *self = Watch::default();
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.versions.keys().map(Bytes::len).sum()
+    }
+}
+
+/// What a command does to its connection when it is done.
+pub(super) enum Change {
+    /// These keys are watched if the reply has their versions.
+    Watch(Vec<Bytes>),
+    /// If the transaction was carried out, so are its commands about the connection. Each has its
+    /// place in the reply.
+    Commands(Vec<(usize, Local)>),
+}
+
+/// A command that needs neither keys nor other servers, and its arguments.
+type Local = (&'static Command, Vec<Bytes>);
 
 /// Commands between MULTI and EXEC.
 #[derive(Default)]
@@ -35,7 +77,8 @@ impl Transaction {
 
 enum Step {
     Op(kv_redis::Op),
-    /// Answered without the store.
+    Local(Local),
+    /// Its arguments are wrong.
     Reply(Reply),
 }
 
@@ -52,14 +95,16 @@ impl Session {
             Some(Ok(op)) => Ok(Step::Op(op)),
             // Redis queues them and fails them in EXEC.
             Some(Err(error)) => Ok(Step::Reply(error)),
-            None => match self.answer(command, &copies[1..]) {
-                Some(reply) => Ok(Step::Reply(reply)),
-                None if matches!(command.name, "object" | "memory") => {
-                    let about = info::about_key(command.name, &copies[1..]);
-                    Ok(about.map_or_else(Step::Reply, Step::Op))
-                }
-                None => Err(Reply::error("Command not allowed inside a transaction")),
-            },
+            None if NOT_QUEUED.contains(&command.name) => {
+                Err(Reply::error("Command not allowed inside a transaction"))
+            }
+            None if matches!(command.name, "object" | "memory")
+                && !copies[1].eq_ignore_ascii_case(b"help") =>
+            {
+                let about = info::about_key(command.name, &copies[1..]);
+                Ok(about.map_or_else(Step::Reply, Step::Op))
+            }
+            None => Ok(Step::Local((command, copies[1..].to_vec()))),
         };
         let Some(transaction) = &mut self.transaction else {
             return Reply::error("EXEC without MULTI");
@@ -89,26 +134,37 @@ impl Session {
     }
 
     pub(super) fn exec(&mut self) -> Begun {
-        let watched = std::mem::take(&mut self.watched);
         let Some(transaction) = self.transaction.take() else {
             return self.now(Reply::error("EXEC without MULTI"));
         };
+        let watched = std::mem::take(&mut self.watched);
+        if watched.refused {
+            return self.now(Reply::Error(
+                "EXECABORT Transaction discarded because a WATCH before it was refused.".into(),
+            ));
+        }
         if transaction.broken {
             return self.now(Reply::Error(
                 "EXECABORT Transaction discarded because of previous errors.".into(),
             ));
         }
         let mut ops: Vec<Op> = watched
+            .versions
             .into_iter()
             .map(|(key, version)| Op::Expect { key, version })
             .collect();
         let expectations = ops.len();
         let mut replies = Vec::with_capacity(transaction.steps.len());
-        for step in transaction.steps {
+        let mut local = Vec::new();
+        for (place, step) in transaction.steps.into_iter().enumerate() {
             replies.push(match step {
                 Step::Op(op) => {
                     ops.push(Op::Redis(op));
                     None
+                }
+                Step::Local(command) => {
+                    local.push((place, command));
+                    Some(Reply::Null)
                 }
                 Step::Reply(reply) => Some(reply),
             });
@@ -128,9 +184,24 @@ impl Session {
                 Err(error) => error,
             }
         };
-        match returns_value {
+        let begun = match returns_value {
             true => self.later_with_value(command),
             false => self.later(Phase::Write, command),
+        };
+        match begun {
+            Begun::Later(_, done) if !local.is_empty() => {
+                let change = Some(Change::Commands(local));
+                Begun::Later(
+                    Phase::Alone,
+                    Box::pin(async {
+                        Done {
+                            change,
+                            ..done.await
+                        }
+                    }),
+                )
+            }
+            begun => begun,
         }
     }
 
@@ -138,34 +209,56 @@ impl Session {
         if self.transaction.is_some() {
             return self.now(Reply::error("WATCH inside MULTI is not allowed"));
         }
-        if self.watched.len() + keys.len() > MAX_WATCHED {
+        let added = keys
+            .iter()
+            .filter(|key| !self.watched.versions.contains_key(*key));
+        if self.watched.versions.len() + added.count() > MAX_WATCHED {
+            self.watched.refused = true;
             let text = format!("a connection may watch {MAX_WATCHED} keys");
             return self.now(Reply::error(text));
         }
         let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
         let (store, read_only) = (self.store(), self.read_only);
         let command = async move {
-            let versions = Read::Versions(keys.clone());
-            let found = store.read(versions, read_only, usize::MAX).await;
-            let (reply, watched) = match found {
-                Ok(Reply::Array(versions)) => {
-                    let version = |reply| match reply {
-                        Reply::Integer(version) => Some(version as u64),
-                        _ => None,
-                    };
-                    let versions = versions.into_iter().map(version);
-                    (Reply::ok(), Some(keys.into_iter().zip(versions).collect()))
-                }
-                Ok(other) | Err(Unread::Error(other)) => (other, None),
-                Err(Unread::Long(_)) => (Reply::error("too many keys"), None),
+            let versions = Read::Watch(keys.clone());
+            let reply = match store.read(versions, read_only, usize::MAX).await {
+                Ok(reply) | Err(Unread::Error(reply)) => reply,
+                Err(Unread::Long(_)) => Reply::error("too many keys"),
             };
             Done {
-                watched,
+                change: Some(Change::Watch(keys)),
                 counted: true,
                 ..Done::reply(reply)
             }
         };
         Begun::Later(Phase::Alone, Box::pin(command))
+    }
+
+    /// Takes in what a command does to the connection, and returns its final reply.
+    pub(super) fn change(&mut self, change: Option<Change>, reply: Reply) -> Reply {
+        match (change, reply) {
+            (Some(Change::Watch(keys)), Reply::Array(versions)) => {
+                for (key, version) in keys.into_iter().zip(versions) {
+                    self.watched.versions.entry(key).or_insert(match version {
+                        Reply::Integer(version) => Some(version as u64),
+                        _ => None,
+                    });
+                }
+                Reply::ok()
+            }
+            (Some(Change::Watch(_)), refusal) => {
+                self.watched.refused = true;
+                refusal
+            }
+            (Some(Change::Commands(commands)), Reply::Array(mut replies)) => {
+                for (place, (command, args)) in commands {
+                    let unknown = || Reply::error("Command not allowed inside a transaction");
+                    replies[place] = self.answer(command, &args).unwrap_or_else(unknown);
+                }
+                Reply::Array(replies)
+            }
+            (_, reply) => reply,
+        }
     }
 }
 

@@ -97,7 +97,7 @@ impl Model {
             }
             // No group sends these here: the old owner asks by itself, and disks have enough space.
             MoveRequest::Arrived { .. } | MoveRequest::Size { .. } => return Ok(Vec::new()),
-            MoveRequest::Pull { shard, .. } => {
+            MoveRequest::Pull { shard, .. } | MoveRequest::PullAt { shard, .. } => {
                 let pulled: PullReply = self.groups.ask(state, &query)?;
                 match plan::pulled(pulled, *shard, ask.num) {
                     Ok(answer) => return self.rows(asks, ask, answer),

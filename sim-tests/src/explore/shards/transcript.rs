@@ -83,6 +83,7 @@ impl Model {
                         format!("Pull {shard}")
                     }
                     MoveRequest::Pull { shard, .. } => format!("Pull {shard}, the rest"),
+                    MoveRequest::PullAt { shard, level, .. } => format!("Pull {shard} at {level}"),
                     MoveRequest::Installed { shards } => format!("Installed {shards:?}?"),
                     MoveRequest::Arrived { shards } => format!("Arrived {shards:?}"),
                     MoveRequest::Size { shard } => format!("Size of {shard}?"),

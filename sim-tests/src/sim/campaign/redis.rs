@@ -41,6 +41,13 @@ pub(super) fn start(
 ) -> Vec<JoinHandle<()>> {
     let fast = |fault: &Fault| matches!(fault, Fault::ClockRate { .. } | Fault::ClockJump { .. });
     let fast_clocks = plan.events.iter().any(|event| fast(&event.fault));
+    // One member of each group has a wrong time of day: a minute ahead, or behind.
+    if plan.options.replicas >= 3 {
+        for group in 1..=cluster.groups() {
+            let ms = [60_000, -60_000][(plan.seed + group) as usize % 2];
+            cluster.nodes.time_of_day(cluster.key(group, 2), ms);
+        }
+    }
     let start = |n| {
         let port = match n % 2 {
             0 => RedisPort::Cluster,

@@ -12,9 +12,9 @@ use crate::sim::ledger;
 use crate::sim::nodes::Key;
 use ctrler_client::config::{GroupId, ShardId};
 use kv::machine::keys::{
-    COPY_LEN, DATA, DEADLINES, PIECES, SESSIONS, copy, counters, shard, shard_of,
+    COPY_LEN, DATA, DATES, DEADLINES, PIECES, SESSIONS, copy, counters, indices, shard, shard_of,
 };
-use kv::machine::state::{Counters, Row};
+use kv::machine::state::{Counters, Row, ShardRow};
 use kv::machine::value::Head;
 use kv_client::api::ShardState;
 use raft::store::{Opened, Stamp, Store, StoreError, StoreOptions};
@@ -32,6 +32,8 @@ const AT_ONCE: usize = 256;
 struct Belonging {
     /// Prefix of each complete copy -> its shard. An arriving copy may still lack rows.
     whole: BTreeMap<[u8; COPY_LEN], ShardId>,
+    /// Those of these prefixes that have the present keys.
+    generations: BTreeSet<[u8; COPY_LEN]>,
     /// Key of a shard's counters -> what that row says, and what the keys add up to.
     sizes: BTreeMap<Vec<u8>, (Counters, Counters)>,
     /// Rows of the index of deadlines whose key was not met yet.
@@ -48,16 +50,18 @@ impl Belonging {
     /// Takes in a row of a kv group. The error says what is wrong with it.
     fn row(&mut self, key: &[u8], value: &bytes::Bytes) -> Result<(), String> {
         if let Some(number) = shard_of(key).filter(|n| key == shard(*n)) {
-            // The first fields: variant, state, incarnation.
-            let decoded = postcard::take_from_bytes::<(u32, ShardState, u64)>(value);
-            let ((_, state, incarnation), _) = decoded.map_err(|e| e.to_string())?;
-            if state != ShardState::Arriving {
-                self.whole.insert(copy(number, incarnation), number);
+            let row = ShardRow::from_row(value).map_err(|e| e.to_string())?;
+            if row.state != ShardState::Arriving {
+                self.generations.insert(copy(number, row.generation()));
+                self.whole.insert(copy(number, row.generation()), number);
+                self.whole.insert(copy(number, row.incarnation), number);
                 self.sizes.entry(counters(number).into()).or_default();
             }
         }
-        if let Some((stored, _)) = self.sizes.get_mut(key) {
+        if let Some((stored, sum)) = self.sizes.get_mut(key) {
             *stored = Counters::from_row(value).map_err(|e| e.to_string())?;
+            sum.more.expiring = stored.more.expiring.map(|_| 0);
+            sum.more.created = stored.more.created;
         }
         let Some((prefix, [kind, rest @ ..])) = key.split_first_chunk() else {
             return Ok(());
@@ -67,23 +71,21 @@ impl Belonging {
         };
         let named = |name: &[u8]| [prefix, name].concat();
         match (*kind, rest) {
-            (DEADLINES, _) => {
-                self.deadlines.insert(named(rest));
+            // Flushed, and being deleted.
+            (..SESSIONS, _) if !self.generations.contains(prefix) => {}
+            (DATES | DEADLINES, _) => {
+                self.deadlines.insert(key.to_vec());
             }
             (DATA, [_, _, _, _, _, _, name @ ..]) => {
                 let head = Head::from_row(value)?;
                 self.pieces.insert(named(name), head.value.pieces());
                 let (_, sum) = self.sizes.entry(counters(*shard).into()).or_default();
-                sum.keys += 1;
-                sum.bytes += (name.len() + head.value.len()) as u64;
-                if let Some(deadline) = head.deadline
-                    && !self
-                        .deadlines
-                        .remove(&[prefix, &deadline.to_be_bytes()[..], rest].concat())
+                let bytes = name.len() + head.value.len();
+                sum.add(bytes as u64, head.deadline.is_some());
+                if let Some(deadline) = head.expires()
+                    && !indices(deadline, key).all(|row| self.deadlines.remove(&row))
                 {
-                    return Err(format!(
-                        "a key whose deadline {deadline} is not in the index"
-                    ));
+                    return Err(format!("a key whose {deadline:?} is not in the index"));
                 }
             }
             (PIECES, [name @ .., _, _, _, _]) => {
@@ -217,14 +219,10 @@ mod tests {
     /// Judges a shard with one key, and with these deadlines for that key in its index.
     fn judge(deadline: Option<u64>, index: &[u64]) -> Result<(), String> {
         let mut belonging = Belonging::default();
-        belonging.row(
-            &shard(0),
-            &world::codec::encode(&(0u32, ShardState::Serving, 1u64)),
-        )?;
-        belonging.row(
-            &counters(0),
-            &Counters { keys: 1, bytes: 1 }.to_row().into(),
-        )?;
+        belonging.row(&shard(0), &ShardRow::serving(1).to_row().into())?;
+        let mut size = Counters::empty(3);
+        size.add(1, deadline.is_some());
+        belonging.row(&counters(0), &size.to_row().into())?;
         let key = keys::data(0, 1, b"k");
         for at in index {
             belonging.row(&keys::deadline(0, 1, *at, &key), &Bytes::new())?;
@@ -232,6 +230,7 @@ mod tests {
         let head = Head {
             change: 1,
             deadline,
+            unix_ms: None,
             value: Stored::Whole(Bytes::new()),
         };
         belonging.row(&key, &head.to_row())?;

@@ -170,7 +170,13 @@ impl RecordingRedis {
 /// The command that carries a call out.
 fn words(key: &[u8], call: &Call) -> Bytes {
     let number = |n: &dyn std::fmt::Display| n.to_string().into_bytes();
+    // Odd lifetimes are sent as times of day. The present one is rounded up.
+    let until = |ms: &u64| number(&(world::clock::unix_ms() as u64 + 1 + ms));
     match call {
+        Call::PutFor(value, ms) if ms % 2 == 1 => {
+            command(&[b"SET", key, value, b"PXAT", &until(ms)])
+        }
+        Call::Expire(ms) if ms % 2 == 1 => command(&[b"PEXPIREAT", key, &until(ms)]),
         Call::Get => command(&[b"GET", key]),
         Call::Put(value) => command(&[b"SET", key, value]),
         Call::Append(value) => command(&[b"APPEND", key, value]),

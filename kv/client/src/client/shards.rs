@@ -1,0 +1,161 @@
+//! Operations on whole shards: their sizes, and deleting all their keys.
+
+use crate::answer::{Answer, RouteError};
+use crate::api::{MAX_BATCH, Op, Outcome, Request, Response, ShardState};
+use crate::client::Client;
+use crate::error::{ReadError, WriteError};
+use crate::router::Route;
+use ctrler_client::config::ShardId;
+use futures_util::future::try_join_all;
+use kv_redis::{Read, Reply, Write};
+use std::collections::BTreeMap;
+use world::clock::{now, timeout};
+use world::codec::encode;
+
+/// The size of a shard. Keys that have expired count until they are deleted, within seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShardSize {
+    /// The shard.
+    pub shard: ShardId,
+    /// Number of its keys.
+    pub keys: u64,
+    /// Number of those with a time to live. A group of feature level 2 may count too few.
+    pub expiring: u64,
+}
+
+impl ShardSize {
+    /// Reads the reply to [`Read::Sizes`].
+    #[doc(hidden)]
+    pub fn from_reply(reply: &Reply) -> Option<Vec<ShardSize>> {
+        let Reply::Array(numbers) = reply else {
+            return None;
+        };
+        let size = |three: &[Reply]| match *three {
+            [
+                Reply::Integer(shard),
+                Reply::Integer(keys),
+                Reply::Integer(expiring),
+            ] => Some(ShardSize {
+                shard: shard.try_into().ok()?,
+                keys: keys.try_into().ok()?,
+                expiring: expiring.try_into().ok()?,
+            }),
+            _ => None,
+        };
+        numbers.chunks(3).map(size).collect()
+    }
+}
+
+impl Client {
+    /// Returns the sizes of these shards, in their order. Each is read linearizably, but not all at
+    /// the same moment. Costs one request per group, however many shards it has.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError::Unavailable`] when one of the shards is not served before the timeout passes.
+    pub async fn sizes(&self, shards: &[ShardId]) -> Result<Vec<ShardSize>, ReadError> {
+        let deadline = now() + self.timeout;
+        let mut known: BTreeMap<ShardId, ShardSize> = BTreeMap::new();
+        loop {
+            // One missing shard of each owner. A shard that is moving may need a round of its own.
+            let config = self.config().await?;
+            let mut asked = BTreeMap::new();
+            for shard in shards.iter().filter(|shard| !known.contains_key(shard)) {
+                let owner = config.shards.get(*shard as usize);
+                let none = || ReadError::Invalid(format!("there is no shard {shard}"));
+                asked.entry(owner.ok_or_else(none)?).or_insert(*shard);
+            }
+            let Some(first) = asked.values().next() else {
+                return Ok(shards.iter().map(|shard| known[shard]).collect());
+            };
+            let left = deadline.saturating_duration_since(now());
+            if left.is_zero() {
+                let reason = format!("no group has told the size of shard {first}");
+                return Err(ReadError::Unavailable(reason));
+            }
+            let client = self.with_timeout(left);
+            let answers = try_join_all(asked.values().map(|shard| client.sizes_beside(*shard)));
+            let sizes = answers.await?.into_iter().flatten();
+            known.extend(sizes.map(|size| (size.shard, size)));
+        }
+    }
+
+    /// The sizes of all shards of the group that serves this one.
+    async fn sizes_beside(&self, shard: ShardId) -> Result<Vec<ShardSize>, ReadError> {
+        let request = |shard| Request::Read {
+            shard,
+            reads: vec![Read::Sizes],
+            limit: u64::MAX,
+        };
+        let sizes = match self.ask_where(|_| shard, request).await? {
+            (Answer::Replies(replies), _) => replies.first().and_then(ShardSize::from_reply),
+            // The answer to the older form. If no status follows, the caller asks again.
+            (Answer::Keys { .. }, route) => {
+                Some(self.sizes_in_status(&route).await.unwrap_or_default())
+            }
+            _ => None,
+        };
+        let unreadable = || RouteError::Unreadable("unexpected answer about sizes".into());
+        sizes.ok_or_else(|| ReadError::Unavailable(unreadable().to_string()))
+    }
+
+    async fn sizes_in_status(&self, route: &Route) -> Option<Vec<ShardSize>> {
+        let asked = self.inner.router.call(route, encode(&Request::Status), 0);
+        let answer = timeout(self.timeout, asked).await.ok()?.ok()?;
+        let Ok(Response::Status(status)) = postcard::from_bytes(&answer) else {
+            return None;
+        };
+        let served = status.shards.iter().filter(|status| {
+            matches!(status.state, ShardState::Serving | ShardState::Leaving) && !status.frozen
+        });
+        let sizes = served.map(|status| ShardSize {
+            shard: status.shard,
+            keys: status.keys,
+            expiring: 0,
+        });
+        Some(sizes.collect())
+    }
+
+    /// Deletes all keys of a shard, in one write. A group of feature level 2 deletes them in steps,
+    /// to each of which the timeout applies, and keys that are set meanwhile may stay.
+    ///
+    /// # Errors
+    ///
+    /// See [`WriteError`]. After some steps every error is [`WriteError::Unknown`].
+    pub async fn flush_shard(&self, shard: ShardId) -> Result<(), WriteError> {
+        let deadline = now() + self.timeout;
+        if shard as usize >= self.config().await?.shards.len() {
+            return Err(WriteError::Invalid(format!("there is no shard {shard}")));
+        }
+        let flush = vec![Op::Redis(kv_redis::Op::Write(Write::Flush))];
+        let writers = &self.inner.writers;
+        let outcomes = writers.write(shard, flush, deadline, self.timeout).await?;
+        // The older form has no operations.
+        if outcomes.is_empty() {
+            let partly = |error| WriteError::Unknown(format!("some keys may be left: {error}"));
+            self.delete_in_steps(shard).await.map_err(partly)?;
+        }
+        Ok(())
+    }
+
+    async fn delete_in_steps(&self, shard: ShardId) -> Result<(), WriteError> {
+        let mut cursor = Some(0);
+        while let Some(from) = cursor {
+            // A step has at most 1 MiB of keys, but their values may be more than a write can
+            // delete.
+            let (keys, next) = self.scan(shard, from, MAX_BATCH as u32).await?;
+            let mut parts: Vec<&[_]> = keys.chunks(MAX_BATCH).collect();
+            while let Some(part) = parts.pop() {
+                let deletes = part.iter().map(|key| Op::Delete { key: key.clone() });
+                let outcomes = self.batch(deletes.collect()).await?;
+                // One value alone is never too long.
+                if outcomes.iter().any(Outcome::fails) && part.len() > 1 {
+                    parts.extend(part.chunks(part.len().div_ceil(2)));
+                }
+            }
+            cursor = next;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,61 @@
+//! Deletes all keys of a shard in one command, from level 3 on.
+//!
+//! The copy begins a new generation of keys, and the rows of the old one are deleted in bounded
+//! steps. Sessions, the counter of versions and a move under way continue.
+
+use super::state::{Counters, Row, Tombstone};
+use super::{KvMachine, absence, keys};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+
+/// Marks a generation that a flush began. The rest is the log index of the flush. No configuration
+/// has such a number.
+const FLUSHED: u64 = 1 << 63;
+
+impl KvMachine {
+    /// Empties a shard that is served here.
+    pub(super) fn flush(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+    ) -> Result<(), StoreError> {
+        let here = self.shards.get_mut(&shard);
+        let Some(here) = here.filter(|here| here.counters.keys > 0) else {
+            return Ok(());
+        };
+        let (old, before) = (here.row.generation(), here.counters);
+        here.row.flushed = Some(FLUSHED | at.index);
+        here.counters = Counters::empty(self.meta.level);
+        here.counters.more.created = before.more.created;
+        rows.put(&keys::shard(shard), &here.row.to_row())?;
+        rows.put(&keys::counters(shard), &here.counters.to_row())?;
+        // A key that was absent when it was watched, and is deleted here, was created since.
+        let copy = (shard, here.row.incarnation);
+        absence::deleted(rows, copy, absence::ALL_KEYS, before.more.created)?;
+        self.bury(rows, shard, old, before.bytes)?;
+        // One step that deletes and one that finds nothing: most shards need no further command.
+        for _ in 0..2 {
+            self.sweep(rows, shard, old)?;
+        }
+        self.wakeup.changed();
+        Ok(())
+    }
+
+    /// Notes that the rows under a prefix are to be deleted. They have `bytes` of keys and values.
+    pub(super) fn bury(
+        &mut self,
+        rows: &mut Rows,
+        shard: ShardId,
+        number: u64,
+        bytes: u64,
+    ) -> Result<(), StoreError> {
+        // The first generation of a copy may be noted already.
+        let dead: &mut Tombstone = self.dead.entry((shard, number)).or_default();
+        dead.bytes += bytes;
+        dead.swept = Bytes::new();
+        rows.put(&keys::dead(shard, number), &dead.to_row())
+    }
+}

@@ -1,0 +1,265 @@
+//! Commands on all keys of a port: SCAN, KEYS, RANDOMKEY, DBSIZE and FLUSHALL. None is atomic, and
+//! none returns a part without an error. A cluster may have 16 384 shards: they are asked side by
+//! side.
+
+use super::errors::not_an_integer;
+use super::store::{Kind, Store, in_part, shard_of};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use kv_client::{Client, ShardSize, slot};
+use kv_redis::{Reply, glob, number};
+
+/// Keys that SCAN looks at when the client names no number.
+const SCAN_COUNT: i64 = 10;
+/// Keys looked at in one step of KEYS, and at most in one SCAN.
+const STEP: usize = 1000;
+/// Most shards that one command asks at once. The others wait.
+const WIDTH: usize = 256;
+/// Most rounds of one step. It then returns what it has, and a cursor.
+const ROUNDS: usize = 16;
+/// Bytes of the keys that KEYS returns.
+const MAX_KEYS_BYTES: usize = 8 << 20;
+/// Longest pattern, bytes: matching takes up to its length times that of a key.
+const MAX_PATTERN: usize = 1 << 10;
+
+/// Answers one of these commands.
+pub(super) async fn answer(store: &Store, name: &str, args: &[Bytes]) -> Reply {
+    let result = match name {
+        "scan" => scan(store, args).await,
+        "keys" => keys(store, &args[0]).await,
+        "dbsize" => size(store)
+            .await
+            .map(|(keys, _)| Reply::Integer(keys as i64)),
+        "randomkey" => random_key(store).await,
+        "flushall" | "flushdb" => match args {
+            [] => flush(store).await,
+            [mode] if mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async") => {
+                flush(store).await
+            }
+            _ => Err(Reply::error("syntax error")),
+        },
+        _ => Err(Reply::error(format_args!("'{name}' is not supported"))),
+    };
+    result.unwrap_or_else(|error| error)
+}
+
+/// The shards whose keys a port lists. A cursor is a place in the order of all keys: hash slot,
+/// then a hash of the key.
+struct Listed<'a> {
+    store: &'a Store,
+    /// In their order. On the cluster port those of this group.
+    shards: Vec<ShardId>,
+    /// Number of shards of the cluster.
+    total: u32,
+}
+
+impl<'a> Listed<'a> {
+    async fn of(store: &'a Store) -> Result<Listed<'a>, Reply> {
+        let total = store.shards().await?;
+        let shards = match store.kind() {
+            Kind::Proxy => (0..total).collect(),
+            Kind::Cluster => store
+                .own_sizes()
+                .await?
+                .iter()
+                .map(|size| size.shard)
+                .collect(),
+        };
+        Ok(Listed {
+            store,
+            shards,
+            total,
+        })
+    }
+
+    /// The cursor before all keys of a shard.
+    fn start(&self, shard: ShardId) -> u64 {
+        u64::from(slot::slots(shard, self.total).0) << 32
+    }
+
+    /// About `count` keys from a cursor on, and the next cursor unless they were the last. Each
+    /// round that finds too few asks twice as many shards.
+    async fn step(&self, cursor: u64, count: usize) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
+        let slot = (cursor >> 32).min(slot::SLOTS.into()) as u32;
+        let first = shard_of(slot, self.total);
+        let mut rest = &self.shards[self.shards.partition_point(|shard| *shard < first)..];
+        let (mut found, mut from, mut width) = (Vec::new(), cursor, 1);
+        for round in 0..ROUNDS {
+            let asked = &rest[..width.min(rest.len())];
+            let each = (count - found.len()).div_ceil(width).max(count.min(4)) as u32;
+            let scan =
+                |shard: &ShardId| self.store.scan(*shard, from.max(self.start(*shard)), each);
+            let answers = join_all(asked.iter().map(scan)).await;
+            width = (2 * width).min(WIDTH);
+            for answer in answers {
+                let (keys, behind) = match answer {
+                    Ok(answer) => answer,
+                    Err(error) if round == 0 => return Err(error),
+                    // The next step begins at this shard, and reports it.
+                    Err(_) => return Ok((found, Some(from.max(self.start(rest[0]))))),
+                };
+                found.extend(keys);
+                match behind {
+                    Some(behind) => (from, width) = (behind, width.div_ceil(4)),
+                    None => rest = &rest[1..],
+                }
+                if behind.is_some() || found.len() >= count {
+                    break;
+                }
+            }
+            if rest.is_empty() || found.len() >= count {
+                break;
+            }
+        }
+        Ok((
+            found,
+            rest.first().map(|shard| from.max(self.start(*shard))),
+        ))
+    }
+}
+
+/// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].
+async fn scan(store: &Store, args: &[Bytes]) -> Result<Reply, Reply> {
+    let invalid = || Reply::error("invalid cursor");
+    let cursor = number::integer(&args[0]).and_then(|c| u64::try_from(c).ok());
+    let cursor = cursor.ok_or_else(invalid)?;
+    let (mut pattern, mut count, mut of_kind) = (None, SCAN_COUNT, true);
+    for option in args[1..].chunks(2) {
+        match (&option[0].to_ascii_lowercase()[..], option.get(1)) {
+            (b"match", Some(given)) => pattern = Some(check_pattern(given)?),
+            (b"count", Some(given)) => {
+                count = number::integer(given).ok_or_else(not_an_integer)?;
+                if count < 1 {
+                    return Err(Reply::error("syntax error"));
+                }
+            }
+            (b"type", Some(given)) => of_kind = given.eq_ignore_ascii_case(b"string"),
+            _ => return Err(Reply::error("syntax error")),
+        }
+    }
+    let count = count.min(STEP as i64) as usize;
+    let (mut found, next) = Listed::of(store).await?.step(cursor, count).await?;
+    found.retain(|key| of_kind && pattern.is_none_or(|p| glob::matches(p, key, false)));
+    let keys = found.into_iter().map(Reply::Bulk).collect();
+    Ok(Reply::Array(vec![
+        Reply::bulk(next.unwrap_or(0).to_string()),
+        Reply::Array(keys),
+    ]))
+}
+
+fn check_pattern(pattern: &Bytes) -> Result<&Bytes, Reply> {
+    match pattern.len() {
+        0..=MAX_PATTERN => Ok(pattern),
+        len => Err(Reply::error(format_args!(
+            "a pattern of {len} bytes: the limit is {MAX_PATTERN}"
+        ))),
+    }
+}
+
+async fn keys(store: &Store, pattern: &Bytes) -> Result<Reply, Reply> {
+    let pattern = check_pattern(pattern)?;
+    let listed = Listed::of(store).await?;
+    let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(0));
+    while let Some(from) = cursor {
+        let (mut keys, next) = listed.step(from, STEP).await?;
+        keys.retain(|key| glob::matches(pattern, key, false));
+        bytes += keys
+            .iter()
+            .map(|key| key.len() + size_of::<Reply>())
+            .sum::<usize>();
+        if bytes > MAX_KEYS_BYTES {
+            return Err(Reply::error("too many keys for one reply: use SCAN"));
+        }
+        found.extend(keys.into_iter().map(Reply::Bulk));
+        cursor = next;
+        tokio::task::yield_now().await;
+    }
+    Ok(Reply::Array(found))
+}
+
+/// Some keys of a slot.
+pub(super) async fn of_slot(store: &Store, slot: u32, count: usize) -> Result<Vec<Bytes>, Reply> {
+    let shard = shard_of(slot, store.shards().await?);
+    let (mut found, mut cursor) = (Vec::new(), Some(u64::from(slot) << 32));
+    while let Some(from) = cursor.filter(|from| (from >> 32) as u32 == slot)
+        && found.len() < count
+    {
+        // Most slots have few keys, and the step would read on into the next ones.
+        let step = (2 * found.len()).clamp(16, STEP);
+        let (keys, next) = store.scan(shard, from, step as u32).await?;
+        found.extend(keys.into_iter().filter(|key| slot::slot(key) == slot));
+        cursor = next;
+    }
+    found.truncate(count);
+    Ok(found)
+}
+
+/// The sizes of the shards of a port.
+async fn sizes(store: &Store) -> Result<Vec<ShardSize>, Reply> {
+    match store.kind() {
+        Kind::Cluster => store.own_sizes().await,
+        Kind::Proxy => store.sizes((0..store.shards().await?).collect()).await,
+    }
+}
+
+/// Number of keys, and of those with a deadline. Keys that have expired count until they are
+/// deleted.
+pub(super) async fn size(store: &Store) -> Result<(u64, u64), Reply> {
+    let add = |(keys, expiring), size: &ShardSize| (keys + size.keys, expiring + size.expiring);
+    Ok(sizes(store).await?.iter().fold((0, 0), add))
+}
+
+async fn random_key(store: &Store) -> Result<Reply, Reply> {
+    let mut sizes = sizes(store).await?;
+    sizes.retain(|size| size.keys > 0);
+    let total = store.shards().await?;
+    let drawn = world::random::random_u64();
+    let start = drawn as usize % sizes.len().max(1);
+    sizes.rotate_left(start);
+    for ShardSize { shard, .. } in sizes {
+        let (first, last) = slot::slots(shard, total);
+        let slots = u64::from(last - first + 1);
+        let place = (u64::from(first) + (drawn >> 32) % slots) << 32 | (drawn & 0xffff_ffff);
+        let shards = vec![shard];
+        let listed = Listed {
+            store,
+            shards,
+            total,
+        };
+        // From a random place on, then from the beginning. Keys may have expired.
+        for mut cursor in [Some(place), Some(0)] {
+            while let Some(from) = cursor {
+                let (keys, next) = listed.step(from, 1).await?;
+                if let Some(key) = keys.into_iter().next() {
+                    return Ok(Reply::Bulk(key));
+                }
+                cursor = next;
+            }
+        }
+    }
+    Ok(Reply::Null)
+}
+
+/// Empties the shards of a port, with one write for each that has keys. On the cluster port those
+/// that come or go count too: their writes follow them.
+async fn flush(store: &Store) -> Result<Reply, Reply> {
+    let shards = match store.kind() {
+        Kind::Proxy => (0..store.shards().await?).collect(),
+        Kind::Cluster => store.present_shards().await?,
+    };
+    let mut sizes = store.sizes(shards).await?;
+    sizes.retain(|size| size.keys > 0);
+    let several = sizes.len() > 1;
+    let flushes = sizes.into_iter().map(|ShardSize { shard, .. }| {
+        store.carry(shard, move |client: Client| async move {
+            client.flush_shard(shard).await
+        })
+    });
+    let mut flushes = futures_util::stream::iter(flushes).buffer_unordered(WIDTH);
+    while let Some(result) = flushes.next().await {
+        result.map_err(|error| if several { in_part(&error) } else { error })?;
+    }
+    Ok(Reply::ok())
+}

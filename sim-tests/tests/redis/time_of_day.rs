@@ -1,0 +1,137 @@
+//! Keys and the passing of time: outages, wrong clocks, short leaderships, groups of level 2.
+
+use super::{PORTS, a_shard, another_leader, groups, say};
+use kv_redis::Reply;
+use sim_tests::sim::{KvCluster, KvOptions, RedisPort};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use world::clock::{now, unix_ms};
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR_MS: i64 = 3_600_000;
+
+/// The group is down when the time of day of some keys comes. Whatever is asked first afterwards,
+/// they are gone. A lifetime stands still meanwhile.
+#[madsim::test]
+async fn an_outage_does_not_prolong_a_key_with_a_time_of_day() {
+    let cluster = groups(1).await;
+    for port in PORTS {
+        for first in ["get token", "getdel token", "set token w xx"] {
+            let at = unix_ms() + 8000;
+            say(&cluster, port, &format!("set token v pxat {at}")).await;
+            say(&cluster, port, &format!("set later v pxat {}", at + 30_000)).await;
+            say(&cluster, port, "set lock v px 9000").await;
+            cluster.kill_group(1);
+            sleep(10 * SECOND).await;
+            cluster.start_group(1);
+            assert_eq!(say(&cluster, port, first).await, Reply::Null, "{first}");
+            let left = say(&cluster, port, "pttl later").await;
+            assert!(matches!(left, Reply::Integer(20_000..=28_000)), "{left:?}");
+            assert_eq!(
+                say(&cluster, port, "pexpiretime later").await,
+                Reply::Integer(at + 30_000)
+            );
+            assert_eq!(say(&cluster, port, "get lock").await, Reply::bulk("v"));
+        }
+    }
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_leader_with_a_wrong_clock_ends_no_key_early_or_late() {
+    let cluster = groups(1).await;
+    for (port, wrong) in PORTS.into_iter().zip([HOUR_MS, -HOUR_MS]) {
+        let leader = cluster.key(1, cluster.leader(1).await);
+        cluster.nodes.time_of_day(leader, wrong);
+        say(
+            &cluster,
+            port,
+            &format!("set token v pxat {}", unix_ms() + 3000),
+        )
+        .await;
+        sleep(2 * SECOND).await;
+        assert_eq!(say(&cluster, port, "get token").await, Reply::bulk("v"));
+        sleep(SECOND + SECOND / 10).await;
+        assert_eq!(say(&cluster, port, "get token").await, Reply::Null);
+        another_leader(&cluster, 1).await;
+        cluster.nodes.time_of_day(leader, 0);
+        sleep(3 * SECOND).await;
+    }
+    cluster.nodes.finish().await;
+}
+
+/// Each leader stops in an orderly way after less than a second.
+#[madsim::test]
+async fn short_leaderships_add_up() {
+    let cluster = groups(1).await;
+    say(&cluster, RedisPort::Proxy, "set lock v px 10000").await;
+    let mut led = Duration::ZERO;
+    while led < 14 * SECOND {
+        let leader = cluster.key(1, cluster.leader(1).await);
+        let since = now();
+        sleep(SECOND * 6 / 10).await;
+        led += since.elapsed();
+        cluster.nodes.stop(leader).await;
+        cluster.nodes.start(leader);
+    }
+    assert_eq!(
+        say(&cluster, RedisPort::Proxy, "get lock").await,
+        Reply::Null
+    );
+    cluster.nodes.finish().await;
+}
+
+/// A member of group 2 knows only level 2, so that group stays there.
+#[madsim::test]
+async fn commands_and_shards_pass_between_groups_of_two_levels() {
+    let options = KvOptions {
+        groups: 2,
+        adjust: Arc::new(|replica| {
+            if replica.group == 2 && replica.node != 1 {
+                replica.level = 2;
+            }
+        }),
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.settled().await;
+    let shard = a_shard(&cluster).await;
+    let key = String::from_utf8(cluster.key_of(shard, 0)).expect("text");
+    let at = unix_ms() + HOUR_MS;
+    for (port, owner) in [(PORTS[0], 2), (PORTS[0], 1), (PORTS[1], 2), (PORTS[1], 1)] {
+        say(&cluster, port, &format!("set {key} v pxat {at}")).await;
+        cluster.move_shard(shard, owner).await;
+        cluster.settled().await;
+        let left = say(&cluster, port, &format!("pttl {key}")).await;
+        assert!(
+            matches!(left, Reply::Integer(3_500_000..=3_600_000)),
+            "{left:?}"
+        );
+
+        assert_eq!(
+            say(&cluster, port, &format!("pexpireat {key} {at}")).await,
+            Reply::Integer(1)
+        );
+        sleep(SECOND / 3).await;
+        let moment = say(&cluster, port, &format!("pexpiretime {key}")).await;
+        assert_eq!(
+            moment == Reply::Integer(at),
+            owner == 1,
+            "{moment:?} in group {owner}"
+        );
+        assert_eq!(
+            say(&cluster, RedisPort::Proxy, "dbsize").await,
+            Reply::Integer(1)
+        );
+        assert_eq!(
+            say(&cluster, RedisPort::Proxy, "flushall").await,
+            Reply::ok()
+        );
+        assert_eq!(
+            say(&cluster, port, &format!("get {key}")).await,
+            Reply::Null
+        );
+    }
+    cluster.nodes.finish().await;
+}
