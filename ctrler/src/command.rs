@@ -55,6 +55,10 @@ pub struct Args {
     /// memory, within 64 to 128]
     #[arg(long, env = "CTRLER_CONNECTION_MEMORY", value_name = "MIB", value_parser = startup::parse_memory)]
     pub connection_memory: Option<usize>,
+    /// Connections of clients that are served at once, on all ports together [default: 10000, or as
+    /// many as the limit of open files allows]
+    #[arg(long, env = "CTRLER_MAX_CLIENTS", value_name = "N", value_parser = startup::within(1..=1_000_000_usize))]
+    pub max_clients: Option<usize>,
     /// Exit when standard input ends: the parent process is gone
     #[arg(long, hide = true)]
     pub exit_with_stdin: bool,
@@ -90,7 +94,7 @@ async fn start(args: Args) -> Result<(), String> {
     let shutdown = startup::shutdown(args.exit_with_stdin)?;
     let disk = Disk::real(args.data).map_err(|e| e.to_string())?;
     let mut replica = Options::new(0, id, peers.0);
-    replica.limits = startup::limits(args.connection_memory)?;
+    replica.limits = startup::limits(args.connection_memory, args.max_clients)?;
     replica.max_reply_bytes = replica.limits.reply_budget();
     let options = ServerOptions {
         replica,

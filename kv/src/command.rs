@@ -75,6 +75,14 @@ pub struct Args {
     /// memory, within 64 to 128]
     #[arg(long, env = "KV_CONNECTION_MEMORY", value_name = "MIB", value_parser = startup::parse_memory)]
     pub connection_memory: Option<usize>,
+    /// Connections of clients that are served at once, on all ports together [default: 10000, or as
+    /// many as the limit of open files allows]
+    #[arg(long, env = "KV_MAX_CLIENTS", value_name = "N", value_parser = startup::within(1..=1_000_000_usize))]
+    pub max_clients: Option<usize>,
+    /// Close connections of Redis clients that are idle for this time, such as 300 or 5m [default:
+    /// 0, never]
+    #[arg(long, env = "KV_IDLE_TIMEOUT", value_name = "TIME", value_parser = startup::parse_duration)]
+    pub idle_timeout: Option<Duration>,
     /// Exit when standard input ends: the parent process is gone
     #[arg(long, hide = true)]
     pub exit_with_stdin: bool,
@@ -113,7 +121,7 @@ async fn start(args: Args) -> Result<(), String> {
     let shutdown = startup::shutdown(args.exit_with_stdin)?;
     let disk = Disk::real(args.data).map_err(|e| e.to_string())?;
     let mut replica = Options::new(args.group, id, peers.0);
-    replica.limits = startup::limits(args.connection_memory)?;
+    replica.limits = startup::limits(args.connection_memory, args.max_clients)?;
     replica.max_reply_bytes = replica.limits.reply_budget();
     let options = ServerOptions {
         replica,
@@ -124,6 +132,7 @@ async fn start(args: Args) -> Result<(), String> {
             proxy: args.redis_proxy,
             announce: args.redis_announce,
             timeout: args.redis_timeout,
+            idle_timeout: args.idle_timeout,
         },
     };
     server::run(options, disk, shutdown)
@@ -137,7 +146,7 @@ async fn start(args: Args) -> Result<(), String> {
 /// serve without the controllers, and a group that has not joined enters no configuration.
 async fn ready(group: u64, page: &KvStatus, ctrlers: Vec<String>) -> Result<(), String> {
     startup::ready(&page.replica)?;
-    let client = Client::new(ctrlers, Arc::new(Hello::client));
+    let client = Client::new(ctrlers, Arc::new(Hello::operator));
     let newest = async {
         client.record(group, READY_DEADLINE).await.ok()??;
         client.cluster(READY_DEADLINE).await.ok()

@@ -22,8 +22,8 @@ use ctrler_client::config::Config;
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::now;
-use world::net::Limits;
 use world::net::address::check_address;
+use world::net::{Hello, Limits};
 
 /// Timeout of one operation, retries included, unless [`ClientBuilder::timeout`] sets another.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,9 +33,17 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct ClientBuilder {
     controllers: Vec<String>,
     timeout: Duration,
+    hello: fn() -> Hello,
 }
 
 impl ClientBuilder {
+    /// For Holdfast's own programs, for which servers keep places when clients have taken all.
+    #[doc(hidden)]
+    pub fn hello(mut self, hello: fn() -> Hello) -> ClientBuilder {
+        self.hello = hello;
+        self
+    }
+
     /// Sets the timeout of one operation, retries included. The default is [`DEFAULT_TIMEOUT`].
     pub fn timeout(mut self, timeout: Duration) -> ClientBuilder {
         self.timeout = timeout;
@@ -55,7 +63,7 @@ impl ClientBuilder {
         for address in &self.controllers {
             check_address(address).map_err(BuildError::Address)?;
         }
-        Ok(Client::new(self.controllers, self.timeout))
+        Ok(Client::new(self.controllers, self.timeout, self.hello))
     }
 }
 
@@ -96,8 +104,8 @@ struct Inner {
 }
 
 impl Client {
-    fn new(controllers: Vec<String>, timeout: Duration) -> Client {
-        let router = Router::new(controllers.clone(), Limits::default());
+    fn new(controllers: Vec<String>, timeout: Duration, hello: fn() -> Hello) -> Client {
+        let router = Router::new(controllers.clone(), Limits::default(), hello);
         Client {
             timeout,
             inner: Arc::new(Inner {
@@ -115,6 +123,7 @@ impl Client {
         ClientBuilder {
             controllers: controllers.into_iter().map(Into::into).collect(),
             timeout: DEFAULT_TIMEOUT,
+            hello: Hello::client,
         }
     }
 
@@ -138,7 +147,7 @@ impl Client {
     /// Returns a client of the same cluster with its own connections, sessions and routing cache.
     /// Its writes do not queue behind those of this client.
     pub fn separate(&self) -> Client {
-        Client::new(self.inner.controllers.clone(), self.timeout)
+        Client::new(self.inner.controllers.clone(), self.timeout, Hello::client)
     }
 
     /// Returns the client of the shard controllers, which reads and changes the cluster's

@@ -78,6 +78,8 @@ pub struct Parser {
     length: Option<usize>,
     /// Bytes at the beginning of the buffer in which no end of a line was found.
     searched: usize,
+    /// Arguments are dropped as they arrive.
+    skips: bool,
 }
 
 impl Parser {
@@ -117,7 +119,7 @@ impl Parser {
                     },
                 }
             }
-            let length = match self.length {
+            let mut length = match self.length {
                 Some(length) => length,
                 None => match buffer.first() {
                     None => return Ok(None),
@@ -140,11 +142,19 @@ impl Parser {
                     Some(other) => return Err(ProtocolError::Argument(*other)),
                 },
             };
+            if self.skips {
+                let arrived = length.min(buffer.len());
+                buffer.advance(arrived);
+                length -= arrived;
+                self.length = Some(length);
+            }
             // Redis does not look at the two bytes that end an argument either.
             if buffer.len() < length + 2 {
                 return Ok(None);
             }
-            self.arguments.push(buffer.split_to(length).freeze());
+            if !self.skips {
+                self.arguments.push(buffer.split_to(length).freeze());
+            }
             buffer.advance(2);
             self.length = None;
             self.missing -= 1;
@@ -154,10 +164,22 @@ impl Parser {
         }
     }
 
+    /// From now on requests are only told apart, which takes no memory: an array is returned
+    /// without its arguments.
+    pub fn skip_arguments(&mut self) {
+        (self.skips, self.arguments) = (true, Vec::new());
+    }
+
+    /// Whether a request has begun whose first bytes are no longer in the buffer.
+    pub fn is_within_request(&self) -> bool {
+        self.missing > 0
+    }
+
     /// Bytes of the argument in progress that have not arrived, its end included: how much to read
     /// at least.
     pub fn wanted(&self, buffer: &BytesMut) -> usize {
-        let length = self.length.map_or(0, |length| length + 2);
+        let length = self.length.filter(|_| !self.skips);
+        let length = length.map_or(0, |length| length + 2);
         length.saturating_sub(buffer.len())
     }
 

@@ -172,6 +172,7 @@ pub async fn run(
     let common = command.common(before);
     let client = Client::builder(common.ctrlers.0.clone())
         .timeout(common.deadline())
+        .hello(Hello::operator)
         .build()?;
     if let Command::Cas(with) = command {
         data::old_and_new(&with.own)?;
@@ -232,7 +233,7 @@ pub async fn ask(
 ) -> Result<Response, String> {
     let hello = move || Hello {
         cluster,
-        ..Hello::client()
+        ..Hello::operator()
     };
     let link = Link::new(
         server,

@@ -3,241 +3,319 @@
 //! The commands of a pipeline take effect one after the other. Consecutive writes are proposed at
 //! once, so that they share a sync; so are consecutive reads. Between a write and a read the
 //! connection waits.
+//!
+//! Many clients send a whole pipeline before they read a reply. While such a client takes none, no
+//! command is begun, and what it sends is kept as a backlog: requests are small where replies are
+//! large. When the backlog is full, every command that is not begun gets an error.
+
+mod inbox;
+mod intake;
+mod outbox;
+mod watch;
 
 use super::door::Door;
-use super::session::{Begun, Done, Phase, Session, Shown};
-use bytes::{Bytes, BytesMut};
+use super::session::{Begun, Done, LongRead, Phase, SHORT, Session, Shown};
+use super::stop::Running;
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use kv_client::api::{MAX_BATCH_BYTES, MAX_VALUE};
+use inbox::Inbox;
+use intake::Intake;
 use kv_redis::Reply;
-use kv_redis::request::{Limits, Parser};
+use outbox::Outbox;
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use std::task::{Context, Poll, ready};
 use tokio::sync::OwnedSemaphorePermit;
-use world::clock::{Instant, now, sleep_until};
-use world::net::{BoxFuture, Connection, Memory};
+use watch::{Verdict, Watch};
+use world::clock::now;
+use world::net::socket::Socket;
+use world::net::{BoxFuture, Connection, FLOOR, Memory};
+use world::sync::uninterrupted;
 
-/// Bytes read at once.
-const READ_BYTES: usize = 16 << 10;
-/// Commands of one connection that are under way at once. Beyond, its socket is not read.
+/// Commands of one connection that are under way at once. Beyond, no further one is begun.
 const MAX_PENDING: usize = 256;
-/// Bytes of replies that wait to be sent, beyond which no further command is begun.
-const MAX_OUT: usize = 256 << 10;
-/// How often a connection is checked.
-const CHECK: Duration = Duration::from_secs(1);
-/// A client that does not take [`LEAST_TAKEN`] bytes of its replies in this time is disconnected,
-/// and one whose long request is not complete after it.
-const SLOW: Duration = Duration::from_secs(20);
-/// The same while others wait for the connection's memory.
-const SLOW_CONTENDED: Duration = Duration::from_secs(5);
-/// See [`SLOW`].
-const LEAST_TAKEN: usize = 64 << 10;
-
-/// What a client may send.
-const LIMITS: Limits = Limits {
-    arguments: 64 << 10,
-    argument_bytes: MAX_VALUE,
-};
+/// Bytes counted for a command under way besides its arguments and its reply.
+const COMMAND_BYTES: usize = 1 << 10;
+/// Commands and reads after which other tasks get a turn. The runtime must not decide that: it
+/// would reorder commands that were just begun.
+const TURN: usize = 512;
+/// Commands for which an idle connection keeps room in its queues.
+const IDLE_ROOM: usize = 4;
 
 /// Serves one connection to its end.
-pub(super) async fn serve(door: Arc<Door>, mut connection: Connection) {
-    let local = connection.stream.local_addr().ok();
-    let mut session = Session::new(door.clone(), connection.peer, local);
-    let killed = session.killed();
-    let (read, mut write) = tokio::io::split(connection.stream);
-    let mut served = Served {
-        session: &mut session,
-        read,
-        buffer: BytesMut::new(),
-        parser: Parser::default(),
-        grown: false,
-        pending: FuturesOrdered::new(),
-        sizes: VecDeque::new(),
-        pending_bytes: 0,
-        phase: Phase::Any,
-        next: None,
-        request: None,
-        out: BytesMut::new(),
-        long: None,
-        ending: false,
-        unsent: None,
-        half: None,
-        memory: &mut connection.memory,
-    };
-    tokio::select! {
-        biased;
-        () = killed.notified() => {}
-        // Whatever ended it, the client sees that it is closed.
-        _ = served.run(&mut write) => {}
+pub(super) async fn serve(door: Arc<Door>, mut connection: Connection, running: Running) {
+    {
+        let local = connection.stream.local_addr().ok();
+        let session = Session::new(door.clone(), connection.peer, local);
+        let killed = session.killed();
+        let mut served = Served::new(&door, session, &mut connection);
+        tokio::select! {
+            biased;
+            () = killed.notified() => {}
+            // Whatever ended it, the client sees that it is closed.
+            _ = uninterrupted(served.run(&running)) => {}
+        }
     }
-    let _ = write.shutdown().await;
+    connection.close().await;
 }
 
-struct Served<'a, R> {
-    session: &'a mut Session,
-    read: R,
-    buffer: BytesMut,
-    parser: Parser,
-    /// The buffer has held a long request, and its memory is not given back yet.
-    grown: bool,
+/// A long reply, and what it holds until it is in the outbox.
+type Long = (Shown, Option<OwnedSemaphorePermit>);
+
+struct Served<'a> {
+    door: &'a Door,
+    session: Session,
+    socket: &'a mut Socket,
+    memory: &'a mut Memory,
+    inbox: Inbox,
+    outbox: Outbox,
+    watch: Watch,
+    intake: Intake,
     /// Commands begun, in order.
     pending: FuturesOrdered<BoxFuture<Done>>,
-    /// Bytes of the request of each, and of all.
+    /// Commands before those that are done, and wait for room in the outbox.
+    done: VecDeque<Done>,
+    /// Bytes counted for each command of `done`, `pending` and `next`, and for all.
     sizes: VecDeque<usize>,
     pending_bytes: usize,
-    /// Of the commands in `pending`.
+    /// Of the commands under way.
     phase: Phase,
-    /// A command that waits until `pending` is empty.
+    /// A command that waits until none is under way.
     next: Option<(Phase, BoxFuture<Done>)>,
-    /// A request that must not be begun before `pending` is empty.
+    /// A request that must not be begun before that.
     request: Option<Vec<Bytes>>,
-    /// Replies to be sent.
-    out: BytesMut,
-    /// A long reply. It is written to `out` when that is empty: a connection that waits for memory
+    /// A long reply. It goes to the outbox when that is empty: a connection that waits for memory
     /// with replies unsent would block others.
-    long: Option<(Shown, Option<OwnedSemaphorePermit>)>,
-    /// No further request is read: the connection ends when all replies are sent.
-    ending: bool,
-    /// Since when replies wait for the client, and the bytes that it has taken since.
-    unsent: Option<(Instant, usize)>,
-    /// Since when a request is not complete.
-    half: Option<Instant>,
-    memory: &'a mut Memory,
+    long: Option<Long>,
+    /// Requests behind all those that were refused, and the error that each is still to get.
+    refused: u64,
+    refusal: Reply,
+    /// What is left of its turn ([`TURN`]).
+    turn: usize,
+    /// The last attempt to read found no memory.
+    starved: bool,
+    /// It was one to read ahead; the backlog had no memory, or had reached its limit.
+    reads_ahead: bool,
+    backlog_starved: bool,
+    backlog_full: bool,
 }
 
-impl<R: AsyncRead + Unpin> Served<'_, R> {
-    async fn run(&mut self, write: &mut (impl AsyncWriteExt + Unpin)) -> io::Result<()> {
-        let mut check = now() + CHECK;
+impl<'a> Served<'a> {
+    fn new(door: &'a Door, session: Session, connection: &'a mut Connection) -> Served<'a> {
+        Served {
+            door,
+            session,
+            socket: &mut connection.stream,
+            memory: &mut connection.memory,
+            inbox: Inbox::default(),
+            outbox: Outbox::default(),
+            watch: Watch::new(),
+            intake: Intake::Open,
+            pending: FuturesOrdered::new(),
+            done: VecDeque::new(),
+            sizes: VecDeque::new(),
+            pending_bytes: 0,
+            phase: Phase::Any,
+            next: None,
+            request: None,
+            long: None,
+            refused: 0,
+            refusal: Reply::Null,
+            turn: TURN,
+            starved: false,
+            reads_ahead: false,
+            backlog_starved: false,
+            backlog_full: false,
+        }
+    }
+
+    async fn run(&mut self, running: &Running) -> io::Result<()> {
+        let mut stops = pin!(running.stops());
         loop {
-            if self.out.is_empty()
-                && let Some((shown, _permit)) = self.long.take()
-            {
-                self.write_long(shown).await;
-            }
-            self.begin();
-            if self.ending && self.is_idle() {
-                return Ok(());
-            }
-            let held = self.held();
-            let reads = !self.ending && self.has_room() && self.request.is_none();
-            let wanted = self.parser.wanted(&self.buffer).max(READ_BYTES);
-            self.grown |= wanted > READ_BYTES;
-            // What is under way gives its memory back; without that a request may be too long.
-            let waits = !self.pending.is_empty();
-            tokio::select! {
-                biased;
-                Some(done) = self.pending.next(), if self.long.is_none() && self.out.len() < MAX_OUT => {
-                    self.finish(done);
+            let poll = |cx: &mut Context<'_>| {
+                if self.watch.stops.is_none() && stops.as_mut().poll(cx).is_ready() {
+                    self.watch.stops = Some(now());
                 }
-                written = write.write_buf(&mut self.out), if !self.out.is_empty() => {
-                    let written = written?;
-                    if written == 0 {
-                        return Ok(());
-                    }
-                    self.take(written);
-                    if self.out.is_empty() {
-                        write.flush().await?;
-                        // One long reply must not keep its memory.
-                        self.out = BytesMut::new();
-                        self.memory.release(self.held());
-                    }
-                }
-                filled = fill(&mut self.read, &mut self.buffer, self.memory, (held, wanted), waits), if reads => {
-                    // The client may have closed only its own direction: what it asked for is
-                    // answered.
-                    self.ending = filled? == 0;
-                }
-                () = sleep_until(check) => {
-                    check = now() + CHECK;
-                    if self.is_stuck() {
-                        return Ok(());
-                    }
-                }
+                self.poll(cx)
+            };
+            match poll_fn(poll).await? {
+                // In a box, so that an idle connection is small.
+                Some(read) => Box::pin(self.repeat(read)).await,
+                None => return Ok(()),
             }
         }
     }
 
-    /// Bytes of memory that the connection takes.
+    /// Does what can be done. Ready with a read whose long reply has its memory now, or with `None`
+    /// when the connection ends.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<LongRead>>> {
+        self.turn = TURN;
+        loop {
+            // All replies that are ready leave in one write.
+            while self.turn > 0 && (self.collect(cx) | self.begin() | self.read(cx)?) {
+                self.turn = self.turn.saturating_sub(1);
+            }
+            if self.sizes.is_empty() && self.inbox.silent().is_some() && self.inbox.half().is_none()
+            {
+                self.session.caught_up();
+            }
+            let keep = self.held_back();
+            let mut again = self.outbox.write(self.socket, keep, cx)?;
+            if again {
+                self.watch.active = now();
+            }
+            match self.poll_long(cx) {
+                Poll::Ready(Some(read)) => return Poll::Ready(Ok(Some(read))),
+                Poll::Ready(None) => again = true,
+                Poll::Pending => {}
+            }
+            if matches!(self.intake, Intake::Closed) && self.is_idle() {
+                return Poll::Ready(Ok(None));
+            }
+            match self.judge() {
+                Verdict::Continue => {}
+                Verdict::Changed => again = true,
+                Verdict::Close(limited) => {
+                    self.door.pressure.note(limited);
+                    return Poll::Ready(Ok(None));
+                }
+            }
+            if self.turn == 0 {
+                cx.waker().wake_by_ref();
+            }
+            if self.turn == 0 || !again {
+                self.rest(cx);
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Gives back what is not needed while the task sleeps.
+    fn rest(&mut self, cx: &mut Context<'_>) {
+        if self.sizes.is_empty() && self.sizes.capacity() > IDLE_ROOM {
+            self.pending = FuturesOrdered::new();
+            (self.done, self.sizes) = Default::default();
+        }
+        let held = self.held();
+        self.memory.settle(held, self.inbox.backlog());
+        self.set_alarm(cx);
+    }
+
+    /// Bytes of memory that the connection takes, without its backlog.
     fn held(&self) -> usize {
-        let requests = self.buffer.capacity() + self.parser.held() + self.pending_bytes;
-        requests + self.out.capacity() + self.session.held()
+        self.inbox.held() + self.pending_bytes + self.outbox.held() + self.session.held()
     }
 
     /// Whether nothing is under way, and all replies are sent.
     fn is_idle(&self) -> bool {
-        let done = self.pending.is_empty() && self.next.is_none() && self.request.is_none();
-        done && self.long.is_none() && self.out.is_empty()
+        self.is_answered() && self.request.is_none() && self.refused == 0
     }
 
-    fn has_room(&self) -> bool {
-        self.next.is_none() && self.pending.len() < MAX_PENDING && self.out.len() < MAX_OUT
+    /// Whether the replies to all commands that were begun are sent.
+    fn is_answered(&self) -> bool {
+        self.sizes.is_empty() && self.long.is_none() && self.outbox.is_empty()
     }
 
-    /// Begins the commands that have arrived, as far as their order allows.
-    fn begin(&mut self) {
-        if self.pending.is_empty() {
+    fn is_under_way(&self) -> bool {
+        !self.pending.is_empty() || !self.done.is_empty()
+    }
+
+    /// Whether the next reply can be taken in.
+    fn takes_reply(&self) -> bool {
+        self.long.is_none() && self.outbox.has_room()
+    }
+
+    /// Whether another command may be begun. One at a time always may, whatever others hold.
+    fn has_room(&mut self) -> bool {
+        let may = self.next.is_none() && self.phase != Phase::Alone && !self.session.waits();
+        let bytes = self.held() + COMMAND_BYTES + SHORT;
+        (may && self.sizes.len() < MAX_PENDING && self.takes_reply())
+            && (self.is_answered() || self.memory.try_hold(bytes))
+    }
+
+    /// Begins the commands that have arrived, as far as their order allows. Returns whether there
+    /// were any.
+    fn begin(&mut self) -> bool {
+        let mut began = false;
+        if !self.is_under_way() {
             self.phase = Phase::Any;
             if let Some((phase, command)) = self.next.take() {
                 self.push(phase, command);
+                began = true;
             }
         }
-        while !self.ending && self.has_room() && self.phase != Phase::Alone && !self.session.waits()
+        while self.turn > 0
+            && let Some(request) = self.next_request()
         {
-            let request = match self.request.take() {
-                Some(request) => Ok(Some(request)),
-                None => self.parser.next(&mut self.buffer, LIMITS),
-            };
-            self.half = match request {
-                Ok(None) if !self.buffer.is_empty() || self.parser.held() > 0 => {
-                    self.half.or_else(|| Some(now()))
+            (self.turn, began) = (self.turn - 1, true);
+            match (request, &self.intake) {
+                (Ok(request), Intake::Open) => self.begin_one(request),
+                (Ok(_), _) => self.refused += 1,
+                (Err(error), Intake::Open) => {
+                    self.close_intake();
+                    self.push_done(Done::reply(error));
                 }
-                _ => None,
-            };
-            match request {
-                Ok(None) => {
-                    if self.pending.is_empty() && self.half.is_none() {
-                        self.session.caught_up();
-                    }
-                    self.shrink();
-                    return;
-                }
-                Ok(Some(request))
-                    if !self.pending.is_empty() && Session::changes_replies(&request) =>
-                {
-                    self.request = Some(request);
-                    return;
-                }
-                Ok(Some(request)) => self.begin_one(request),
-                Err(error) => {
-                    self.ending = true;
-                    self.push_done(Done::reply(Reply::error(error)));
-                }
+                (Err(_), _) => self.close_intake(),
             }
         }
+        began
+    }
+
+    /// The next request, if it may be begun now.
+    fn next_request(&mut self) -> Option<Result<Vec<Bytes>, Reply>> {
+        let open = match self.intake {
+            Intake::Closed => return None,
+            Intake::Refusing => false,
+            Intake::Open => true,
+        };
+        // Without bytes the parser is asked anyway: it finds that the connection must read.
+        let arrived = self.request.is_some() || self.inbox.has_bytes();
+        if open && arrived && !self.has_room() {
+            return None;
+        }
+        let request = match self.request.take() {
+            Some(request) => request,
+            None => match self.inbox.next() {
+                Ok(request) => request?,
+                Err(error) => return Some(Err(Reply::error(error))),
+            },
+        };
+        if open && self.is_under_way() && Session::changes_replies(&request) {
+            self.request = Some(request);
+            return None;
+        }
+        Some(Ok(request))
     }
 
     fn begin_one(&mut self, request: Vec<Bytes>) {
-        let size = request.iter().map(Bytes::len).sum();
+        let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
+        let size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
         match self.session.begin(request) {
             Begun::Now(done) => self.push_done(done),
             Begun::Quit(done) => {
-                self.ending = true;
+                self.close_intake();
                 self.push_done(done);
             }
             Begun::Later(phase, command) => {
-                self.sizes.push_back(size);
-                self.pending_bytes += size;
-                if self.phase.goes_with(phase) || self.pending.is_empty() {
-                    self.push(phase, command);
-                } else {
-                    self.next = Some((phase, command));
+                let goes = self.phase.goes_with(phase) || !self.is_under_way();
+                self.count(size + if phase == Phase::Write { 0 } else { SHORT });
+                match goes {
+                    true => self.push(phase, command),
+                    false => self.next = Some((phase, command)),
                 }
             }
         }
+        let hoards = self.session.held() > FLOOR;
+        self.watch.hoards = hoards.then(|| self.watch.hoards.unwrap_or_else(now));
+    }
+
+    fn count(&mut self, bytes: usize) {
+        self.sizes.push_back(bytes);
+        self.pending_bytes += bytes;
     }
 
     fn push(&mut self, phase: Phase, command: BoxFuture<Done>) {
@@ -247,98 +325,96 @@ impl<R: AsyncRead + Unpin> Served<'_, R> {
     }
 
     fn push_done(&mut self, done: Done) {
-        self.sizes.push_back(0);
+        if self.sizes.is_empty() && self.takes_reply() {
+            return self.finish(done);
+        }
+        self.count(COMMAND_BYTES + done.size());
         self.pending.push_back(Box::pin(std::future::ready(done)));
     }
 
-    /// Gives back the memory of a long request. What is left of the buffer would keep all of it.
-    fn shrink(&mut self) {
-        if self.grown && self.parser.wanted(&self.buffer) == 0 && self.buffer.len() < READ_BYTES {
-            self.grown = false;
-            self.buffer = BytesMut::from(&self.buffer[..]);
-            self.memory.release(self.held());
+    /// Drives the commands under way, and takes their replies in as far as there is room. Returns
+    /// whether there were any.
+    fn collect(&mut self, cx: &mut Context<'_>) -> bool {
+        drive(&mut self.pending, &mut self.done, cx);
+        let mut collected = false;
+        while self.takes_reply() {
+            if let Some(done) = self.done.pop_front() {
+                self.pending_bytes -= self.sizes.pop_front().unwrap_or(0);
+                self.finish(done);
+            } else if self.refused > 0 && self.sizes.is_empty() {
+                self.refused -= 1;
+                self.finish(Done::reply(self.refusal.clone()));
+            } else {
+                break;
+            }
+            collected = true;
         }
+        collected
     }
 
     /// Takes a reply in, and puts it behind the others.
     fn finish(&mut self, done: Done) {
-        self.pending_bytes -= self.sizes.pop_front().unwrap_or(0);
         match self.session.finish(done) {
-            Some((Shown::Reply(reply), _)) if reply.size() <= READ_BYTES => {
-                self.write_reply(&reply);
-            }
+            Some((Shown::Reply(reply), _)) if reply.size() <= SHORT => self.put(&reply),
             long => self.long = long,
         }
     }
 
-    fn write_reply(&mut self, reply: &Reply) {
-        reply.write(self.session.protocol(), &mut self.out);
-        self.unsent.get_or_insert_with(|| (now(), 0));
+    fn put(&mut self, reply: &Reply) {
+        self.outbox.put(reply, self.session.protocol());
     }
 
-    /// Writes a long reply when there is memory for it.
-    async fn write_long(&mut self, mut shown: Shown) {
-        loop {
-            let size = match &shown {
-                Shown::Reply(reply) => reply.size(),
-                Shown::Long(long) => long.bytes,
-            };
-            if !self.memory.reserve(self.held(), size).await {
-                let text = format!("the reply has {size} bytes, more than a connection may hold");
-                return self.write_reply(&Reply::error(text));
-            }
-            shown = match shown {
-                Shown::Reply(reply) => return self.write_reply(&reply),
-                Shown::Long(mut long) => match self.session.repeat(&long).await {
-                    Ok(reply) => Shown::Reply(reply),
-                    Err(bytes) => {
-                        long.bytes = bytes;
-                        Shown::Long(long)
-                    }
-                },
-            };
+    /// Puts the long reply into the outbox when there is memory for it, or returns the read that
+    /// gets it. Pending also when there is none.
+    fn poll_long(&mut self, cx: &mut Context<'_>) -> Poll<Option<LongRead>> {
+        let size = match &self.long {
+            Some((Shown::Reply(reply), _)) if self.outbox.is_empty() => reply.size(),
+            Some((Shown::Long(read), _)) if self.outbox.is_empty() => read.bytes,
+            _ => return Poll::Pending,
+        };
+        let held = self.held();
+        let fits = ready!(self.memory.poll_hold(held, size, cx));
+        if fits {
+            self.memory.settle(held + size, self.inbox.backlog());
         }
+        match self.long.take() {
+            Some((Shown::Reply(reply), _)) if fits => self.put(&reply),
+            Some((Shown::Long(read), _)) if fits => return Poll::Ready(Some(read)),
+            _ => self.put(&Reply::error(format_args!(
+                "the reply has {size} bytes, more than a connection may hold"
+            ))),
+        }
+        Poll::Ready(None)
     }
 
-    /// The client has taken `bytes` of its replies.
-    fn take(&mut self, bytes: usize) {
-        let (since, taken) = self.unsent.unwrap_or((now(), 0));
-        self.unsent = match taken + bytes {
-            _ if self.out.is_empty() => None,
-            LEAST_TAKEN.. => Some((now(), 0)),
-            taken => Some((since, taken)),
+    /// Repeats a read now that there is memory for its reply.
+    async fn repeat(&mut self, mut read: LongRead) {
+        let repeated = {
+            let mut repeating = pin!(self.session.repeat(&read));
+            let poll = |cx: &mut Context<'_>| {
+                drive(&mut self.pending, &mut self.done, cx);
+                repeating.as_mut().poll(cx)
+            };
+            poll_fn(poll).await
         };
-    }
-
-    /// Whether the client leaves its replies, or a long request is not complete: what they take is
-    /// needed by others.
-    fn is_stuck(&self) -> bool {
-        let patience = match self.memory.is_contended() || self.session.is_contended() {
-            true => SLOW_CONTENDED,
-            false => SLOW,
-        };
-        let late = |since: Instant| since.elapsed() > patience;
-        let long = self.buffer.len() + self.parser.held() > READ_BYTES;
-        self.unsent.is_some_and(|(since, _)| late(since)) || (long && self.half.is_some_and(late))
+        match repeated {
+            Ok(reply) => self.put(&reply),
+            Err(bytes) => {
+                read.bytes = bytes;
+                self.long = Some((Shown::Long(read), None));
+            }
+        }
     }
 }
 
-/// Reads once, when there is memory for it. `waits`: other requests are under way, which give
-/// memory back. Cancellation-safe.
-async fn fill(
-    read: &mut (impl AsyncRead + Unpin),
-    buffer: &mut BytesMut,
-    memory: &mut Memory,
-    (held, wanted): (usize, usize),
-    waits: bool,
-) -> io::Result<usize> {
-    if !memory.reserve(held, wanted).await {
-        if waits {
-            return std::future::pending().await;
-        }
-        let text = format!("a request of more than {MAX_BATCH_BYTES} bytes");
-        return Err(io::Error::other(text));
+/// Lets commands run, whether or not the client takes replies: their time passes, and others may
+/// queue behind them.
+fn drive(
+    pending: &mut FuturesOrdered<BoxFuture<Done>>,
+    done: &mut VecDeque<Done>,
+    cx: &mut Context<'_>,
+) {
+    while let Poll::Ready(Some(next)) = pending.poll_next_unpin(cx) {
+        done.push_back(next);
     }
-    buffer.reserve(wanted);
-    read.read_buf(buffer).await
 }

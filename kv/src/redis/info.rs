@@ -26,15 +26,14 @@ const SETTINGS: &[(&str, &str)] = &[
     ("maxmemory", "0"),
     ("maxmemory-policy", "noeviction"),
     ("save", ""),
-    ("timeout", "0"),
 ];
 
 /// The reply to a command that needs neither keys nor other servers; `None`: it does.
-pub(super) fn answer(name: &str, args: &[Bytes]) -> Option<Reply> {
+pub(super) fn answer(door: &Door, name: &str, args: &[Bytes]) -> Option<Reply> {
     let sub = args.first().map(|sub| sub.to_ascii_lowercase());
     let sub = sub.as_deref().unwrap_or_default();
     Some(match (name, sub) {
-        ("config", b"get") if args.len() > 1 => config(&args[1..]),
+        ("config", b"get") if args.len() > 1 => config(door, &args[1..]),
         ("config", b"resetstat" | b"rewrite") => Reply::ok(),
         ("config", b"set") => {
             Reply::error("the settings of a server are its flags: see 'kv --help'")
@@ -61,10 +60,12 @@ pub(super) fn answer(name: &str, args: &[Bytes]) -> Option<Reply> {
     })
 }
 
-fn config(patterns: &[Bytes]) -> Reply {
+fn config(door: &Door, patterns: &[Bytes]) -> Reply {
     let longest = MAX_VALUE.to_string();
     let settings = SETTINGS.iter().copied();
     let settings = settings.chain([("proto-max-bulk-len", &longest[..])]);
+    let limits = door.settings();
+    let settings = settings.chain(limits.iter().map(|(name, value)| (*name, &value[..])));
     let pairs = settings.filter_map(|(name, value)| {
         let mut patterns = patterns.iter();
         let asked = patterns.find(|pattern| glob::matches(pattern, name.as_bytes(), true))?;
@@ -166,6 +167,7 @@ pub(super) async fn info(door: &Arc<Door>, args: &[Bytes]) -> Reply {
         "Clients",
         vec![
             format!("connected_clients:{clients}"),
+            format!("maxclients:{}", door.limits.max_connections),
             "blocked_clients:0".into(),
         ],
     );
@@ -185,7 +187,10 @@ pub(super) async fn info(door: &Arc<Door>, args: &[Bytes]) -> Reply {
                 "total_commands_processed:{}",
                 door.commands.load(Ordering::Relaxed)
             ),
-        ],
+        ]
+        .into_iter()
+        .chain(door.limited())
+        .collect(),
     );
     section(
         "Replication",

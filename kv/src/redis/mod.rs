@@ -23,9 +23,11 @@ mod keys;
 mod patience;
 mod ports;
 mod session;
+mod stop;
 mod store;
 mod topology;
 
 pub(crate) use patience::parse_timeout;
 pub use ports::RedisOptions;
 pub(crate) use ports::RedisPorts;
+pub(crate) use stop::Stop;

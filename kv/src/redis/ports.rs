@@ -2,7 +2,7 @@
 
 use super::connection::serve;
 use super::door::Door;
-use super::patience::TIMEOUT;
+use super::stop::Running;
 use super::store::Kind;
 use super::topology::Topology;
 use crate::server::service::{Doors, KvService};
@@ -27,6 +27,8 @@ pub struct RedisOptions {
     pub announce: Option<String>,
     /// How long a command waits for other servers before it gets an error; by default 4 s.
     pub timeout: Option<Duration>,
+    /// Time after which an idle connection is closed; by default, and with zero, it never is.
+    pub idle_timeout: Option<Duration>,
 }
 
 /// Ports that are bound.
@@ -34,7 +36,8 @@ pub(crate) struct RedisPorts {
     cluster: Option<StreamPort>,
     proxy: Option<StreamPort>,
     doors: Doors,
-    timeout: Duration,
+    options: RedisOptions,
+    running: Running,
 }
 
 impl RedisPorts {
@@ -44,6 +47,7 @@ impl RedisPorts {
         options: &RedisOptions,
         server: &Server,
         own: &str,
+        running: Running,
     ) -> Result<RedisPorts, String> {
         let bind = async |addr: &Option<String>| match addr {
             Some(addr) => server
@@ -71,7 +75,8 @@ impl RedisPorts {
             cluster,
             proxy,
             doors,
-            timeout: options.timeout.unwrap_or(TIMEOUT),
+            options: options.clone(),
+            running,
         })
     }
 
@@ -80,18 +85,23 @@ impl RedisPorts {
         self.doors.clone()
     }
 
-    /// Serves until the future is dropped.
+    /// Serves until the future is dropped. When the server stops, it accepts no more.
     pub(crate) async fn serve(self, service: KvService, ctrlers: Vec<String>, limits: Limits) {
         if self.cluster.is_none() && self.proxy.is_none() {
+            drop(self.running);
             return pending().await;
         }
         let Doors { redis, proxy } = &self.doors;
         info!(redis, proxy, "Redis ports");
-        let Ok(client) = Client::builder(ctrlers.clone()).build() else {
+        let Ok(client) = Client::builder(ctrlers.clone())
+            .hello(Hello::server)
+            .build()
+        else {
             return;
         };
-        let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::client));
+        let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::server));
         let topology = Topology::new(service.clone(), asking, limits);
+        let running = self.running;
         let run = async |kind, port: Option<StreamPort>| match port {
             Some(port) => {
                 let door = Door::new(
@@ -99,17 +109,22 @@ impl RedisPorts {
                     service.clone(),
                     client.clone(),
                     topology.clone(),
-                    self.timeout,
+                    &port,
+                    &self.options,
                 );
-                let start = |connection| serve(door.clone(), connection);
+                let start = |connection| serve(door.clone(), connection, running.clone());
                 port.serve(REFUSAL, start).await;
             }
             None => pending().await,
         };
         tokio::select! {
             biased;
-            () = run(Kind::Cluster, self.cluster) => {}
-            () = run(Kind::Proxy, self.proxy) => {}
+            () = run(Kind::Cluster, self.cluster) => return,
+            () = run(Kind::Proxy, self.proxy) => return,
+            // Last, so that connections which the kernel has completed are accepted and not reset.
+            () = running.stops() => {}
         }
+        drop(running);
+        pending().await
     }
 }

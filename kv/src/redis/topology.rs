@@ -279,7 +279,7 @@ impl Topology {
             if state.links.len() >= MAX_MEMBERS {
                 state.links.clear();
             }
-            let hello: HelloSource = Arc::new(Hello::client);
+            let hello: HelloSource = Arc::new(Hello::server);
             let check = move |peer: &Hello| match peer.group == Some(group) {
                 true => Ok(()),
                 false => Err(format!("expected a member of group {group}")),

@@ -10,10 +10,11 @@ use crate::machine::command::{LEAST_LEVEL, LEVEL};
 use crate::machine::query::{Page, Query};
 use crate::machine::wakeup::Wakeup;
 use crate::mover::{Mover, Peers};
-use crate::redis::{RedisOptions, RedisPorts};
+use crate::redis::{RedisOptions, RedisPorts, Stop};
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
 use forwarder::Forwarder;
+use futures_util::future::join;
 use proposer::Proposer;
 use raft::Replica;
 use raft::replica::{Fatal, Options};
@@ -80,7 +81,8 @@ async fn start(
     let server = Server::bind(&options.listen, limits.clone())
         .await
         .map_err(|error| Fatal::Other(error.to_string()))?;
-    let redis = RedisPorts::bind(&options.redis, &server, address)
+    let (stop, ports_run) = Stop::new();
+    let redis = RedisPorts::bind(&options.redis, &server, address, ports_run)
         .await
         .map_err(Fatal::Other)?;
     let wakeup = Arc::new(Wakeup::default());
@@ -109,11 +111,13 @@ async fn start(
         end = &mut running => return end,
         () = &mut shutdown => {
             info!(group, node, "stopping");
-            // The ports stay open until another member leads.
+            // Everything else keeps working until another member leads, and the clients of Redis
+            // have their replies.
+            let leaving = join(replica.step_aside(), stop.drain());
             tokio::select! {
                 biased;
                 end = &mut running => return stopped(end),
-                () = replica.step_aside() => Ok(()),
+                _ = leaving => Ok(()),
                 reason = &mut tasks => Err(Fatal::Other(reason)),
             }
         }
@@ -160,7 +164,7 @@ impl Member {
         let replica = self.replica.clone();
         // Controllers of another cluster refuse a member's hello. This client can ask them for
         // their cluster.
-        let anonymous = Client::new(controllers.clone(), Arc::new(Hello::client));
+        let anonymous = Client::new(controllers.clone(), Arc::new(Hello::server));
         let ctrlers = Client::new(controllers.clone(), hello.clone());
         let mover = Arc::new(self.mover(ctrlers.clone(), hello));
 
@@ -208,11 +212,11 @@ impl Member {
     }
 
     fn service(&self, redis: &RedisPorts) -> KvService {
-        // A forwarded request counts as one of a client on the leader, not of a member.
+        // A forwarded request takes the clients' memory on the leader, not the members'.
         let replica = self.replica.clone();
         let as_client: HelloSource = Arc::new(move || Hello {
             cluster: replica.identity().cluster,
-            ..Hello::client()
+            ..Hello::server()
         });
         let forwarder = Forwarder::new(self.group, self.limits.clone(), as_client);
         KvService {

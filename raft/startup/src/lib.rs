@@ -48,17 +48,20 @@ const HEALTH_DEADLINE: Duration = Duration::from_secs(3);
 /// `memory` is the memory in MiB for all connections that the server accepts. The default is a
 /// sixteenth of the machine's or the container's memory, but from 64 to 128 MiB.
 ///
-/// Raises the process's limit of open files as far as the system allows. If that is too low for the
-/// usual number of connections besides the server's own files, the server accepts fewer, and a
+/// `clients` is the number of clients that it serves at once.
+///
+/// Raises the process's limit of open files as far as the system allows. If that is too low for
+/// this number of connections besides the server's own files, the server accepts fewer, and a
 /// warning says so. If it is too low for [`LEAST_CONNECTIONS`](world::net::LEAST_CONNECTIONS), the
 /// error says how many files are needed.
-pub fn limits(memory: Option<usize>) -> Result<Limits, String> {
+pub fn limits(memory: Option<usize>, clients: Option<usize>) -> Result<Limits, String> {
     let memory = match memory {
         Some(mib) => mib.saturating_mul(1 << 20),
         None => default_memory(world::memory::available()),
     };
     let limits = Limits {
         memory,
+        max_connections: clients.unwrap_or(Limits::default().max_connections),
         ..Limits::default()
     };
     let Some(open_files) = world::files::allow_open_files() else {
@@ -77,7 +80,7 @@ pub fn limits(memory: Option<usize>) -> Result<Limits, String> {
             open_files,
             wanted,
             connections,
-            "fewer clients than usual can be served at once: the limit of open files is too low"
+            "fewer clients than --max-clients can be served at once: the limit of open files is too low"
         );
     }
     Ok(limits)
@@ -168,7 +171,7 @@ pub async fn health(listen: &str, channel: u8, status: Bytes) -> Result<Bytes, S
         let link = Link::new(
             target,
             Limits::default(),
-            Arc::new(Hello::client),
+            Arc::new(Hello::operator),
             Arc::new(|_: &Hello| Ok(())),
         );
         let began = world::clock::now();

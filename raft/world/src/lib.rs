@@ -68,10 +68,11 @@
 //! | what | limit | beyond it |
 //! |---|---|---|
 //! | body of a frame | 10 MiB | not sent; the receiver closes the connection |
-//! | connections of clients | 1024 | refused at the hello |
-//! | further connections | 64 | for members of the server's own group, and for hellos |
+//! | connections of clients | 10 000 | refused at the hello |
+//! | further connections | 512 | for other servers, for operators, and for hellos |
 //! | requests in service per connection | 4096, or 64 MiB | the socket is not read |
 //! | memory for all connections | 128 MiB | requests wait, first come, first served |
+//! | memory for those of stream ports | as much again | the same; see [`net::Memory`] |
 //! | time for a frame to arrive | 10 s; 1 s when memory is short | the connection is closed |
 //!
 //! # What a sync guarantees
@@ -110,8 +111,8 @@
 //!
 //! - Connections are neither encrypted nor authenticated. Ports belong on a private network.
 //! - The real disk needs Unix. Memory limits are read on Linux only.
-//! - The simulated socket accepts any number of bytes at once. Tests of peers that do not read
-//!   their replies run on real sockets only.
+//! - The simulated socket has bounded buffers only when both ends come from
+//!   [`net::socket::prepare`]. It has no options, and is never reset for unread bytes.
 //! - Servers measure time with [`clock`], not with `tokio::time`, or a simulated node's clock could
 //!   not drift.
 

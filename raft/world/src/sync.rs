@@ -1,4 +1,4 @@
-//! Locking without poisoning.
+//! Locking without poisoning, and tasks that keep the order of their futures.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -6,4 +6,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// data must therefore be consistent between any two statements.
 pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs a future that lets other tasks have their turn by itself.
+///
+/// When a task has run for long, tokio makes its locks, channels and sockets seem busy, and wakes
+/// them in reverse. Futures that were polled one after the other then queue in another order.
+#[cfg(not(madsim))]
+pub fn uninterrupted<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    tokio::task::coop::unconstrained(future)
+}
+
+/// The simulation interrupts no task.
+#[cfg(madsim)]
+pub fn uninterrupted<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    future
 }

@@ -1,5 +1,5 @@
-//! Hostile clients cannot make a server hold much memory, nor keep it from serving others. The
-//! simulated socket accepts any number of bytes, so some of these tests run on real sockets only.
+//! Hostile clients cannot make a server hold much memory, nor keep it from serving others. A bare
+//! simulated stream accepts any number of bytes, so some of these tests run on real sockets only.
 
 mod net_common;
 

@@ -1,5 +1,5 @@
-//! Replies that wait until the peer reads them. The simulated socket accepts any number of bytes,
-//! so some of these tests run on real sockets only.
+//! Replies that wait until the peer reads them. A bare simulated stream accepts any number of
+//! bytes, so some of these tests run on real sockets only.
 
 mod net_common;
 

@@ -6,7 +6,7 @@ use net_common::*;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 use world::clock::now;
-use world::net::{Kind, Limits};
+use world::net::{Hello, Kind, Limits};
 use world::testing::block_on_test;
 
 fn limits() -> Limits {
@@ -42,13 +42,6 @@ fn clients_beyond_the_limit_are_refused_until_one_leaves() {
         let (server, mut clients) = full().await;
         let refused = raw_as(server.addr, &client()).await.unwrap_err();
         assert_eq!(refused, "all 2 connections for clients are in use");
-
-        // A member of another group counts as a client.
-        let other = world::net::Hello {
-            group: Some(2),
-            ..hello(1)
-        };
-        assert_eq!(raw_as(server.addr, &other).await.unwrap_err(), refused);
         clients.pop();
 
         // The server notices the closed connection after a moment.
@@ -71,6 +64,36 @@ fn members_of_the_group_have_reserved_connections() {
         // The reserve is limited too.
         let refused = raw_as(server.addr, &hello(1)).await.unwrap_err();
         assert_eq!(refused, "", "closed at once");
+    });
+}
+
+/// Operators and other servers have places of their own, and count as clients beyond those.
+#[test]
+fn operators_and_other_servers_have_reserved_connections() {
+    block_on_test(async {
+        let server = serve(Limits {
+            reserve: 8,
+            ..limits()
+        })
+        .await;
+        let marked = |mark: Hello| Hello {
+            nonce: mark.nonce,
+            ..client()
+        };
+        let (operator, proxy) = (marked(Hello::operator()), marked(Hello::server()));
+        let other = Hello {
+            group: Some(2),
+            ..hello(1)
+        };
+        let mut kept = Vec::new();
+        for own in [&client(), &operator, &operator, &other, &proxy, &other] {
+            kept.push(raw_as(server.addr, own).await.expect("a place"));
+        }
+        for own in [&client(), &operator, &other, &proxy] {
+            let refused = raw_as(server.addr, own).await.unwrap_err();
+            assert_eq!(refused, "all 2 connections for clients are in use");
+        }
+        raw_as(server.addr, &hello(1)).await.expect("a member");
     });
 }
 
@@ -139,8 +162,9 @@ fn connections_leave_files_to_the_disk() {
         let limits = Limits::default().within(files);
         limits.map(|limits| limits.max_connections)
     };
-    assert_eq!(most(u64::MAX), Ok(1024));
-    assert_eq!(most(1024 + 64 + 192), Ok(1024));
+    assert_eq!(most(u64::MAX), Ok(10_000));
+    assert_eq!(most(10_000 + 512 + 192), Ok(10_000));
+    assert_eq!(most(4096), Ok(4096 - 256 - 192));
     assert_eq!(most(1024), Ok(1024 - 64 - 192));
     assert_eq!(most(16 + 64 + 192), Ok(16));
     // With fewer files it would serve next to nobody, so it does not start.

@@ -43,6 +43,8 @@ pub fn plan(seed: u64) -> Plan {
         1 => drawing.mixed(seed),
         rest => drawing.focused(seed / 3 * 2 + rest / 2),
     }
+    let mut pipelines = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5049_5045);
+    drawing.options.long_pipelines = drawing.options.redis > 0 && pipelines.percent(30);
     drawing.events.sort_by_key(|e| e.at_ms);
     Plan {
         seed,

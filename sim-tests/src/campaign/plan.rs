@@ -101,6 +101,9 @@ pub struct Options {
     pub visitor: bool,
     /// Number of clients of the Redis ports. In old plans there are none.
     pub redis: u64,
+    /// One more client of each Redis port sends pipelines that exceed its socket's buffers before
+    /// it reads.
+    pub long_pipelines: bool,
     /// Most bytes of uncommitted commands that a leader accepts (KiB); 0: the default.
     pub uncommitted_kib: u64,
     /// The faults are so mild that every operation is answered within this time (ms; I31). 0: no
@@ -193,6 +196,7 @@ impl Default for Options {
             deadline_ms: 20_000,
             visitor: false,
             redis: 0,
+            long_pipelines: false,
             uncommitted_kib: 0,
             answered_ms: 0,
             no_snapshots: false,

@@ -2,6 +2,7 @@
 //! pipelines, what counts once, scans and errors.
 #![cfg(madsim)]
 
+mod connections;
 mod deadlines;
 mod flush;
 mod outage;

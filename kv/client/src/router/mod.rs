@@ -78,12 +78,12 @@ struct State {
 
 impl Router {
     /// A router that asks the controllers at these addresses.
-    pub fn new(ctrlers: Vec<String>, limits: Limits) -> Arc<Router> {
+    pub fn new(ctrlers: Vec<String>, limits: Limits, own: fn() -> Hello) -> Arc<Router> {
         let cluster = Arc::<OnceLock<u128>>::default();
         let known = cluster.clone();
         let hello: Arc<dyn Fn() -> Hello + Send + Sync> = Arc::new(move || Hello {
             cluster: known.get().copied(),
-            ..Hello::client()
+            ..own()
         });
         Arc::new(Router {
             ctrlers: ctrler_client::Client::new(ctrlers, hello.clone()),

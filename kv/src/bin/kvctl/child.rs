@@ -26,7 +26,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::fro
 /// After a run of this length the pause is the first one again.
 const HEALTHY: Duration = Duration::from_secs(30);
 /// Time limit for a child to stop cleanly before it is killed.
-const STOP_PATIENCE: Duration = Duration::from_secs(8);
+const STOP_PATIENCE: Duration = Duration::from_secs(15);
 
 /// What a watcher reports. Texts are to be printed.
 pub enum News {

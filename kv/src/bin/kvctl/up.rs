@@ -265,7 +265,7 @@ fn say_how(plan: &Plan) {
 
 /// Lets the groups join that never did, then waits until every member group serves.
 async fn join(plan: Plan) -> Result<(), Failure> {
-    let client = Client::new(plan.ctrlers(), Arc::new(Hello::client));
+    let client = Client::new(plan.ctrlers(), Arc::new(Hello::operator));
     let patience = now() + PATIENCE;
     while let Err(why) = client.query(None, QUESTION).await {
         if now() > patience {

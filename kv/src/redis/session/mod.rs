@@ -23,7 +23,7 @@ use world::net::BoxFuture;
 use world::sync::lock;
 
 /// Bytes of a reply that is read without memory being reserved for it.
-const SHORT: usize = 16 << 10;
+pub(super) const SHORT: usize = 16 << 10;
 
 /// Which commands may be under way at once. The reply to each is as if the one before was done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +80,14 @@ pub(super) struct LongRead {
 }
 
 impl Done {
+    /// Bytes of the reply, if it is there.
+    pub(super) fn size(&self) -> usize {
+        match &self.reply {
+            Shown::Reply(reply) => reply.size(),
+            Shown::Long(_) => 0,
+        }
+    }
+
     pub(super) fn reply(reply: Reply) -> Done {
         Done {
             reply: Shown::Reply(reply),
@@ -145,7 +153,13 @@ impl Session {
     /// Bytes that the connection keeps between requests.
     pub(super) fn held(&self) -> usize {
         let queued = self.transaction.as_ref().map_or(0, |t| t.bytes);
-        queued + self.watched.bytes()
+        // Commands beyond the limit are counted, and not kept.
+        queued.min(kv_client::api::MAX_BATCH_BYTES) + self.watched.bytes()
+    }
+
+    /// Whether MULTI was sent, and neither EXEC nor DISCARD.
+    pub(super) fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
     }
 
     /// Whether a command waits for its shard to arrive: those behind it must not overtake it.
@@ -319,6 +333,9 @@ impl Session {
     /// A command that changes keys and may return a long value. It cannot be repeated when there is
     /// memory for the reply, so few of them are under way at once, on all connections together.
     fn later_with_value(&self, command: impl Future<Output = Reply> + Send + 'static) -> Begun {
+        if self.is_contended() {
+            self.door.pressure.note(world::net::Limited::Value);
+        }
         let (values, store) = (self.door.values.clone(), self.store());
         let permit = async move {
             let allowed = store.allow(Place::Memory)?;

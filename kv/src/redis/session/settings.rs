@@ -73,7 +73,7 @@ impl Session {
                 let parts = [(now / 1000).to_string(), (now % 1000 * 1000).to_string()];
                 Reply::Array(parts.into_iter().map(Reply::bulk).collect())
             }
-            _ => return info::answer(command.name, args),
+            _ => return info::answer(&self.door, command.name, args),
         })
     }
 

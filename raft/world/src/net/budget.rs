@@ -5,14 +5,17 @@
 //! ```text
 //! ┌───────────────┬────────────────────┬──────────────┬────────────────┐
 //! │ 1/4           │ 5/16               │ 3/16         │ 1/4            │
-//! │ divided       │ pool of the        │ pool of the  │ values read    │
-//! │ equally among │ clients            │ group's      │ from the state │
-//! │ connections   │                    │ members      │ and not sent   │
+//! │ seats for     │ pool of the        │ pool of the  │ values read    │
+//! │ connections   │ clients            │ group's      │ from the state │
+//! │ that are busy │                    │ members      │ and not sent   │
 //! └───────────────┴────────────────────┴──────────────┴────────────────┘
 //! ```
 //!
-//! - **Own part.** Every connection has an equal part of the first quarter. So small requests are
-//!   served whatever others do.
+//! - **Floor.** Every connection may hold [`FLOOR`] bytes, which count like its task and not in the
+//!   budget. So an idle connection has no share, and a tiny request is served whatever others do.
+//! - **Seats.** A connection that needs more takes a [`SEAT`] for that time. So small requests do
+//!   not wait behind long ones. Nobody waits for a seat: without one a client uses the pool. Peers
+//!   with a reserved place always get one.
 //! - **Pools.** A connection that needs more (for a long frame, for requests in service, for
 //!   replies) takes it from the pool of its kind *before* it reads, and for a long frame all at
 //!   once. Pools serve first come, first served. One connection gets at most a quarter of a pool,
@@ -32,6 +35,7 @@
 //! granted).
 
 use super::Limits;
+use super::pressure::{Limited, Pressure};
 use super::slots::PeerKind;
 use std::future::Future;
 use std::pin::Pin;
@@ -46,6 +50,12 @@ pub(super) const CALL_BYTES: usize = 1 << 10;
 /// Bytes counted for every waiting reply besides its body.
 pub(super) const REPLY_BYTES: usize = 128;
 
+/// Bytes that every connection may hold without a share of the budget.
+pub const FLOOR: usize = 3 << 10;
+
+/// Bytes that a connection with a seat may hold without a grant of a pool.
+pub(super) const SEAT: usize = 32 << 10;
+
 /// Grants of a pool are multiples of this many bytes.
 const BLOCK: usize = 64 << 10;
 
@@ -56,8 +66,8 @@ const FAIR_BYTES: usize = 256 << 10;
 /// The parts of a budget in bytes. The last quarter is [`Limits::reply_budget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Division {
-    /// Of each connection.
-    pub(super) own: usize,
+    /// All seats.
+    pub(super) seats: usize,
     /// The clients' pool.
     pub(super) clients: usize,
     /// The members' pool.
@@ -67,7 +77,7 @@ pub(super) struct Division {
 impl Division {
     pub(super) fn of(limits: &Limits) -> Division {
         Division {
-            own: limits.memory / 4 / (limits.max_connections + limits.reserve).max(1),
+            seats: limits.memory / 4,
             clients: limits.memory / 16 * 5,
             members: limits.memory / 16 * 3,
         }
@@ -77,11 +87,26 @@ impl Division {
 /// The pools of a server. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Budget {
-    own: usize,
+    seats: Seats,
     /// Bytes that the longest frame may take, buffers included.
     frame: usize,
     clients: Pool,
     members: Pool,
+    /// Of the connections of stream ports: see [`Memory`](super::Memory).
+    streams: Pool,
+    pressure: Pressure,
+}
+
+#[derive(Clone)]
+struct Seats {
+    number: usize,
+    taken: Arc<AtomicUsize>,
+}
+
+impl Seats {
+    fn are_all_taken(&self) -> bool {
+        self.taken.load(Ordering::Relaxed) >= self.number
+    }
 }
 
 #[derive(Clone)]
@@ -106,9 +131,9 @@ impl Pool {
 }
 
 impl Budget {
-    pub(super) fn new(limits: &Limits) -> Budget {
+    pub(super) fn new(limits: &Limits, pressure: Pressure) -> Budget {
         let Division {
-            own,
+            seats,
             clients,
             members,
         } = Division::of(limits);
@@ -117,7 +142,12 @@ impl Budget {
         // tests may set lower limits.
         let pool = |bytes: usize| Pool::new(bytes.max(frame).min(u32::MAX as usize));
         Budget {
-            own,
+            seats: Seats {
+                number: seats / SEAT,
+                taken: Arc::default(),
+            },
+            streams: pool(limits.stream_memory() / 4),
+            pressure,
             frame,
             clients: pool(clients),
             members: pool(members),
@@ -128,11 +158,24 @@ impl Budget {
     pub(super) fn share(&self, peer_kind: PeerKind) -> Share {
         let pool = match peer_kind {
             PeerKind::Member => &self.members,
-            PeerKind::Client | PeerKind::Unknown => &self.clients,
+            _ => &self.clients,
         };
+        self.share_of(pool, peer_kind != PeerKind::Client)
+    }
+
+    /// The share of a new connection of a stream port.
+    pub(super) fn stream_share(&self) -> Share {
+        self.share_of(&self.streams, false)
+    }
+
+    fn share_of(&self, pool: &Pool, reserved: bool) -> Share {
         Share {
-            own: self.own,
-            most: self.own + self.frame.max(pool.bytes / 4),
+            own: FLOOR,
+            seat: None,
+            seats: self.seats.clone(),
+            reserved,
+            pressure: self.pressure.clone(),
+            most: SEAT + self.frame.max(pool.bytes / 4),
             pool: pool.clone(),
             taken: None,
             wait: None,
@@ -143,8 +186,14 @@ impl Budget {
 
 /// The memory that one connection may take.
 pub(super) struct Share {
+    /// What it may hold without a grant: [`FLOOR`], or [`SEAT`] while it has one.
     own: usize,
-    /// The most that it may ever take: its own part and the largest grant.
+    seat: Option<Count>,
+    seats: Seats,
+    /// It gets a seat even when all are taken.
+    reserved: bool,
+    pressure: Pressure,
+    /// The most that it may ever take: a seat and the largest grant.
     most: usize,
     pool: Pool,
     /// Its grant from the pool.
@@ -166,11 +215,11 @@ struct Wait {
     _count: Count,
 }
 
-/// Counts a waiting connection for as long as it exists.
-struct Count(Arc<AtomicUsize>);
+/// Counts a connection, such as one that waits, for as long as it exists.
+pub(super) struct Count(Arc<AtomicUsize>);
 
 impl Count {
-    fn new(waiting: &Arc<AtomicUsize>) -> Count {
+    pub(super) fn new(waiting: &Arc<AtomicUsize>) -> Count {
         waiting.fetch_add(1, Ordering::Relaxed);
         Count(waiting.clone())
     }
@@ -223,6 +272,44 @@ impl Share {
         bytes <= self.granted()
     }
 
+    /// The most bytes that the connection may ever hold.
+    pub(super) fn most(&self) -> usize {
+        self.most
+    }
+
+    /// Whether it has memory of the pool.
+    pub(super) fn has_grant(&self) -> bool {
+        self.taken() > 0
+    }
+
+    /// Whether the connection may hold `bytes`, with what it can have at once. It overtakes nobody,
+    /// and keeps its own place in the pool's queue.
+    pub(super) fn try_grant(&mut self, bytes: usize) -> bool {
+        if !self.has(bytes) && self.seat.is_none() && (self.reserved || !self.seats.are_all_taken())
+        {
+            (self.own, self.seat) = (SEAT, Some(Count::new(&self.seats.taken)));
+        }
+        if !self.has(bytes) && bytes <= self.most {
+            let missing = (bytes - self.granted()).next_multiple_of(BLOCK) as u32;
+            if let Ok(grant) = self.pool.free.clone().try_acquire_many_owned(missing) {
+                self.add(grant);
+            }
+        }
+        self.has(bytes)
+    }
+
+    fn add(&mut self, grant: OwnedSemaphorePermit) {
+        match &mut self.taken {
+            Some(taken) => taken.merge(grant),
+            None => self.taken = Some(grant),
+        }
+    }
+
+    /// Gives up its place in the pool's queue.
+    pub(super) fn stop_waiting(&mut self) {
+        self.wait = None;
+    }
+
     /// Whether a connection that holds `held` bytes may take `more`.
     ///
     /// If not, it keeps its place in the pool's queue, and the task is woken when the grant is
@@ -233,8 +320,8 @@ impl Share {
     /// connection keeps no more than it holds ([`Share::trim`]). What it holds for requests and
     /// replies is released without needing more memory.
     pub(super) fn poll_grant(&mut self, held: usize, more: usize, cx: &mut Context<'_>) -> bool {
-        let (bytes, granted) = (held + more, self.granted());
-        if more == 0 || self.has(bytes) {
+        let bytes = held + more;
+        if more == 0 || self.try_grant(bytes) {
             self.wait = None;
             return true;
         }
@@ -244,7 +331,7 @@ impl Share {
         }
         if self.wait.is_none() {
             // Replies may have grown beyond the grant. The new grant covers them too.
-            let owed = held.saturating_sub(granted);
+            let owed = held.saturating_sub(self.granted());
             let bytes = (more + owed).next_multiple_of(BLOCK) + BLOCK;
             let bytes = bytes.min(self.pool.bytes) as u32;
             let free = self.pool.free.clone();
@@ -255,6 +342,7 @@ impl Share {
                     Err(_) => std::future::pending().await,
                 }
             };
+            self.pressure.note(Limited::Memory);
             self.wait = Some(Wait {
                 grant: Box::pin(grant),
                 _count: Count::new(&self.pool.waiting),
@@ -267,20 +355,21 @@ impl Share {
             Poll::Pending => false,
             Poll::Ready(grant) => {
                 self.wait = None;
-                match &mut self.taken {
-                    Some(taken) => taken.merge(grant),
-                    None => self.taken = Some(grant),
-                }
+                self.add(grant);
                 true
             }
         }
     }
 
-    /// Returns to the pool what exceeds `held` bytes. Small amounts are kept unless others wait.
+    /// Gives back what exceeds `held` bytes. A connection that still needs the pool keeps a little
+    /// more, unless others wait.
     pub(super) fn trim(&mut self, held: usize) {
+        if held <= FLOOR {
+            (self.own, self.seat) = (FLOOR, None);
+        }
         let spare = self.granted().saturating_sub(held.max(self.own)) / BLOCK * BLOCK;
         let least = match self.pool.waiting.load(Ordering::Relaxed) {
-            0 => 4 * BLOCK,
+            0 if held > self.own => 4 * BLOCK,
             _ => BLOCK,
         };
         if spare >= least
@@ -295,9 +384,9 @@ impl Share {
         self.wait.is_some()
     }
 
-    /// Whether others wait for memory while this connection has a grant.
+    /// Whether others wait for memory while this connection has a grant, or a seat that they lack.
     pub(super) fn is_contended(&self) -> bool {
-        self.taken() > 0
+        (self.has_grant() || (self.seat.is_some() && self.seats.are_all_taken()))
             && self.pool.waiting.load(Ordering::Relaxed) > usize::from(self.is_waiting())
     }
 }

@@ -4,10 +4,12 @@ use std::task::Waker;
 
 const LIMITS: fn() -> Limits = || Limits {
     memory: 64 << 20,
-    max_connections: 56,
-    reserve: 8,
     ..Limits::default()
 };
+
+fn budget(limits: &Limits) -> Budget {
+    Budget::new(limits, Pressure::default())
+}
 
 fn poll(share: &mut Share, held: usize, more: usize) -> bool {
     share.poll_grant(held, more, &mut Context::from_waker(Waker::noop()))
@@ -17,13 +19,12 @@ fn poll(share: &mut Share, held: usize, more: usize) -> bool {
 fn the_parts_add_up_to_the_budget() {
     let limits = LIMITS();
     let Division {
-        own,
+        seats,
         clients,
         members,
     } = Division::of(&limits);
-    assert_eq!((own, clients, members), (256 << 10, 20 << 20, 12 << 20));
-    let all =
-        own * (limits.max_connections + limits.reserve) + clients + members + limits.reply_budget();
+    assert_eq!((seats, clients, members), (16 << 20, 20 << 20, 12 << 20));
+    let all = seats + clients + members + limits.reply_budget();
     assert_eq!(all, limits.memory);
 }
 
@@ -33,7 +34,7 @@ fn the_longest_frame_fits_into_each_pool_of_the_least_budget() {
         memory: crate::net::LEAST_MEMORY,
         ..Limits::default()
     };
-    let budget = Budget::new(&limits);
+    let budget = budget(&limits);
     for (peer_kind, bytes) in [(PeerKind::Member, 12 << 20), (PeerKind::Client, 20 << 20)] {
         let mut share = budget.share(peer_kind);
         assert_eq!(share.pool.bytes, bytes);
@@ -42,8 +43,8 @@ fn the_longest_frame_fits_into_each_pool_of_the_least_budget() {
 }
 
 #[test]
-fn a_connection_has_its_own_part_whatever_others_hold() {
-    let budget = Budget::new(&LIMITS());
+fn a_connection_has_a_seat_whatever_others_hold() {
+    let budget = budget(&LIMITS());
     let mut hogs: Vec<Share> = Vec::new();
     for _ in 0..40 {
         let mut hog = budget.share(PeerKind::Client);
@@ -51,10 +52,10 @@ fn a_connection_has_its_own_part_whatever_others_hold() {
         hogs.push(hog);
     }
     let mut small = budget.share(PeerKind::Client);
-    assert!(poll(&mut small, 0, 256 << 10));
+    assert!(poll(&mut small, 0, SEAT));
     assert!(
-        !poll(&mut small, 256 << 10, 1),
-        "more than its own part waits in the queue"
+        !poll(&mut small, SEAT, 1),
+        "more than a seat waits in the queue"
     );
     let mut member = budget.share(PeerKind::Member);
     assert!(
@@ -64,8 +65,28 @@ fn a_connection_has_its_own_part_whatever_others_hold() {
 }
 
 #[test]
+fn idle_connections_hold_nothing_and_reserved_ones_always_find_a_seat() {
+    let budget = budget(&LIMITS());
+    let mut shares: Vec<Share> = (0..2000).map(|_| budget.share(PeerKind::Client)).collect();
+    for share in &mut shares {
+        assert!(poll(share, 0, 100 << 10));
+        share.trim(FLOOR);
+    }
+    assert_eq!(budget.clients.free.available_permits(), 20 << 20);
+    assert_eq!(budget.pressure.count(Limited::Memory), 0);
+
+    // All are busy: they take the seats, and then the pool.
+    let served = shares.iter_mut().map(|share| poll(share, 0, SEAT));
+    let served = served.filter(|served| *served).count();
+    assert_eq!(served, (16 << 20) / SEAT + (20 << 20) / BLOCK);
+    assert_eq!(budget.pressure.count(Limited::Memory), 2000 - served as u64);
+    assert!(poll(&mut budget.share(PeerKind::Client), 0, FLOOR));
+    assert!(poll(&mut budget.share(PeerKind::Operator), 0, SEAT));
+}
+
+#[test]
 fn memory_is_granted_in_the_order_of_requests() {
-    let budget = Budget::new(&LIMITS());
+    let budget = budget(&LIMITS());
     let mut shares: Vec<Share> = (0..4).map(|_| budget.share(PeerKind::Client)).collect();
     let given: Vec<bool> = shares
         .iter_mut()
@@ -93,7 +114,7 @@ fn memory_is_granted_in_the_order_of_requests() {
 /// frame must keep its place in line.
 #[test]
 fn a_check_for_a_little_memory_keeps_the_place_of_a_long_frame() {
-    let budget = Budget::new(&LIMITS());
+    let budget = budget(&LIMITS());
     let mut shares: Vec<Share> = (0..4).map(|_| budget.share(PeerKind::Client)).collect();
     assert!(poll(&mut shares[0], 0, 9 << 20) && poll(&mut shares[1], 0, 9 << 20));
     assert!(!poll(&mut shares[2], 1 << 10, 9 << 20), "it waits");
@@ -106,7 +127,7 @@ fn a_check_for_a_little_memory_keeps_the_place_of_a_long_frame() {
 
 #[test]
 fn who_waits_keeps_no_more_than_it_holds() {
-    let budget = Budget::new(&LIMITS());
+    let budget = budget(&LIMITS());
     let mut shares: Vec<Share> = (0..3).map(|_| budget.share(PeerKind::Client)).collect();
     for (share, held) in shares.iter_mut().zip([5 << 20, 5 << 20, 9 << 20]) {
         assert!(poll(share, 0, held));
@@ -126,12 +147,12 @@ fn who_waits_keeps_no_more_than_it_holds() {
 
 #[test]
 fn all_memory_is_returned() {
-    let budget = Budget::new(&LIMITS());
+    let budget = budget(&LIMITS());
     {
         let mut share = budget.share(PeerKind::Client);
         assert!(poll(&mut share, 0, 3 << 20));
         share.trim(0);
-        assert!(share.granted() <= share.own + 4 * BLOCK);
+        assert_eq!(share.granted(), FLOOR);
         let mut hog = budget.share(PeerKind::Client);
         assert!(poll(&mut hog, 0, 10 << 20));
         let mut waiting = budget.share(PeerKind::Client);
@@ -144,7 +165,7 @@ fn all_memory_is_returned() {
 
 #[test]
 fn requests_that_ended_or_lost_their_connection_hold_nobody_back() {
-    let budget = Budget::new(&Limits::default());
+    let budget = budget(&Limits::default());
     let [mut one, mut other] = [(); 2].map(|()| budget.share(PeerKind::Client));
     other.request_begins(8 << 20);
     one.request_begins(FAIR_BYTES - 1);

@@ -21,6 +21,12 @@ pub const MAX_HELLO: usize = 4096;
 /// Most earlier starts that a hello lists ([`Hello::before`]).
 pub const STARTS: usize = 32;
 
+/// The [`Hello::nonce`] of [`Hello::operator`] and of [`Hello::server`]. Builds that do not know
+/// them see a client.
+pub(super) const OPERATOR: u64 = u64::from_le_bytes(*b"operator");
+/// See [`OPERATOR`].
+pub(super) const SERVER: u64 = u64::from_le_bytes(*b"a server");
+
 /// Who is at one end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
@@ -37,7 +43,8 @@ pub struct Hello {
     /// How many times a server was started on the sender's disk.
     pub boot: u64,
     /// A random number drawn at the latest start. Together with `boot` it reveals a disk that was
-    /// copied or restored from an older image.
+    /// copied or restored from an older image. A client has no disk, and says here for whom it
+    /// works: see [`Hello::operator`] and [`Hello::server`].
     pub nonce: u64,
     /// The group and node that the sender expects at the other end; `None`: any.
     pub to: Option<(u64, u64)>,
@@ -134,6 +141,23 @@ impl Hello {
             era: 0,
             next: 0,
             registered: false,
+        }
+    }
+
+    /// The same for an operator's tool or a health check, which get in when clients have taken all
+    /// their places.
+    pub fn operator() -> Hello {
+        Hello {
+            nonce: OPERATOR,
+            ..Hello::client()
+        }
+    }
+
+    /// The same for a server that acts as a client of another.
+    pub fn server() -> Hello {
+        Hello {
+            nonce: SERVER,
+            ..Hello::client()
         }
     }
 

@@ -44,18 +44,25 @@ pub mod inject;
 mod link;
 mod names;
 mod ports;
+mod pressure;
 mod server;
 mod serving;
 mod slots;
 pub mod socket;
+#[cfg(madsim)]
+mod socket_sim;
+mod stream_memory;
 mod stream_port;
 mod wire;
 
+pub use budget::FLOOR;
 pub use frame::{Frame, FrameError, HEADER, Head, Kind, MARK, header, take};
 pub use hello::{Hello, MAX_HELLO, PROTOCOL, STARTS, common_protocol};
 pub use link::{HelloCheck, HelloSource, Link};
+pub use pressure::{Limited, Pressure};
 pub use server::Server;
-pub use stream_port::{Connection, Memory, StreamPort};
+pub use stream_memory::Memory;
+pub use stream_port::{Connection, StreamPort};
 
 use bytes::Bytes;
 use std::future::Future;
@@ -76,16 +83,16 @@ pub struct Limits {
     /// Bytes of one connection's requests in service at once. Beyond it, the server stops reading
     /// the connection.
     pub max_call_bytes: usize,
-    /// Connections of clients, and of members of other groups, that a server serves at once. Beyond
-    /// it, hellos are refused.
+    /// Connections of clients that a server serves at once, on all its ports. Beyond it, they are
+    /// refused.
     pub max_connections: usize,
-    /// Further connections of a server, for members of its own group, whom clients must not lock
-    /// out, and for peers that have not sent their hello. When all are in use, a newcomer replaces
-    /// the connection that has owed its hello longest. If there is none, the newcomer is closed at
-    /// once.
+    /// Further connections of a server, for those whom clients must not lock out: 3/8 for other
+    /// servers, 1/8 for operators, and the rest for members of its own group and for peers that
+    /// have not sent their hello. When all are in use, a newcomer replaces the connection that has
+    /// owed its hello longest. If there is none, the newcomer is closed at once.
     pub reserve: usize,
-    /// Memory for all connections that a server accepts: incomplete frames, requests in service and
-    /// replies. At least [`LEAST_MEMORY`].
+    /// Memory for all connections with frames that a server accepts: incomplete frames, requests in
+    /// service and replies. At least [`LEAST_MEMORY`].
     pub memory: usize,
     /// Time for a frame to arrive completely once its first byte is here. A tenth of it while
     /// others wait for the memory that the frame takes.
@@ -109,8 +116,8 @@ impl Default for Limits {
             send_queue: 32 << 20,
             max_calls: 4096,
             max_call_bytes: 64 << 20,
-            max_connections: 1024,
-            reserve: 64,
+            max_connections: 10_000,
+            reserve: 512,
             memory: DEFAULT_MEMORY,
             frame_timeout: Duration::from_secs(10),
             hello_timeout: Duration::from_secs(5),
@@ -134,27 +141,42 @@ pub const OTHER_FILES: usize = 192;
 /// Fewest connections of clients with which a server starts.
 pub const LEAST_CONNECTIONS: usize = 16;
 
+/// Lowest number to which a lack of open files lowers [`Limits::reserve`].
+const LEAST_RESERVE: usize = 64;
+
 impl Limits {
+    /// Memory for the connections of a server's stream ports, besides [`Limits::memory`].
+    pub fn stream_memory(&self) -> usize {
+        self.memory
+    }
+
+    /// Bytes that a stream port reads at least from a client that takes no replies meanwhile.
+    pub fn longest_backlog(&self) -> usize {
+        self.stream_memory() / 2
+    }
+
     /// The part of [`Limits::memory`] for values that were read from the state and are not sent
     /// yet.
     pub fn reply_budget(&self) -> usize {
         self.memory / 4
     }
 
-    /// Lowers `max_connections` to what a process with this limit of open files can serve. The
-    /// error is the lowest limit that suffices.
+    /// Lowers `max_connections` and `reserve` to what a process with this limit of open files can
+    /// serve. The error is the lowest limit that suffices.
     ///
     /// The disk's files come first: a server whose log cannot open a file must exit, whereas a
     /// refused client comes back.
     pub fn within(self, open_files: u64) -> Result<Limits, usize> {
         let files = usize::try_from(open_files).unwrap_or(usize::MAX);
-        let most = files.saturating_sub(OTHER_FILES + self.reserve);
+        let reserve = self.reserve.min((files / 16).max(LEAST_RESERVE));
+        let most = files.saturating_sub(OTHER_FILES + reserve);
         match most >= LEAST_CONNECTIONS {
             true => Ok(Limits {
                 max_connections: self.max_connections.min(most),
+                reserve,
                 ..self
             }),
-            false => Err(OTHER_FILES + self.reserve + LEAST_CONNECTIONS),
+            false => Err(OTHER_FILES + reserve + LEAST_CONNECTIONS),
         }
     }
 }

@@ -2,8 +2,10 @@
 
 use super::Limits;
 use super::budget::Budget;
+use super::pressure::{Limited, Pressure};
 use super::slots::{Admission, OpenConnections, Slot, Slots};
 use super::socket::{Socket, lengthen_backlog, prepare};
+use super::stream_memory::Backlogs;
 use crate::clock::{Duration, Instant, now, sleep};
 use crate::log_backoff::LogBackoff;
 use crate::sync::lock;
@@ -30,6 +32,8 @@ const REFUSALS: usize = 64;
 pub(super) struct Ports {
     pub(super) limits: Limits,
     pub(super) budget: Budget,
+    pub(super) backlogs: Backlogs,
+    pub(super) pressure: Pressure,
     slots: Slots,
     /// Connections accepted so far.
     accepted: AtomicU64,
@@ -47,13 +51,21 @@ pub(super) async fn listen(addr: &str) -> io::Result<(TcpListener, SocketAddr)> 
 
 impl Ports {
     pub(super) fn new(limits: Limits) -> Ports {
+        let pressure = Pressure::default();
         Ports {
-            budget: Budget::new(&limits),
+            budget: Budget::new(&limits, pressure.clone()),
+            backlogs: Backlogs::new(&limits, pressure.clone()),
+            pressure,
             limits,
             slots: Slots::default(),
             accepted: AtomicU64::new(0),
             warnings: Mutex::default(),
         }
+    }
+
+    /// The connections of all ports. Dropping this closes them.
+    pub(super) fn open_connections(&self) -> OpenConnections {
+        OpenConnections(self.slots.clone())
     }
 
     /// Accepts connections and starts a task for each that gets a slot, until the future is
@@ -64,7 +76,6 @@ impl Ports {
         addr: SocketAddr,
         start: impl Fn(Socket, SocketAddr, Slot) -> AbortHandle,
     ) {
-        let open = OpenConnections(self.slots.clone());
         loop {
             let (stream, peer) = match listener.accept().await {
                 Ok(accepted) => accepted,
@@ -80,16 +91,14 @@ impl Ports {
             };
             let number = self.accepted.fetch_add(1, Ordering::Relaxed);
             let start = |slot| start(stream, peer, slot);
-            match open.0.take(number, &self.limits, start) {
+            match self.slots.take(number, &self.limits, start) {
                 Admission::Free => {}
                 Admission::Evicted => {
                     self.warn(|| format!("{peer}: replaces a connection that sent no hello"));
                     // The evicted task must run once more to close its socket.
                     yield_now().await;
                 }
-                Admission::Full => {
-                    self.warn(|| format!("{peer}: closed: all connections are in use"));
-                }
+                Admission::Full => self.pressure.note(Limited::Rejected),
             }
         }
     }

@@ -3,6 +3,7 @@
 use super::frame::{FrameError, Head, Kind};
 use super::hello::{Hello, MAX_HELLO, PROTOCOL, common_protocol};
 use super::ports::{Ports, listen};
+use super::pressure::Limited;
 use super::serving::Serving;
 use super::slots::{PeerKind, Slot};
 use super::socket::Socket;
@@ -56,6 +57,7 @@ impl Server {
         let start = |stream, peer, slot| {
             tokio::spawn(connection(stream, peer, state.clone(), slot)).abort_handle()
         };
+        let _open = self.ports.open_connections();
         self.ports.accept(&self.listener, self.addr, start).await;
     }
 }
@@ -70,10 +72,10 @@ struct ServerState {
 async fn connection(stream: Socket, addr: SocketAddr, state: Arc<ServerState>, slot: Slot) {
     let hello_timeout = state.ports.limits.hello_timeout;
     let ended = match timeout(hello_timeout, shake_hands(stream, &state, &slot)).await {
-        Ok(Ok((wire, peer, own))) => {
+        Ok(Ok((wire, peer, own, counted))) => {
             debug!("{addr}: connected: {peer:?}");
             let limits = state.ports.limits.clone();
-            let share = state.ports.budget.share(PeerKind::of(&peer, &own));
+            let share = state.ports.budget.share(counted);
             Serving::new(wire, state.service.clone(), limits, peer, own, share)
                 .run()
                 .await
@@ -92,7 +94,12 @@ async fn connection(stream: Socket, addr: SocketAddr, state: Arc<ServerState>, s
     };
     match ended {
         WireError::Frame(e) => state.ports.warn(|| format!("{addr}: closed: {e}")),
-        e => debug!("{addr}: ended: {e}"),
+        e => {
+            if let WireError::Slow(..) = e {
+                state.ports.pressure.note(Limited::Slow);
+            }
+            debug!("{addr}: ended: {e}");
+        }
     }
     drop(slot);
 }
@@ -109,12 +116,13 @@ impl<E: Into<WireError>> From<E> for HandshakeError {
     }
 }
 
-/// Receives the peer's hello and answers it. Returns the peer's hello, then this end's.
+/// Receives the peer's hello and answers it. Returns the peer's hello, this end's, and as what the
+/// peer counts.
 async fn shake_hands(
     stream: Socket,
     state: &ServerState,
     slot: &Slot,
-) -> Result<(Wire, Hello, Hello), HandshakeError> {
+) -> Result<(Wire, Hello, Hello, PeerKind), HandshakeError> {
     let mut wire = Wire::new(stream, MAX_HELLO);
     let frame = wire.receive().await?;
     if frame.head.kind != Kind::Hello {
@@ -128,19 +136,20 @@ async fn shake_hands(
         .and_then(|_| state.service.welcome(&peer))
         .and_then(
             |own| match slot.keep(PeerKind::of(&peer, &own), &state.ports.limits) {
-                true => Ok(own),
-                false => Err(format!(
-                    "all {} connections for clients are in use",
-                    state.ports.limits.max_connections
-                )),
+                Some(counted) => Ok((own, counted)),
+                None => {
+                    state.ports.pressure.note(Limited::Rejected);
+                    let most = state.ports.limits.max_connections;
+                    Err(format!("all {most} connections for clients are in use"))
+                }
             },
         );
     match judged {
-        Ok(own) => {
+        Ok((own, counted)) => {
             wire.send(Head::plain(Kind::Hello, 0), own.to_bytes())
                 .await?;
             wire.set_max_frame(state.ports.limits.max_frame);
-            Ok((wire, peer, own))
+            Ok((wire, peer, own, counted))
         }
         Err(mut reason) => {
             while reason.len() > MAX_HELLO {

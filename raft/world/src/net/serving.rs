@@ -5,7 +5,7 @@
 //! peer down. It closes connections whose peer is silent, sends a frame too slowly, or does not
 //! read.
 
-use super::budget::{CALL_BYTES, REPLY_BYTES, Share};
+use super::budget::{CALL_BYTES, FLOOR, REPLY_BYTES, SEAT, Share};
 use super::completions::{Completions, Finished, Reply, serve_one};
 use super::drain::Drain;
 use super::frame::{Frame, FrameError, Head, Kind};
@@ -90,8 +90,8 @@ impl Serving {
     ) -> Self {
         let ticker = Ticker::new(limits.idle_limit);
         let mut wire = wire;
-        // Reads fit into the connection's own part of the memory, whoever holds the rest.
-        wire.limit_reads(share.granted());
+        // Reads fit into a seat, whoever holds the pool.
+        wire.limit_reads(SEAT - FLOOR);
         Serving {
             wire,
             service,

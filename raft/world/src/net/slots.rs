@@ -1,7 +1,8 @@
 //! Decides who gets a server's connections.
 //!
-//! Clients can have `max_connections`. Another `reserve` connections are for members of the
-//! server's own group, so that clients cannot lock them out: a group whose members cannot reach
+//! Clients can have `max_connections`. Another `reserve` connections are for those whom clients
+//! must not lock out. Other servers have 3/8 of them and operators 1/8; beyond that they count as
+//! clients. The rest is for members of the server's own group: a group whose members cannot reach
 //! each other has no leader.
 //!
 //! The hello tells a member from a client. Before its hello a connection has a slot for at most
@@ -9,6 +10,7 @@
 //! hello longest. So connections that say nothing cannot block a server, not even by reconnecting:
 //! a newcomer keeps its slot at least until `reserve` others have connected after it.
 
+use super::hello::{OPERATOR, SERVER};
 use super::{Hello, Limits};
 use crate::sync::lock;
 use std::collections::BTreeMap;
@@ -24,8 +26,8 @@ pub(super) struct Slots(Arc<Mutex<TakenSlots>>);
 struct TakenSlots {
     /// By connection number, which is the order of arrival.
     slots: BTreeMap<u64, Occupant>,
-    /// The number of slots that clients use.
-    clients: usize,
+    /// The number of slots in use, by [`PeerKind`].
+    used: [usize; PeerKind::Member as usize + 1],
 }
 
 /// The connection in a slot.
@@ -38,19 +40,35 @@ struct Occupant {
 /// Who is at the other end, as far as the hello has said.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum PeerKind {
-    /// It has not sent its hello.
+    /// It has not sent its hello, or is being closed.
     Unknown,
-    /// A client, or a member of another group.
+    /// A client.
     Client,
+    /// An operator's tool, or a health check.
+    Operator,
+    /// A server of another group, or one that acts as a client.
+    Server,
     /// A member of the server's own group.
     Member,
 }
 
 impl PeerKind {
     pub(super) fn of(peer: &Hello, own: &Hello) -> PeerKind {
-        match own.group.is_some() && peer.group == own.group && peer.node != 0 {
-            true => PeerKind::Member,
-            false => PeerKind::Client,
+        match (peer.group, peer.nonce) {
+            (Some(_), _) if peer.group == own.group && peer.node != 0 => PeerKind::Member,
+            (Some(_), _) | (None, SERVER) => PeerKind::Server,
+            (None, OPERATOR) => PeerKind::Operator,
+            (None, _) => PeerKind::Client,
+        }
+    }
+
+    /// The most slots that peers of this kind have.
+    fn places(self, limits: &Limits) -> usize {
+        match self {
+            PeerKind::Client => limits.max_connections,
+            PeerKind::Operator => limits.reserve / 8,
+            PeerKind::Server => limits.reserve / 8 * 3,
+            PeerKind::Member | PeerKind::Unknown => usize::MAX,
         }
     }
 }
@@ -68,8 +86,17 @@ pub(super) enum Admission {
 impl TakenSlots {
     fn leave(&mut self, number: u64) -> Option<AbortHandle> {
         let Occupant { task, peer_kind } = self.slots.remove(&number)?;
-        self.clients -= usize::from(peer_kind == PeerKind::Client);
+        self.used[peer_kind as usize] -= 1;
         task
+    }
+
+    /// Counts a slot for another kind of peer. `None`: a newcomer has evicted its connection.
+    fn change(&mut self, number: u64, peer_kind: PeerKind) -> Option<PeerKind> {
+        let occupant = self.slots.get_mut(&number)?;
+        self.used[occupant.peer_kind as usize] -= 1;
+        self.used[peer_kind as usize] += 1;
+        occupant.peer_kind = peer_kind;
+        Some(peer_kind)
     }
 
     /// Frees the slot of the connection that has owed its hello longest. Returns its task.
@@ -94,7 +121,7 @@ impl Slots {
         start: impl FnOnce(Slot) -> AbortHandle,
     ) -> Admission {
         let mut taken = self.lock();
-        let full = taken.slots.len() >= limits.max_connections + limits.reserve;
+        let full = taken.slots.len() >= limits.max_connections.saturating_add(limits.reserve);
         let evicted = match full {
             true => taken.evict(),
             false => None,
@@ -104,6 +131,7 @@ impl Slots {
         }
         let (task, peer_kind) = (None, PeerKind::Unknown);
         taken.slots.insert(number, Occupant { task, peer_kind });
+        taken.used[peer_kind as usize] += 1;
         drop(taken);
         // Not under the lock: a runtime that shuts down drops the new task at once, and its slot
         // with it.
@@ -145,19 +173,18 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// Keeps the slot after the hello. False when there is none left for this kind of peer.
-    pub(super) fn keep(&self, peer_kind: PeerKind, limits: &Limits) -> bool {
+    /// Keeps the slot after the hello. Returns as what the peer counts; `None` when there is no
+    /// place for it.
+    pub(super) fn keep(&self, peer_kind: PeerKind, limits: &Limits) -> Option<PeerKind> {
         let mut taken = self.slots.lock();
-        if peer_kind == PeerKind::Client && taken.clients >= limits.max_connections {
-            return false;
-        }
-        // A newcomer may have evicted this connection at the same moment.
-        let Some(occupant) = taken.slots.get_mut(&self.number) else {
-            return false;
-        };
-        occupant.peer_kind = peer_kind;
-        taken.clients += usize::from(peer_kind == PeerKind::Client);
-        true
+        let has_place = |kind: &PeerKind| taken.used[*kind as usize] < kind.places(limits);
+        let counted = [peer_kind, PeerKind::Client].into_iter().find(has_place)?;
+        taken.change(self.number, counted)
+    }
+
+    /// The connection is being closed: another client may have its place.
+    pub(super) fn vacate(&self) {
+        self.slots.lock().change(self.number, PeerKind::Unknown);
     }
 }
 

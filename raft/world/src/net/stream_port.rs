@@ -1,15 +1,16 @@
-//! A port for a protocol that is not made of this crate's frames. What its connections hold in
-//! memory is limited together with those of the other ports.
+//! A port for a protocol that is not made of this crate's frames. Its connections count together
+//! with those of the other ports.
 
-use super::budget::Share;
+use super::Limits;
 use super::ports::{Ports, listen};
+use super::pressure::{Limited, Pressure};
 use super::slots::{PeerKind, Slot};
-use super::socket::Socket;
-use std::future::{Future, poll_fn};
+use super::socket::{Socket, close};
+use super::stream_memory::Memory;
+use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::task::Poll;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
@@ -28,35 +29,15 @@ pub struct Connection {
     pub peer: SocketAddr,
     /// What the connection may hold.
     pub memory: Memory,
-    _slot: Slot,
+    slot: Slot,
 }
 
-/// The memory that one connection may hold: a small part of its own, and more from a pool that all
-/// clients share.
-pub struct Memory(Share);
-
-impl Memory {
-    /// Waits until a connection that holds `held` bytes may hold `more`. Returns false when that
-    /// would be more than one connection ever gets. Ask for all that a request takes at once: a
-    /// connection that waits with half of it would block others. Cancellation-safe: the place in
-    /// the queue is kept.
-    pub async fn reserve(&mut self, held: usize, more: usize) -> bool {
-        poll_fn(|cx| match self.0.poll_grant(held, more, cx) {
-            true => Poll::Ready(true),
-            false if self.0.is_waiting() => Poll::Pending,
-            false => Poll::Ready(false),
-        })
-        .await
-    }
-
-    /// Gives back what a connection that holds `held` bytes does not need.
-    pub fn release(&mut self, held: usize) {
-        self.0.trim(held);
-    }
-
-    /// Whether others wait for memory that this connection holds.
-    pub fn is_contended(&self) -> bool {
-        self.0.is_contended()
+impl Connection {
+    /// Ends the connection without a reset, so that the client gets all that was written.
+    pub async fn close(self) {
+        drop(self.memory);
+        self.slot.vacate();
+        close(self.stream).await;
     }
 }
 
@@ -75,28 +56,40 @@ impl StreamPort {
         self.addr
     }
 
-    /// Runs `connection` for each connection, until the future is dropped. One for which there is
-    /// no room is sent `refusal` and closed.
+    /// The limits of the server.
+    pub fn limits(&self) -> &Limits {
+        &self.ports.limits
+    }
+
+    /// How often the limits of the server were met.
+    pub fn pressure(&self) -> Pressure {
+        self.ports.pressure.clone()
+    }
+
+    /// Runs `connection` for each connection, until the future is dropped. That closes the port;
+    /// its connections last until the [`Server`](super::Server) ends. One for which there is no
+    /// room is sent `refusal` and closed.
     pub async fn serve<F>(self, refusal: &'static [u8], connection: impl Fn(Connection) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let ports = &self.ports;
         let start = |mut stream: Socket, peer, slot: Slot| {
-            if !slot.keep(PeerKind::Client, &ports.limits) {
-                ports.warn(|| format!("{peer}: refused: all connections for clients are in use"));
+            if slot.keep(PeerKind::Client, &ports.limits).is_none() {
+                ports.pressure.note(Limited::Rejected);
                 let refuse = async move {
                     let _ = stream.write_all(refusal).await;
+                    close(stream).await;
                     drop(slot);
                 };
                 return tokio::spawn(refuse).abort_handle();
             }
-            let memory = Memory(ports.budget.share(PeerKind::Client));
+            let memory = Memory::new(ports.budget.stream_share(), ports.backlogs.clone());
             tokio::spawn(connection(Connection {
                 stream,
                 peer,
                 memory,
-                _slot: slot,
+                slot,
             }))
             .abort_handle()
         };

@@ -23,8 +23,9 @@ const COPY: usize = 16 << 10;
 /// it.
 const READ: usize = 64 << 10;
 
-/// Size of a read, in bytes, while little arrives.
-const FIRST_READ: usize = 4 << 10;
+/// Size of a read, in bytes, while little arrives. An idle connection holds no more, and so
+/// nothing of the budget.
+const FIRST_READ: usize = 2 << 10;
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]

@@ -377,6 +377,9 @@ async fn fresh(machines: &Machines, options: &Options, recorder: &Recorder, id: 
     if options.redis > 0 {
         super::redis::serves(machines, recorder, &owned, id).await;
     }
+    if options.long_pipelines {
+        super::redis::reads_ahead(machines, id).await;
+    }
 }
 
 /// The state of every server, to show in a message that those needed are up and hear each other.

@@ -10,7 +10,7 @@ use crate::history::{Answer, Call, short};
 use crate::sim::faults::between;
 use crate::sim::kv_cluster::KvCluster;
 use crate::sim::recorder::{Recorder, token};
-use crate::sim::redis::{RecordingRedis, RedisPort};
+use crate::sim::redis::{RecordingRedis, RedisClient, RedisPort};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use std::sync::Arc;
@@ -31,6 +31,8 @@ const MOST_UNKNOWN: u64 = 4;
 const NEAR_MS: u64 = 1000;
 /// Limit for a write to a healed cluster.
 const AT_REST: Duration = Duration::from_secs(15);
+
+const PORTS: [RedisPort; 2] = [RedisPort::Cluster, RedisPort::Proxy];
 
 /// Starts the clients: one on the proxy port, the next on the cluster port, and so on.
 pub(super) fn start(
@@ -60,7 +62,44 @@ pub(super) fn start(
             run(redis, options, NUMBER + n, stop).await;
         })
     };
-    (1..=plan.options.redis).map(start).collect()
+    let mut clients: Vec<_> = (1..=plan.options.redis).map(start).collect();
+    if plan.options.long_pipelines {
+        clients.extend(PORTS.map(|port| {
+            let (cluster, stop) = (cluster.clone(), stop.clone());
+            let node = cluster.nodes.client_node();
+            node.spawn(async move { long_pipelines(cluster.redis(port), stop).await })
+        }));
+    }
+    clients
+}
+
+/// Under faults any of these may stay unanswered. [`reads_ahead`] demands an answer.
+async fn long_pipelines(mut redis: RedisClient, stop: Arc<AtomicBool>) {
+    while !stop.load(Ordering::Relaxed) {
+        let _ = redis.long_pipeline(b"").await;
+        sleep(between(500, 3000)).await;
+    }
+}
+
+/// Sends a long pipeline to both ports of a server that is well.
+///
+/// # Panics
+/// When it stalls. `id` is the invariant that is violated then.
+pub(super) async fn reads_ahead(machines: &Machines, id: &str) {
+    for port in PORTS {
+        let mut redis = machines.cluster.redis_of(port, &well(machines));
+        let since = world::clock::now();
+        // A server may be about to start again.
+        while let Err(failure) = redis.long_pipeline(b"").await {
+            assert!(
+                since.elapsed() < AT_REST,
+                "{id}: a pipeline that is sent whole stalls on the {port:?} port after healing: \
+                 {failure:?}"
+            );
+            sleep(between(50, 100)).await;
+            redis = machines.cluster.redis_of(port, &well(machines));
+        }
+    }
 }
 
 async fn run(mut redis: RecordingRedis, options: Options, number: u64, stop: Arc<AtomicBool>) {
@@ -184,10 +223,7 @@ fn expiring(client: u64, count: u64) -> Call {
 /// When a write is not answered in time. `id` is the invariant that is violated then.
 pub(super) async fn serves(machines: &Machines, recorder: &Recorder, shards: &[ShardId], id: &str) {
     let servers = well(machines);
-    for (port, number) in [RedisPort::Cluster, RedisPort::Proxy]
-        .into_iter()
-        .zip(NUMBER..)
-    {
+    for (port, number) in PORTS.into_iter().zip(NUMBER..) {
         let client = machines.cluster.redis_of(port, &servers);
         // The last deadline may have been set by a clock that was fast.
         let mut redis = recorder.redis(client, number, true);

@@ -7,6 +7,13 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use world::net::socket::{Socket, prepare};
+
+/// Bytes that the socket's buffers hold during [`Connection::long_pipeline`].
+const SMALL_BUFFERS: usize = 64 << 10;
+/// Commands of that pipeline, and the bytes of each. Together they exceed those buffers in both
+/// directions, and the replies that a server keeps for a connection.
+const LONG_PIPELINE: (usize, usize) = (64, 10_000);
 
 /// Why a command has no reply that says what it did.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +52,7 @@ pub fn command(words: &[&[u8]]) -> Bytes {
 /// An open connection.
 pub struct Connection {
     address: String,
-    stream: TcpStream,
+    stream: Socket,
     buffer: BytesMut,
     open: bool,
 }
@@ -55,7 +62,7 @@ impl Connection {
     pub async fn open(address: &str) -> io::Result<Connection> {
         Ok(Connection {
             address: address.to_owned(),
-            stream: TcpStream::connect(address).await?,
+            stream: prepare(TcpStream::connect(address).await?)?,
             buffer: BytesMut::new(),
             open: true,
         })
@@ -71,13 +78,16 @@ impl Connection {
         self.open
     }
 
-    /// Sends commands at once, and waits for a reply to each. After the first that does not come
+    /// Sends all commands, and then waits for a reply to each. After the first that does not come
     /// within `limit` the outcome of all others is unknown too.
     pub async fn exchange(&mut self, commands: &[Bytes], limit: Duration) -> Vec<Answered> {
-        let sent = self.stream.write_all(&commands.concat()).await;
-        let mut lost = match sent {
-            Ok(()) => self.stream.flush().await.err().map(|e| e.to_string()),
-            Err(error) => Some(error.to_string()),
+        let send = async {
+            self.stream.write_all(&commands.concat()).await?;
+            self.stream.flush().await
+        };
+        let mut lost = match timeout(limit, send).await {
+            Ok(sent) => sent.err().map(|error| error.to_string()),
+            Err(_) => Some(format!("the server did not read it within {limit:?}")),
         };
         let mut answers = Vec::with_capacity(commands.len());
         for _ in commands {
@@ -95,6 +105,31 @@ impl Connection {
             answers.push(Err(Failure::Unknown(lost.clone().unwrap_or_default())));
         }
         answers
+    }
+
+    /// Sends a pipeline that exceeds the socket's buffers before it reads a reply. It changes no
+    /// key. The error says why it was not answered.
+    ///
+    /// # Panics
+    /// When a reply is not that to its command.
+    pub async fn long_pipeline(&mut self, limit: Duration) -> Result<(), Failure> {
+        self.stream.limit_buffers(SMALL_BUFFERS);
+        let (number, bytes) = LONG_PIPELINE;
+        let text = |n| Bytes::from(vec![n as u8; bytes]);
+        let commands: Vec<Bytes> = (0..number).map(|n| command(&[b"ECHO", &text(n)])).collect();
+        for (n, answer) in self
+            .exchange(&commands, limit)
+            .await
+            .into_iter()
+            .enumerate()
+        {
+            let right = answer? == Reply::Bulk(text(n));
+            assert!(
+                right,
+                "I8: reply {n} of a long pipeline is that to another command"
+            );
+        }
+        Ok(())
     }
 
     /// The next reply.
@@ -121,6 +156,7 @@ fn judge(reply: Reply) -> Answered {
             Err(Failure::Refused(text.clone()))
         }
         Some("UNKNOWN") => Err(Failure::Unknown(text.clone())),
+        _ if text.starts_with("ERR not executed") => Err(Failure::Refused(text.clone())),
         _ if text.contains("its reply is lost") => Err(Failure::Unknown(text.clone())),
         _ => Ok(reply),
     }

@@ -125,7 +125,16 @@ impl RedisClient {
         answers
     }
 
-    /// The same for commands that take effect together, such as a transaction, or a single one.
+    /// Sends [`Connection::long_pipeline`] to the server of a key.
+    pub async fn long_pipeline(&mut self, key: &[u8]) -> Result<(), Failure> {
+        let Some(mut connection) = self.take(key).await else {
+            return Err(Failure::Refused("no connection".into()));
+        };
+        // It is not kept: its buffers are small now, and replies may be left.
+        connection.long_pipeline(self.deadline).await
+    }
+
+    /// Sends commands that take effect together, such as a transaction, or a single one.
     /// While they are refused they are sent again. Returns the last answer.
     pub async fn ask(&mut self, key: &[u8], commands: &[Bytes]) -> Answered {
         let since = now();

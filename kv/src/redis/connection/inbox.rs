@@ -1,0 +1,274 @@
+//! The bytes that a client sends, until they are requests.
+
+use bytes::{Bytes, BytesMut};
+use kv_client::api::MAX_VALUE;
+use kv_redis::request::{Limits, Parser, ProtocolError};
+use std::collections::VecDeque;
+use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::AsyncReadExt;
+use world::clock::{Instant, now};
+use world::net::Memory;
+use world::net::socket::{READ_BYTES, Socket, poll_read};
+
+/// Bytes read at once while little arrives. That needs nothing of the server's budget.
+const SMALL_READ: usize = 2 << 10;
+const _: () = assert!(SMALL_READ < world::net::FLOOR);
+
+/// Bytes counted for each piece of the backlog besides its own.
+const PIECE_BYTES: usize = 48;
+
+/// What a client may send.
+const LIMITS: Limits = Limits {
+    arguments: 64 << 10,
+    argument_bytes: MAX_VALUE,
+};
+
+/// What became of an attempt to read.
+pub(super) enum Filled {
+    /// This number of bytes has arrived. 0: the client sends no more.
+    Bytes(usize),
+    /// The client has sent nothing more.
+    Nothing,
+    /// There is no memory for more at the moment.
+    Starved,
+    /// More would exceed what a connection may hold.
+    Full,
+}
+
+#[derive(Default)]
+pub(super) struct Inbox {
+    /// What the parser reads next.
+    buffer: BytesMut,
+    /// Bytes that the buffer keeps in memory besides a long argument: requests that were taken from
+    /// it share its allocation.
+    block: usize,
+    parser: Parser,
+    /// What was read behind the buffer while the client took no replies.
+    backlog: VecDeque<Bytes>,
+    backlog_bytes: usize,
+    /// The last read brought at least [`SMALL_READ`].
+    much: bool,
+    /// The last read left nothing in the socket.
+    emptied: bool,
+    /// The client has closed its direction.
+    closed: bool,
+    /// The buffer has no complete request.
+    dry: bool,
+    /// Since when the socket has had nothing to read.
+    silent: Option<Instant>,
+    /// Since when a request is not complete.
+    half: Option<Instant>,
+}
+
+impl Inbox {
+    /// Bytes of memory, without the backlog.
+    pub(super) fn held(&self) -> usize {
+        self.buffer.capacity().max(self.block) + self.parser.held()
+    }
+
+    /// Bytes of memory of the backlog.
+    pub(super) fn backlog(&self) -> usize {
+        self.backlog_bytes
+    }
+
+    /// Whether the next request needs more bytes than the buffer has.
+    pub(super) fn is_dry(&self) -> bool {
+        self.dry
+    }
+
+    /// Whether the buffer may have a complete request.
+    pub(super) fn has_bytes(&self) -> bool {
+        !self.dry && !self.buffer.is_empty()
+    }
+
+    /// Whether all requests that the client will ever send were taken.
+    pub(super) fn is_over(&self) -> bool {
+        self.closed && self.dry && self.backlog.is_empty()
+    }
+
+    /// Whether the client has closed its direction.
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed
+    }
+
+    /// Since when a request is not complete.
+    pub(super) fn half(&self) -> Option<Instant> {
+        self.half
+    }
+
+    /// Since when all complete requests are taken and nothing more has arrived.
+    pub(super) fn silent(&self) -> Option<Instant> {
+        self.silent.filter(|_| self.dry && self.backlog.is_empty())
+    }
+
+    /// The socket is not read at the moment, so something may have arrived.
+    pub(super) fn forget_silence(&mut self) {
+        self.silent = None;
+    }
+
+    /// Whether the connection keeps up with its client.
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.emptied && self.silent().is_some()
+    }
+
+    /// The next request, if it is complete.
+    pub(super) fn next(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
+        let request = self.parser.next(&mut self.buffer, LIMITS)?;
+        self.dry = request.is_none();
+        let within = self.parser.is_within_request() || !self.buffer.is_empty();
+        self.half = (self.dry && within).then(|| self.half.unwrap_or_else(now));
+        if !within {
+            (self.buffer, self.block) = (BytesMut::new(), 0);
+        }
+        Ok(request)
+    }
+
+    /// From now on requests are only counted: [`Inbox::next`] returns them without their arguments.
+    pub(super) fn skip_requests(&mut self) {
+        self.parser.skip_arguments();
+        self.buffer = BytesMut::from(&self.buffer[..]);
+    }
+
+    /// Forgets all that was read.
+    pub(super) fn clear(&mut self) {
+        *self = Inbox {
+            closed: self.closed,
+            ..Inbox::default()
+        };
+    }
+
+    /// Brings more bytes into the buffer, from the backlog or from the socket. `held`: what the
+    /// connection holds.
+    pub(super) fn fill(
+        &mut self,
+        socket: &mut Socket,
+        memory: &mut Memory,
+        held: usize,
+        cx: &mut Context<'_>,
+    ) -> io::Result<Filled> {
+        let most = match self.poll_room(memory, held, cx) {
+            Poll::Ready(Some(most)) => most,
+            Poll::Ready(None) => return Ok(Filled::Full),
+            Poll::Pending => return Ok(Filled::Starved),
+        };
+        let filled = if let Some(piece) = self.next_piece(most) {
+            self.append(&piece);
+            self.silent = None;
+            Filled::Bytes(piece.len())
+        } else if self.spare() > 0 {
+            let read = pin!(socket.read_buf(&mut self.buffer)).poll(cx)?;
+            self.note(read, most)
+        } else {
+            let read = poll_read(socket, most, cx, |bytes| self.append(bytes))?;
+            self.note(read, most)
+        };
+        if let Filled::Bytes(bytes @ 1..) = filled {
+            (self.dry, self.much) = (false, bytes >= SMALL_READ);
+        }
+        Ok(filled)
+    }
+
+    /// Reads into the backlog. It may exceed what it was granted by the last piece, so that a
+    /// client that sends nothing asks for no memory.
+    pub(super) fn read_ahead(
+        &mut self,
+        socket: &mut Socket,
+        memory: &mut Memory,
+        cx: &mut Context<'_>,
+    ) -> io::Result<Filled> {
+        match memory.poll_backlog(self.backlog_bytes, cx) {
+            Poll::Ready(true) => {}
+            Poll::Ready(false) => return Ok(Filled::Full),
+            Poll::Pending => return Ok(Filled::Starved),
+        }
+        let keep = |bytes: &[u8]| {
+            if !bytes.is_empty() {
+                self.backlog.push_back(Bytes::copy_from_slice(bytes));
+                self.backlog_bytes += bytes.len() + PIECE_BYTES;
+            }
+            bytes.len()
+        };
+        let read = poll_read(socket, READ_BYTES, cx, keep)?;
+        Ok(self.note(read, READ_BYTES))
+    }
+
+    /// Reads and forgets: a client may not take its replies before it has sent everything.
+    pub(super) fn discard(
+        &mut self,
+        socket: &mut Socket,
+        cx: &mut Context<'_>,
+    ) -> io::Result<Filled> {
+        let read = poll_read(socket, READ_BYTES, cx, <[u8]>::len)?;
+        Ok(self.note(read, READ_BYTES))
+    }
+
+    fn spare(&self) -> usize {
+        self.buffer.capacity() - self.buffer.len()
+    }
+
+    /// Waits for memory, and returns the number of bytes that may be read. `None`: too many are
+    /// needed.
+    fn poll_room(
+        &mut self,
+        memory: &mut Memory,
+        held: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<usize>> {
+        let wanted = self.parser.wanted(&self.buffer);
+        // A long argument gets its memory at once: half of it would only keep others waiting.
+        if wanted > READ_BYTES && self.spare() == 0 {
+            if !ready!(memory.poll_hold(held, wanted, cx)) {
+                return Poll::Ready(None);
+            }
+            self.grow(wanted);
+        }
+        Poll::Ready(match self.spare() {
+            0 if self.much && memory.try_hold(held + READ_BYTES) => Some(READ_BYTES),
+            0 => ready!(memory.poll_hold(held, SMALL_READ, cx)).then_some(SMALL_READ),
+            spare => Some(spare),
+        })
+    }
+
+    /// Moves the buffer into an allocation with exactly this much room.
+    fn grow(&mut self, room: usize) {
+        let mut block = BytesMut::with_capacity(self.buffer.len() + room);
+        block.extend_from_slice(&self.buffer);
+        self.block = block.capacity().min(READ_BYTES);
+        self.buffer = block;
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> usize {
+        if self.spare() < bytes.len() {
+            self.grow(bytes.len());
+        }
+        self.buffer.extend_from_slice(bytes);
+        bytes.len()
+    }
+
+    /// Takes at most `most` bytes from the backlog.
+    fn next_piece(&mut self, most: usize) -> Option<Bytes> {
+        let first = self.backlog.front_mut()?;
+        let piece = first.split_to(most.min(first.len()));
+        self.backlog_bytes -= piece.len();
+        if first.is_empty() {
+            self.backlog.pop_front();
+            self.backlog_bytes -= PIECE_BYTES;
+        }
+        if self.backlog.is_empty() {
+            self.backlog = VecDeque::new();
+        }
+        Some(piece)
+    }
+
+    /// Takes in the outcome of a read of at most `most` bytes from the socket.
+    fn note(&mut self, read: Poll<usize>, most: usize) -> Filled {
+        let Poll::Ready(bytes) = read else {
+            self.silent.get_or_insert_with(now);
+            return Filled::Nothing;
+        };
+        (self.silent, self.emptied, self.closed) = (None, bytes < most, bytes == 0);
+        Filled::Bytes(bytes)
+    }
+}

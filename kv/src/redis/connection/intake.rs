@@ -1,0 +1,101 @@
+//! When a connection reads, and what it does with the requests.
+
+use super::Served;
+use super::inbox::Filled;
+use kv_redis::Reply;
+use std::fmt::Display;
+use std::io;
+use std::task::Context;
+use world::clock::now;
+
+/// What a connection does with requests.
+pub(super) enum Intake {
+    /// It executes them.
+    Open,
+    /// It answers each with an error, and ends when the client is silent. It executes none again:
+    /// the rest of a transaction must not take effect without its beginning.
+    Refusing,
+    /// It takes no more, and ends when all replies are sent.
+    Closed,
+}
+
+impl Served<'_> {
+    pub(super) fn may_read_ahead(&self) -> bool {
+        matches!(self.intake, Intake::Open) && !self.inbox.is_closed()
+    }
+
+    /// Reads once, if there is a use for it. Returns whether something has changed.
+    pub(super) fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        let (open, held) = (matches!(self.intake, Intake::Open), self.held());
+        self.reads_ahead = self.may_read_ahead() && self.is_stalled();
+        let filled = match self.intake {
+            Intake::Closed if self.inbox.is_closed() => None,
+            Intake::Closed => Some(self.inbox.discard(self.socket, cx)?),
+            _ if self.reads_ahead => Some(self.inbox.read_ahead(self.socket, self.memory, cx)?),
+            // The client may have closed only its own direction: what it asked for is answered.
+            _ if self.inbox.is_over() => {
+                self.close_intake();
+                return Ok(true);
+            }
+            // A long reply asks for memory first.
+            Intake::Open if self.long.is_some() => None,
+            _ if !self.inbox.is_dry() => None,
+            Intake::Open => Some(self.inbox.fill(self.socket, self.memory, held, cx)?),
+            // It must read whatever its replies take, or the client never takes them.
+            Intake::Refusing => {
+                let held = self.inbox.held();
+                Some(self.inbox.fill(self.socket, self.memory, held, cx)?)
+            }
+        };
+        let (starved, full) = (
+            matches!(filled, Some(Filled::Starved)),
+            matches!(filled, Some(Filled::Full)),
+        );
+        self.starved = (starved || full) && !self.reads_ahead;
+        (self.backlog_starved, self.backlog_full) =
+            (starved && self.reads_ahead, full && self.reads_ahead);
+        let tried = matches!(filled, Some(Filled::Bytes(_) | Filled::Nothing));
+        if !tried {
+            self.inbox.forget_silence();
+        }
+        if !tried || self.reads_ahead {
+            self.watch.held_back = now();
+        }
+        match filled {
+            Some(Filled::Bytes(bytes)) => {
+                self.watch.active = now();
+                // A backlog has a limit, so this does not excuse a client forever.
+                if self.inbox.backlog() > 0 {
+                    self.outbox.moved(bytes);
+                }
+                Ok(true)
+            }
+            // It is the server that keeps the client from finishing its pipeline.
+            Some(Filled::Starved | Filled::Full) if self.reads_ahead => {
+                self.outbox.excuse();
+                Ok(false)
+            }
+            // Nothing is under way that would give memory back.
+            Some(Filled::Full) if open && self.is_answered() => {
+                self.refuse("a request, or a transaction, is longer than a connection may hold");
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Executes nothing that is not begun.
+    pub(super) fn refuse(&mut self, why: impl Display) {
+        self.refusal = Reply::error(format_args!("not executed: {why}"));
+        self.intake = Intake::Refusing;
+        self.refused = u64::from(self.request.take().is_some());
+        self.inbox.skip_requests();
+        self.outbox.excuse();
+    }
+
+    /// Takes no further request.
+    pub(super) fn close_intake(&mut self) {
+        (self.intake, self.request) = (Intake::Closed, None);
+        self.inbox.clear();
+    }
+}

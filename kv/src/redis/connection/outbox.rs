@@ -1,0 +1,108 @@
+//! Replies, until the socket has taken them.
+
+use bytes::{Buf, BytesMut};
+use kv_redis::{Protocol, Reply};
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio::io::AsyncWrite;
+use world::clock::{Instant, now};
+use world::net::socket::Socket;
+
+/// Bytes of replies that wait to be sent, beyond which no further one is added.
+const MAX_OUT: usize = 256 << 10;
+/// Bytes that must pass while replies wait for a client, for the connection to count as moving.
+const LEAST_MOVED: usize = 64 << 10;
+
+#[derive(Default)]
+pub(super) struct Outbox {
+    out: BytesMut,
+    /// Size of the allocation of `out`.
+    held: usize,
+    /// Since when the socket has taken nothing.
+    blocked: Option<Instant>,
+    /// Since when replies wait for the client, and the bytes that have passed since.
+    unsent: Option<(Instant, usize)>,
+}
+
+impl Outbox {
+    /// Bytes of memory.
+    pub(super) fn held(&self) -> usize {
+        self.held
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.out.is_empty()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.out.len() < MAX_OUT
+    }
+
+    /// Since when the socket has taken nothing.
+    pub(super) fn blocked(&self) -> Option<Instant> {
+        self.blocked
+    }
+
+    /// Since when replies wait, and less than [`LEAST_MOVED`] bytes have passed.
+    pub(super) fn unmoved(&self) -> Option<Instant> {
+        self.unsent.map(|(since, _)| since)
+    }
+
+    pub(super) fn put(&mut self, reply: &Reply, protocol: Protocol) {
+        self.out.reserve(reply.size());
+        reply.write(protocol, &mut self.out);
+        self.held = self.held.max(self.out.capacity());
+    }
+
+    /// The client has taken `bytes` of its replies, or has sent as many and may take them later.
+    pub(super) fn moved(&mut self, bytes: usize) {
+        match &mut self.unsent {
+            Some((_, moved)) if *moved + bytes < LEAST_MOVED => *moved += bytes,
+            _ => self.excuse(),
+        }
+    }
+
+    /// The time in which the client must move begins again.
+    pub(super) fn excuse(&mut self) {
+        self.unsent = self.unsent.map(|_| (now(), 0));
+    }
+
+    /// Writes all but the last `keep` bytes, as far as the socket takes them. Returns whether it
+    /// took any.
+    pub(super) fn write(
+        &mut self,
+        socket: &mut Socket,
+        keep: usize,
+        cx: &mut Context<'_>,
+    ) -> io::Result<bool> {
+        let before = self.out.len();
+        while self.out.len() > keep {
+            let bytes = &self.out[..self.out.len() - keep];
+            let Poll::Ready(written) = Pin::new(&mut *socket).poll_write(cx, bytes)? else {
+                break;
+            };
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            self.out.advance(written);
+            self.blocked = None;
+            self.moved(written);
+        }
+        let wrote = self.out.len() < before;
+        if wrote {
+            // A socket has no buffer of its own to wait for.
+            let _ = Pin::new(socket).poll_flush(cx)?;
+        }
+        if self.out.is_empty() {
+            // One long reply must not keep its memory.
+            *self = Outbox::default();
+        } else if self.out.len() <= keep {
+            (self.blocked, self.unsent) = (None, None);
+        } else {
+            self.blocked.get_or_insert_with(now);
+            self.unsent.get_or_insert_with(|| (now(), 0));
+        }
+        Ok(wrote)
+    }
+}

@@ -1,0 +1,56 @@
+//! How the ports of a server that stops end.
+//!
+//! A client that loses its connection sends again what has no reply: its last command, or its whole
+//! pipeline. So the ports accept no more, and each connection is closed when it is quiet, with all
+//! that it has taken answered. [`connection`](super::connection) says when that is.
+
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tracing::warn;
+use world::clock::timeout;
+
+/// Time after which a server stops although connections are left. It is less than the 10 s after
+/// which container runtimes kill a server by default.
+const LIMIT: Duration = Duration::from_secs(8);
+
+/// The server's end: it asks the ports to stop.
+pub(crate) struct Stop {
+    /// Has no permits. It is closed to ask.
+    asked: Arc<Semaphore>,
+    /// Has one permit, which all [`Running`] share.
+    running: Arc<Semaphore>,
+}
+
+/// What a port and each connection hold until they have ended.
+#[derive(Clone)]
+pub(crate) struct Running {
+    asked: Arc<Semaphore>,
+    _running: Arc<Option<OwnedSemaphorePermit>>,
+}
+
+impl Stop {
+    pub(crate) fn new() -> (Stop, Running) {
+        let (asked, running) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(1)));
+        let held = Running {
+            asked: asked.clone(),
+            _running: Arc::new(running.clone().try_acquire_owned().ok()),
+        };
+        (Stop { asked, running }, held)
+    }
+
+    /// Asks, and waits until all ports and connections have ended, for at most [`LIMIT`].
+    pub(crate) async fn drain(self) {
+        self.asked.close();
+        if timeout(LIMIT, self.running.acquire()).await.is_err() {
+            warn!("connections of Redis clients have not ended within {LIMIT:?}, and are cut off");
+        }
+    }
+}
+
+impl Running {
+    /// Resolves when the server stops.
+    pub(super) async fn stops(&self) {
+        let _ = self.asked.acquire().await;
+    }
+}
