@@ -160,6 +160,8 @@ impl Io<'_> {
 
 /// Time limit for closing the client's sessions. Servers drop those that stay open after an hour.
 const CLOSE_PATIENCE: Duration = Duration::from_millis(300);
+/// The first lookup of a member's name may take this many times as long as a request to it.
+const LOOKUP_DEADLINES: u32 = 3;
 
 /// Runs one command. `before`: the common flags before its name. `ops`: the operations of a
 /// `batch`.
@@ -244,6 +246,7 @@ pub async fn ask(
             _ => Ok(()),
         }),
     );
+    link.look_up(deadline * LOOKUP_DEADLINES).await;
     let body = link
         .call(CHANNEL, encode(request), deadline)
         .await

@@ -36,6 +36,8 @@ use world::sync::lock;
 const MAX_ADDRESS: usize = 128;
 /// Time for a server to say who it is. An operator's request waits for it.
 const DESCRIBE: Duration = Duration::from_millis(700);
+/// Time for the first lookup of its name, before that.
+const LOOKUP: Duration = Duration::from_secs(6);
 /// Time for a new server to begin to listen.
 const STARTING: Duration = Duration::from_secs(1);
 /// Pause between two attempts to reach one.
@@ -177,6 +179,7 @@ async fn ask_for_disk(shared: &Arc<Shared>, address: &str) -> Result<Bytes, Call
     let since = now();
     loop {
         let link = link_to_disk(shared, address, None);
+        link.look_up(LOOKUP).await;
         let answer = link.call(CHANNEL, encode(&Call::Describe), DESCRIBE).await;
         match answer {
             Err(CallError::NotSent { .. }) if since.elapsed() < STARTING => {

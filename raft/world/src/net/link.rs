@@ -295,6 +295,14 @@ impl Link {
         }
     }
 
+    /// Waits until the target's name has an address, for at most `limit`. For those who make one
+    /// call with a short deadline, which the first lookup of the name should not use up.
+    pub async fn look_up(&self, limit: Duration) {
+        let shared = self.shared();
+        // The call reports what has failed.
+        let _ = timeout(limit, shared.names.find(&shared.target)).await;
+    }
+
     /// Sends a request and waits for the reply, for at most `deadline`.
     ///
     /// Without a connection, the call waits for one attempt to connect. If that fails, the call

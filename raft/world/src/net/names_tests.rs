@@ -100,6 +100,21 @@ fn a_lookup_may_take_longer_than_a_connection() {
 }
 
 #[test]
+fn a_single_call_can_wait_for_the_lookup_before_its_deadline_begins() {
+    block_on_test(async {
+        let ((dns, names), address) = (Dns::start(), server(1).await);
+        let (link, late) = (link(&names, LONG), dns.clone());
+        tokio::spawn(async move {
+            sleep(Duration::from_millis(100)).await;
+            late.set(Some(&[address]));
+        });
+        link.look_up(LONG).await;
+        dns.set(None);
+        assert_eq!(ask(&link, LONG).await, Ok(1));
+    });
+}
+
+#[test]
 fn callers_that_give_up_leave_one_lookup_whose_result_counts() {
     block_on_test(async {
         let ((dns, names), address) = (Dns::start(), server(1).await);
