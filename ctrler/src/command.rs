@@ -51,12 +51,16 @@ pub struct Args {
         value_parser = startup::within(ctrler_client::config::SHARDS)
     )]
     pub shards: u32,
-    /// Memory for connections, in MiB, from 64 [default: 1/16 of the machine's or container's
-    /// memory, within 64 to 128]
+    /// Memory that this server may use, from 128M; sizes its caches and queues [default: the
+    /// container's limit, or the machine's memory]
+    #[arg(long, env = "CTRLER_MEMORY", value_name = "SIZE", value_parser = startup::parse_total_memory)]
+    pub memory: Option<u64>,
+    /// Memory for connections, in MiB or with a unit, from 64 [default: 1/8 of --memory, at most
+    /// 128]
     #[arg(long, env = "CTRLER_CONNECTION_MEMORY", value_name = "MIB", value_parser = startup::parse_memory)]
     pub connection_memory: Option<usize>,
     /// Connections of clients that are served at once, on all ports together [default: 10000, or as
-    /// many as the limit of open files allows]
+    /// many as --memory and the limit of open files allow]
     #[arg(long, env = "CTRLER_MAX_CLIENTS", value_name = "N", value_parser = startup::within(1..=1_000_000_usize))]
     pub max_clients: Option<usize>,
     /// Exit when standard input ends: the parent process is gone
@@ -88,14 +92,18 @@ async fn start(args: Args) -> Result<(), String> {
             )),
         };
     }
+    startup::tune_allocator(args.memory);
     startup::init_tracing()?;
     let flag = if id == 0 { "--join" } else { "--peers" };
     startup::warn_of_wildcards(flag, peers.0.values());
     let shutdown = startup::shutdown(args.exit_with_stdin)?;
+    let connections = args
+        .connection_memory
+        .map(|mib| mib.saturating_mul(1 << 20));
+    let mut replica =
+        Options::new(0, id, peers.0).fit(startup::memory(args.memory), connections)?;
+    replica.limits = startup::limits(replica.limits, args.max_clients)?;
     let disk = Disk::real(args.data).map_err(|e| e.to_string())?;
-    let mut replica = Options::new(0, id, peers.0);
-    replica.limits = startup::limits(args.connection_memory, args.max_clients)?;
-    replica.max_reply_bytes = replica.limits.reply_budget();
     let options = ServerOptions {
         replica,
         listen,

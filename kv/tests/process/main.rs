@@ -20,6 +20,7 @@ mod groups;
 mod keys;
 mod kvctl;
 mod logs;
+mod memory;
 mod messages;
 mod moves;
 mod ops;

@@ -4,7 +4,7 @@
 use super::*;
 use crate::identity;
 use crate::replica::admission::COMMAND_BYTES;
-use crate::replica::shared::{INBOX, INBOX_MAIL_BYTES, Receivers};
+use crate::replica::shared::{INBOX, Receivers};
 use crate::replica::test_fixtures::{NoopMachine, disk, options, shared};
 use crate::replica::wire::{Answer, Call, decode, encode, encode_mail, unwrap};
 use crate::store::Stamp;
@@ -77,9 +77,9 @@ fn mail_that_waits_is_bounded_in_bytes() {
     let (replica, mut ends) = replica();
     let body = append([Body::Command(vec![7; 1 << 20].into())]);
     let taken = fill(&replica, &ends, &body);
-    assert!(taken * body.len() <= INBOX_MAIL_BYTES, "{taken} of them");
+    assert!(taken * body.len() <= max_mail_bytes(), "{taken} of them");
     assert!(
-        (taken + 2) * body.len() > INBOX_MAIL_BYTES,
+        (taken + 2) * body.len() > max_mail_bytes(),
         "{taken} of them"
     );
 
@@ -98,7 +98,7 @@ fn mail_counts_with_its_size_in_memory() {
     let (replica, ends) = replica();
     let body = append((0..100_000).map(|_| Body::Noop));
     let taken = fill(&replica, &ends, &body);
-    assert!(taken * 100_000 * 32 <= INBOX_MAIL_BYTES, "{taken} of them");
+    assert!(taken * 100_000 * 32 <= max_mail_bytes(), "{taken} of them");
     assert!(taken > 10);
 }
 
@@ -434,4 +434,8 @@ fn a_new_command_does_not_overtake_one_that_has_waited() {
             assert_eq!(came(&mut ends, &mut waiters), [1, 2]);
         });
     }
+}
+
+fn max_mail_bytes() -> usize {
+    crate::replica::Options::new(1, 1, Default::default()).max_mail_bytes
 }

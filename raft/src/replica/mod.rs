@@ -27,6 +27,7 @@ mod peers;
 mod reply_budget;
 mod serving;
 mod shared;
+mod sizes;
 mod space;
 mod start;
 mod status;
@@ -43,6 +44,7 @@ pub use error::{ChangeError, Fatal, ProposeError, ReadError, TransferError};
 pub use handle::Replica;
 pub use options::Options;
 pub use raft_api::{MemberChange, Members, ReplicaStatus};
+pub use sizes::LEAST_MEMORY;
 pub use space::FullDisk;
 
 /// The channel for everything that replicas of one group send each other. Applications that share

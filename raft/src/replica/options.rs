@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use world::net::{Limits, PROTOCOL};
 
-/// The settings of a replica. [`Options::new`] has the defaults.
+/// The settings of a replica. [`Options::new`] has the defaults, and [`Options::fit`] lowers them
+/// for a machine with little memory.
 #[derive(Clone)]
 pub struct Options {
     /// The replica group; 0 is the group of controllers.
@@ -58,6 +59,11 @@ pub struct Options {
     pub max_unapplied_bytes: usize,
     /// See [`Settings::max_append_bytes`].
     pub max_append_bytes: usize,
+    /// See [`Settings::max_inflight_bytes`].
+    pub max_inflight_bytes: usize,
+    /// Limit for the mail that waits for the Raft task, in bytes of memory. Beyond it, mail is
+    /// dropped. It is several times what a leader has in flight to a follower.
+    pub max_mail_bytes: usize,
     /// Limit for the bytes of commands that wait to be applied, where each counts 4 KiB more than
     /// its length. Further commands wait, in the order in which they arrived. The server's own
     /// commands have a limit of their own, an eighth of this one.
@@ -92,6 +98,8 @@ impl Options {
             max_unflushed_bytes: 96 << 20,
             max_unapplied_bytes: 64 << 20,
             max_append_bytes: 1 << 20,
+            max_inflight_bytes: 8 << 20,
+            max_mail_bytes: 64 << 20,
             max_uncommitted_bytes: 32 << 20,
             max_reply_bytes: Limits::default().reply_budget(),
         }
@@ -109,7 +117,7 @@ impl Options {
             heartbeat_ticks: self.heartbeat_ticks,
             max_append_bytes: self.max_append_bytes,
             max_inflight: 32,
-            max_inflight_bytes: 8 << 20,
+            max_inflight_bytes: self.max_inflight_bytes,
             // Commands are limited before they reach the core; this is a second line of defence.
             max_uncommitted_bytes: self.max_uncommitted_bytes.saturating_mul(2),
             cache_bytes: self.cache_log_bytes,

@@ -29,10 +29,6 @@ use world::sync::lock;
 
 /// Limit for the events that wait for the Raft task. Beyond it, clients wait and mail is dropped.
 pub(super) const INBOX: usize = 8192;
-/// Limit for the mail that waits for the Raft task, in bytes of memory. Beyond it, mail is dropped.
-/// It is several times what a leader has in flight to a follower. (Requests of clients count
-/// against `Options::max_uncommitted_bytes` and the limits of their connections instead.)
-pub(super) const INBOX_MAIL_BYTES: usize = 64 << 20;
 /// Limit for the committed entries that the apply task has received and not applied yet, in bytes.
 pub(super) const APPLY_WINDOW_BYTES: usize = 1 << 20;
 
@@ -62,7 +58,7 @@ pub(super) enum Event {
     Mail {
         from: NodeId,
         messages: Vec<Message>,
-        /// Its share of [`INBOX_MAIL_BYTES`].
+        /// Its share of [`Options::max_mail_bytes`].
         share: OwnedSemaphorePermit,
     },
     Propose {
@@ -234,7 +230,7 @@ pub(super) struct Shared {
     pub(super) admission: Admission,
     /// Limit for commands of the server's own tasks, which must not wait for those of clients.
     pub(super) own_admission: Admission,
-    /// What is left of [`INBOX_MAIL_BYTES`].
+    /// What is left of [`Options::max_mail_bytes`].
     pub(super) mail_space: Arc<Semaphore>,
     /// Replies that are not sent yet, limited by `Options::max_reply_bytes`.
     pub(super) reply_budget: ReplyBudget,
@@ -278,7 +274,7 @@ impl Shared {
             },
             admission: Admission::new(options.max_uncommitted_bytes),
             own_admission: Admission::new(options.max_uncommitted_bytes / OWN_PART),
-            mail_space: Arc::new(Semaphore::new(INBOX_MAIL_BYTES)),
+            mail_space: Arc::new(Semaphore::new(options.max_mail_bytes)),
             space: Space::new(options.log.reserve_bytes, options.store.reserve_bytes),
             outgrown: Mutex::default(),
             options,

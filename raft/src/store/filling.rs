@@ -8,7 +8,7 @@ use super::{Stamp, StoreError, Totals};
 use bytes::Bytes;
 use redb::Durability;
 
-/// Bytes of redb's page cache while a generation is being filled.
+/// Most bytes of redb's page cache while a generation is being filled.
 const FILL_CACHE: usize = 8 << 20;
 /// Bytes of rows in each commit before the last. Each needs twice as much free space, so long ones
 /// would need more of a nearly full disk than the rows take.
@@ -34,11 +34,15 @@ pub(super) struct Filling {
 impl Filling {
     /// Creates an empty generation. Refused when the disk has no space for `expected` bytes and the
     /// reserve.
-    pub(super) fn create(place: Place, reserve: u64, expected: u64) -> Result<Filling, StoreError> {
+    pub(super) fn create(
+        place: Place,
+        (reserve, cache_bytes): (u64, usize),
+        expected: u64,
+    ) -> Result<Filling, StoreError> {
         place.remove();
         check_free(&place.disk, &place.path(), reserve.saturating_add(expected))?;
         // No pages are held back: the checks of the free space would not see them.
-        let opened = place.open_with(FILL_CACHE, 0);
+        let opened = place.open_with(FILL_CACHE.min(cache_bytes), 0);
         // A failed attempt must leave no file: on a full disk it is repeated, each time with a new
         // generation number.
         let generation = opened.inspect_err(|_| place.remove())?;
@@ -155,7 +159,7 @@ mod tests {
             };
             let disk = SimDisk::new("disk", 1, options).disk();
             let copy = || {
-                let mut filling = Filling::create(Place::new(&disk, 1), RESERVE, 0)?;
+                let mut filling = Filling::create(Place::new(&disk, 1), (RESERVE, FILL_CACHE), 0)?;
                 for key in 0..130 {
                     filling.add(vec![key].into(), vec![key; 16 << 10].into())?;
                 }

@@ -33,7 +33,7 @@ impl Install {
         (reserve, cache_bytes): (u64, usize),
         token: Arc<()>,
     ) -> Result<Install, StoreError> {
-        let filling = Filling::create(place, reserve, bytes)?;
+        let filling = Filling::create(place, (reserve, cache_bytes), bytes)?;
         Ok(Install {
             stamp,
             filling,

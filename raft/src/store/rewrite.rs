@@ -59,7 +59,7 @@ fn copy(
         .disk
         .free()
         .map_or(reserve, |free| reserve.min(free / 2));
-    let mut filling = Filling::create(place, reserve, expected.bytes)?;
+    let mut filling = Filling::create(place, (reserve, cache_bytes), expected.bytes)?;
     for row in base.range(&[], &[])? {
         let (key, value) = row?;
         filling.add(key, value)?;

@@ -173,6 +173,15 @@ pub fn parse_memory(text: &str) -> Result<usize, String> {
         })
 }
 
+/// Parses the value of `--memory` into bytes. A number alone is MiB, as in `--connection-memory`,
+/// unless it is as large as only a number of bytes can be.
+pub fn parse_total_memory(text: &str) -> Result<u64, String> {
+    match text.trim().parse::<u64>() {
+        Ok(mib @ ..0x10_0000) => Ok(mib << 20),
+        _ => parse_size(text),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -187,6 +196,13 @@ mod tests {
         assert_eq!(listen(2, None), Ok("0.0.0.0:7002".into()));
         assert_eq!(listen(1, Some("[::1]:7000")), Ok("[::1]:7000".into()));
         assert!(listen(4, None).is_err());
+    }
+
+    #[test]
+    fn the_memory_of_a_server_may_lack_its_unit() {
+        for text in ["256", "256M", "268435456"] {
+            assert_eq!(parse_total_memory(text), Ok(256 << 20));
+        }
     }
 
     #[test]

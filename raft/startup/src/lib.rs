@@ -9,14 +9,16 @@
 mod flags;
 mod listen;
 mod log;
+mod memory;
 mod units;
 
 pub use flags::{
-    Addresses, Peers, parse, parse_address, parse_id, parse_memory, place, within,
-    without_empty_variables,
+    Addresses, Peers, parse, parse_address, parse_id, parse_memory, parse_total_memory, place,
+    within, without_empty_variables,
 };
 pub use listen::{parse_listen, warn_of_wildcards, wildcard_hint};
 pub use log::init_tracing;
+pub use memory::{memory, tune_allocator};
 pub use units::{parse_duration, parse_size};
 
 use bytes::Bytes;
@@ -27,7 +29,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
-use world::net::{DEFAULT_MEMORY, Hello, LEAST_MEMORY, Limits, Link};
+use world::net::{Hello, Limits, Link};
 
 /// Threads that run a server's tasks: one for the Raft task and one for connections. More do not
 /// help, because disk work runs on other threads.
@@ -45,25 +47,14 @@ const HEALTH_DEADLINE: Duration = Duration::from_secs(3);
 
 /// The network limits for a server in this process.
 ///
-/// `memory` is the memory in MiB for all connections that the server accepts. The default is a
-/// sixteenth of the machine's or the container's memory, but from 64 to 128 MiB.
-///
-/// `clients` is the number of clients that it serves at once.
+/// `clients` replaces the number of clients that it serves at once.
 ///
 /// Raises the process's limit of open files as far as the system allows. If that is too low for
 /// this number of connections besides the server's own files, the server accepts fewer, and a
 /// warning says so. If it is too low for [`LEAST_CONNECTIONS`](world::net::LEAST_CONNECTIONS), the
 /// error says how many files are needed.
-pub fn limits(memory: Option<usize>, clients: Option<usize>) -> Result<Limits, String> {
-    let memory = match memory {
-        Some(mib) => mib.saturating_mul(1 << 20),
-        None => default_memory(world::memory::available()),
-    };
-    let limits = Limits {
-        memory,
-        max_connections: clients.unwrap_or(Limits::default().max_connections),
-        ..Limits::default()
-    };
+pub fn limits(mut limits: Limits, clients: Option<usize>) -> Result<Limits, String> {
+    limits.max_connections = clients.unwrap_or(limits.max_connections);
     let Some(open_files) = world::files::allow_open_files() else {
         return Ok(limits);
     };
@@ -84,13 +75,6 @@ pub fn limits(memory: Option<usize>, clients: Option<usize>) -> Result<Limits, S
         );
     }
     Ok(limits)
-}
-
-/// The default of [`limits`], in bytes, for a machine with this much memory.
-fn default_memory(available: Option<u64>) -> usize {
-    let part = available.and_then(|bytes| usize::try_from(bytes / 16).ok());
-    part.unwrap_or(DEFAULT_MEMORY)
-        .clamp(LEAST_MEMORY, DEFAULT_MEMORY)
 }
 
 /// Runs a program to its end on a new runtime and returns its exit code: 0, or 1 after printing its
@@ -195,19 +179,5 @@ pub fn ready(status: &ReplicaStatus) -> Result<(), String> {
             "no leader is known; this member does not vote: {why}"
         )),
         (None, None) => Err("no leader is known: a majority of the members must run".into()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_default_memory_is_a_sixteenth_of_the_machines_within_bounds() {
-        let mib = |available: Option<u64>| default_memory(available.map(|gib| gib << 30)) >> 20;
-        assert_eq!(mib(None), 128);
-        assert_eq!(mib(Some(0)), 64);
-        assert_eq!(default_memory(Some(1536 << 20)) >> 20, 96);
-        assert_eq!(mib(Some(1 << 30)), 128);
     }
 }

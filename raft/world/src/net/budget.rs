@@ -138,8 +138,7 @@ impl Budget {
             members,
         } = Division::of(limits);
         let frame = limits.max_frame + 8 * BLOCK;
-        // The longest frame must fit into each pool. `LEAST_MEMORY` ensures that in production;
-        // tests may set lower limits.
+        // The longest frame must fit into each pool, also below `LEAST_MEMORY`.
         let pool = |bytes: usize| Pool::new(bytes.max(frame).min(u32::MAX as usize));
         Budget {
             seats: Seats {

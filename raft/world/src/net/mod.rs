@@ -92,7 +92,7 @@ pub struct Limits {
     /// owed its hello longest. If there is none, the newcomer is closed at once.
     pub reserve: usize,
     /// Memory for all connections with frames that a server accepts: incomplete frames, requests in
-    /// service and replies. At least [`LEAST_MEMORY`].
+    /// service and replies. See [`LEAST_MEMORY`].
     pub memory: usize,
     /// Time for a frame to arrive completely once its first byte is here. A tenth of it while
     /// others wait for the memory that the frame takes.
@@ -127,8 +127,8 @@ impl Default for Limits {
     }
 }
 
-/// Lowest [`Limits::memory`] in bytes. With it, the longest frame fits into each pool of the
-/// budget.
+/// Lowest [`Limits::memory`] in bytes with which the longest frame fits into each pool of the
+/// budget. With less, each pool still has the size of that frame.
 pub const LEAST_MEMORY: usize = 64 << 20;
 
 /// Default of [`Limits::memory`] in bytes.

@@ -1,0 +1,151 @@
+//! Sizes every cache and queue of a server from one figure: the memory that it may use.
+//!
+//! The defaults of [`Options`] are those for [`AMPLE_MEMORY`] and more. With less, each shrinks in
+//! proportion. Together they then take about half of the memory; the rest is for the program, for
+//! what the allocator keeps, and for the copies of a long value on its way.
+//!
+//! Nothing here changes what a server accepts or stores, so members of one group may differ.
+
+use super::Options;
+
+/// Memory in bytes from which on the caches and queues have their full sizes.
+const AMPLE_MEMORY: u64 = 1 << 30;
+
+/// Least memory in bytes with which a server starts.
+pub const LEAST_MEMORY: u64 = 128 << 20;
+
+/// Bytes of memory for each client that may connect. An idle one takes a small part of it.
+const PER_CLIENT: u64 = 64 << 10;
+
+/// Bytes that a queue of frames holds beside the longest frame, so that heartbeats pass.
+const BESIDE_A_FRAME: usize = 2 << 20;
+
+impl Options {
+    /// Lowers the default sizes to those of a server that may use `memory` bytes. The error names
+    /// [`LEAST_MEMORY`].
+    ///
+    /// `connections` replaces the share of [`Limits::memory`](world::net::Limits::memory). What it
+    /// takes beyond that share is taken from the others, down to their least sizes.
+    pub fn fit(mut self, memory: u64, connections: Option<usize>) -> Result<Options, String> {
+        if memory < LEAST_MEMORY {
+            return Err(format!(
+                "{} MiB of memory (--memory, or what the container or machine has) are too little: \
+                 a server needs at least {} MiB",
+                memory >> 20,
+                LEAST_MEMORY >> 20
+            ));
+        }
+        let part = |full: u64, of: u64| full * (of.min(AMPLE_MEMORY) >> 20) / (AMPLE_MEMORY >> 20);
+        let limits = &mut self.limits;
+        let share = part(limits.memory as u64, memory);
+        limits.memory = connections.unwrap_or(share as usize);
+        let clients = usize::try_from(memory / PER_CLIENT).unwrap_or(usize::MAX);
+        limits.max_connections = limits.max_connections.min(clients);
+        self.max_reply_bytes = limits.reply_budget();
+
+        let beyond = (limits.memory as u64).saturating_sub(share);
+        let rest = memory.saturating_sub(beyond).max(LEAST_MEMORY);
+        let frame = limits.max_frame + BESIDE_A_FRAME;
+        for (size, least) in [
+            (&mut self.store.overlay_bytes, 0),
+            (&mut self.store.overlay_limit, 0),
+            (&mut self.store.cache_bytes, 0),
+            (&mut self.cache_log_bytes, 0),
+            (&mut self.max_uncommitted_bytes, 0),
+            (&mut self.max_unapplied_bytes, 0),
+            (&mut self.max_inflight_bytes, 0),
+            (&mut limits.max_call_bytes, 0),
+            // What does not fit into these two is dropped, however often it is sent.
+            (&mut limits.send_queue, frame),
+            (&mut self.max_mail_bytes, 2 * frame),
+            // This is on disk, but a start reads it into memory.
+            (&mut self.flush_log_bytes, 0),
+            (&mut self.max_unflushed_bytes, 0),
+        ] {
+            *size = (part(*size as u64, rest) as usize).max(least);
+        }
+        // So are these.
+        self.log.recover_bytes = part(self.log.recover_bytes, rest);
+        self.log.segment_bytes = part(self.log.segment_bytes, rest);
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn defaults() -> Options {
+        Options::new(1, 1, [(1, "a:1".into())].into())
+    }
+
+    fn sizes(options: &Options) -> [u64; 15] {
+        let (store, limits) = (&options.store, &options.limits);
+        [
+            store.overlay_bytes,
+            store.overlay_limit,
+            store.cache_bytes,
+            options.cache_log_bytes,
+            options.max_uncommitted_bytes,
+            options.max_unapplied_bytes,
+            options.max_inflight_bytes,
+            options.max_mail_bytes,
+            options.max_unflushed_bytes,
+            options.max_reply_bytes,
+            options.log.recover_bytes as usize,
+            limits.memory,
+            limits.send_queue,
+            limits.max_call_bytes,
+            limits.max_connections,
+        ]
+        .map(|size| size as u64)
+    }
+
+    fn fitted(memory: u64, connections: Option<usize>) -> Options {
+        defaults().fit(memory, connections).expect("enough")
+    }
+
+    #[test]
+    fn a_large_machine_has_the_defaults() {
+        for memory in [AMPLE_MEMORY, 64 << 30, u64::MAX] {
+            assert_eq!(sizes(&fitted(memory, None)), sizes(&defaults()));
+        }
+    }
+
+    #[test]
+    fn every_size_shrinks_with_the_memory_and_the_longest_command_stays() {
+        let mut above = sizes(&defaults());
+        for mib in (128..1024).rev() {
+            let options = fitted(mib * MIB, None);
+            let now = sizes(&options);
+            assert!(now.iter().zip(above).all(|(now, above)| *now <= above));
+            assert_eq!(options.max_command(), defaults().max_command());
+            assert!(options.limits.send_queue > options.limits.max_frame);
+            assert!(options.max_mail_bytes > options.limits.max_frame);
+            above = now;
+        }
+        let in_mib = above[..14].iter().map(|size| size / MIB);
+        let least = [4, 8, 4, 1, 4, 8, 1, 24, 12, 4, 8, 16, 12, 8];
+        assert_eq!(in_mib.collect::<Vec<_>>(), least);
+    }
+
+    #[test]
+    fn too_little_memory_is_refused_with_the_minimum() {
+        for memory in [0, 64 * MIB, LEAST_MEMORY - 1] {
+            let error = defaults().fit(memory, None).err().expect("refused");
+            assert!(error.contains("at least 128 MiB"), "{error}");
+        }
+    }
+
+    #[test]
+    fn memory_that_is_given_to_connections_is_taken_from_the_rest() {
+        let options = fitted(512 * MIB, Some(320 << 20));
+        assert_eq!(options.limits.memory, 320 << 20);
+        assert_eq!(options.max_reply_bytes, 80 << 20);
+        assert_eq!(options.store.cache_bytes, 8 << 20);
+        assert_eq!(fitted(128 * MIB, Some(1 << 30)).store.cache_bytes, 4 << 20);
+        assert_eq!(fitted(8 << 30, Some(1 << 30)).store.cache_bytes, 32 << 20);
+    }
+}
