@@ -40,7 +40,7 @@ use world::sync::uninterrupted;
 const MAX_PENDING: usize = 256;
 /// Bytes counted for a command under way besides its arguments and its reply.
 const COMMAND_BYTES: usize = 1 << 10;
-/// Commands and reads after which other tasks get a turn. The runtime must not decide that: it
+/// Commands, and KiB read, after which other tasks get a turn. The runtime must not decide that: it
 /// would reorder commands that were just begun.
 const TURN: usize = 512;
 /// Commands for which an idle connection keeps room in its queues.

@@ -64,6 +64,7 @@ impl Served<'_> {
         match filled {
             Some(Filled::Bytes(bytes)) => {
                 self.watch.active = now();
+                self.turn = self.turn.saturating_sub(bytes >> 10);
                 // A backlog has a limit, so this does not excuse a client forever.
                 if self.inbox.backlog() > 0 {
                     self.outbox.moved(bytes);
