@@ -1,5 +1,9 @@
 //! The layout of a cluster of `kvctl up`: its servers, their addresses and their command lines.
 
+mod settings;
+
+pub use settings::Settings;
+
 use super::args::GroupSpec;
 use super::table::count;
 use clap::Args;
@@ -43,6 +47,9 @@ pub struct Up {
     /// PORT + 10 G + M, and for clients of Redis 1000 and 2000 more [default: 7000, or as in DIR]
     #[arg(long, env = "KV_UP_PORT", value_name = "PORT", value_parser = within(1..=u16::MAX))]
     pub port: Option<u16>,
+    /// Flags for the servers.
+    #[command(flatten)]
+    pub settings: Settings,
 }
 
 /// The layout of a cluster, which its directory records as JSON.

@@ -126,7 +126,7 @@ pub fn export(
         let value = match key.first() {
             Some(&SESSIONS) => {
                 session::outgoing(&key[1..], &value, here.frozen_ms).map_err(|refusal| {
-                    rows.damaged(format_args!("session row {row:02x?}: {refusal:?}"))
+                    rows.damaged(format_args!("session row {row:02x?}: {refusal}"))
                 })?
             }
             Some(&DATA) => {
@@ -250,7 +250,7 @@ pub fn install(
         } else if kind == Some(&SESSIONS) {
             world::mark!("move: a session arrives with its shard");
             value = session::incoming(&row.key[1..], &row.value, now_ms)
-                .map_err(|refusal| rows.damaged(format_args!("session row: {refusal:?}")))?;
+                .map_err(|refusal| rows.damaged(format_args!("session row: {refusal}")))?;
         } else if kind == Some(&DATA) {
             let mut head = Head::from_row(&value).map_err(|reason| rows.damaged(reason))?;
             if let Some(left) = head.deadline {

@@ -190,9 +190,9 @@ pub fn piece(
     match rows.get(&row)? {
         Some(piece) if piece.len() == span(number, len).len() => Ok(piece),
         found => {
-            let found = found.map(|piece| piece.len());
+            let found = found.map_or("is missing".into(), |p| format!("has {} bytes", p.len()));
             Err(rows.damaged(format_args!(
-                "piece {number} of a value of {len} bytes, under {row:02x?}: its length is {found:?}"
+                "piece {number} of a value of {len} bytes, under {row:02x?}: it {found}"
             )))
         }
     }

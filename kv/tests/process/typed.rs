@@ -1,8 +1,10 @@
 //! Input to kvctl as people type it, and as their editors and shells save it.
 
 use crate::cluster::{Up, kvctl};
-use crate::machine::{TempDir, text_of, turn};
-use crate::program::{bare, say};
+use crate::machine::{Ports, TempDir, text_of, turn};
+use crate::program::{KVCTL, Running, bare, say};
+use std::io::Write;
+use std::net::TcpStream;
 
 #[test]
 fn a_batch_is_read_however_it_was_saved() {
@@ -53,6 +55,41 @@ fn addresses_that_are_meant_for_something_else_get_a_hint() {
     let member = up.ports.base + 11;
     let said = up.kvctl(&["member", "add", "9", &format!("0.0.0.0:{member}")]);
     said.fails(1, "is an address to listen on");
+    for port in [member + 1000, member + 2000] {
+        let redis = format!(":{port}");
+        let hint = "a port for clients of Redis";
+        kvctl(&format!("{redis},"), &["get", "k"], b"").fails(3, hint);
+        up.kvctl(&["member", "add", "1", &redis]).fails(1, hint);
+    }
+}
+
+#[test]
+fn up_passes_the_flags_of_servers_on() {
+    let Some(_turn) = turn() else { return };
+    let (ports, dir) = (Ports::find(), TempDir::new());
+    let up = |flags: &[&str]| {
+        let mut command = bare(KVCTL);
+        command.args(["up", "--groups=1", "--replicas=1", "--ctrlers=1", "--data"]);
+        command.arg(dir.path().join("data")).args(flags);
+        command.arg(format!("--port={}", ports.base));
+        command
+    };
+    for (wrong, says) in [("--memory=1M", "128"), ("--idle-timeout=soon", "30s")] {
+        say(up(&[wrong]), b"").fails(2, says);
+    }
+    let flags = [
+        "--memory=256M",
+        "--max-clients=77",
+        "--idle-timeout=1h30m",
+        "--redis-timeout=2S",
+    ];
+    let mut running = Running::start(up(&flags));
+    running.prints("\nready\n");
+    let address = ("127.0.0.1", ports.base + 2011);
+    let mut redis = TcpStream::connect(address).expect("its port for Redis");
+    redis.write_all(b"INFO clients\r\nQUIT\r\n").expect("sent");
+    let info = std::io::read_to_string(redis).expect("answered");
+    assert!(info.contains("maxclients:77\r\n"), "{info}");
 }
 
 /// Runs the manual's loop with a `docker` that notes its arguments and fails for one of them.

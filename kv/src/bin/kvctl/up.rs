@@ -54,7 +54,10 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
         _ => at(&up.data)(error),
     })?;
     let plan = plan(up, &dir)?;
-    let servers = plan.servers();
+    let mut servers = plan.servers();
+    for server in &mut servers {
+        server.args.extend(up.settings.args(server.group));
+    }
     check_ports(&servers).await?;
 
     let (sender, mut news) = mpsc::channel(64);

@@ -337,10 +337,10 @@ impl Link {
                 answer
             }
             Err(_) if waiting.forget() => {
-                Err(shared.no_answer(format!("none within {deadline:?}")))
+                Err(shared.no_answer(format!("none within {deadline:.1?}")))
             }
             Err(_) => {
-                Err(shared.not_sent(format!("not connected or not writable for {deadline:?}")))
+                Err(shared.not_sent(format!("not connected or not writable for {deadline:.1?}")))
             }
         }
     }
