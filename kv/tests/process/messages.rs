@@ -88,9 +88,10 @@ fn a_change_of_members_says_what_it_did() {
         let members = list["members"].as_array().expect("members").iter();
         members.map(|m| m["address"].clone()).collect::<Vec<_>>()
     };
+    // The leader meets itself at the other spelling.
+    run(&up, "transfer 2 --to 3").ok();
     let before = list();
     for line in [
-        // One of them leads.
         "member replace 2 1".to_owned(),
         "member replace 2 2".to_owned(),
         "member replace 2 3".to_owned(),
@@ -110,6 +111,7 @@ fn a_change_of_members_says_what_it_did() {
     let said = run(&up, &format!("member add 2 {spelled}")).ok();
     let expected = format!("its address was changed from {third} to {spelled}\n");
     assert!(said.ends_with(&expected), "{said}");
+    run(&up, "transfer 2 --to 1").ok();
     let said = run(&up, &format!("--json member add 2 {third}")).ok();
     let said: Value = serde_json::from_str(&said).expect("JSON");
     assert_eq!(said["previous_address"], spelled);

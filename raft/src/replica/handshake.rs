@@ -138,7 +138,7 @@ pub(super) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, Strin
     }
     // A leader that admits this server does not look for a number, and is not recorded.
     let admits = peer.to.is_none() && !lock(&shared.identity).bootstrapped;
-    if peer.group == Some(own_group) && peer.node != 0 && !admits {
+    if peer.group == Some(own_group) && peer.node != 0 && !admits && !asks_itself(shared, peer) {
         shared.judge_member(peer)?;
         // Checked on a copy, because only what is durable may be in the identity.
         let mut judged = lock(&shared.identity).clone();
@@ -150,6 +150,12 @@ pub(super) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, Strin
         shared.note_address(peer);
     }
     Ok(hello(shared, None))
+}
+
+/// Whether this server asks who is at an address, which is another spelling of its own.
+fn asks_itself(shared: &Shared, peer: &Hello) -> bool {
+    let own = lock(&shared.identity);
+    peer.to.is_none() && (peer.disk, peer.boot, peer.nonce) == (own.disk, own.boot, own.nonce)
 }
 
 /// Records a new start of a peer in the background.
