@@ -36,7 +36,10 @@ pub(super) async fn answer(door: &Arc<Door>, store: &Store, args: &[Bytes]) -> R
             let lines = nodes(&view, own, Some(node));
             Reply::Array(lines.lines().map(Reply::bulk).collect())
         }
-        (b"info", []) => Reply::Text(info(&view)),
+        (b"info", []) => {
+            let stranded = door.topology.stranded(&view).await;
+            Reply::Text(info(&view, view.served_slots(&stranded)))
+        }
         (b"myid", []) => Reply::bulk(id(own.0, own.1)),
         (b"myshardid", []) => Reply::bulk(id(own.0, 0)),
         (b"links", []) => Reply::Array(Vec::new()),
@@ -275,14 +278,10 @@ fn nodes(view: &View, own: (u64, u64), followers_of: Option<&Bytes>) -> String {
     lines
 }
 
-fn info(view: &View) -> String {
+/// `served`: number of the slots whose keys can be used.
+fn info(view: &View, served: u32) -> String {
     let ranges = view.ranges();
-    let count = |counts: &dyn Fn(u64) -> bool| -> u32 {
-        let counted = ranges.iter().filter(|(.., group)| counts(*group));
-        counted.map(|(first, last, _)| last - first + 1).sum()
-    };
-    let assigned = count(&|_| true);
-    let served = count(&|group| view.serving(group).is_some());
+    let assigned: u32 = ranges.iter().map(|(first, last, _)| last - first + 1).sum();
     let groups = view.groups();
     let members: usize = groups.iter().map(|group| view.members(*group).len()).sum();
     let owners: BTreeSet<u64> = ranges.iter().map(|(.., group)| *group).collect();

@@ -101,16 +101,20 @@ impl Patience {
         state
             .overdue
             .take_if(|overdue| overdue.since.elapsed() > self.timeout);
-        let spare = now() + self.timeout / SPARE;
-        let until = match &state.overdue {
+        let (since, spare) = (
+            begun.max(state.replied.unwrap_or(begun)),
+            self.timeout / SPARE,
+        );
+        let (until, spare) = match &state.overdue {
             Some(overdue) if overdue.spent || overdue.places.contains(&place) => return None,
-            Some(_) => spare,
-            None => spare.max(begun.max(state.replied.unwrap_or(begun)) + self.timeout),
+            Some(_) => (since + spare, true),
+            None if since.elapsed() + spare > self.timeout => (now() + spare, true),
+            None => (since + self.timeout, false),
         };
         Some(Allowed {
             until,
             place,
-            spare: state.overdue.is_some(),
+            spare,
             patience: self.clone(),
         })
     }

@@ -1,12 +1,14 @@
 //! Who has which slots, and where its Redis ports are: the controllers know the groups, their
 //! members know the rest.
 
+mod stranded;
+
 use crate::server::service::{Doors, KvService};
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
 use kv_client::api::{CHANNEL, Request, Response};
 use kv_client::slot;
 use raft::protocol::{NodeId, Term};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use world::clock::{Instant, now, timeout};
@@ -85,6 +87,18 @@ impl View {
         groups
     }
 
+    /// Number of the slots whose owner has a leader, without those of the `stranded` shards.
+    pub(super) fn served_slots(&self, stranded: &BTreeSet<ShardId>) -> u32 {
+        let mut led = self.groups();
+        led.retain(|group| self.serving(*group).is_some());
+        let served = (0..).zip(&self.shards).filter(|(shard, owner)| {
+            owner.is_some_and(|owner| led.binary_search(&owner).is_ok())
+                && !stranded.contains(shard)
+        });
+        let slots = served.map(|(shard, _)| slot::slots(shard, self.shards.len() as u32));
+        slots.map(|(first, last)| last - first + 1).sum()
+    }
+
     /// Slots with the same owner in a row: the first, the last, the owner.
     pub(super) fn ranges(&self) -> Vec<(u32, u32, GroupId)> {
         let total = self.shards.len() as u32;
@@ -155,6 +169,7 @@ pub(crate) struct Topology {
     state: Mutex<State>,
     /// One look-up at a time.
     asking: tokio::sync::Mutex<()>,
+    stranded: tokio::sync::Mutex<stranded::Stranded>,
 }
 
 #[derive(Default)]
@@ -204,6 +219,7 @@ impl Topology {
             limits,
             state: Mutex::default(),
             asking: tokio::sync::Mutex::new(()),
+            stranded: tokio::sync::Mutex::new(None),
         })
     }
 
@@ -273,7 +289,8 @@ impl Topology {
         state.told.clone()
     }
 
-    async fn ask(&self, group: GroupId, server: &str) -> Option<Said> {
+    /// The answer of a member, if it comes in time.
+    async fn call(&self, group: GroupId, server: &str, request: &Request) -> Option<Response> {
         let link = {
             let mut state = lock(&self.state);
             if state.links.len() >= MAX_MEMBERS {
@@ -291,9 +308,13 @@ impl Topology {
                 .or_insert_with(link)
                 .clone()
         };
-        let asked = link.call(CHANNEL, encode(&Request::Doors), ANSWER);
+        let asked = link.call(CHANNEL, encode(request), ANSWER);
         let answer = timeout(ANSWER, asked).await.ok()?.ok()?;
-        match postcard::from_bytes(&answer).ok()? {
+        postcard::from_bytes(&answer).ok()
+    }
+
+    async fn ask(&self, group: GroupId, server: &str) -> Option<Said> {
+        match self.call(group, server, &Request::Doors).await? {
             Response::Doors {
                 node,
                 leader,

@@ -80,12 +80,22 @@ fn a_paused_group_is_reported_and_the_other_one_stays_usable() {
     );
     assert_eq!(redis.ask(&format!("incr {own}")), "1");
 
-    // Each of these waits for the one before. The client's timeout holds for all of them together.
-    let (incr, get) = (format!("incr {other}"), format!("get {other}"));
-    let replies = any.pipeline(&[&incr[..], &get].repeat(50));
-    assert!(replies[0].starts_with("-UNKNOWN "), "{replies:?}");
-    let refused = |reply: &String| reply.starts_with("-UNAVAILABLE ");
-    assert!(replies[1..].iter().all(refused), "{replies:?}");
+    // Each of these waits for the one before. The client's timeout holds for all of them together,
+    // also where a read of the socket ends between two: each has 16 bytes.
+    let (incr, get) = (format!("incr {other:9}"), format!("get {other:10}"));
+    let replies = any.pipeline(&[&incr[..], &get].repeat(1500));
+    assert!(replies[0].starts_with("-UNKNOWN "), "{}", replies[0]);
+    for reply in &replies[1..] {
+        let at_once = reply.ends_with("a command before this one has run out of time");
+        assert!(reply.starts_with("-UNAVAILABLE ") && at_once, "{reply}");
+    }
+
+    // The other group owns all slots now, and cannot fetch half of them.
+    up.kvctl(&["leave", "2", "--no-wait"]).ok();
+    until("the slots are stranded", PATIENCE, || {
+        let info = redis.ask("cluster info");
+        (info.contains("cluster_size:1\r\n") && info.contains("slots_fail:8192\r\n")).then_some(())
+    });
 
     signal("CONT", &[pid]);
     state(&mut redis, "state:ok");
