@@ -34,6 +34,7 @@ pub struct ClientBuilder {
     controllers: Vec<String>,
     timeout: Duration,
     hello: fn() -> Hello,
+    limits: Limits,
 }
 
 impl ClientBuilder {
@@ -41,6 +42,13 @@ impl ClientBuilder {
     #[doc(hidden)]
     pub fn hello(mut self, hello: fn() -> Hello) -> ClientBuilder {
         self.hello = hello;
+        self
+    }
+
+    /// For Holdfast's own servers: the bytes that may wait to be sent to one server.
+    #[doc(hidden)]
+    pub fn send_queue(mut self, bytes: usize) -> ClientBuilder {
+        self.limits.send_queue = bytes;
         self
     }
 
@@ -63,7 +71,12 @@ impl ClientBuilder {
         for address in &self.controllers {
             check_address(address).map_err(BuildError::Address)?;
         }
-        Ok(Client::new(self.controllers, self.timeout, self.hello))
+        Ok(Client::new(
+            self.controllers,
+            self.timeout,
+            self.hello,
+            self.limits,
+        ))
     }
 }
 
@@ -104,8 +117,13 @@ struct Inner {
 }
 
 impl Client {
-    fn new(controllers: Vec<String>, timeout: Duration, hello: fn() -> Hello) -> Client {
-        let router = Router::new(controllers.clone(), Limits::default(), hello);
+    fn new(
+        controllers: Vec<String>,
+        timeout: Duration,
+        hello: fn() -> Hello,
+        limits: Limits,
+    ) -> Client {
+        let router = Router::new(controllers.clone(), limits, hello);
         Client {
             timeout,
             inner: Arc::new(Inner {
@@ -124,6 +142,7 @@ impl Client {
             controllers: controllers.into_iter().map(Into::into).collect(),
             timeout: DEFAULT_TIMEOUT,
             hello: Hello::client,
+            limits: Limits::default(),
         }
     }
 
@@ -147,7 +166,12 @@ impl Client {
     /// Returns a client of the same cluster with its own connections, sessions and routing cache.
     /// Its writes do not queue behind those of this client.
     pub fn separate(&self) -> Client {
-        Client::new(self.inner.controllers.clone(), self.timeout, Hello::client)
+        Client::new(
+            self.inner.controllers.clone(),
+            self.timeout,
+            Hello::client,
+            Limits::default(),
+        )
     }
 
     /// Returns the client of the shard controllers, which reads and changes the cluster's

@@ -95,6 +95,7 @@ impl RedisPorts {
         info!(redis, proxy, "Redis ports");
         let Ok(client) = Client::builder(ctrlers.clone())
             .hello(Hello::server)
+            .send_queue(limits.send_queue)
             .build()
         else {
             return;

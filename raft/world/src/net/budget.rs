@@ -145,7 +145,8 @@ impl Budget {
                 number: seats / SEAT,
                 taken: Arc::default(),
             },
-            streams: pool(limits.stream_memory() / 4),
+            // What does not fit here is held with the turn.
+            streams: Pool::new((limits.stream_memory() / 4).clamp(BLOCK, u32::MAX as usize)),
             pressure,
             frame,
             clients: pool(clients),
