@@ -26,16 +26,16 @@ PATIENCE = 60
 
 
 class Redis:
-    """redis-py, without repetitions on the proxy port."""
+    """redis-py. Each client has its default settings, or waits long and does not repeat on the proxy port."""
 
-    def __init__(self, stack, address, cluster):
+    def __init__(self, stack, address, cluster, defaults=False):
         host, port = address.rsplit(":", 1)
-        options = {"host": host, "port": int(port), "socket_timeout": PATIENCE}
-        self.client = (
-            redis.RedisCluster(**options)
-            if cluster
-            else redis.Redis(retry=Retry(NoBackoff(), 0), **options)
-        )
+        options = {"host": host, "port": int(port)}
+        if not defaults:
+            options["socket_timeout"] = PATIENCE
+            if not cluster:
+                options["retry"] = Retry(NoBackoff(), 0)
+        self.client = redis.RedisCluster(**options) if cluster else redis.Redis(**options)
         stack.callback(self.client.close)
 
     def incr(self, key):
@@ -72,11 +72,13 @@ class Redis:
 class Coredis:
     """coredis. Its event loop runs in a thread of its own."""
 
-    def __init__(self, stack, address, cluster):
+    def __init__(self, stack, address, cluster, defaults=False):
         host, port = address.rsplit(":", 1)
-        options = {"host": host, "port": int(port), "stream_timeout": PATIENCE}
-        if not cluster:
-            options["retry_policy"] = coredis.retry.NoRetryPolicy()
+        options = {"host": host, "port": int(port)}
+        if not defaults:
+            options["stream_timeout"] = PATIENCE
+            if not cluster:
+                options["retry_policy"] = coredis.retry.NoRetryPolicy()
         self.portal = stack.enter_context(start_blocking_portal())
         client = coredis.RedisCluster(**options) if cluster else coredis.Redis(**options)
         self.client = stack.enter_context(self.portal.wrap_async_context_manager(client))
@@ -134,12 +136,11 @@ class Coredis:
 class Glide:
     """valkey-glide."""
 
-    def __init__(self, stack, address, cluster):
+    def __init__(self, stack, address, cluster, defaults=False):
         host, port = address.rsplit(":", 1)
-        options = {
-            "addresses": [glide.NodeAddress(host, int(port))],
-            "request_timeout": PATIENCE * 1000,
-        }
+        options = {"addresses": [glide.NodeAddress(host, int(port))]}
+        if not defaults:
+            options["request_timeout"] = PATIENCE * 1000
         self.cluster = cluster
         self.portal = stack.enter_context(start_blocking_portal())
         if cluster:
@@ -314,4 +315,5 @@ def main():
     sys.exit(any(worker.wrong for worker in workers))
 
 
-main()
+if __name__ == "__main__":
+    main()

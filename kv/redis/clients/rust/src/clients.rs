@@ -15,6 +15,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub type Answer<T> = Result<T, String>;
 
+/// How a client is set up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Settings {
+    /// As its library has it.
+    Default,
+    /// It waits long, and connects again if it can.
+    Patient,
+}
+
 pub trait Client: Send {
     fn incr(&mut self, key: &str) -> Answer<i64>;
     fn get(&mut self, key: &str) -> Answer<Option<String>>;
@@ -38,14 +47,16 @@ pub enum Redis {
 }
 
 impl Redis {
-    pub fn proxy(address: &str) -> Redis {
+    pub fn proxy(address: &str) -> Answer<Redis> {
         let client = redis::Client::open(format!("redis://{address}")).expect("an address");
-        Redis::Proxy(client.get_connection().expect("a connection"))
+        Ok(Redis::Proxy(client.get_connection().map_err(text)?))
     }
 
-    pub fn cluster(address: &str) -> Redis {
+    pub fn cluster(address: &str) -> Answer<Redis> {
         let client = ClusterClient::new(vec![format!("redis://{address}")]).expect("an address");
-        Redis::Cluster(Box::new(client.get_connection().expect("a connection")))
+        Ok(Redis::Cluster(Box::new(
+            client.get_connection().map_err(text)?,
+        )))
     }
 
     fn ask<T: FromRedisValue>(&mut self, command: &redis::Cmd) -> Answer<T> {
@@ -122,15 +133,18 @@ pub struct RedisAsync {
 }
 
 impl RedisAsync {
-    pub fn proxy(address: &str) -> RedisAsync {
+    pub fn proxy(address: &str, settings: Settings) -> Answer<RedisAsync> {
         let runtime = Runtime::new().expect("a runtime");
         let client = redis::Client::open(format!("redis://{address}")).expect("an address");
-        let config = redis::AsyncConnectionConfig::new().set_response_timeout(Some(TIMEOUT));
-        let connection = client.get_multiplexed_async_connection_with_config(&config);
-        RedisAsync {
-            connection: runtime.block_on(connection).expect("a connection"),
-            runtime,
+        let mut config = redis::AsyncConnectionConfig::new();
+        if settings == Settings::Patient {
+            config = config.set_response_timeout(Some(TIMEOUT));
         }
+        let connection = client.get_multiplexed_async_connection_with_config(&config);
+        Ok(RedisAsync {
+            connection: runtime.block_on(connection).map_err(text)?,
+            runtime,
+        })
     }
 
     fn ask<T: FromRedisValue>(&mut self, command: &redis::Cmd) -> Answer<T> {
@@ -198,22 +212,28 @@ pub struct Fred {
 }
 
 impl Fred {
-    pub fn new(url: &str) -> Fred {
+    pub fn new(url: &str, settings: Settings) -> Answer<Fred> {
         let runtime = Runtime::new().expect("a runtime");
         let config = Config::from_url(url).expect("an address");
         let cluster = config.server.is_clustered();
-        // Without these it gives up when a connection ends, and commands wait without end.
-        let client = Builder::from_config(config)
-            .set_policy(ReconnectPolicy::new_constant(0, 100))
-            .with_performance_config(|config| config.default_command_timeout = TIMEOUT)
-            .build()
-            .expect("a client");
-        runtime.block_on(client.init()).expect("a connection");
-        Fred {
+        let mut builder = Builder::from_config(config);
+        // Without a policy it gives up when a connection ends, and without a timeout the next
+        // command waits without end. So the timeout is the one setting that it always gets.
+        let timeout = match settings {
+            Settings::Default => Duration::from_secs(6),
+            Settings::Patient => {
+                builder.set_policy(ReconnectPolicy::new_constant(0, 100));
+                TIMEOUT
+            }
+        };
+        builder.with_performance_config(|config| config.default_command_timeout = timeout);
+        let client = builder.build().expect("a client");
+        runtime.block_on(client.init()).map_err(text)?;
+        Ok(Fred {
             runtime,
             client,
             cluster,
-        }
+        })
     }
 }
 

@@ -4,10 +4,13 @@
 //! and each takes effect exactly once. On the cluster port a command may fail and then have taken
 //! effect or not, and a client may repeat it; what was acknowledged is never lost. Prints
 //! "connected" when the work begins. Exits with 1 when an answer was wrong.
+//!
+//! `redis-clients defaults` is the other part of the run: see `defaults`.
 
 mod clients;
+mod defaults;
 
-use clients::{Answer, Client, Fred, Redis, RedisAsync};
+use clients::{Answer, Client, Fred, Redis, RedisAsync, Settings};
 use std::collections::HashSet;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -145,31 +148,37 @@ impl Worker {
     }
 }
 
+fn boxed(client: Answer<impl Client + 'static>) -> Answer<Box<dyn Client>> {
+    Ok(Box::new(client?))
+}
+
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
+    if args == ["defaults"] {
+        return defaults::main();
+    }
     let [proxy, cluster, seconds] = &args[..] else {
         panic!("usage: redis-clients PROXY CLUSTER SECONDS");
     };
     let end = Instant::now() + Duration::from_secs(seconds.parse().expect("a number of seconds"));
-    let clients: Vec<(&str, Box<dyn Client>, bool)> = vec![
-        ("redis-rs proxy", Box::new(Redis::proxy(proxy)), false),
+    let fred = |url: String| boxed(Fred::new(&url, Settings::Patient));
+    let clients = [
+        ("redis-rs proxy", boxed(Redis::proxy(proxy)), false),
         (
             "redis-rs async proxy",
-            Box::new(RedisAsync::proxy(proxy)),
+            boxed(RedisAsync::proxy(proxy, Settings::Patient)),
             false,
         ),
-        (
-            "fred proxy",
-            Box::new(Fred::new(&format!("redis://{proxy}"))),
-            false,
-        ),
-        ("redis-rs cluster", Box::new(Redis::cluster(cluster)), true),
+        ("fred proxy", fred(format!("redis://{proxy}")), false),
+        ("redis-rs cluster", boxed(Redis::cluster(cluster)), true),
         (
             "fred cluster",
-            Box::new(Fred::new(&format!("redis-cluster://{cluster}"))),
+            fred(format!("redis-cluster://{cluster}")),
             true,
         ),
     ];
+    let clients =
+        clients.map(|(name, client, cluster)| (name, client.expect("a connection"), cluster));
     println!("connected");
     let workers = clients.into_iter().map(|(name, client, cluster)| {
         let mut worker = Worker {
