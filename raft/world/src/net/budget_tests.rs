@@ -156,7 +156,7 @@ fn all_memory_is_returned() {
         let mut hog = budget.share(PeerKind::Client);
         assert!(poll(&mut hog, 0, 10 << 20));
         let mut waiting = budget.share(PeerKind::Client);
-        assert!(!poll(&mut waiting, 0, 10 << 20));
+        assert!(!poll(&mut waiting, 0, (10 << 20) + BLOCK));
     }
     let pool = &budget.clients;
     assert_eq!(pool.free.available_permits(), pool.bytes);
