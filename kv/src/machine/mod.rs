@@ -25,6 +25,7 @@ mod flush;
 pub mod keys;
 pub mod keyspace;
 mod moves;
+mod moving;
 pub mod query;
 mod read;
 pub mod state;
@@ -38,6 +39,7 @@ use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use keyspace::Target;
 use kv_client::api::{Response, ShardState};
 use kv_redis::Now;
+use moving::Moving;
 use raft::session::Table;
 use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine};
@@ -66,6 +68,7 @@ pub struct KvMachine {
     unix_ms: u64,
     /// Shards that are not Absent.
     shards: BTreeMap<ShardId, Shard>,
+    moving: Moving,
     /// Copies that were handed off, and generations that were flushed, which still have rows.
     dead: BTreeMap<(ShardId, ConfigNum), Tombstone>,
 }
@@ -109,6 +112,7 @@ impl KvMachine {
             layout: Layout::default(),
             unix_ms: 0,
             shards: BTreeMap::new(),
+            moving: Moving::default(),
             dead: BTreeMap::new(),
         }
     }
@@ -212,10 +216,11 @@ impl KvMachine {
         Ok(())
     }
 
-    /// Reports the state of a shard to the simulation, and notifies the mover.
-    fn shard_changed(&self, at: LogPosition, shard: ShardId) {
+    /// Notes the state of a shard for the mover, and reports it to the simulation.
+    fn shard_changed(&mut self, at: LogPosition, shard: ShardId) {
         let here = self.shards.get(&shard);
         let row = here.map(|here| &here.row);
+        self.moving.update(shard, row);
         observe(
             self.site,
             "ownership",
@@ -254,6 +259,7 @@ impl Machine for KvMachine {
         self.wakeup.set_level(self.meta.level);
         self.unix_ms = state::number(rows, keys::TIME_OF_DAY)?;
         self.shards.clear();
+        self.moving = Moving::default();
         self.dead.clear();
         let (from, to) = keys::all_shards();
         for (key, value) in scan(rows, &from, &to)? {
@@ -265,6 +271,7 @@ impl Machine for KvMachine {
                 None => Counters::default(),
             };
             let row = ShardRow::from_row(&value)?;
+            self.moving.update(shard, Some(&row));
             self.shards.insert(shard, Shard::new(shard, row, counters));
         }
         let (from, to) = keys::all_dead();

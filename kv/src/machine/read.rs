@@ -13,7 +13,6 @@ use kv_client::api::{Response, ShardState, ShardStatus};
 use kv_client::slot;
 use kv_redis::Reply;
 use raft::store::{Rows, StoreError};
-use std::collections::BTreeMap;
 use world::codec::encode;
 use world::observe;
 
@@ -23,17 +22,6 @@ const SCAN_KEYS: usize = 1000;
 const SCAN_BYTES: usize = 1 << 20;
 /// Most deadlines that one query counts in shards that have no counter of them (level 2).
 const COUNTED_DEADLINES: usize = 16 << 10;
-
-/// The first [`PENDING_WORK_ENTRIES`] entries for each group.
-fn first_of_each<T>(all: impl Iterator<Item = T>, group: impl Fn(&T) -> GroupId) -> Vec<T> {
-    let mut counts: BTreeMap<GroupId, usize> = BTreeMap::new();
-    all.filter(|entry| {
-        let count = counts.entry(group(entry)).or_default();
-        *count += 1;
-        *count <= PENDING_WORK_ENTRIES
-    })
-    .collect()
-}
 
 /// The response to reads whose replies may have `limit` bytes together.
 fn within(replies: Vec<Reply>, limit: u64) -> Response {
@@ -257,36 +245,28 @@ impl KvMachine {
     /// fetched, and every shard that was handed off is committed by its new owner. Held shards do
     /// not count, because no group waits for them.
     pub(super) fn settled(&self) -> bool {
-        self.shards
-            .values()
-            .all(|here| !matches!(here.row.state, ShardState::Arriving | ShardState::Leaving))
+        self.moving.is_empty()
     }
 
     fn pending_work(&self) -> PendingWork {
-        let rows = || self.shards.iter().map(|(shard, here)| (*shard, &here.row));
-        let in_state = |state| rows().filter(move |(_, row)| row.state == state);
-        let arriving = in_state(ShardState::Arriving).filter_map(|(shard, row)| {
+        let row = |shard| self.shards.get(&shard).map(|here| &here.row);
+        let arriving = self.moving.first(true).filter_map(|(shard, from)| {
+            let cursor = row(shard)?.cursor.clone();
             Some(Arrival {
                 shard,
-                from: row.peer?,
-                cursor: row.cursor.clone(),
+                from,
+                cursor,
             })
         });
-        let leaving = in_state(ShardState::Leaving).filter_map(|(shard, row)| {
-            Some(Departure {
-                shard,
-                to: row.peer?,
-                frozen: row.frozen,
-            })
+        let leaving = self.moving.first(false).filter_map(|(shard, to)| {
+            let frozen = row(shard)?.frozen;
+            Some(Departure { shard, to, frozen })
         });
-        // Frozen ones first: no other can have arrived, and be released.
-        let (frozen, served): (Vec<_>, Vec<_>) = leaving.partition(|departure| departure.frozen);
-        let leaving = frozen.into_iter().chain(served);
         PendingWork {
             uid: self.meta.uid,
             config: self.meta.config,
-            arriving: first_of_each(arriving, |arrival| arrival.from),
-            leaving: first_of_each(leaving, |departure| departure.to),
+            arriving: arriving.collect(),
+            leaving: leaving.collect(),
             settled: self.settled(),
             holds: !self.shards.is_empty(),
             dead: self

@@ -9,6 +9,7 @@ use crate::machine::command::{Ack, Command, LEAST_LEVEL};
 use crate::machine::state::Cursor;
 use ctrler_client::ClientError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use futures_util::future::join_all;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -338,10 +339,15 @@ impl Work {
                     },
                 };
             }
-            for command in releases {
+            if !releases.is_empty() {
                 pause = Pause::new();
-                let _ = self.mover.propose(command).await;
             }
+            join_all(
+                releases
+                    .into_iter()
+                    .map(|release| self.mover.propose(release)),
+            )
+            .await;
             // At least this pause, however many notifications arrive.
             sleep(PAUSE.0).await;
             tokio::select! {
