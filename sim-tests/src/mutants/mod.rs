@@ -18,6 +18,7 @@ mod controller;
 mod election;
 mod fed;
 mod found;
+mod keys;
 mod known_bugs;
 mod leadership;
 mod log;
@@ -53,6 +54,7 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         "the campaign never continues a group without its majority, which may lose writes",
         &["M20", "M27", "M28", "M31", "M32", "M34"],
     ),
+    ("the campaign's clients never flush", &["K34"]),
     (
         "the bug costs only time or memory",
         &["S07", "V04", "X55", "X95", "X97", "X117", "N13"],
@@ -76,6 +78,7 @@ const FAMILIES: &[&[Mutant]] = &[
     own_kv::MUTANTS,
     values::MUTANTS,
     redis::MUTANTS,
+    keys::MUTANTS,
     leadership::MUTANTS,
     membership::MUTANTS,
 ];

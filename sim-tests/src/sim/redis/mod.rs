@@ -1,6 +1,7 @@
 //! Clients of the servers' Redis ports, as Redis clients are: they send commands in pipelines,
 //! follow redirections, and do not repeat a command that may have taken effect.
 
+mod absence;
 mod connection;
 mod recording;
 

@@ -97,6 +97,12 @@ impl RecordingRedis {
         }
     }
 
+    /// See [`RedisClient::come_and_go`]. The key is in no history.
+    pub async fn come_and_go(&mut self) {
+        let key = format!("absent-{}", self.number);
+        self.client.come_and_go(key.as_bytes()).await;
+    }
+
     /// Reads a key, and sets it to what `next` makes of its value, unless the key was changed in
     /// between. False when nothing was set.
     pub async fn watch(&mut self, key: &[u8], next: impl Fn(Option<&Bytes>) -> Bytes) -> bool {
