@@ -272,10 +272,15 @@ impl Wire {
     /// space.
     fn next_block(&self) -> Option<usize> {
         let (len, chunk) = (self.input.len(), self.read_size.1);
-        if self.input.capacity() - len >= chunk / 16 {
+        let spare = self.input.capacity() - len;
+        if spare >= chunk / 16 {
             return None;
         }
         let missing = frame::missing(&self.input);
+        // A long frame ends in its own allocation: a connection may not hold a second one.
+        if len > chunk && (1..=spare).contains(&missing) {
+            return None;
+        }
         Some(match missing > chunk {
             // Space for the whole frame, so that it is not copied again.
             true => len + missing,
