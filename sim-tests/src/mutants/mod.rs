@@ -41,7 +41,7 @@ pub use mutant::{Edit, Mutant};
 /// sockets, with golden bytes, or by counting.
 pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
     (
-        "a simulated connection accepts any number of bytes at once",
+        "the campaign has no hostile clients on the native port",
         &[
             "N01", "N02", "N03", "N04", "N05", "N06", "N07", "N08", "N09", "N10", "N11", "N12",
         ],

@@ -292,4 +292,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["kv/machine::redis::the_next_deadline"],
     },
+    Mutant {
+        id: "K21",
+        star: false,
+        what: "a connection reads no requests while its replies wait",
+        seen: "a client that sends a whole pipeline before it reads is stuck",
+        edits: &[edit(
+            "kv/src/redis/connection/intake.rs",
+            "self.may_read_ahead() && self.is_stalled()",
+            "self.may_read_ahead() && self.is_stalled() && self.outbox.is_empty()",
+        )],
+        tests: &["sim-tests/redis::connections::a_pipeline_that_is_sent_whole"],
+    },
 ];

@@ -31,9 +31,9 @@ const CONVERSATIONS: &[&[&str]] = &[
     ],
     &[
         "client kill 1.2.3.4:5", "client kill id 99999999", "client kill id x", "client kill id 0", "client kill addr 1.2.3.4:5",
-        "client kill foo bar", "client kill foo", "client kill", "!client kill type foo", "!client kill type pubsub",
-        "!client kill user foo", "!client kill user default id 99999999", "!client kill skipme maybe", "!client kill id 9999999 skipme no",
-        "!client kill laddr 1.2.3.4:5", "client kill id",
+        "client kill foo bar", "client kill foo", "client kill", "client kill type foo", "client kill type pubsub",
+        "client kill user foo", "client kill user default id 99999999", "client kill skipme maybe", "client kill id 9999999 skipme no",
+        "client kill laddr 1.2.3.4:5", "client kill id",
     ],
     &[
         "client no-evict on", "client no-evict off", "client no-evict foo", "client no-evict", "client unblock 99999999",
@@ -45,14 +45,14 @@ const CONVERSATIONS: &[&[&str]] = &[
     &[
         "~command", "command count x", "~command count", "command getkeys", "command getkeys get", "command getkeys get a",
         "command getkeys foo a", "command getkeys ping", "command getkeys mset a 1 b 2", "command getkeys bitop and a b c",
-        "command getkeys copy a b", "command getkeys exists a b c", "!command getkeysandflags get a",
-        "!command getkeysandflags set a b", "!command getkeysandflags mget a b", "command info foo", "~command info get",
+        "command getkeys copy a b", "command getkeys exists a b c", "command getkeysandflags get a",
+        "command getkeysandflags set a b", "command getkeysandflags mget a b", "command info foo", "~command info get",
         "~command info get", "~command info set", "~command info mget mset foo", "~command info GET",
         "command list filterby pattern getr*", "command list filterby aclcat hyperloglogx", "command list filterby module foo",
         "command list filterby foo bar", "command list foo", "~command list", "command docs foo", "~command docs get",
         "command foo", "~command help", "command help x",
     ],
-    &["~hello 3", "~command info get", "command info foo", "command docs foo", "!command getkeysandflags get a"],
+    &["~hello 3", "~command info get", "command info foo", "command docs foo", "command getkeysandflags get a"],
     &[
         "config get databasesx", "config get maxmemory", "config get appendfsyncx", "~config get timeout save", "config get",
         "config get maxmemory maxmemory", "config get MAXMEMORY", "config set", "!config set maxmemory",

@@ -20,9 +20,12 @@ use tokio::net::TcpStream;
 /// [`Socket::limit_buffers`] sets another number. Linux grows them to about this size.
 const BUFFERS: usize = 4 << 20;
 
+/// The own address of an end, and that of its peer.
+type Ends = (SocketAddr, SocketAddr);
+
 thread_local! {
-    /// Connections with one end so far, by that end's own address and its peer's.
-    static SINGLE: RefCell<BTreeMap<(SocketAddr, SocketAddr), Weak<Mutex<Pair>>>> =
+    /// Connections with one end so far.
+    static SINGLE: RefCell<BTreeMap<Ends, Weak<Mutex<Pair>>>> =
         const { RefCell::new(BTreeMap::new()) };
 }
 
