@@ -60,14 +60,17 @@ pub(crate) fn expire<K: KeyspaceMut>(
     Ok(Reply::Integer(1))
 }
 
-/// `TTL` and `PTTL`.
+/// `TTL` and `PTTL`. Redis rounds to the nearest second.
 pub(crate) fn remaining<K: Keyspace>(
     db: &mut K,
     key: &Bytes,
     seconds: bool,
 ) -> Result<Reply, K::Error> {
     let now = db.now();
-    report(db, key, |at| rounded(at.remaining(now) as i64, seconds))
+    report(db, key, |at| match at.remaining(now) as i64 {
+        ms if seconds => Reply::Integer(ms.wrapping_add(500) / 1000),
+        ms => Reply::Integer(ms),
+    })
 }
 
 /// `EXPIRETIME` and `PEXPIRETIME`.
@@ -78,7 +81,8 @@ pub(crate) fn moment<K: Keyspace>(
 ) -> Result<Reply, K::Error> {
     let now = db.now();
     report(db, key, |at| match at.unix_ms {
-        Some(unix_ms) => rounded(unix_ms as i64, seconds),
+        Some(unix_ms) if seconds => Reply::Integer(((unix_ms + 500) / 1000) as i64),
+        Some(unix_ms) => Reply::Integer(unix_ms as i64),
         None => Reply::Moment {
             remaining_ms: at.remaining(now) as i64,
             seconds,
@@ -94,14 +98,5 @@ fn report<K: Keyspace>(
     Ok(match db.stat(key)? {
         None => Reply::Integer(-2),
         Some(stat) => stat.deadline.map_or(Reply::Integer(-1), reply),
-    })
-}
-
-/// Redis rounds to the nearest second.
-fn rounded(ms: i64, seconds: bool) -> Reply {
-    Reply::Integer(if seconds {
-        ms.wrapping_add(500) / 1000
-    } else {
-        ms
     })
 }

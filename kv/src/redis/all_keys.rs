@@ -19,7 +19,7 @@ const STEP: usize = 1000;
 const WIDTH: usize = 256;
 /// Most rounds of one step. It then returns what it has, and a cursor.
 const ROUNDS: usize = 16;
-/// Bytes of the keys that KEYS returns.
+/// Bytes of the keys that KEYS returns, each with the memory of its place in the reply.
 const MAX_KEYS_BYTES: usize = 8 << 20;
 /// Longest pattern, bytes: matching takes up to its length times that of a key.
 const MAX_PATTERN: usize = 1 << 10;
@@ -170,7 +170,10 @@ async fn keys(store: &Store, pattern: &Bytes) -> Result<Reply, Reply> {
             .map(|key| key.len() + size_of::<Reply>())
             .sum::<usize>();
         if bytes > MAX_KEYS_BYTES {
-            return Err(Reply::error("too many keys for one reply: use SCAN"));
+            return Err(Reply::error(format_args!(
+                "too many keys for one reply (8 MiB, with {} bytes on top of each): use SCAN",
+                size_of::<Reply>()
+            )));
         }
         found.extend(keys.into_iter().map(Reply::Bulk));
         cursor = next;

@@ -123,6 +123,11 @@ impl Store {
         }
     }
 
+    /// How long a command may wait for other servers.
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     /// The patience of a new connection.
     pub(super) fn patience(&self) -> Arc<Patience> {
         Patience::new(self.timeout)

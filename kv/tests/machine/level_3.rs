@@ -180,6 +180,12 @@ fn a_time_of_day_is_kept_by_everything_that_keeps_a_deadline() {
         );
     }
 
+    one.redis_at(NOON + 500, &format!("set far v pxat {}", i64::MAX));
+    assert_eq!(
+        one.read("expiretime far").0,
+        Reply::Integer(i64::MAX / 1000 + 1)
+    );
+
     // A lifetime replaces it, and does not depend on the time of day.
     one.redis_at(NOON + 600, "pexpire k 1000");
     assert_eq!(one.redis_at(NOON * 2, "exists k l"), Reply::Integer(1));

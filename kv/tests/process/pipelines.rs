@@ -35,7 +35,8 @@ fn several_clients_send_64_mib_each_before_they_read() {
     let Some(_turn) = crate::machine::turn() else {
         return;
     };
-    let Lone { server, port, .. } = &Lone::start(&["--connection-memory=128"]);
+    let Lone { server, port, .. } =
+        &Lone::start(&["--connection-memory=128", "--redis-timeout=5m"]);
     std::thread::scope(|scope| {
         for (client, bytes) in [10_000, 100_000, 100_000, 8 * MIB].into_iter().enumerate() {
             scope.spawn(move || {
@@ -139,6 +140,25 @@ fn beyond_the_limit_each_command_is_refused_and_none_is_executed() {
     assert_eq!(info(&mut other, "refused_pipelines"), 1);
     assert!(server.said().contains("a pipeline was refused"));
     assert!(mib(server.pid(), "VmHWM") < 150);
+}
+
+/// A client that cannot send for long gives up, and sends again what was executed.
+#[test]
+fn a_pipeline_that_waits_for_another_is_refused_within_the_timeout() {
+    let Some(_turn) = crate::machine::turn() else {
+        return;
+    };
+    let lone = Lone::start(&["--connection-memory=128", "--redis-timeout=1s"]);
+    let [mut first, mut second] = [(); 2].map(|()| connect(lone.port));
+    let round = echo(MIB);
+    send(&mut first, &round, 80);
+    send(&mut second, &round, 80);
+    let last = (0..80).map(|_| second.reply()).last().expect("a reply");
+    assert!(
+        last.starts_with("-ERR not executed"),
+        "{} bytes",
+        last.len()
+    );
 }
 
 /// The transactions hold more than the connections share, and each needs more before it ends.

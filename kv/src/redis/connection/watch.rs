@@ -31,8 +31,6 @@ const STALL: Duration = Duration::from_millis(20);
 /// One that has taken nothing for this time, and whose backlog is full, has the rest refused. It is
 /// less than the 5 s after which common clients give up.
 const STALL_FULL: Duration = Duration::from_secs(3);
-/// So has one whose backlog has waited for memory for this time.
-const STALL_STARVED: Duration = Duration::from_secs(120);
 
 /// A client whose replies do not move for this time is disconnected, and one whose long request is
 /// not complete after it.
@@ -176,13 +174,11 @@ impl Served<'_> {
 
     /// Whether the client waits until it has sent everything, and the server cannot read that.
     fn has_overflowed(&self) -> bool {
-        let patience = match (self.backlog_full, self.backlog_starved) {
-            (true, _) => STALL_FULL,
-            (_, true) if self.is_contended() => SLOW,
-            (_, true) => STALL_STARVED,
-            _ => return false,
-        };
-        longer(self.outbox.blocked(), patience)
+        // A client that cannot send gives up as one that gets no reply does, and sends everything
+        // again. A quarter of the timeout is left for the next check.
+        let starved = longer(Some(self.watch.active), self.door.store.timeout() * 3 / 4);
+        (self.backlog_full && longer(self.outbox.blocked(), STALL_FULL))
+            || (self.backlog_starved && starved)
     }
 
     /// Whether the client leaves its replies, or does not finish a request or a transaction: what
