@@ -368,12 +368,12 @@ mod tests {
     #[test]
     fn every_remnant_is_ignored_and_other_bytes_are_damage() {
         let mut remnants = 0;
-        for seed in 0..3u32 {
+        for seed in 0..12u32 {
             let mut registers = Registers::default();
             let mut before = registers.to_bytes();
             for visitor in 0..1500u32 {
                 registers.add(format!("{seed}:{visitor}").as_bytes());
-                if visitor % (seed + 1) != 0 {
+                if visitor % (seed % 3 + 1) != 0 {
                     continue;
                 }
                 let now = registers.to_bytes();

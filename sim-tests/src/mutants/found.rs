@@ -28,7 +28,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         .clone()
         .check_peer(node, peer.disk, peer.boot, peer.nonce, &peer.before);",
             "    let judged = match own.met.get(&node) {
-        Some(disk) if *disk != peer.disk => PeerCheck::Refused(emptied(own.group, node, *disk, peer.disk)),
+        Some(disk) if *disk != peer.disk => PeerCheck::Refused(crate::advice::emptied(own.group, node)),
         _ => PeerCheck::Known,
     };",
         )],
