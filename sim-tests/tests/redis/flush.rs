@@ -1,10 +1,11 @@
 //! FLUSHALL, DBSIZE and WATCH while shards move and leaders die.
 
-use super::{a_shard, another_leader, groups, say};
+use super::{a_shard, another_leader, groups, say, say_to};
 use kv_redis::Reply;
 use sim_tests::sim::RedisPort::Proxy;
 use sim_tests::sim::faults::between;
 use sim_tests::sim::redis::{Connection, command, redis_address};
+use sim_tests::sim::{KvCluster, KvOptions};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -14,17 +15,19 @@ const LIMIT: Duration = Duration::from_secs(20);
 /// returns a part.
 #[madsim::test]
 async fn a_flush_meets_every_shard_once_wherever_it_is() {
-    let cluster = groups(2).await;
+    let options = KvOptions {
+        groups: 3,
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.settled().await;
+    // The client's server is of a group that has not joined, and loses no member.
+    let say = async |line: &str| say_to(&cluster, cluster.redis_of(Proxy, &[(3, 1)]), line).await;
     let shard = a_shard(&cluster).await;
     for round in 0..6 {
         let key = |n| String::from_utf8(cluster.key_of(n % 10, n as usize / 10)).expect("text");
         for n in 0..40 {
-            say(
-                &cluster,
-                Proxy,
-                &format!("setrange {} {} v", key(n), 1000 * n),
-            )
-            .await;
+            say(&format!("setrange {} {} v", key(n), 1000 * n)).await;
         }
         let (c, owner) = (cluster.clone(), 2 - round % 2);
         let faults = tokio::spawn(async move {
@@ -35,13 +38,13 @@ async fn a_flush_meets_every_shard_once_wherever_it_is() {
             }
         });
         sleep(between(0, 200)).await;
-        assert_eq!(say(&cluster, Proxy, "dbsize").await, Reply::Integer(40));
-        assert_eq!(say(&cluster, Proxy, "flushall").await, Reply::ok());
-        say(&cluster, Proxy, &format!("set {} new", key(shard))).await;
+        assert_eq!(say("dbsize").await, Reply::Integer(40));
+        assert_eq!(say("flushall").await, Reply::ok());
+        say(&format!("set {} new", key(shard))).await;
         faults.await.expect("the faults panicked");
         cluster.settled().await;
         let kept = Reply::Array(vec![Reply::bulk(key(shard))]);
-        assert_eq!(say(&cluster, Proxy, "keys *").await, kept);
+        assert_eq!(say("keys *").await, kept);
     }
     cluster.nodes.finish().await;
 }

@@ -14,7 +14,7 @@ use kv_redis::Reply;
 use sim_tests::history::{Answer, Call};
 use sim_tests::sim::faults::between;
 use sim_tests::sim::recorder::token;
-use sim_tests::sim::redis::{Connection, Failure, command, redis_address};
+use sim_tests::sim::redis::{Connection, Failure, RedisClient, command, redis_address};
 use sim_tests::sim::{KvCluster, KvOptions, Recorder, RedisPort};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -37,11 +37,16 @@ async fn groups(groups: u64) -> KvCluster {
 /// The reply to a command, whose words are separated by spaces. It is sent again while it is
 /// refused.
 async fn say(cluster: &KvCluster, port: RedisPort, line: &str) -> Reply {
-    let (c, line) = (cluster.clone(), line.to_owned());
+    say_to(cluster, cluster.redis(port), line).await
+}
+
+/// The same with a client that has no connection yet.
+async fn say_to(cluster: &KvCluster, mut client: RedisClient, line: &str) -> Reply {
+    let line = line.to_owned();
     let said = async move {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         let key = words.get(1).copied().unwrap_or_default();
-        let answer = c.redis(port).ask(key, &[command(&words)]).await;
+        let answer = client.ask(key, &[command(&words)]).await;
         answer.unwrap_or_else(|failure| panic!("{line}: {failure:?}"))
     };
     cluster.nodes.run(said).await

@@ -113,6 +113,10 @@ impl Connection {
     /// # Panics
     /// When a reply is not that to its command.
     pub async fn long_pipeline(&mut self, limit: Duration) -> Result<(), Failure> {
+        // The buffers have no limit until the server has accepted the connection.
+        self.exchange(&[command(&[b"PING"])], limit)
+            .await
+            .remove(0)?;
         self.stream.limit_buffers(SMALL_BUFFERS);
         let (number, bytes) = LONG_PIPELINE;
         let text = |n| Bytes::from(vec![n as u8; bytes]);
