@@ -8,8 +8,9 @@
 //! - Once the follower acknowledges entries, new ones come at no more than half of its rate, so
 //!   that the distance shrinks.
 //!
-//! This ends when no follower has to catch up. Meanwhile commands wait in their queue, which
-//! `Options::max_uncommitted_bytes` limits, and their clients wait with them.
+//! This ends when no follower has to catch up, or when the log that it needs is gone. Meanwhile
+//! commands wait in their queue, which `Options::max_uncommitted_bytes` limits, and their clients
+//! wait with them.
 
 use std::time::Duration;
 use world::clock::Instant;

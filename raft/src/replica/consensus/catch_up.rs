@@ -61,8 +61,8 @@ impl Consensus {
         let heard = *lock(&self.shared.receiver_heard);
         // After a loss of leadership, a transfer may take some time to end, but throttling ends at
         // once.
-        let leads = self.leads_from.is_some();
-        let catching_up = leads.then(|| self.snapshots.catching_up(heard)).flatten();
+        let base = self.leads_from.map(|_| self.core.base().index);
+        let catching_up = base.and_then(|base| self.snapshots.catching_up(heard, base));
         let catch_up = catching_up.map(|acknowledged| CatchUp {
             fill: log / (self.longest_log() as f64).max(1.0),
             acknowledged,

@@ -159,12 +159,20 @@ impl Snapshots {
     /// Whether a follower receives a snapshot or catches up after one. If some only catch up, the
     /// value is the rate at which the slowest acknowledges entries, per second; it is `Some(None)`
     /// during a transfer.
-    pub(super) fn catching_up(&self, receiver_heard: Option<Instant>) -> Option<Option<f64>> {
+    ///
+    /// The log begins after `base`. A follower that needs earlier entries does not count: it gets
+    /// another snapshot however slowly the clients write.
+    pub(super) fn catching_up(
+        &self,
+        receiver_heard: Option<Instant>,
+        base: Index,
+    ) -> Option<Option<f64>> {
         let answers = receiver_heard.is_some_and(|at| at.elapsed() < ANSWERED);
-        if self.taken.is_some() && answers {
+        if answers && self.taken.as_ref().is_some_and(|s| s.stamp.index >= base) {
             return Some(None);
         }
-        let installed = self.members.values().filter(|member| member.installed);
+        let members = self.members.values();
+        let installed = members.filter(|member| member.installed && member.has >= base);
         let rates = installed.map(|member| member.rate);
         rates.min_by(f64::total_cmp).map(Some)
     }
@@ -229,14 +237,15 @@ mod tests {
             assert_eq!(keep(&mut snapshots, 300), 100);
             snapshots.progress(290, &[(2, 250), (3, 300)]);
             assert_eq!(keep(&mut snapshots, 300), 250);
-            assert!(snapshots.catching_up(None).is_some());
+            assert!(snapshots.catching_up(None, 250).is_some());
+            assert_eq!(snapshots.catching_up(None, 251), None, "its log is gone");
             snapshots.progress(290, &[(2, 290), (3, 300)]);
             assert_eq!(keep(&mut snapshots, 300), 300);
 
             // It falls behind again.
             snapshots.progress(900, &[(2, 290), (3, 900)]);
             assert_eq!(keep(&mut snapshots, 900), 900);
-            assert_eq!(snapshots.catching_up(None), None);
+            assert_eq!(snapshots.catching_up(None, 0), None);
         });
     }
 
@@ -257,7 +266,7 @@ mod tests {
             assert_eq!(snapshots.keep_for_followers(800, PATIENCE), 100);
             assert_eq!(snapshots.keep_for_followers(800, Duration::ZERO), 800);
             assert_eq!(
-                snapshots.catching_up(None),
+                snapshots.catching_up(None, 0),
                 None,
                 "clients are not slowed down for it"
             );
