@@ -8,6 +8,7 @@ cluster port a command may fail and then have taken effect or not, and a client 
 is never lost. Prints "connected" when the work begins. Exits with 1 when an answer was wrong.
 """
 
+import atexit
 import sys
 import threading
 import time
@@ -134,7 +135,11 @@ class Coredis:
 
 
 class Glide:
-    """valkey-glide."""
+    """valkey-glide. Its clients share an event loop: the first one's loop reads the replies for the whole process."""
+
+    loop = start_blocking_portal()
+    portal = loop.__enter__()
+    atexit.register(loop.__exit__, None, None, None)
 
     def __init__(self, stack, address, cluster, defaults=False):
         host, port = address.rsplit(":", 1)
@@ -142,7 +147,6 @@ class Glide:
         if not defaults:
             options["request_timeout"] = PATIENCE * 1000
         self.cluster = cluster
-        self.portal = stack.enter_context(start_blocking_portal())
         if cluster:
             config = glide.GlideClusterClientConfiguration(**options)
             self.client = self.portal.call(glide.GlideClusterClient.create, config)
