@@ -1,7 +1,6 @@
 //! The effect of every change. A refused change has none, and its text says what was expected.
 
-mod common;
-use common::{StateMachine, addresses, group, join, leave, settled};
+use crate::common::{StateMachine, addresses, group, join, leave, settled};
 use ctrler::machine::{ClusterInfo, CommandV1};
 use ctrler_client::api::{Change, Request, Response};
 use ctrler_client::config::{Group, MAX_GROUPS, MAX_RECORDS};

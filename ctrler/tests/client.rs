@@ -1,9 +1,8 @@
 //! The client against scripted controllers: which answers are final, and which leave the outcome
 //! unknown.
 
-mod common;
+use crate::common::{group, join};
 use bytes::Bytes;
-use common::{group, join};
 use ctrler_client::api::{CHANNEL, Change, Request, Response};
 use ctrler_client::config::Config;
 use ctrler_client::{Client, ClientError};

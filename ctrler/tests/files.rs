@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
-use world::testing::SIMULATED;
 
 /// Starts a controller from a shell that sets `limits`. Returns its log until it has started or
 /// exited.
@@ -39,9 +38,6 @@ fn log_with(limits: &str) -> Vec<String> {
 #[cfg(unix)]
 #[test]
 fn connections_leave_files_to_the_disk_and_the_log_says_so() {
-    if SIMULATED {
-        return;
-    }
     let said = |lines: &[String]| {
         lines
             .iter()

@@ -1,7 +1,6 @@
 //! Every configuration can be read again, and ten thousand of them stay small.
 
-mod common;
-use common::{StateMachine, group, join};
+use crate::common::{StateMachine, group, join};
 use ctrler::history::MAX_RUN;
 use ctrler_client::api::{Change, Request, Response};
 use ctrler_client::config::{Config, GroupId, next_of};

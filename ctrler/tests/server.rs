@@ -1,7 +1,6 @@
 //! Three controllers on the loopback network, from their first start to a restart.
 
-mod common;
-use common::group;
+use crate::common::group;
 use ctrler::server::{self, ServerOptions};
 use ctrler_client::{Client, ClientError};
 use raft::replica::{Fatal, Options};

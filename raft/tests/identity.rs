@@ -213,11 +213,9 @@ fn a_disk_that_cannot_be_written_is_named() {
 }
 
 /// The lock of a real directory excludes a second process.
+#[cfg(not(madsim))]
 #[test]
 fn on_real_files() {
-    if world::testing::SIMULATED {
-        return;
-    }
     let root = std::env::temp_dir().join(format!("holdfast-identity-{}", std::process::id()));
     let disk = Disk::real(&root).expect("made");
     let (first, lock) = identity::open(&disk, 4, 1).expect("opens");

@@ -1,9 +1,7 @@
 //! Damaged files. Whatever single fault the files of a closed log have, an open never returns
 //! entries that were not written, and it reports when synced ones are lost.
 
-mod log_support;
-
-use log_support::{Model, OPTIONS, OWNER, entry, hard_state, meta, open};
+use crate::log_support::{Model, OPTIONS, OWNER, entry, hard_state, meta, open};
 use raft::log::{Batch, Log, LogError, LogOwner, Recovered};
 use raft_protocol::{Abstain, SnapshotMeta};
 use world::disk::{Image, SimDisk, SimDiskOptions};

@@ -1,8 +1,6 @@
 //! What an open returns of the previous run's log is durable, even if that run never synced it.
 
-mod log_support;
-
-use log_support::{entry, hard_state, meta, open};
+use crate::log_support::{entry, hard_state, meta, open};
 use raft::log::Batch;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

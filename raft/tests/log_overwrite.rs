@@ -1,9 +1,7 @@
 //! Recovery writes the last record again in place. When the power fails meanwhile, a sector may
 //! hold neither the old bytes nor the new ones. The file `last-record` protects against that.
 
-mod log_support;
-
-use log_support::{entry, hard_state, meta, open};
+use crate::log_support::{entry, hard_state, meta, open};
 use raft::log::{Batch, Log, Recovered};
 use raft_protocol::SnapshotMeta;
 use std::io::ErrorKind;

@@ -1,8 +1,6 @@
 //! Reading entries back in parallel with appends, and which segments a start leaves unread.
 
-mod log_support;
-
-use log_support::{entry, hard_state, meta, open};
+use crate::log_support::{entry, hard_state, meta, open};
 use raft::log::{Batch, Log, LogError};
 use raft_protocol::{Entry, Fetch};
 use world::disk::{SimDisk, SimDiskOptions};

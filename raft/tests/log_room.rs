@@ -1,8 +1,6 @@
 //! A log on a disk that is small, or that runs short of free space.
 
-mod log_support;
-
-use log_support::{OWNER, entry, hard_state, meta};
+use crate::log_support::{OWNER, entry, hard_state, meta};
 use raft::log::{Batch, Log, LogOptions};
 use std::io::ErrorKind;
 use world::disk::{DiskOp, SimDisk, SimDiskOptions};

@@ -5,9 +5,7 @@
 //! After every recovery nothing acknowledged is lost, an unacknowledged operation is there as a
 //! whole or not at all, and term and vote have not gone back.
 
-mod log_support;
-
-use log_support::{Model, entry, hard_state, meta, open};
+use crate::log_support::{Model, entry, hard_state, meta, open};
 use raft::log::{Batch, Log, LogError, Maintenance};
 use raft_protocol::{Entry, Fetch, SnapshotMeta};
 use std::io::ErrorKind;

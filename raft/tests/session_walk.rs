@@ -1,14 +1,12 @@
 //! Random operations on a session table. A simple model predicts each answer. A second table, whose
 //! cache is cleared again and again as after a restart, must have the same rows.
 
-mod store_common;
-
+use crate::store_common::seeds;
 use bytes::Bytes;
 use raft::LogPosition;
 use raft::session::{EXPIRY_MS, MAX_SESSIONS, Refusal, Seq, Table, Verdict, WINDOW_REPLIES};
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
-use store_common::seeds;
 use world::rng::Rng;
 
 /// What the table should do.

@@ -1,11 +1,9 @@
 //! The guarantees of the store, one test each.
 
-mod store_common;
-
+use crate::store_common::*;
 use bytes::Bytes;
 use raft::store::{Done, Opened, Rows, Store, StoreError, StoreOptions};
 use std::io::ErrorKind;
-use store_common::*;
 use world::disk::DiskOp;
 use world::rng::Rng;
 use world::testing::block_on_test;

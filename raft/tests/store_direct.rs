@@ -1,9 +1,7 @@
 //! Snapshots on a disk that has no space for a copy of the state.
 
-mod store_common;
-
+use crate::store_common::*;
 use raft::store::{Snapshot, Store, StoreOptions};
-use store_common::*;
 use world::disk::{SimDisk, SimDiskOptions};
 use world::testing::block_on_test;
 

@@ -1,10 +1,8 @@
 //! Snapshots, and installing them.
 
-mod store_common;
-
+use crate::store_common::*;
 use raft::store::{Done, Store, StoreError, StoreOptions};
 use std::io::ErrorKind;
-use store_common::*;
 use world::disk::{DiskOp, SimDisk};
 use world::testing::block_on_test;
 

@@ -1,10 +1,8 @@
 //! Lost states: how a start reports them, and how they are replaced.
 
-mod store_common;
-
+use crate::store_common::*;
 use raft::store::{Opened, Store, StoreError};
 use std::time::Duration;
-use store_common::*;
 use world::clock::sleep;
 use world::disk::{DiskOp, SimDisk, SimDiskOptions};
 use world::testing::block_on_test;

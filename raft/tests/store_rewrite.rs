@@ -1,10 +1,8 @@
 //! Rewrites of generation files that have grown, and what makes them wait.
 
-mod store_common;
-
+use crate::store_common::*;
 use raft::store::{Done, Shortage, Store, StoreOptions};
 use std::time::Duration;
-use store_common::*;
 use world::clock::timeout;
 use world::disk::SimDisk;
 use world::testing::block_on_test;

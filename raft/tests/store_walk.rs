@@ -1,13 +1,11 @@
 //! A random walk over a store, compared with a model, with crashes. And a crash during each disk
 //! operation of a run with flushes, an install and a rewrite.
 
-mod store_common;
-
+use crate::store_common::*;
 use bytes::Bytes;
 use raft::store::{Done, Install, Installed, Snapshot, Stamp, Store, StoreError, StoreOptions};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use store_common::*;
 use world::disk::SimDisk;
 use world::rng::Rng;
 use world::testing::block_on_test;

@@ -1,17 +1,17 @@
-//! Tests of Holdfast as a whole: simulated clusters under faults, exhaustive searches, and the
-//! checks and reports that belong to them. `README.md` explains how to use all this; this page is a
-//! map.
+//! Tests of Holdfast as a whole: simulated clusters under faults, and the checks and reports that
+//! belong to them. `README.md` explains how to use all this; this page is a map.
 //!
 //! # Two builds
 //!
 //! The crate is built twice. With `--cfg madsim` it contains the simulated world (`sim`) and the
-//! tests that run in it. Without, it contains the ordinary programs that build these tests, run
-//! them and evaluate their results. Modules of plain data and pure functions belong to both builds.
+//! tests that run in it. Without, it contains the runner, which builds these tests and runs
+//! them. Modules of plain data and pure functions belong to both builds.
 //!
 //! # Simulated clusters (`--cfg madsim`)
 //!
 //! - `sim`: clusters with simulated machines, disks, networks and clients; the invariants, which
 //!   judge every event that the servers report; and the execution of campaign plans.
+//! - `configs`: checks that each shard configuration is a correct successor of the last one.
 //!
 //! # Shared by both builds
 //!
@@ -19,21 +19,16 @@
 //!   them, the record of a run, and the coverage marks that runs must hit.
 //! - [`history`] and [`linear`]: the operations of the clients, and the linearizability checker
 //!   that judges them. [`digest`] keeps long values out of its states.
-//! - [`configs`]: checks that each shard configuration is a correct successor of the last one.
 //! - [`report`]: everything about a failing run: the command that replays it, a minimised plan, the
 //!   timeline, and the first difference between two runs.
 //!
-//! # Ordinary programs
+//! # The runner
 //!
 //! - [`runner`]: builds the tests of the simulation and runs each in its own process. `cargo test`
 //!   (the target `simulation`), the sweep and the kill matrix use it. [`packages`] lists the
 //!   packages.
-//! - [`explore`]: exhaustive searches through all states of the consensus core and of moving
-//!   shards, within a bound.
-//! - [`mutants`] and [`matrix`]: known bugs as textual replacements, and the kill matrix, which
-//!   puts them back one at a time and requires that a test notices.
 //!
-//! The programs are in `src/bin`: `sweep` (many seeds of the campaign), `explore`, `kill-matrix`,
+//! Beside this crate are `explore` (exhaustive searches), `tools` (the sweep and the kill matrix)
 //! and `trial` (measurements of real servers).
 //!
 //! # How a failure travels
@@ -45,16 +40,14 @@
 //! ```
 
 pub mod campaign;
+#[cfg(madsim)]
 pub mod configs;
 pub mod digest;
-#[cfg(not(madsim))]
-pub mod explore;
 pub mod history;
 pub mod linear;
-#[cfg(not(madsim))]
-pub mod matrix;
-#[cfg(not(madsim))]
-pub mod mutants;
+#[cfg(any(madsim, test))]
+#[cfg_attr(not(madsim), allow(dead_code, reason = "its users are simulated"))]
+mod log_model;
 #[cfg(not(madsim))]
 pub mod packages;
 pub mod report;
@@ -65,5 +58,6 @@ pub mod sim;
 
 /// The allocator of the servers' own programs. Simulations allocate all the time, and are faster
 /// with it, too.
+#[cfg(madsim)]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -7,7 +7,6 @@
 //! A run that fails is repeated with fewer faults, for at most [`MINIMISE`] or
 //! `HOLDFAST_MINIMISE=SECONDS`, and leaves the smallest plan that still fails and its timeline.
 //! With `HOLDFAST_RECORD` or `HOLDFAST_SUMMARY` it does not.
-#![cfg(madsim)]
 
 use sim_tests::campaign::plan::Plan;
 use sim_tests::campaign::record::Record;
@@ -17,7 +16,10 @@ use sim_tests::report::minimise::{Limits, less_load, minimise};
 use sim_tests::sim::campaign;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use world::sync::lock;
 
 /// Real time for finding a smaller plan that fails.
 const MINIMISE: Duration = Duration::from_secs(120);
@@ -85,6 +87,22 @@ fn explain(record: &Record, invariant: &str) {
     println!("{}", report::failure(&whole, &directory));
 }
 
+/// Runs the plans on all cores. The records are in their order.
+fn run_all(plans: Vec<Plan>) -> Vec<Record> {
+    let (next, records) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
+    let work = || {
+        loop {
+            let at = next.fetch_add(1, Ordering::Relaxed);
+            let Some(plan) = plans.get(at) else { return };
+            let record = campaign::run("campaign", plan, false);
+            lock(&records).insert(at, record);
+        }
+    };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| (0..cores).for_each(|_| drop(scope.spawn(work))));
+    std::mem::take(&mut *lock(&records)).into_values().collect()
+}
+
 /// One run: the plan of the seed, or the one in `HOLDFAST_PLAN`.
 #[test]
 fn campaign() {
@@ -118,9 +136,8 @@ fn campaign() {
 #[test]
 fn ensemble() {
     let mut hits: BTreeMap<String, u64> = BTreeMap::new();
-    for n in 0..ENSEMBLE {
-        let plan = draw::plan(seed() * 1_000_000 + n);
-        let record = campaign::run("campaign", &plan, false);
+    let plans = (0..ENSEMBLE).map(|n| draw::plan(seed() * 1_000_000 + n));
+    for record in run_all(plans.collect()) {
         for (mark, times) in &record.summary.marks {
             *hits.entry(mark.clone()).or_default() += times;
         }
@@ -144,9 +161,10 @@ fn kept_plans() {
         .collect();
     paths.retain(|path| path.extension().is_some_and(|e| e == "json"));
     paths.sort();
-    for path in paths {
+    let records = run_all(paths.iter().map(|path| read(path)).collect());
+    for (path, record) in paths.iter().zip(records) {
         println!("{}", path.display());
-        judge(&campaign::run("campaign", &read(&path), false));
+        judge(&record);
     }
 }
 

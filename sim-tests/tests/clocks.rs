@@ -1,6 +1,5 @@
 //! Members whose clocks differ: one fast, one slow, one that jumps. Clocks decide when a timeout
 //! ends, never what is true.
-#![cfg(madsim)]
 
 use kv_client::WriteError;
 use sim_tests::sim::kv_cluster::small;

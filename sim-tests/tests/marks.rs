@@ -1,23 +1,11 @@
 //! The lists of coverage marks agree with the sources. This test reads files, outside the
 //! simulation.
-#![cfg(not(madsim))]
 
 use sim_tests::campaign::marks::{ELSEWHERE, EXPECTED, RARE};
 use sim_tests::packages;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-
-/// Finds all source files below a directory.
-fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(dir).expect("a directory of sources") {
-        let path = entry.expect("readable").path();
-        if path.is_dir() {
-            sources(&path, found);
-        } else if path.extension().is_some_and(|e| e == "rs") {
-            found.push(path);
-        }
-    }
-}
+use std::path::PathBuf;
+use walkdir::WalkDir;
 
 /// The names of the marks in a source text, without those in comments. A long call spans several
 /// lines.
@@ -35,15 +23,16 @@ fn marks_in(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// All marks of the simulated packages, and the file of each.
+/// All marks of the sources, and the file of each.
 fn in_sources() -> BTreeMap<String, PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut files = Vec::new();
-    // The consensus core has no marks: it does not know `world`.
-    for package in packages::simulated() {
-        let directory = root.join(packages::directory(package));
-        sources(&directory.join("src"), &mut files);
-    }
+    let source = |package| {
+        packages::root()
+            .join(packages::directory(package))
+            .join("src")
+    };
+    let entries = packages::all().map(source).flat_map(WalkDir::new);
+    let paths = entries.map(|entry| entry.expect("readable").into_path());
+    let files = paths.filter(|path| path.extension().is_some_and(|e| e == "rs"));
     let mut all = BTreeMap::new();
     for file in files {
         let text = std::fs::read_to_string(&file).expect("sources are text");
@@ -81,7 +70,7 @@ fn every_mark_is_listed_and_every_listed_one_exists() {
 fn what_is_hit_elsewhere_names_its_test() {
     for (mark, place) in ELSEWHERE {
         let (file, test) = place.split_once("::").expect("a file and a test");
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
+        let path = packages::root().join(file);
         let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{path:?}: {e}"));
         let function = format!("fn {test}(");
         assert!(text.contains(&function), "{mark:?}: there is no {place}");

@@ -1,6 +1,5 @@
 //! One seed, one run: the same scenario gives the same events at the same simulated times when it
 //! is repeated, and others under another seed.
-#![cfg(madsim)]
 
 use sim_tests::sim::{RaftCluster, RaftOptions, trace, wire};
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Repeating a run: the paths that a caller may type, names of tests, and the printed command.
-#![cfg(not(madsim))]
 
 use sim_tests::runner::{is_unknown, replay_line, resolve};
 use std::fs;
@@ -62,15 +61,15 @@ fn the_replay_line_has_the_plan_and_nothing_that_is_only_written() {
     let files = files.map(|(name, value)| (name.to_string(), value.to_string()));
     let line = "MADSIM_TEST_SEED=7 cargo test -p sim-tests --test simulation -- --exact";
     assert_eq!(
-        replay_line("campaign", "campaign", 7, &files),
+        replay_line("campaign::campaign", 7, &files),
         format!("HOLDFAST_PLAN=/x/a.json {line} campaign::campaign")
     );
     assert_eq!(
-        replay_line("kv_scenarios", "one_group::basic", 7, &files),
+        replay_line("kv_scenarios::one_group::basic", 7, &files),
         format!("{line} kv_scenarios::one_group::basic")
     );
     assert_eq!(
-        replay_line("campaign", "campaign", 7, &[]),
+        replay_line("campaign::campaign", 7, &[]),
         format!("{line} campaign::campaign")
     );
 }

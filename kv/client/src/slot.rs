@@ -9,35 +9,12 @@ use ctrler_client::config::ShardId;
 /// Number of hash slots.
 pub const SLOTS: u32 = 16_384;
 
-/// The CRC of each single byte.
-const TABLE: [u16; 256] = table();
-
-const fn table() -> [u16; 256] {
-    let mut table = [0u16; 256];
-    let mut byte = 0;
-    while byte < 256 {
-        let mut crc = (byte as u16) << 8;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 0x8000 != 0 {
-                (crc << 1) ^ 0x1021
-            } else {
-                crc << 1
-            };
-            bit += 1;
-        }
-        table[byte] = crc;
-        byte += 1;
-    }
-    table
-}
+static XMODEM: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
 
 /// The checksum CRC16/XMODEM: polynomial 0x1021, initial value 0, not reflected. "123456789" gives
 /// 0x31C3.
 pub fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, byte| {
-        (crc << 8) ^ TABLE[usize::from((crc >> 8) as u8 ^ byte)]
-    })
+    XMODEM.checksum(bytes)
 }
 
 /// The part of a key that is hashed: the text between the first `{` and the next `}`, or the whole

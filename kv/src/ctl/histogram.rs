@@ -1,43 +1,24 @@
-//! A histogram of latencies. The width of its buckets grows with the value: at most 1.6 % of it.
+//! A histogram of latencies. The width of its buckets grows with the value: at most 1 % of it.
 
 use std::time::Duration;
 
-/// Buckets per doubling: 2^6.
-const BITS: u32 = 6;
-/// Latencies of 2^40 ns (18 minutes) and more share the last bucket.
-const MAX_BITS: u32 = 40;
+/// Latencies of this many nanoseconds (18 minutes) and more share the last bucket.
+const LONGEST: u64 = (1 << 40) - 1;
 
 /// A histogram of durations.
 #[derive(Clone, Debug)]
 pub struct Histogram {
-    buckets: Vec<u64>,
-    count: u64,
+    nanoseconds: hdrhistogram::Histogram<u64>,
     max: Duration,
 }
 
 impl Default for Histogram {
     fn default() -> Self {
-        let buckets = ((MAX_BITS - BITS + 1) << BITS) as usize;
+        let nanoseconds = hdrhistogram::Histogram::new_with_max(LONGEST, 2);
         Histogram {
-            buckets: vec![0; buckets],
-            count: 0,
+            nanoseconds: nanoseconds.expect("the bounds are valid"),
             max: Duration::ZERO,
         }
-    }
-}
-
-/// The bucket of a value. Below 2^6 ns each value has its own; above, the leading 7 bits decide.
-fn bucket(ns: u64) -> usize {
-    let shift = (64 - ns.leading_zeros()).saturating_sub(BITS + 1);
-    ((shift << BITS) as u64 + (ns >> shift)) as usize
-}
-
-/// The largest value of a bucket.
-fn upper(bucket: usize) -> u64 {
-    let (row, step) = ((bucket >> BITS) as u32, (bucket & ((1 << BITS) - 1)) as u64);
-    match row {
-        0 => step,
-        _ => (((1 << BITS) + step + 1) << (row - 1)) - 1,
     }
 }
 
@@ -45,15 +26,13 @@ impl Histogram {
     /// Adds one latency.
     pub fn add(&mut self, took: Duration) {
         let ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-        let last = self.buckets.len() - 1;
-        self.buckets[bucket(ns).min(last)] += 1;
-        self.count += 1;
+        self.nanoseconds.saturating_record(ns.min(LONGEST));
         self.max = self.max.max(took);
     }
 
     /// Number of latencies added.
     pub fn count(&self) -> u64 {
-        self.count
+        self.nanoseconds.len()
     }
 
     /// The longest latency, exactly.
@@ -63,15 +42,7 @@ impl Histogram {
 
     /// The `q` quantile (0 to 1), rounded up to the end of its bucket; zero for an empty histogram.
     pub fn quantile(&self, q: f64) -> Duration {
-        let rank = ((q * self.count as f64).ceil() as u64).clamp(1, self.count.max(1));
-        let mut seen = 0;
-        for (i, n) in self.buckets.iter().enumerate() {
-            seen += n;
-            if seen >= rank {
-                return Duration::from_nanos(upper(i)).min(self.max);
-            }
-        }
-        self.max
+        Duration::from_nanos(self.nanoseconds.value_at_quantile(q)).min(self.max)
     }
 }
 

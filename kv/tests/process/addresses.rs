@@ -23,7 +23,7 @@ fn alone(dir: &TempDir, flags: &[String]) -> Server {
 
 #[test]
 fn a_port_alone_and_a_trailing_comma_work_and_wildcards_get_a_hint() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let (dir, ports) = (TempDir::new(), Ports::find());
     let [own, ctrler, redis] = [0, 1, 2].map(|n| ports.base + n);
     let flags = [
@@ -52,7 +52,7 @@ fn a_port_alone_and_a_trailing_comma_work_and_wildcards_get_a_hint() {
 /// A name may lead to IPv4 or to IPv6 alone.
 #[test]
 fn a_server_that_is_known_by_name_listens_in_both_families() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let (dir, ports) = (TempDir::new(), Ports::find());
     let flags = [
         format!("--peers=1=localhost:{}", ports.base),
@@ -68,7 +68,7 @@ fn a_server_that_is_known_by_name_listens_in_both_families() {
 
 #[test]
 fn a_port_for_clients_of_redis_as_a_controller_gets_a_hint() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let (up, dir) = (Up::start(1, 1, 1), TempDir::new());
     let ports = [1011, 2011].map(|above| format!("127.0.0.1:{}", up.ports.base + above));
     let hint = "this is a port for clients of Redis";

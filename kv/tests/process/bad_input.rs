@@ -55,7 +55,7 @@ impl Stopped {
 
 #[test]
 fn a_directory_is_refused_to_other_servers_and_members() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let stopped = Stopped::new();
     for (group, id, expected) in [
         (
@@ -95,7 +95,7 @@ fn a_directory_is_refused_to_other_servers_and_members() {
 
 #[test]
 fn a_directory_is_refused_in_another_cluster() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut stopped = Stopped::new();
     let other = Up::start(1, 1, 1);
     let peers = peers(&stopped.small.members.addresses);
@@ -118,7 +118,7 @@ fn a_directory_is_refused_in_another_cluster() {
 
 #[test]
 fn a_directory_that_cannot_be_used_ends_the_server_with_its_path() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let dir = TempDir::new();
     let ports = Ports::find();
     let at = format!("127.0.0.1:{}", ports.base);
@@ -150,7 +150,7 @@ fn a_directory_that_cannot_be_used_ends_the_server_with_its_path() {
 /// A limit on the size of files stands for the full disk: writes fail in the same place.
 #[test]
 fn a_full_disk_ends_the_server_with_path_and_reason() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut small = Small::start();
     small.put("k", "v");
     let server = &mut small.members.servers[2];
@@ -229,7 +229,7 @@ fn noise() -> Vec<u8> {
 
 #[test]
 fn clients_of_other_protocols_do_no_harm() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     up.kvctl(&["put", "k", "v"]).ok();
     let pids = up.pids();

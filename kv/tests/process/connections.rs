@@ -65,9 +65,7 @@ pub fn is_closed(redis: &mut Redis) {
 #[cfg(target_os = "linux")]
 #[test]
 fn accepted_and_dialled_sockets_are_kept_alive() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let (native, base) = (up.ports.base + 11, up.ports.base);
     let mut clients = [native + 1000, native + 2000].map(Redis::connect);
@@ -93,9 +91,7 @@ fn accepted_and_dialled_sockets_are_kept_alive() {
 
 #[test]
 fn thousands_of_idle_connections_take_little_memory_and_keep_nobody_waiting() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let files = world::files::allow_open_files().unwrap_or(u64::MAX);
     let number = files.saturating_sub(files / 16 + 300).min(5000);
     let up = Up::start(1, 1, 1);
@@ -133,9 +129,7 @@ fn thousands_of_idle_connections_take_little_memory_and_keep_nobody_waiting() {
 
 #[test]
 fn clients_that_take_all_places_lock_out_only_other_clients() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let Lone { server, port, up } = &Lone::start(&["--max-clients=20"]);
     let mut clients: Vec<Redis> = (0..20).map(|_| Redis::connect(*port)).collect();
     for client in &mut clients {
@@ -176,9 +170,7 @@ fn clients_that_take_all_places_lock_out_only_other_clients() {
 
 #[test]
 fn an_idle_connection_is_closed_when_a_flag_says_so() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let Lone { server, port, up } = &Lone::start(&["--idle-timeout=3s"]);
     let mut kept = Redis::connect(proxy(up, 1, 1));
     assert_eq!(kept.ask("config get timeout"), "[timeout 0]");

@@ -104,7 +104,7 @@ fn newest_segment(data: &Path) -> PathBuf {
 
 #[test]
 fn damaged_files_are_recovered_from_or_named() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut small = Small::start();
     let value = "x".repeat(2000);
     for n in 0..20 {
@@ -122,7 +122,7 @@ fn damaged_files_are_recovered_from_or_named() {
 
 #[test]
 fn a_flipped_bit_in_the_header_of_the_state_is_recovered_from() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut small = Small::start();
     for (byte, bit) in [(9, 1), (9, 4), (64, 1), (192, 2), (16, 1), (22, 0x10)] {
         let what = format!("byte {byte}, bit {bit}");
@@ -184,7 +184,7 @@ fn damage(small: &mut Small, case: &Case) {
 
 #[test]
 fn an_emptied_member_does_not_vote_until_it_is_replaced() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut small = Small::start();
     small.put("k", "v");
     small.members.servers[2].stop();
@@ -240,7 +240,7 @@ fn an_emptied_member_does_not_vote_until_it_is_replaced() {
 /// too.
 #[test]
 fn a_copy_of_a_running_members_directory_is_reported() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let small = Small::start();
     small.put("k", "v");
     let (original, ctrlers) = (&small.members.servers[2], small.up.ctrlers.clone());

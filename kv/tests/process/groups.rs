@@ -19,7 +19,7 @@ fn config(up: &Up) -> String {
 
 #[test]
 fn join_if_absent_adds_no_group_again() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(2, 1, 1);
     let (first, second) = (spec(&up, 1), spec(&up, 2));
     let join = || up.kvctl(&["join", "--if-absent", &first, &second]).ok();
@@ -52,7 +52,7 @@ fn leave(up: &Up, args: &[&str]) -> Running {
 
 #[test]
 fn a_leave_can_be_interrupted_repeated_and_revoked() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(2, 1, 1);
     let done = "group 2 has handed over all its data and may be shut down\n";
     up.kvctl(&["put", "k", "v"]).ok();
@@ -98,7 +98,7 @@ fn a_leave_can_be_interrupted_repeated_and_revoked() {
 
 #[test]
 fn the_last_group_that_leaves_hands_over_to_the_next_that_joins() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(2, 1, 1);
     up.kvctl(&["leave", "2"]).ok();
 
@@ -121,7 +121,7 @@ fn the_last_group_that_leaves_hands_over_to_the_next_that_joins() {
 
 #[test]
 fn a_join_names_every_member_of_the_group_or_is_refused() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     let mut members = Members::new(up.dir.path(), 2, up.ports.base + 40, &up.ctrlers);
     for server in &mut members.servers {
@@ -162,7 +162,7 @@ fn a_join_names_every_member_of_the_group_or_is_refused() {
 
 #[test]
 fn a_group_is_found_after_its_members_changed_address() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     let address = |n: u16| format!("127.0.0.1:{}", up.ports.base + n);
     let (old, new) = (address(41), address(42));

@@ -25,7 +25,7 @@ fn redis(port: u16, commands: &str) -> String {
 
 #[test]
 fn kvctl_and_clients_of_redis_share_the_keys() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(2, 1, 1);
     let proxy = up.ports.base + 2011;
     counters(&up, proxy);

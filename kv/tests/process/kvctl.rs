@@ -22,7 +22,7 @@ fn kvctl_of(up: &Up) -> Command {
 
 #[test]
 fn commands_answer_with_output_and_exit_code() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     reads_and_writes(&up);
     values_that_look_like_flags(&up);
@@ -178,7 +178,7 @@ fn overviews(up: &Up) {
 
 #[test]
 fn leadership_moves_on_request() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 3, 3);
     up.kvctl(&["put", "k", "before"]).ok();
     for group in ["0", "1"] {
@@ -204,7 +204,7 @@ fn leadership_moves_on_request() {
 
 #[test]
 fn results_are_printed_as_json() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(2, 1, 1);
     let ask = |args: &[&str]| -> (Option<i32>, Value) {
         let said = up.kvctl(&[&args[..1], &["--json"], &args[1..]].concat());
@@ -272,7 +272,7 @@ fn results_are_printed_as_json() {
 
 #[test]
 fn a_batch_is_applied_as_a_whole_or_not_at_all() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     let batch = |text: &str| kvctl(&up.ctrlers, &["batch"], text.as_bytes());
 
@@ -306,7 +306,7 @@ fn run_into(up: &Up, args: &[&str], out: Stdio) -> Said {
 
 #[test]
 fn a_change_succeeds_whether_or_not_it_can_be_printed() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     if !Path::new("/dev/full").exists() {
         return;
     }
@@ -349,7 +349,7 @@ fn a_change_succeeds_whether_or_not_it_can_be_printed() {
 
 #[test]
 fn a_read_that_cannot_be_printed_fails_unless_its_reader_is_gone() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     if !Path::new("/dev/full").exists() {
         return;
     }

@@ -53,7 +53,7 @@ fn closed_pipe() -> Stdio {
 
 #[test]
 fn a_server_runs_when_the_disk_of_its_log_is_full() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     if cfg!(target_os = "linux") {
         a_server_runs_with(|| File::create("/dev/full").expect("/dev/full").into());
     }
@@ -61,13 +61,13 @@ fn a_server_runs_when_the_disk_of_its_log_is_full() {
 
 #[test]
 fn a_server_runs_when_the_pipe_of_its_log_is_closed() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     a_server_runs_with(closed_pipe);
 }
 
 #[test]
 fn a_server_runs_when_nobody_reads_its_log() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let (mut writer, _reader) = std::os::unix::net::UnixStream::pair().expect("a stream");
     writer.set_nonblocking(true).expect("a mode");
     while writer.write(b"x").is_ok() {}
@@ -77,7 +77,7 @@ fn a_server_runs_when_nobody_reads_its_log() {
 
 #[test]
 fn up_runs_when_its_output_is_closed() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let (dir, ports) = (TempDir::new(), Ports::find());
     let mut command = bare(KVCTL);
     command
@@ -93,7 +93,7 @@ fn up_runs_when_its_output_is_closed() {
 #[test]
 fn a_panic_anywhere_ends_the_process_unless_it_is_contained() {
     const PLACE: &str = "HOLDFAST_TEST_PANIC";
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     if let Ok(place) = std::env::var(PLACE) {
         std::process::exit(startup::run(async {
             let fail = || panic!("on purpose");

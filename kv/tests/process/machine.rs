@@ -5,19 +5,20 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
-use world::sync::lock;
 
-/// One test runs at a time: they measure times, and the machine may have few cores.
-static TURN: Mutex<()> = Mutex::new(());
+/// Most tests wait for timeouts, so they run side by side.
+static MACHINE: RwLock<()> = RwLock::new(());
 
-/// Waits for this test's turn. `None` in the simulation, which has no processes.
-pub fn turn() -> Option<MutexGuard<'static, ()>> {
-    if world::testing::SIMULATED {
-        return None;
-    }
-    Some(lock(&TURN))
+/// Waits until no test needs the machine for itself.
+pub fn turn() -> RwLockReadGuard<'static, ()> {
+    MACHINE.read().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Waits until no other test runs: for one that loads the processors, or that they could make late.
+pub fn alone() -> RwLockWriteGuard<'static, ()> {
+    MACHINE.write().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Polls until `look` finds something; panics after `patience`. `what`: what is waited for.

@@ -1,7 +1,5 @@
 //! Tests of the programs themselves: real processes on this machine's loopback interface.
-//!
-//! In the simulation, which has no processes, they all pass at once: each begins with
-//! [`machine::turn`].
+//! Each begins with [`machine::turn`] or [`machine::alone`].
 #![allow(
     clippy::disallowed_methods,
     reason = "real processes need the real clock, files and threads"

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 #[test]
 fn too_little_memory_is_refused_before_anything_is_written() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let dir = TempDir::new();
     let data = dir.path().join("data");
     let flags = ["--id=1", "--peers=1=127.0.0.1:1"];
@@ -59,7 +59,7 @@ fn write(ctrlers: &str, bytes: usize, count: usize, at_once: usize) {
 /// One member is down for the first half: it needs a snapshot, and the others send one.
 #[test]
 fn servers_stay_within_the_least_memory_under_writes_of_every_size() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     if !cfg!(target_os = "linux") {
         return;
     }

@@ -32,7 +32,7 @@ fn empty(up: &Up, server: &mut Server) -> String {
 
 #[test]
 fn an_emptied_member_is_told_the_command_that_works_every_time() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let Small { mut members, up } = Small::start();
     run(&up, "put k v").ok();
     // In the last round none of the members that the flags name is left.
@@ -78,7 +78,7 @@ fn an_emptied_member_is_told_the_command_that_works_every_time() {
 
 #[test]
 fn a_change_of_members_says_what_it_did() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let Small { members, up } = Small::start();
     let (second, third) = (&members.addresses[1], &members.addresses[2]);
     let spelled = third.replace("127.0.0.1", "localhost");
@@ -137,7 +137,7 @@ fn a_change_of_members_says_what_it_did() {
 
 #[test]
 fn status_lists_the_present_controllers() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 3);
     let at = |n: u16| format!("127.0.0.1:{}", up.ports.base + n);
     let flags = ["serve-ctrler", "--join", &at(5), "--listen", &at(5)].map(String::from);

@@ -110,7 +110,7 @@ fn under_load(up: &Up, command: &[&str]) -> (Done, BTreeSet<u32>) {
 
 #[test]
 fn groups_join_and_leave_under_load() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(2, 3, 3);
     bulk(&up);
     let mut third = Members::new(up.dir.path(), 3, up.ports.base + 40, &up.ctrlers);

@@ -12,7 +12,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
 fn a_bench_deletes_its_keys_unless_it_is_told_to_keep_them() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     let keys = || -> u64 {
         let status = up.status();
@@ -46,7 +46,7 @@ fn check(server: &Server, flag: &str) -> Said {
 
 #[test]
 fn a_member_without_a_leader_is_healthy_and_not_ready_and_status_names_its_shards() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     let mut members = Members::new(up.dir.path(), 2, up.ports.base + 40, &up.ctrlers);
     for server in &mut members.servers {
@@ -96,7 +96,7 @@ fn a_member_without_a_leader_is_healthy_and_not_ready_and_status_names_its_shard
 
 #[test]
 fn a_group_that_waits_for_a_member_at_its_first_start_names_it() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let (ports, dir) = (Ports::find(), TempDir::new());
     let ctrlers = format!("127.0.0.1:{}", ports.base);
     let mut members = Members::new(dir.path(), 1, ports.base + 10, &ctrlers);
@@ -125,7 +125,7 @@ fn a_group_that_waits_for_a_member_at_its_first_start_names_it() {
 
 #[test]
 fn up_names_its_processes_and_adds_groups() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut up = Up::start(1, 1, 1);
     assert!(up.said().contains("so none may fail"), "{}", up.said());
     let pid = up.pids()["kv-1-1"];
@@ -151,7 +151,7 @@ fn up_names_its_processes_and_adds_groups() {
 
 #[test]
 fn up_keeps_logs_whose_files_are_removed_or_moved() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     let log = up.data().join("kv-1-1.log");
     assert!(text_of(&log).contains("kv server started"));
@@ -189,7 +189,7 @@ fn up_keeps_logs_whose_files_are_removed_or_moved() {
 
 #[test]
 fn an_unknown_outcome_names_the_silent_server_once() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     up.kvctl(&["put", "k", "v"]).ok();
     let address = format!("127.0.0.1:{}", up.ports.base + 11);

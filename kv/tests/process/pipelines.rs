@@ -32,9 +32,7 @@ pub fn echo(bytes: usize) -> String {
 
 #[test]
 fn several_clients_send_64_mib_each_before_they_read() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let Lone { server, port, .. } =
         &Lone::start(&["--connection-memory=128", "--redis-timeout=5m"]);
     std::thread::scope(|scope| {
@@ -59,9 +57,7 @@ fn several_clients_send_64_mib_each_before_they_read() {
 /// Few writes among many other commands are begun at every point of the task's turn.
 #[test]
 fn writes_keep_their_order_in_a_pipeline_that_keeps_the_server_busy() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     for port in [proxy(&up, 1, 1), proxy(&up, 1, 1) - 1000] {
         let mut redis = connect(port);
@@ -82,9 +78,7 @@ fn writes_keep_their_order_in_a_pipeline_that_keeps_the_server_busy() {
 /// Behind replies that fill the sockets come tiny commands, transactions, and one that is too long.
 #[test]
 fn tiny_commands_and_transactions_wait_behind_replies_that_are_not_read() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     for port in [proxy(&up, 1, 1), proxy(&up, 1, 1) - 1000] {
         let mut redis = connect(port);
@@ -114,9 +108,7 @@ fn tiny_commands_and_transactions_wait_behind_replies_that_are_not_read() {
 /// Every command gets a reply, so no client sends the pipeline again.
 #[test]
 fn beyond_the_limit_each_command_is_refused_and_none_is_executed() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let Lone { server, port, .. } = &Lone::start(&["--connection-memory=64"]);
     let mut redis = connect(*port);
     let round = format!("{}multi\r\nincr n\r\nincr n\r\nexec\r\n", echo(MIB));
@@ -145,9 +137,7 @@ fn beyond_the_limit_each_command_is_refused_and_none_is_executed() {
 /// A client that cannot send for long gives up, and sends again what was executed.
 #[test]
 fn a_pipeline_that_waits_for_another_is_refused_within_the_timeout() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let lone = Lone::start(&["--connection-memory=128", "--redis-timeout=1s"]);
     let [mut first, mut second] = [(); 2].map(|()| connect(lone.port));
     let round = echo(MIB);
@@ -164,9 +154,7 @@ fn a_pipeline_that_waits_for_another_is_refused_within_the_timeout() {
 /// The transactions hold more than the connections share, and each needs more before it ends.
 #[test]
 fn long_transactions_and_values_do_not_wait_for_each_other() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let lone = Lone::start(&["--connection-memory=64"]);
     std::thread::scope(|scope| {
         for _ in 0..8 {

@@ -67,7 +67,7 @@ impl Asking {
 /// serve the one, and cannot have the other.
 #[test]
 fn a_group_continues_from_a_member_that_was_behind() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     let mut second = Members::new(up.dir.path(), 2, up.ports.base + 40, &up.ctrlers);
     for server in &mut second.servers {
@@ -140,7 +140,7 @@ fn a_group_continues_from_a_member_that_was_behind() {
 /// handed off.
 #[test]
 fn a_shard_is_not_served_again_although_its_move_was_not_reported() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(2, 1, 1);
     let mut third = Members::new(up.dir.path(), 3, up.ports.base + 40, &up.ctrlers);
     for server in &mut third.servers {

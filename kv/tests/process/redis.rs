@@ -59,9 +59,7 @@ pub fn proxy(up: &Up, group: u16, member: u16) -> u16 {
 
 #[test]
 fn a_pipeline_takes_effect_in_order_wherever_the_keys_are() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(2, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     let commands = [
@@ -92,9 +90,7 @@ fn a_pipeline_takes_effect_in_order_wherever_the_keys_are() {
 
 #[test]
 fn a_key_is_gone_when_its_time_is_over() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     for _ in 0..5 {
@@ -114,9 +110,7 @@ fn a_key_is_gone_when_its_time_is_over() {
 /// closed its own direction still gets all replies.
 #[test]
 fn long_pipelines_are_answered_to_the_last_reply() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     let value = "v".repeat(5 << 20);
@@ -154,9 +148,7 @@ fn long_pipelines_are_answered_to_the_last_reply() {
 /// others.
 #[test]
 fn a_malformed_request_is_refused_and_the_connection_closed() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let port = proxy(&up, 1, 1);
     for (sent, refusal) in [
@@ -196,9 +188,7 @@ fn a_malformed_request_is_refused_and_the_connection_closed() {
 /// Clients that ask for long values and leave them cost the server little memory, and delay nobody.
 #[test]
 fn replies_that_nobody_reads_take_little_memory() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let port = proxy(&up, 1, 1);
     let mut redis = Redis::connect(port);

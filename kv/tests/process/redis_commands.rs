@@ -13,9 +13,7 @@ fn is_closed(redis: &mut Redis) -> bool {
 
 #[test]
 fn replies_are_turned_off_skipped_and_turned_on() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     for (sent, replies) in [
@@ -41,9 +39,7 @@ fn replies_are_turned_off_skipped_and_turned_on() {
 
 #[test]
 fn connections_are_described_and_closed_by_filters() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let port = proxy(&up, 1, 1);
     let [mut redis, mut queuing, mut third] = [(); 3].map(|()| Redis::connect(port));
@@ -93,9 +89,7 @@ fn connections_are_described_and_closed_by_filters() {
 
 #[test]
 fn clients_learn_subcommands_and_the_places_of_keys() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     let encoding = "[object|encoding 3 [readonly] 2 2 1 [@keyspace @read @slow] \
@@ -137,9 +131,7 @@ fn clients_learn_subcommands_and_the_places_of_keys() {
 
 #[test]
 fn members_say_their_roles() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 2, 1);
     let ports = [1, 2].map(|member| proxy(&up, 1, member));
     for port in ports {
@@ -182,9 +174,7 @@ const DUMPS: [[&str; 3]; 3] = [
 /// MIGRATE sends SELECT and a RESTORE for each key; in a cluster RESTORE-ASKING.
 #[test]
 fn strings_of_newer_servers_are_restored() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let port = proxy(&up, 1, 1);
     for (port, name) in [(port, "RESTORE"), (port - 1000, "RESTORE-ASKING")] {

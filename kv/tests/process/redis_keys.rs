@@ -25,9 +25,7 @@ fn entries(up: &Up) -> u64 {
 
 #[test]
 fn a_watch_guards_its_transaction_whatever_comes_between() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let [mut redis, mut other] = [(); 2].map(|()| Redis::connect(proxy(&up, 1, 1)));
     for (change, before_exec) in [
@@ -57,9 +55,7 @@ fn a_watch_guards_its_transaction_whatever_comes_between() {
 
 #[test]
 fn commands_about_the_connection_wait_for_their_transaction() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     for (begin, end) in [
@@ -76,9 +72,7 @@ fn commands_about_the_connection_wait_for_their_transaction() {
 
 #[test]
 fn commands_on_many_keys_cost_an_entry_per_shard() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     fill(&mut redis, 3000);
@@ -106,9 +100,7 @@ fn commands_on_many_keys_cost_an_entry_per_shard() {
 
 #[test]
 fn a_scan_passes_many_empty_shards_in_one_call() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start_with(1, 1, 1, &["--shards", "4096"]);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     fill(&mut redis, 200);
@@ -132,9 +124,7 @@ fn a_scan_passes_many_empty_shards_in_one_call() {
 
 #[test]
 fn no_command_on_all_keys_leaves_out_a_group_that_is_down() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(2, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     fill(&mut redis, 100);

@@ -30,9 +30,7 @@ fn member(dir: &TempDir, port: u16, ctrlers: &str) -> Command {
 
 #[test]
 fn a_paused_group_is_reported_and_the_other_one_stays_usable() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(2, 1, 1);
     up.settled();
     let (well, paused) = (cluster_port(&up, 1), cluster_port(&up, 2));
@@ -105,9 +103,7 @@ fn a_paused_group_is_reported_and_the_other_one_stays_usable() {
 
 #[test]
 fn the_timeout_is_a_flag() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let (dir, ports) = (TempDir::new(), Ports::find());
     let nobody = format!("127.0.0.1:{}", ports.base + 9);
     let with = |timeout: &str| {
@@ -135,9 +131,7 @@ fn the_timeout_is_a_flag() {
 /// `redis-cli -c` takes all before the last colon for the host.
 #[test]
 fn a_redirection_names_an_ipv6_address_without_brackets() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let (up, dir) = (Up::start(1, 1, 1), TempDir::new());
     let port = up.ports.base + 40;
     let mut command = member(&dir, port, &up.ctrlers);

@@ -47,9 +47,7 @@ fn in_a_stream(mut redis: Redis, counted: &AtomicU64) {
 
 #[test]
 fn a_server_that_stops_executes_exactly_what_it_answers() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let up = Up::start(1, 3, 1);
     let counted = &AtomicU64::new(0);
     for leads in [true, false] {
@@ -86,9 +84,7 @@ fn a_server_that_stops_executes_exactly_what_it_answers() {
 
 #[test]
 fn a_server_that_stops_leaves_no_pipeline_or_transaction_half_answered() {
-    let Some(_turn) = crate::machine::turn() else {
-        return;
-    };
+    let _turn = crate::machine::turn();
     let mut lone = Lone::start(&[]);
     let [mut open, mut split, mut long] = [(); 3].map(|()| connect(lone.port));
     assert_eq!(open.pipeline(&["multi", "incr open"]), ["OK", "QUEUED"]);

@@ -56,7 +56,7 @@ fn kill_under_load(up: &Up, names: &[String]) -> Done {
 
 #[test]
 fn killed_members_cost_neither_data_nor_much_time() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(2, 3, 3);
     // The worst case first: all leaders at once.
     let leaders: Vec<String> = [0, 1, 2].map(|group| up.leader(group)).to_vec();
@@ -71,7 +71,7 @@ fn killed_members_cost_neither_data_nor_much_time() {
 
 #[test]
 fn everything_killed_at_once_keeps_what_was_acknowledged() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut up = Up::start(2, 3, 3);
     let mut before = Vec::new();
     for _ in 0..2 {
@@ -95,7 +95,7 @@ fn everything_killed_at_once_keeps_what_was_acknowledged() {
 
 #[test]
 fn up_stops_cleanly_and_continues_with_its_data() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut up = Up::start(1, 3, 1);
     up.kvctl(&["put", "stays", "here"]).ok();
     for name in ["INT", "TERM"] {
@@ -123,7 +123,7 @@ fn up_stops_cleanly_and_continues_with_its_data() {
 
 #[test]
 fn children_end_with_a_killed_parent_and_a_second_up_is_refused() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut up = Up::start(1, 3, 1);
 
     // The same directory, and the same ports.
@@ -153,7 +153,7 @@ fn children_end_with_a_killed_parent_and_a_second_up_is_refused() {
 
 #[test]
 fn a_first_run_that_is_refused_leaves_nothing_behind() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let (ports, dir) = (Ports::find(), TempDir::new());
     let data = format!("--data={}", dir.path().join("a/data").display());
     let run = |port: u16| {
@@ -190,7 +190,7 @@ fn a_first_run_that_is_refused_leaves_nothing_behind() {
 
 #[test]
 fn a_cluster_keeps_running_when_nobody_reads_its_output() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let (ports, dir) = (Ports::find(), TempDir::new());
     let ctrler = format!("127.0.0.1:{}", ports.base);
     let mut command = bare(KVCTL);
@@ -235,7 +235,7 @@ fn kill_and_hear(up: &Up, name: &str, part: &str) {
 
 #[test]
 fn servers_start_again_after_the_program_was_replaced() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let dir = TempDir::new();
     let program = dir.path().join("kvctl");
     fs::copy(KVCTL, &program).expect("a copy of the program");
@@ -255,7 +255,7 @@ fn servers_start_again_after_the_program_was_replaced() {
 
 #[test]
 fn a_start_that_fails_is_tried_again_unless_it_is_the_first() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 3, 1);
     up.kvctl(&["put", "k", "v"]).ok();
 
@@ -284,7 +284,7 @@ fn a_start_that_fails_is_tried_again_unless_it_is_the_first() {
 
 #[test]
 fn a_server_stops_promptly_at_sigterm_under_load() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 3, 1);
     let load = Load::start(&up.ctrlers, SHARDS, 2, PATIENT);
     for name in [up.leader(1), up.follower(1), "ctrler-1".to_string()] {
@@ -310,7 +310,7 @@ fn a_server_stops_promptly_at_sigterm_under_load() {
 
 #[test]
 fn up_refuses_a_directory_without_its_plan() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut up = Up::start(1, 3, 1);
     signal("TERM", &[up.pid()]);
     up.ended_within(PATIENT).expect("it stops");
@@ -337,7 +337,7 @@ fn up_refuses_a_directory_without_its_plan() {
 
 #[test]
 fn up_prints_once_why_a_server_cannot_start() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let mut up = Up::start(1, 3, 1);
     up.kvctl(&["put", "k", "v"]).ok();
     signal("TERM", &[up.pid()]);

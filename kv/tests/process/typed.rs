@@ -8,7 +8,7 @@ use std::net::TcpStream;
 
 #[test]
 fn a_batch_is_read_however_it_was_saved() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     let batch = |bytes: &[u8]| kvctl(&up.ctrlers, &["batch"], bytes);
     let values = || up.kvctl(&["mget", "{a}x", "{a}y", "{a}z"]).ok();
@@ -50,7 +50,7 @@ fn a_batch_is_read_however_it_was_saved() {
 
 #[test]
 fn addresses_that_are_meant_for_something_else_get_a_hint() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let up = Up::start(1, 1, 1);
     let member = up.ports.base + 11;
     let said = up.kvctl(&["member", "add", "9", &format!("0.0.0.0:{member}")]);
@@ -65,7 +65,7 @@ fn addresses_that_are_meant_for_something_else_get_a_hint() {
 
 #[test]
 fn up_passes_the_flags_of_servers_on() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let (ports, dir) = (Ports::find(), TempDir::new());
     let up = |flags: &[&str]| {
         let mut command = bare(KVCTL);
@@ -95,7 +95,7 @@ fn up_passes_the_flags_of_servers_on() {
 /// Runs the manual's loop with a `docker` that notes its arguments and fails for one of them.
 #[test]
 fn the_upgrade_of_the_manual_stops_at_a_failure() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let blocks = include_str!("../../README.md").split("```");
     let mut scripts = blocks.filter_map(|block| block.strip_prefix("sh\n"));
     let script = scripts.find(|script| script.contains("--no-deps"));

@@ -14,7 +14,7 @@ fn run(program: &str, args: &[&str]) -> Said {
 
 #[test]
 fn a_wrong_command_line_exits_with_2_and_says_what_was_expected() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     for (args, expected) in [
         (&["--nonsense"][..], "--nonsense"),
         (&["get"], "KEY"),
@@ -53,7 +53,7 @@ fn a_wrong_command_line_exits_with_2_and_says_what_was_expected() {
 
 #[test]
 fn a_server_with_wrong_flags_says_what_was_expected() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let good = [
         "--group=1",
         "--id=1",
@@ -91,7 +91,7 @@ fn a_server_with_wrong_flags_says_what_was_expected() {
 
 #[test]
 fn programs_describe_themselves() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     for program in [KVCTL, KV] {
         let said = run(program, &["--version"]).ok();
         assert!(said.contains(env!("CARGO_PKG_VERSION")), "{said}");
@@ -111,7 +111,7 @@ fn programs_describe_themselves() {
 
 #[test]
 fn without_a_cluster_commands_fail_early_and_name_each_controller_once() {
-    let Some(_turn) = turn() else { return };
+    let _turn = turn();
     let base = Ports::find().base;
     let addresses = [base, base + 1].map(|port| format!("127.0.0.1:{port}"));
     for args in [

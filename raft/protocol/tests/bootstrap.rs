@@ -1,10 +1,8 @@
 //! A member of a group that is not bootstrapped yet: it takes entries in, but promises nothing.
 
-mod support;
-
+use crate::support::Cluster;
+use crate::support::solo::*;
 use raft_protocol::*;
-use support::Cluster;
-use support::solo::*;
 
 /// The answer to a heartbeat of node 2.
 fn heartbeat(solo: &mut Solo) -> HeartbeatVerdict {
@@ -35,7 +33,7 @@ fn entries_are_acknowledged_only_after_the_bootstrap() {
     assert_eq!(heartbeat(&mut solo), matched);
 
     // After: both answers count the synced entries.
-    solo.step(Input::Bootstrapped(support::membership(3)));
+    solo.step(Input::Bootstrapped(crate::support::membership(3)));
     let synced = 3;
     let matched = HeartbeatVerdict::Matched { received, synced };
     assert_eq!(heartbeat(&mut solo), matched);
@@ -47,7 +45,7 @@ fn entries_are_acknowledged_only_after_the_bootstrap() {
 /// is bootstrapped. Then everything is, although nothing is sent again.
 #[test]
 fn a_group_commits_as_soon_as_the_member_is_bootstrapped() {
-    let mut cluster = Cluster::new(3, support::settings(), 1);
+    let mut cluster = Cluster::new(3, crate::support::settings(), 1);
     let mut disk = cluster.node(2).disk.clone();
     disk.bootstrapped = false;
     cluster.place(2, disk);
@@ -64,7 +62,7 @@ fn a_group_commits_as_soon_as_the_member_is_bootstrapped() {
     assert_eq!(cluster.core(1).status().commit, commit);
     assert!(cluster.core(2).status().last_index > commit);
 
-    cluster.step(2, Input::Bootstrapped(support::membership(3)));
+    cluster.step(2, Input::Bootstrapped(crate::support::membership(3)));
     for _ in 0..3 {
         cluster.tick(1, 3);
         cluster.settle();

@@ -1,10 +1,8 @@
 //! A promise waits for its sync; everything else may leave before it. Also the limits of a core,
 //! and the abstention of a node whose disk lost synced entries.
 
-mod support;
-
+use crate::support::solo::*;
 use raft_protocol::*;
-use support::solo::*;
 
 #[test]
 fn a_vote_waits_for_term_and_vote() {
@@ -137,7 +135,7 @@ fn an_index_is_durable_when_the_last_write_touching_it_is() {
         prev_index: 1,
         prev_term: 1,
         commit: 0,
-        entries: vec![support::entry(2, 2)],
+        entries: vec![crate::support::entry(2, 2)],
     };
     solo.receive(3, overwrite);
     solo.append(3, (1, 1), 0, &[1, 3]);

@@ -1,9 +1,7 @@
 //! How a leader notices that appends to a follower were lost.
 
-mod support;
-
+use crate::support::solo::*;
 use raft_protocol::*;
-use support::solo::*;
 
 /// The leader of term 1 of three nodes. Both followers have its no-op.
 fn leader() -> Solo {

@@ -2,10 +2,8 @@
 //!
 //! Plausible lies are out of scope, because Raft trusts its members.
 
-mod support;
-
+use crate::support::solo::*;
 use raft_protocol::*;
-use support::solo::*;
 
 /// Terms and indices that are out of range.
 const BAD: [u64; 3] = [MAX_NUMBER + 1, u64::MAX - 1, u64::MAX];
@@ -121,7 +119,7 @@ fn meta(index: Index, term: Term) -> SnapshotMeta {
     SnapshotMeta {
         index,
         term,
-        membership: support::membership(3),
+        membership: crate::support::membership(3),
     }
 }
 
@@ -189,7 +187,7 @@ fn entries_out_of_range_are_ignored() {
                 prev_index: 3,
                 prev_term: 2,
                 commit: 0,
-                entries: vec![support::entry(term, index)],
+                entries: vec![crate::support::entry(term, index)],
             },
         );
         assert!(out.malformed.is_some(), "({index}, t{term})");
@@ -284,7 +282,7 @@ impl Babble {
         {
             for i in 1..=count {
                 let term = prev_term.saturating_add(self.draw(2));
-                entries.push(support::entry(term, prev_index.saturating_add(i)));
+                entries.push(crate::support::entry(term, prev_index.saturating_add(i)));
             }
         }
         messages.swap_remove(self.draw(14) as usize)
@@ -335,7 +333,7 @@ fn no_babble_breaks_an_invariant() {
                 7 => drop(solo.step(Input::Evict(index))),
                 8 => {
                     let indices = (0..babble.draw(3)).map(|i| index.saturating_add(i));
-                    let entries = indices.map(|i| support::entry(term, i)).collect();
+                    let entries = indices.map(|i| crate::support::entry(term, i)).collect();
                     solo.step(Input::Fetched { to: from, entries });
                 }
                 _ => drop(solo.receive(from, babble.message(&near))),

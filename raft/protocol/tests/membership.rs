@@ -1,10 +1,8 @@
 //! Changes of the members (§6; thesis §4). The transcripts `members*.txt` show the same step by
 //! step, and `walk` changes members at random.
 
-mod support;
-
+use crate::support::{Cluster, settings};
 use raft_protocol::*;
-use support::{Cluster, settings};
 
 /// Node 1 leads, all have its whole log, and nothing is in flight.
 fn cluster(nodes: u64) -> Cluster {
@@ -225,14 +223,18 @@ fn the_first_members_are_known_after_a_cut() {
         seed: 1,
         hard_state: HardState::default(),
         base: SnapshotMeta::default(),
-        entries: vec![entry(1, 1, Body::Members(Box::new(support::membership(5))))],
+        entries: vec![entry(
+            1,
+            1,
+            Body::Members(Box::new(crate::support::membership(5))),
+        )],
         applied: 0,
         commit: 0,
         bootstrapped: false,
         state_lost: false,
     });
-    core.step(Input::Bootstrapped(support::membership(3)));
-    assert_eq!(core.membership(), &support::membership(5));
+    core.step(Input::Bootstrapped(crate::support::membership(3)));
+    assert_eq!(core.membership(), &crate::support::membership(5));
     let append = Message::Append {
         term: 2,
         prev_index: 0,
@@ -244,5 +246,5 @@ fn the_first_members_are_known_after_a_cut() {
         from: 2,
         message: append,
     });
-    assert_eq!(core.membership(), &support::membership(3));
+    assert_eq!(core.membership(), &crate::support::membership(3));
 }

@@ -3,11 +3,9 @@
 //! Each test drives one core, node 1, and plays all the others. Logs are drawn as the terms of
 //! their entries: `[1 1 2]` has entries 1 and 2 of term 1, and entry 3 of term 2.
 
-mod support;
-
+use crate::support::{asks_again, settings, solo::*};
 use raft_protocol::*;
 use std::collections::BTreeSet;
-use support::{asks_again, settings, solo::*};
 
 fn role_and_term(solo: &Solo) -> (Role, Term) {
     (solo.status().role, solo.status().term)

@@ -1,11 +1,9 @@
 //! Linearizable reads (thesis §6.4), and the rules that keep a live leader in office and a cut-off
 //! one out of it (thesis §4.2.3, §6.2, §9.6).
 
-mod support;
-
+use crate::support::solo::*;
+use crate::support::{Cluster, settings};
 use raft_protocol::*;
-use support::solo::*;
-use support::{Cluster, settings};
 
 /// The leader of term 1 of three nodes. Its no-op, entry 1, is committed.
 fn leader() -> Solo {

@@ -1,15 +1,13 @@
 //! Snapshots, compaction and eviction (§7), and membership as a value in logs and snapshots (§6).
 
-mod support;
-
+use crate::support::solo::*;
 use raft_protocol::*;
-use support::solo::*;
 
 fn meta(index: Index, term: Term) -> SnapshotMeta {
     SnapshotMeta {
         index,
         term,
-        membership: support::membership(3),
+        membership: crate::support::membership(3),
     }
 }
 
@@ -77,7 +75,7 @@ fn a_node_that_lost_its_state_asks_for_a_snapshot_and_takes_one_at_its_base() {
     let mut lost = start(3, &[], 3);
     lost.base = meta(4, 2);
     lost.applied = 4;
-    lost.entries = vec![support::entry(2, 5), support::entry(3, 6)];
+    lost.entries = vec![crate::support::entry(2, 5), crate::support::entry(3, 6)];
     lost.state_lost = true;
     let mut solo = Solo::from(lost);
     let verdict = verdict_in(&solo.append(3, (6, 3), 6, &[]));
@@ -214,7 +212,7 @@ fn what_was_read_for_another_place_is_not_sent() {
 
     // This entry has another term than the log. And without any entries only a snapshot helps.
     assert_eq!(asked(&solo.receive(3, lost(2))), [(3, 2)]);
-    let out = solo.step(fetched(vec![support::entry(9, 3)]));
+    let out = solo.step(fetched(vec![crate::support::entry(9, 3)]));
     assert_eq!((appends_in(&out), asked(&out)), (vec![], vec![(3, 2)]));
     let out = solo.step(fetched(vec![]));
     assert_eq!((out.snapshots, out.fetches), (vec![3], vec![]));
@@ -235,7 +233,7 @@ fn the_newest_membership_in_the_log_is_in_force_until_it_is_overwritten() {
     let five = Entry {
         term: 1,
         index: 2,
-        body: Body::Membership(Box::new(support::membership(5))),
+        body: Body::Membership(Box::new(crate::support::membership(5))),
     };
     let append = Message::Append {
         term: 1,

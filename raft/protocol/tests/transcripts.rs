@@ -41,12 +41,10 @@
 
 #![allow(clippy::disallowed_methods)] // reads and writes real files
 
-mod support;
-
+use crate::support::{Cluster, Disk, Parcel, log, membership, settings, show};
 use raft_protocol::*;
 use std::fmt::Write as _;
 use std::path::Path;
-use support::{Cluster, Disk, Parcel, log, membership, settings, show};
 
 fn id(word: &str) -> NodeId {
     word.parse()
@@ -230,14 +228,14 @@ fn forged_append(cluster: &mut Cluster, words: &[&str]) {
         prev_index: prev[0],
         prev_term: prev[1],
         commit: id(words[3]),
-        entries: entries.map(|(t, i)| support::entry(*t, i)).collect(),
+        entries: entries.map(|(t, i)| crate::support::entry(*t, i)).collect(),
     };
     let from = id(from);
     cluster.step(id(to), Input::Receive { from, message });
 }
 
 /// Delivers or drops one mail, and notes it in the trace.
-fn hand_over(cluster: &mut Cluster, verb: &str, mail: support::Mail) {
+fn hand_over(cluster: &mut Cluster, verb: &str, mail: crate::support::Mail) {
     let what = match &mail.parcel {
         Parcel::Message(m) => show::message(m),
         Parcel::Offer { meta, .. } => format!("snapshot offer ({}, t{})", meta.index, meta.term),

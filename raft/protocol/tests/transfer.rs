@@ -1,9 +1,7 @@
 //! Leadership transfer (thesis §3.10). The transcripts `transfer*.txt` show the same step by step.
 
-mod support;
-
+use crate::support::{Cluster, Parcel, settings};
 use raft_protocol::*;
-use support::{Cluster, Parcel, settings};
 
 /// Node 1 leads, all have its whole log, and nothing is in flight.
 fn cluster() -> Cluster {

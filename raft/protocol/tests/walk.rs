@@ -8,11 +8,9 @@
 
 #![allow(clippy::disallowed_methods)] // reads the environment
 
-mod support;
-
+use crate::support::{Cluster, settings, walker::Walk};
 use raft_protocol::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use support::{Cluster, settings, walker::Walk};
 
 /// What happened on a walk, or on several.
 #[derive(Clone, Copy, Debug, Default)]

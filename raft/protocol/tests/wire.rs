@@ -1,8 +1,6 @@
 //! The bytes of every kind of message on the wire, and of the stored types (postcard). If a change
 //! of the code changes them, nodes of two versions do not understand each other.
 
-mod support;
-
 use raft_protocol::*;
 
 fn hex(bytes: &[u8]) -> String {
@@ -194,7 +192,7 @@ fn golden_bytes_of_the_stored_types() {
     let meta = SnapshotMeta {
         index: 9,
         term: 4,
-        membership: support::membership(1),
+        membership: crate::support::membership(1),
     };
     assert_eq!(
         hex(&postcard::to_stdvec(&meta).expect("serializes")),

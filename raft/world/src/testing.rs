@@ -1,6 +1,6 @@
 //! Helpers for tests that run on real tokio and in simulation.
 
-/// True in simulation. Tests of what it does not model, such as processes, return early.
+/// True in simulation.
 pub const SIMULATED: bool = cfg!(madsim);
 
 /// Runs a test body on real tokio, or inside a fresh simulation seeded by `MADSIM_TEST_SEED`.

@@ -1,5 +1,4 @@
 //! Every node of a simulation has a clock of its own.
-#![cfg(madsim)]
 
 use madsim::runtime::Handle;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Raising this process's limit of open files.
-#![cfg(all(unix, not(madsim)))]
+#![cfg(unix)]
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use world::files::allow_open_files;
@@ -7,8 +7,9 @@ use world::files::allow_open_files;
 #[test]
 fn the_soft_limit_is_raised_to_the_hard_limit() {
     let hard = getrlimit(Resource::Nofile).maximum;
+    // Only a little lower: other tests run in this process.
     let low = Rlimit {
-        current: Some(256),
+        current: Some(hard.map_or(4096, |hard| hard - 1)),
         maximum: hard,
     };
     setrlimit(Resource::Nofile, low).unwrap();

@@ -1,16 +1,14 @@
 //! Hostile clients cannot make a server hold much memory, nor keep it from serving others. A bare
 //! simulated stream accepts any number of bytes, so some of these tests run on real sockets only.
 
-mod net_common;
-
-use net_common::*;
+use crate::net_common::*;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use world::clock::now;
 use world::net::{Head, Kind, LEAST_MEMORY, Limits, Link, header};
-use world::testing::{SIMULATED, block_on_test};
+use world::testing::block_on_test;
 
 /// Time for the socket buffers to fill.
 const IDLE: Duration = Duration::from_millis(50);
@@ -99,11 +97,9 @@ fn a_frame_that_does_not_come_to_its_end_closes_the_connection() {
 
 /// Requests and replies count with what they take besides their bodies, so even empty ones reach a
 /// limit.
+#[cfg(not(madsim))]
 #[test]
 fn tiny_requests_of_a_peer_that_reads_nothing_have_an_end() {
-    if SIMULATED {
-        return;
-    }
     block_on_test(async {
         for channel in [ECHO, YIELD, NEVER] {
             let server = serve(limits()).await;

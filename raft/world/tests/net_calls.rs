@@ -1,9 +1,7 @@
 //! Calls and mail over links to a healthy server.
 
-mod net_common;
-
+use crate::net_common::*;
 use bytes::Bytes;
-use net_common::*;
 use std::future::{Future, poll_fn};
 use std::sync::Arc;
 use std::task::Poll;
@@ -319,11 +317,9 @@ fn calls_leave_in_the_order_they_were_made() {
     }
 }
 
+#[cfg(not(madsim))]
 #[test]
 fn an_unknown_name_under_localhost_is_this_machine() {
-    if world::testing::SIMULATED {
-        return;
-    }
     block_on_test(async {
         let server = serve(Limits::default()).await;
         let link = Link::new(

@@ -1,9 +1,7 @@
 //! The bytes of frames and hellos: golden examples, arbitrary splits, and every possible bit flip.
 
-mod net_common;
-
+use crate::net_common::hello;
 use bytes::BytesMut;
-use net_common::hello;
 use world::net::{Frame, FrameError, HEADER, Head, Hello, Kind, common_protocol, header, take};
 
 fn request() -> Vec<u8> {
@@ -101,7 +99,12 @@ fn golden_hello() {
 
 #[test]
 fn frames_are_found_wherever_the_stream_is_cut() {
-    let stream = [request(), net_common::frame(Kind::Pong, b""), request()].concat();
+    let stream = [
+        request(),
+        crate::net_common::frame(Kind::Pong, b""),
+        request(),
+    ]
+    .concat();
     for cut in 0..stream.len() {
         let mut input = BytesMut::from(&stream[..cut]);
         let mut frames = Vec::new();

@@ -1,9 +1,7 @@
 //! Whatever arrives at the port, the server closes at most that connection.
 
-mod net_common;
-
+use crate::net_common::*;
 use bytes::Bytes;
-use net_common::*;
 use std::sync::Arc;
 use tokio::net::TcpStream;
 use world::clock::now;

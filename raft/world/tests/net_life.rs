@@ -1,9 +1,7 @@
 //! Connections that break, peers that stop answering, servers that restart.
 
-mod net_common;
-
+use crate::net_common::*;
 use bytes::Bytes;
-use net_common::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::AsyncReadExt;

@@ -1,16 +1,14 @@
 //! Replies that wait until the peer reads them. A bare simulated stream accepts any number of
 //! bytes, so some of these tests run on real sockets only.
 
-mod net_common;
-
-use net_common::*;
+use crate::net_common::*;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 use world::clock::now;
 use world::net::{Kind, Limits};
-use world::testing::{SIMULATED, block_on_test};
+use world::testing::block_on_test;
 
 /// The server's idle limit. Its patience is twenty times this.
 const IDLE: Duration = Duration::from_millis(50);
@@ -32,11 +30,9 @@ async fn asked(limits: Limits) -> (Running, TcpStream) {
 }
 
 /// Its replies fill the send queue, so the server stops reading it. That must not protect it.
+#[cfg(not(madsim))]
 #[test]
 fn a_peer_that_reads_no_replies_is_closed() {
-    if SIMULATED {
-        return;
-    }
     block_on_test(async {
         let limits = Limits {
             send_queue: 8 << 20,
@@ -56,11 +52,9 @@ fn a_peer_that_reads_no_replies_is_closed() {
 
 /// The send queue holds all its replies, and it keeps sending pings. That does not prove that it
 /// reads.
+#[cfg(not(madsim))]
 #[test]
 fn a_peer_that_sends_but_reads_no_replies_is_closed() {
-    if SIMULATED {
-        return;
-    }
     block_on_test(async {
         let limits = Limits {
             send_queue: 128 << 20,

@@ -1,12 +1,9 @@
 //! Network faults in simulation: partitions, and frames that are lost, duplicated, delayed or
 //! reset.
-#![cfg(madsim)]
 
-mod net_common;
-
+use crate::net_common::*;
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
-use net_common::*;
 use std::cell::Cell;
 use std::rc::Rc;
 use tokio::time::sleep;

@@ -1,8 +1,6 @@
 //! Which peers get one of a server's connections.
 
-mod net_common;
-
-use net_common::*;
+use crate::net_common::*;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 use world::clock::now;

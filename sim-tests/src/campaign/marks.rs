@@ -163,7 +163,7 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ),
     (
         "client: told that its number is stale",
-        "kv/client/tests/stream/main.rs::what_follows_each_answer",
+        "kv/client/tests/stream/mod.rs::what_follows_each_answer",
     ),
     (
         "config: a repeated or late entering is refused",

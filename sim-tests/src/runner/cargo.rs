@@ -1,6 +1,7 @@
 //! Has cargo build test executables, and reads from its messages where they are.
 
 use crate::packages;
+use cargo_metadata::Message;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -18,33 +19,25 @@ pub struct Build {
     /// Packages to select. Cargo unifies features over the selection, so a different selection
     /// rebuilds everything.
     pub packages: Vec<String>,
-    /// Names of integration tests; `None`: all of the selected packages.
-    pub tests: Option<Vec<String>>,
-    /// Build the unit tests of the libraries too.
-    pub lib: bool,
+    /// The programs to build of each: [`TESTS`], [`LIB`], or the name of another test target.
+    pub programs: Vec<String>,
 }
+
+/// The program with the integration tests of a package.
+pub const TESTS: &str = "tests";
+/// The program with the unit tests of a library.
+pub const LIB: &str = "lib";
 
 impl Build {
     /// Every simulation test of the workspace at `root`.
-    pub fn everything(root: &Path, target: &Path, release: bool) -> Self {
+    pub fn simulation(root: &Path, target: &Path, release: bool) -> Self {
         Build {
             root: root.into(),
             target: target.into(),
             simulated: true,
             release,
-            packages: packages::simulated().map(str::to_string).collect(),
-            tests: None,
-            lib: true,
-        }
-    }
-
-    /// The named integration tests of `sim-tests`, and nothing else.
-    pub fn of_sim_tests(root: &Path, target: &Path, release: bool, tests: &[&str]) -> Self {
-        Build {
-            packages: vec!["sim-tests".into()],
-            tests: Some(tests.iter().map(|t| t.to_string()).collect()),
-            lib: false,
-            ..Build::everything(root, target, release)
+            packages: packages::SIMULATED.iter().map(|p| p.to_string()).collect(),
+            programs: vec![TESTS.into()],
         }
     }
 }
@@ -54,10 +47,8 @@ impl Build {
 pub struct Executable {
     /// Its package.
     pub package: String,
-    /// Its cargo target: the name of the test file, or of the library.
-    pub target: String,
-    /// It holds the unit tests of a library.
-    pub lib: bool,
+    /// Which of the package's programs it is, as in [`Build::programs`].
+    pub program: String,
     /// Path of the file.
     pub path: PathBuf,
     /// Directory of the package, in which the tests run.
@@ -73,12 +64,8 @@ pub fn build(what: &Build) -> Result<Vec<Executable>, String> {
     if !output.status.success() {
         return Err("the simulation does not build (see above)".into());
     }
-    let mut executables: Vec<Executable> = output
-        .stdout
-        .split(|b| *b == b'\n')
-        .filter_map(|line| serde_json::from_slice(line).ok())
-        .filter_map(|message| executable(&message))
-        .collect();
+    let messages = Message::parse_stream(&output.stdout[..]);
+    let mut executables: Vec<Executable> = messages.filter_map(|m| executable(m.ok()?)).collect();
     executables.sort();
     Ok(executables)
 }
@@ -102,24 +89,17 @@ fn command(what: &Build) -> Command {
         command.env("CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS", "true");
         // Optimising each executable as a whole would take minutes.
         command.env("CARGO_PROFILE_RELEASE_LTO", "false");
-        command.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16");
+    } else if what.simulated {
+        command.args(["--profile", "sim"]);
     }
     for package in &what.packages {
         command.args(["--package", package]);
     }
-    // Doc tests and binaries do not run in the simulation.
-    if what.lib {
-        command.arg("--lib");
-    }
-    match &what.tests {
-        None => {
-            command.arg("--tests");
-        }
-        Some(tests) => {
-            for test in tests {
-                command.args(["--test", test]);
-            }
-        }
+    for program in &what.programs {
+        match program.as_str() {
+            LIB => command.arg("--lib"),
+            test => command.args(["--test", test]),
+        };
     }
     command
 }
@@ -135,7 +115,7 @@ fn cargo(root: &Path) -> Command {
 /// Has cargo check the libraries of a workspace. Errors: as for [`build`].
 pub fn check(root: &Path, target: &Path) -> Result<(), String> {
     let status = cargo(root)
-        .args(["check", "--workspace", "--lib", "--target-dir"])
+        .args(["check", "--lib", "--target-dir"])
         .arg(target)
         .status()
         .map_err(|e| format!("cannot run cargo: {e}"))?;
@@ -145,28 +125,24 @@ pub fn check(root: &Path, target: &Path) -> Result<(), String> {
     }
 }
 
-/// The test executable that a JSON message of cargo reports, if it reports one.
-fn executable(message: &serde_json::Value) -> Option<Executable> {
-    let path = message["executable"].as_str()?;
-    let target = message["target"]["name"].as_str()?;
-    let kind = message["target"]["kind"][0].as_str()?;
-    let is_test = message["profile"]["test"] == true && kind != "bin" && target != "simulation";
-    if message["reason"] != "compiler-artifact" || !is_test {
+/// The test executable that a message of cargo reports, if it reports one.
+fn executable(message: Message) -> Option<Executable> {
+    let Message::CompilerArtifact(artifact) = message else {
         return None;
-    }
-    // "path+file:///…/raft/protocol#raft-protocol@0.1.0" or "path+file:///…/raft#0.1.0".
-    let id = message["package_id"].as_str()?;
-    let (place, name) = id.split_once('#')?;
-    let package = match name.split_once('@') {
-        Some((name, _)) => name,
-        None => place.rsplit('/').next()?,
     };
-    let manifest = Path::new(message["manifest_path"].as_str()?);
+    let path = artifact.executable.filter(|_| artifact.profile.test)?;
+    let directory = artifact.manifest_path.parent()?;
+    // Packages are nested, so the longest directory wins.
+    let packages = packages::all().filter(|p| directory.ends_with(packages::directory(p)));
     Some(Executable {
-        package: package.into(),
-        target: target.into(),
-        lib: kind == "lib",
+        package: packages
+            .max_by_key(|p| packages::directory(p).len())?
+            .into(),
+        program: match artifact.target.is_lib() {
+            true => LIB.into(),
+            false => artifact.target.name,
+        },
         path: path.into(),
-        directory: manifest.parent()?.into(),
+        directory: directory.into(),
     })
 }

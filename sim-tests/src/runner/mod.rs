@@ -8,27 +8,25 @@
 mod cargo;
 mod process;
 
-pub use cargo::{Build, Executable, build, check};
+pub use cargo::{Build, Executable, LIB, TESTS, build, check};
 pub use process::{KEEP_OUTPUT, Outcome, Run, Test, Verdict, list, run};
 
 use std::path::{Path, PathBuf};
 
+/// The test that runs one plan of the campaign.
+pub const CAMPAIGN: &str = "campaign::campaign";
+
 /// The command line that repeats a run.
-pub fn replay_line(
-    target: &str,
-    test: &str,
-    seed: u64,
-    environment: &[(String, String)],
-) -> String {
+pub fn replay_line(test: &str, seed: u64, environment: &[(String, String)]) -> String {
     // Files that a run writes do not influence it. Only the campaign reads a plan.
-    let reads = |name: &str| target == "campaign" && FILES.contains(&(name, true));
+    let reads = |name: &str| test.starts_with("campaign::") && FILES.contains(&(name, true));
     let variables = environment.iter().filter(|(name, _)| reads(name));
     let variables: String = variables
         .map(|(name, value)| format!("{name}={value} "))
         .collect();
     format!(
         "{variables}MADSIM_TEST_SEED={seed} cargo test -p sim-tests --test simulation -- --exact \
-         {target}::{test}"
+         {test}"
     )
 }
 

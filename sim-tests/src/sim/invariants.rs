@@ -52,9 +52,9 @@
 //! - I23: a member's number stands for one disk. [`super::ledger`] checks what that rests on: the
 //!   number is committed before a server is told it.
 //! - I24: members change one step at a time, by joint consensus. I25: what is not committed is sent
-//!   to voters only. Both are checked by [`super::ledger`] and by [`crate::explore::raft`].
+//!   to voters only. Both are checked by [`super::ledger`] and by `explore::raft`.
 //! - I26: every change of the members can finish. Checked by [`super::campaign::liveness`], by
-//!   [`crate::explore::raft`], and by the walks of `raft-protocol`.
+//!   `explore::raft`, and by the walks of `raft-protocol`.
 //! - I28: every configuration is balanced and moves no more shards than it must. Checked by the
 //!   campaign, over all configurations made ([`crate::configs`]).
 //! - I29: no member delays its group: it votes, asks again, commits and steps down when it should.

@@ -35,8 +35,8 @@ mod members;
 mod promises;
 mod voting;
 
-use super::log_model::LogModel;
 use super::trace::{self, field, leads};
+use crate::log_model::LogModel;
 use duties::Duties;
 use members::Members;
 use std::cell::RefCell;

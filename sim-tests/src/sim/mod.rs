@@ -10,7 +10,6 @@ pub mod faults;
 pub mod invariants;
 pub mod kv_cluster;
 pub mod ledger;
-mod log_model;
 mod members;
 pub mod nodes;
 pub mod ownership;

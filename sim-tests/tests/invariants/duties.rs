@@ -1,6 +1,6 @@
 //! Stories about requests for votes, and about members that delay their group.
 
-use crate::story::*;
+use crate::invariants::story::*;
 use sim_tests::sim::trace;
 use std::time::Duration;
 

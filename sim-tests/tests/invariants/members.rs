@@ -1,6 +1,6 @@
 //! Stories about changes of the members and of the leader.
 
-use crate::story::*;
+use crate::invariants::story::*;
 
 /// Voters, outgoing voters, learners.
 type Members = [&'static [u64]; 3];

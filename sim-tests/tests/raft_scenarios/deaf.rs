@@ -1,6 +1,6 @@
 //! Nodes that are cut off in one direction, mail by mail, while connections stay open.
 
-use crate::common::*;
+use crate::raft_scenarios::common::*;
 use sim_tests::sim::{RaftOptions, wire};
 use world::net::Kind;
 use world::net::inject::{Verdict, set_judge};

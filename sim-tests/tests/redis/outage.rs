@@ -1,6 +1,6 @@
 //! What clients hear while a group or the controllers do not answer, and how soon.
 
-use crate::{PORTS, groups};
+use crate::redis::{PORTS, groups};
 use bytes::Bytes;
 use kv_redis::Reply;
 use sim_tests::sim::redis::{Connection, Failure, command, redis_address};

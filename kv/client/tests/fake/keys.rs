@@ -1,7 +1,7 @@
 //! Keys are listed page by page, over all shards and groups.
 
-use crate::servers::{State, World, start};
-use crate::{LONG, MS};
+use crate::fake::servers::{State, World, start};
+use crate::fake::{LONG, MS};
 use bytes::Bytes;
 use kv_client::api::Response;
 use kv_client::{Keys, ReadError, slot};

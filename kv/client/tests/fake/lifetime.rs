@@ -1,7 +1,7 @@
 //! Times to live, versions and counters.
 
-use crate::servers::{Twist, start};
-use crate::{LONG, MS};
+use crate::fake::servers::{Twist, start};
+use crate::fake::{LONG, MS};
 use bytes::Bytes;
 use kv_client::api::Response;
 use kv_client::{PutOptions, TimeToLive, WriteError};
@@ -9,7 +9,7 @@ use std::time::Duration;
 use world::testing::block_on_test;
 
 /// Moves the time of group 1 on.
-fn pass(world: &crate::servers::World, time: Duration) {
+fn pass(world: &crate::fake::servers::World, time: Duration) {
     world.group(1).rows.now_ms += time.as_millis() as u64;
 }
 

@@ -19,7 +19,7 @@ pub mod newest;
 mod observed;
 mod orders;
 mod redis;
-mod rows;
+pub mod rows;
 mod synced;
 mod traffic;
 pub mod view;

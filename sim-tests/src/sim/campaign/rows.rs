@@ -29,7 +29,7 @@ const AT_ONCE: usize = 256;
 
 /// Checks rows that belong to others. Rows are met in key order.
 #[derive(Default)]
-struct Belonging {
+pub struct Belonging {
     /// Prefix of each complete copy -> its shard. An arriving copy may still lack rows.
     whole: BTreeMap<[u8; COPY_LEN], ShardId>,
     /// Those of these prefixes that have the present keys.
@@ -48,7 +48,7 @@ struct Belonging {
 
 impl Belonging {
     /// Takes in a row of a kv group. The error says what is wrong with it.
-    fn row(&mut self, key: &[u8], value: &bytes::Bytes) -> Result<(), String> {
+    pub fn row(&mut self, key: &[u8], value: &bytes::Bytes) -> Result<(), String> {
         if let Some(number) = shard_of(key).filter(|n| key == shard(*n)) {
             let row = ShardRow::from_row(value).map_err(|e| e.to_string())?;
             if row.state != ShardState::Arriving {
@@ -111,7 +111,8 @@ impl Belonging {
         Ok(())
     }
 
-    fn end(self) -> Result<(), String> {
+    /// After the last row. The error says what is missing.
+    pub fn end(self) -> Result<(), String> {
         if let Some(row) = self.deadlines.first() {
             return Err(format!("a deadline that no key has: {row:02x?}"));
         }
@@ -206,42 +207,5 @@ pub(super) async fn are_those_of_their_stamps(machines: &Machines) {
             Ok(None) => panic!("I7: {name}: its state is lost, but nothing damaged its disk"),
             Err(error) => panic!("I7: {name}: its state cannot be read: {error}"),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use bytes::Bytes;
-    use kv::machine::keys;
-    use kv::machine::value::Stored;
-
-    /// Judges a shard with one key, and with these deadlines for that key in its index.
-    fn judge(deadline: Option<u64>, index: &[u64]) -> Result<(), String> {
-        let mut belonging = Belonging::default();
-        belonging.row(&shard(0), &ShardRow::serving(1).to_row().into())?;
-        let mut size = Counters::empty(3);
-        size.add(1, deadline.is_some());
-        belonging.row(&counters(0), &size.to_row().into())?;
-        let key = keys::data(0, 1, b"k");
-        for at in index {
-            belonging.row(&keys::deadline(0, 1, *at, &key), &Bytes::new())?;
-        }
-        let head = Head {
-            change: 1,
-            deadline,
-            unix_ms: None,
-            value: Stored::Whole(Bytes::new()),
-        };
-        belonging.row(&key, &head.to_row())?;
-        belonging.end()
-    }
-
-    #[test]
-    fn the_index_has_the_deadlines_of_the_keys_and_no_others() {
-        assert_eq!(judge(None, &[]), Ok(()));
-        assert_eq!(judge(Some(7), &[7]), Ok(()));
-        assert!(judge(Some(7), &[]).is_err_and(|why| why.contains("not in the index")));
-        assert!(judge(Some(7), &[5, 7]).is_err_and(|why| why.contains("no key has")));
     }
 }

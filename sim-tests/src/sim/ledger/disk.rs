@@ -1,7 +1,7 @@
 //! Writes, their syncs, and what a restart finds on disk.
 
 use super::{Excuse, Group, Node, REPLACED, STRICT, SUMS, TOUCHED, Write};
-use crate::sim::log_model::LogModel;
+use crate::log_model::LogModel;
 use crate::sim::trace::field;
 use std::collections::BTreeSet;
 use world::observe::Event;

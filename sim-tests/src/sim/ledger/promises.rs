@@ -1,7 +1,7 @@
 //! What members promise each other: votes, acknowledgements, and the terms they speak of.
 
 use super::{Group, TOUCHED};
-use crate::sim::log_model::LogModel;
+use crate::log_model::LogModel;
 
 impl Group {
     /// I6: no member speaks of a term that it has left. Its log may have changed since.

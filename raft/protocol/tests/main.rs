@@ -1,0 +1,16 @@
+//! The tests of the consensus core.
+
+mod bootstrap;
+mod durability;
+mod flow;
+mod malformed;
+mod membership;
+mod paper;
+mod purity;
+mod reads;
+mod snapshots;
+mod support;
+mod transcripts;
+mod transfer;
+mod walk;
+mod wire;

@@ -1,0 +1,4 @@
+//! The searches that `cargo test` has time for.
+
+mod raft;
+mod shards;

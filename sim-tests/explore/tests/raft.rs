@@ -1,0 +1,188 @@
+//! Every state of the consensus core within small bounds, in about a dozen seconds. For deeper
+//! bounds: `cargo explore raft --help`.
+
+use explore::raft::{Bound, Raft};
+use explore::search::{Limits, Model, Report, Spent, breadth_first};
+use world::clock::Duration;
+
+/// Visits the nearest states within `bound`. None violates an invariant.
+fn nearest_states(bound: Bound, states: usize) -> Report {
+    let limits = Limits {
+        time: Duration::MAX,
+        states,
+    };
+    let report = breadth_first(&mut Raft::new(bound), limits, |_| {});
+    println!("{bound:?}\n  {report}");
+    if let Some((way, what)) = &report.broken {
+        panic!("{what}\n{bound:?}\n{}", Raft::transcript(bound, way));
+    }
+    report
+}
+
+/// Visits every state within `bound`. None violates an invariant, and there are at least
+/// `at_least`.
+fn every_state(bound: Bound, at_least: usize) {
+    let report = nearest_states(bound, 20_000_000);
+    assert!(report.exhausted, "not every state was visited: {report}");
+    assert!(
+        report.states >= at_least,
+        "too few states were visited: {report}"
+    );
+}
+
+#[test]
+fn elections_with_a_crash_and_a_slow_disk() {
+    let bound = Bound {
+        terms: 2,
+        crashes: 1,
+        lags: 1,
+        ..Bound::default()
+    };
+    every_state(bound, 300_000);
+}
+
+#[test]
+fn three_terms() {
+    let bound = Bound {
+        terms: 3,
+        ..Bound::default()
+    };
+    every_state(bound, 1_000_000);
+}
+
+#[test]
+fn pre_votes_and_two_leaders() {
+    let bound = Bound {
+        terms: 2,
+        pre_votes: true,
+        ..Bound::default()
+    };
+    every_state(bound, 400_000);
+}
+
+#[test]
+fn a_command_and_two_leaders() {
+    let bound = Bound {
+        terms: 2,
+        entries: 1,
+        ..Bound::default()
+    };
+    every_state(bound, 200_000);
+}
+
+#[test]
+fn a_read_and_two_leaders() {
+    let bound = Bound {
+        terms: 2,
+        reads: 1,
+        ..Bound::default()
+    };
+    every_state(bound, 500_000);
+}
+
+#[test]
+fn a_leader_hands_over() {
+    let bound = Bound {
+        terms: 2,
+        transfers: 1,
+        lags: 1,
+        ..Bound::default()
+    };
+    every_state(bound, 150_000);
+}
+
+#[test]
+fn members_change_under_one_leader() {
+    let bound = Bound {
+        changes: 1,
+        finish: 50,
+        crashes: 1,
+        lags: 1,
+        ..Bound::default()
+    };
+    every_state(bound, 400_000);
+}
+
+/// All states would take minutes: see the package's README. The bugs that
+/// [`sim_tests::mutants`] puts back are among the nearest.
+#[test]
+fn members_change_between_two_leaders() {
+    let bound = Bound {
+        terms: 2,
+        changes: 1,
+        finish: 50,
+        crashes: 1,
+        whole_appends: true,
+        ..Bound::default()
+    };
+    let report = nearest_states(bound, 400_000);
+    assert!(report.states >= 400_000, "too few states: {report}");
+}
+
+/// A model to test the search itself: positions on a line on which 6 is missing. One jump over a
+/// position is allowed, there or elsewhere.
+struct Line {
+    wanted: u8,
+}
+
+#[derive(Clone)]
+struct LogPosition(u8, Spent);
+
+impl std::hash::Hash for LogPosition {
+    fn hash<H: std::hash::Hasher>(&self, hasher: &mut H) {
+        self.0.hash(hasher);
+    }
+}
+
+impl Model for Line {
+    type State = LogPosition;
+
+    fn start(&mut self) -> LogPosition {
+        LogPosition(0, [0; 8])
+    }
+
+    fn spent(&self, state: &LogPosition) -> Spent {
+        state.1
+    }
+
+    fn next(
+        &mut self,
+        &LogPosition(at, spent): &LogPosition,
+        into: &mut Vec<Result<LogPosition, String>>,
+    ) {
+        let jump = spent[0] == 0;
+        let steps = [(true, 1, 0), (jump, 2, 1)];
+        for (possible, far, cost) in steps {
+            let next = LogPosition(at + far, [spent[0] + cost, 0, 0, 0, 0, 0, 0, 0]);
+            if possible && next.0 != 6 && next.0 <= 9 {
+                into.push(if next.0 == self.wanted {
+                    Err("found".to_owned())
+                } else {
+                    Ok(next)
+                });
+            }
+        }
+    }
+}
+
+const ALL: Limits = Limits {
+    time: Duration::MAX,
+    states: 1000,
+};
+
+#[test]
+fn a_state_that_was_met_is_met_again_when_less_was_spent_on_it() {
+    // The search first reaches 5 by a path that has used the jump.
+    let report = breadth_first(&mut Line { wanted: 9 }, ALL, |_| {});
+    let (way, _) = report.broken.expect("the jump leads over the gap");
+    assert_eq!(way, [0; 8]);
+}
+
+#[test]
+fn a_search_that_finds_nothing_says_whether_it_saw_everything() {
+    let report = breadth_first(&mut Line { wanted: 99 }, ALL, |_| {});
+    assert!(report.exhausted && report.broken.is_none(), "{report}");
+    let few = Limits { states: 3, ..ALL };
+    let report = breadth_first(&mut Line { wanted: 99 }, few, |_| {});
+    assert!(!report.exhausted, "{report}");
+}

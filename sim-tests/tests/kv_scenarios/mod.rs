@@ -1,0 +1,11 @@
+//! Scenarios of whole clusters: controllers, groups and clients. Those of one Raft group are in
+//! `raft_scenarios`.
+
+mod challenges;
+mod controllers;
+mod disks;
+mod many_groups;
+mod members;
+mod moves;
+mod one_group;
+mod power;

@@ -1,0 +1,140 @@
+//! The tests that run against a mutant, and their order.
+
+use super::tree::Target;
+use crate::mutants::Mutant;
+use sim_tests::packages;
+use sim_tests::runner::{CAMPAIGN, LIB, TESTS};
+
+/// Seeds under which a named scenario runs before the next stage.
+const NAMED_SEEDS: u64 = 3;
+/// Fraction of the CPU limit after which scenarios give way to the campaign.
+const SCENARIOS_SHARE: f64 = 0.5;
+/// The module of tests that read the sources, and so fail on any copy with a switch.
+const OF_SOURCES: &str = "purity::";
+
+/// Tests that are built and run together.
+#[derive(Clone, Debug)]
+pub(super) struct Stage {
+    /// Name of the stage in the output.
+    pub(super) name: &'static str,
+    /// The programs that may have its tests. A test is taken from the first that has it.
+    pub(super) targets: Vec<Target>,
+    /// Prefixes of the names of the tests that run; empty: all.
+    pub(super) tests: Vec<&'static str>,
+    /// All tests run under the first seed, then all under the second, and so on.
+    pub(super) seeds: std::ops::RangeInclusive<u64>,
+    /// Fraction of the mutant's CPU limit after which this stage is skipped or left.
+    pub(super) share: f64,
+}
+
+impl Stage {
+    fn new(name: &'static str, targets: Vec<Target>, tests: &[&'static str]) -> Stage {
+        Stage {
+            name,
+            targets,
+            tests: tests.to_vec(),
+            seeds: 1..=1,
+            share: SCENARIOS_SHARE,
+        }
+    }
+
+    /// Whether the test of this name belongs to the stage.
+    pub(super) fn has(&self, test: &str) -> bool {
+        match self.tests.is_empty() {
+            true => !test.starts_with(OF_SOURCES),
+            false => self.tests.iter().any(|prefix| test.starts_with(prefix)),
+        }
+    }
+}
+
+fn real(package: &'static str, program: &'static str) -> Target {
+    Target {
+        package,
+        program,
+        simulated: false,
+    }
+}
+
+/// The integration tests of a package: in the simulation, where a seed repeats them, and outside.
+fn integration(package: &'static str) -> Vec<Target> {
+    let real = real(package, TESTS);
+    let simulated = Target {
+        simulated: true,
+        ..real
+    };
+    match package {
+        "sim-tests" => vec![simulated],
+        _ if packages::SIMULATED.contains(&package) => vec![simulated, real],
+        _ => vec![real],
+    }
+}
+
+/// One stage for each test that a mutant names.
+pub(super) fn named(mutant: &Mutant) -> Vec<Stage> {
+    let names = mutant.tests.iter().filter_map(|test| test.split_once('/'));
+    let stage = |(package, name): (&'static str, &'static str)| match name.strip_prefix("lib::") {
+        Some(name) => Stage::new("named", vec![real(package, LIB)], &[name]),
+        None => Stage {
+            seeds: 1..=if package == "sim-tests" {
+                NAMED_SEEDS
+            } else {
+                1
+            },
+            ..Stage::new("named", integration(package), &[name])
+        },
+    };
+    names.map(stage).collect()
+}
+
+/// The packages that a mutant changes, dependencies first.
+fn packages(mutant: &Mutant) -> Vec<&'static str> {
+    let changed = |package: &&str| {
+        let mut edits = mutant.edits.iter();
+        edits.any(|edit| edit.package_and_item().0 == *package)
+    };
+    packages::all().filter(changed).collect()
+}
+
+/// Unit tests, models and exhaustive searches of the packages that a mutant changes.
+pub(super) fn models(mutant: &Mutant) -> Vec<Stage> {
+    let all = |package| {
+        let targets = [integration(package), vec![real(package, LIB)]];
+        Stage::new("models", targets.concat(), &[])
+    };
+    let search = |prefix| Stage::new("models", integration("explore"), &[prefix]);
+    let stages = |package| match package {
+        "raft-protocol" => vec![all(package), search("raft::")],
+        // These have no tests of their own that would notice a bug.
+        "ctrler-client" => vec![all("ctrler")],
+        "kv" | "kv-redis" => vec![all("kv"), search("shards::")],
+        // `raft` runs on `world`.
+        "world" => vec![all(package), all("raft")],
+        _ => vec![all(package)],
+    };
+    packages(mutant).into_iter().flat_map(stages).collect()
+}
+
+/// Scenarios of whole systems, those nearest to the change first; then the campaign.
+pub(super) fn simulation(mutant: &Mutant) -> Vec<Stage> {
+    let near: &[&str] = match packages(mutant)[..] {
+        ["raft-protocol" | "raft" | "world", ..] => &["raft_scenarios::", "kv_scenarios::"],
+        _ => &["kv_scenarios::"],
+    };
+    let scenarios = |tests| Stage::new("scenarios", integration("sim-tests"), tests);
+    let mut stages: Vec<Stage> = near.chunks(1).map(scenarios).collect();
+    stages.push(Stage {
+        seeds: 2..=u64::MAX,
+        ..scenarios(near)
+    });
+    stages.push(campaign(u64::MAX));
+    stages
+}
+
+/// The campaign under the seeds from 1 to `seeds`.
+pub(super) fn campaign(seeds: u64) -> Stage {
+    Stage {
+        seeds: 1..=seeds,
+        share: 1.0,
+        ..Stage::new(CAMPAIGN, integration("sim-tests"), &[CAMPAIGN])
+    }
+}

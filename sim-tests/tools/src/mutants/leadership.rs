@@ -1,0 +1,89 @@
+//! Transfers of leadership (thesis §3.10).
+
+use super::mutant::{Mutant, edit};
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        id: "M19",
+        star: true,
+        what: "a leader appends commands while it hands over",
+        seen: "hashicorp/raft #581; redpanda #2606: the target loses the election",
+        edits: &[edit(
+            "raft-protocol::propose",
+            "if let Some(target) = self.transfer_target() {",
+            "if let Some(target) = self.transfer_target().filter(|_| false) {",
+        )],
+        tests: &[
+            "raft-protocol/transfer::a_leader",
+            "raft-protocol/walk::random",
+        ],
+    },
+    Mutant {
+        id: "M21",
+        star: false,
+        what: "the target is told to take over before it has the whole log",
+        seen: "thesis §3.10: the target loses the election",
+        edits: &[edit(
+            "raft-protocol::urge_target",
+            "p.matched == last",
+            "p.matched <= last",
+        )],
+        tests: &["raft-protocol/transfer::the_target"],
+    },
+    Mutant {
+        id: "M22",
+        star: false,
+        what: "members refuse their vote to the target because its leader is live",
+        seen: "thesis §4.2.3: the leader itself has asked for this election",
+        edits: &[edit(
+            "raft-protocol::on_vote",
+            "if self.leader_is_live() && !transfer {",
+            "if self.leader_is_live() && (!transfer || term > 0) {",
+        )],
+        tests: &["raft-protocol/transfer::all_members"],
+    },
+    Mutant {
+        id: "M23",
+        star: false,
+        what: "the outcome of commands under way is unknown after a transfer",
+        seen: "a planned stop is not felt",
+        edits: &[edit(
+            "raft::deposed",
+            "if let Some(target) = self.step_aside.target.take() {",
+            "if let Some(target) = self.step_aside.target.take().filter(|_| false) {",
+        )],
+        tests: &["sim-tests/raft_scenarios::stops"],
+    },
+    Mutant {
+        id: "M24",
+        star: false,
+        what: "a leader never gives up a target that does not answer",
+        seen: "openraft #2088: no command is accepted until the target returns",
+        edits: &[edit(
+            "raft-protocol::transfer_tick",
+            "if transfer.ticks_left == 0 {",
+            "if transfer.ticks_left == u32::MAX {",
+        )],
+        tests: &["raft-protocol/transfer::a_target"],
+    },
+    Mutant {
+        id: "M25",
+        star: false,
+        what: "a leader whose disk is short leads on",
+        seen: "it soon refuses writes that another leader would accept",
+        edits: &[edit(
+            "raft::give_way",
+            "if leads && self.shared.space.is_short() && may {",
+            "if leads && self.shared.space.is_short() && !may {",
+        )],
+        tests: &["sim-tests/raft_scenarios::stops"],
+    },
+    Mutant {
+        id: "M35",
+        star: false,
+        what: "a leader that can apply nothing leads on",
+        seen: "its state file hangs, and the group accepts no write",
+        edits: &[edit("raft::step_aside_tick", "self.watch_apply();", "")],
+        tests: &["sim-tests/raft_scenarios::stops::a_leader_whose_state"],
+    },
+];

@@ -1,0 +1,90 @@
+//! Known bugs ("mutants"). Each is a small textual replacement that puts the bug back into the
+//! tree.
+//!
+//! `cargo matrix` puts them back one at a time, in a copy of the tree, and requires that a test
+//! notices each. `tests/mutants_apply.rs` checks that the replacements still apply.
+//!
+//! The first letter of an id is the family:
+//! - Bugs that real systems or many student implementations had, with a reference: E elections,
+//!   R replication, Q reads, L log, S snapshots, C sessions, H shards, B controllers.
+//! - W: bugs of earlier implementations.
+//! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
+//!   leadership) and X: bugs that this code base had, and shortcuts that would lose data or
+//!   availability in this design. Instead of a reference they name the consequence or the broken
+//!   rule.
+
+mod controller;
+mod election;
+mod fed;
+mod found;
+mod keys;
+mod known_bugs;
+mod leadership;
+mod log;
+mod membership;
+mod mutant;
+mod net;
+mod own;
+mod own_kv;
+mod reads;
+mod redis;
+mod replication;
+mod sessions;
+mod shards;
+mod sources;
+mod state;
+mod values;
+
+pub use mutant::{Edit, Mutant, edit};
+pub use sources::{Located, Source, Sources};
+
+/// Bugs that the campaign cannot notice, grouped by the reason. Other tests cover them: with real
+/// sockets, with golden bytes, or by counting.
+pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
+    (
+        "the campaign has no hostile clients on the native port",
+        &[
+            "N01", "N02", "N03", "N04", "N05", "N06", "N07", "N08", "N09", "N10", "N11", "N12",
+        ],
+    ),
+    (
+        "all servers run the same build and belong to the same cluster",
+        &["X28", "X56", "X60", "V06"],
+    ),
+    (
+        "the campaign never continues a group without its majority, which may lose writes",
+        &["M20", "M27", "M28", "M31", "M32", "M34"],
+    ),
+    ("the campaign's clients never flush", &["K34"]),
+    (
+        "the bug costs only time or memory",
+        &["S07", "V04", "X55", "X95", "X97", "X117", "N13"],
+    ),
+];
+
+const FAMILIES: &[&[Mutant]] = &[
+    election::MUTANTS,
+    replication::MUTANTS,
+    reads::MUTANTS,
+    log::MUTANTS,
+    fed::MUTANTS,
+    net::MUTANTS,
+    state::MUTANTS,
+    sessions::MUTANTS,
+    shards::MUTANTS,
+    controller::MUTANTS,
+    known_bugs::MUTANTS,
+    own::MUTANTS,
+    found::MUTANTS,
+    own_kv::MUTANTS,
+    values::MUTANTS,
+    redis::MUTANTS,
+    keys::MUTANTS,
+    leadership::MUTANTS,
+    membership::MUTANTS,
+];
+
+/// All known bugs, in the order of the table.
+pub fn all() -> impl Iterator<Item = &'static Mutant> {
+    FAMILIES.iter().flat_map(|family| family.iter())
+}

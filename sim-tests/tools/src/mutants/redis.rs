@@ -1,0 +1,301 @@
+//! Bugs of the Redis ports, and of the deadlines and versions behind them.
+
+use super::mutant::{Mutant, edit};
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        id: "K01",
+        star: false,
+        what: "an expired key stays visible until its rows are deleted",
+        seen: "a key is gone at one log position, for readers and writers",
+        edits: &[edit(
+            "kv::lives",
+            "        self.expires().is_none_or(|at| at.remaining(now) > 0)",
+            "        self.expires().is_none_or(|at| at.remaining(now) > 0 || now.log_ms > 0)",
+        )],
+        tests: &["kv/machine::redis::a_key_is_gone"],
+    },
+    Mutant {
+        id: "K02",
+        star: false,
+        what: "a key loses its deadline when its shard moves",
+        seen: "a lock whose owner died is never free again",
+        edits: &[edit(
+            "kv::outgoing",
+            "    head.deadline = Some(deadline.remaining(now));",
+            "    head.deadline = Some(deadline.remaining(now)).filter(|_| now.log_ms == 0);
+    head.unix_ms = head.deadline.and(head.unix_ms);",
+        )],
+        tests: &["kv/shards::chunks::a_key_keeps_the_time"],
+    },
+    Mutant {
+        id: "K03",
+        star: false,
+        what: "a move transfers a key's deadline instead of the time that it has left",
+        seen: "the log times of two groups have nothing in common",
+        edits: &[edit(
+            "kv::install",
+            "                head.deadline = Some(now_ms.saturating_add(left));",
+            "                head.deadline = Some(left.max(now_ms.min(1)));",
+        )],
+        tests: &[
+            "kv/shards::chunks::a_key_keeps_the_time",
+            "sim-tests/redis::deadlines::a_key_with_a_deadline",
+        ],
+    },
+    Mutant {
+        id: "K04",
+        star: false,
+        what: "a key that is set again keeps the row of its old deadline",
+        seen: "the new value is deleted when the old one would have expired",
+        edits: &[edit(
+            "kv::store_deadline",
+            "        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {",
+            "        let before = before.filter(|_| now.is_none() && data.is_empty());
+        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {",
+        )],
+        tests: &[
+            "kv/machine::redis::commands_do",
+            "kv/machine::redis::a_key_is_gone",
+        ],
+    },
+    Mutant {
+        id: "K05",
+        star: false,
+        what: "a key that expired is still counted among the keys of its shard",
+        seen: "DBSIZE and the sizes in `kvctl status` grow without end",
+        edits: &[edit(
+            "kv::delete",
+            "    counters.remove((key.len() + head.value.len()) as u64, true);",
+            "    counters.remove((key.len() + head.value.len()) as u64, true);
+    counters.keys += u64::from(head.value.pieces() == 0);",
+        )],
+        tests: &["kv/machine::redis::a_key_is_gone"],
+    },
+    Mutant {
+        id: "K06",
+        star: false,
+        what: "the log time of an idle group stands still while its keys have deadlines",
+        seen: "after a change of leader they live longer by the whole silence",
+        edits: &[edit(
+            "kv::step",
+            "    if until_due.is_zero() || idle >= tick {",
+            "    let idle = idle.min(tick / 2);
+    if until_due.is_zero() || idle >= tick {",
+        )],
+        tests: &["sim-tests/redis::deadlines::an_idle_group"],
+    },
+    Mutant {
+        id: "K07",
+        star: false,
+        what: "a transaction sees only whether a watched key exists, not whether it has changed",
+        seen: "WATCH compares versions",
+        edits: &[edit(
+            "kv::is_unchanged",
+            "            _ => Ok(found == version),",
+            "            _ => Ok(found.is_some() == version.is_some()),",
+        )],
+        tests: &[
+            "kv/machine::redis::a_write_that_expects",
+            "sim-tests/redis::a_watched_key",
+        ],
+    },
+    Mutant {
+        id: "K08",
+        star: false,
+        what: "a command whose outcome is unknown is answered with a word that means \"try again\"",
+        seen: "clients send the command a second time",
+        edits: &[edit(
+            "kv::unknown",
+            "UNKNOWN the command may or may not have taken effect: {reason}",
+            "TRYAGAIN {reason}",
+        )],
+        tests: &["sim-tests/redis::a_word_that_means"],
+    },
+    Mutant {
+        id: "K09",
+        star: false,
+        what: "the replies of a pipeline come in another order than its commands",
+        seen: "a client takes the reply to one command for that to another",
+        edits: &[edit(
+            "kv::push",
+            "        self.session.started();
+        self.pending.push_back(command);",
+            "        self.session.started();
+        self.pending.push_front(command);",
+        )],
+        tests: &["sim-tests/redis::a_pipeline_keeps"],
+    },
+    Mutant {
+        id: "K10",
+        star: false,
+        what: "a read in a pipeline does not wait for the writes before it",
+        seen: "each command of a pipeline sees the effects of those before it",
+        edits: &[edit(
+            "kv::goes_with",
+            "        self == Phase::Any || (self == next && self != Phase::Alone)",
+            "        self == Phase::Any || (next != Phase::Alone && self != Phase::Alone)",
+        )],
+        tests: &["sim-tests/redis::a_pipeline_keeps"],
+    },
+    Mutant {
+        id: "K11",
+        star: false,
+        what: "a refused command of a pipeline is proposed again after those behind it",
+        seen: "the commands of a pipeline take effect in their order",
+        edits: &[edit(
+            "kv::hold",
+            "        if self.under_way.load(Ordering::Relaxed) > 1 {",
+            "        if self.under_way.load(Ordering::Relaxed) > 1_000_000 {",
+        )],
+        tests: &["sim-tests/redis::a_pipeline_keeps"],
+    },
+    Mutant {
+        id: "K12",
+        star: false,
+        what: "the first pipeline of a server takes effect in any order: its commands wait for a \
+               configuration, and are woken at random",
+        seen: "the simulation, when it got its first Redis client",
+        edits: &[edit(
+            "kv::write",
+            "            let _turn = flow.turn.lock().await;",
+            "            let _turn = flow.turn.try_lock();",
+        )],
+        tests: &["sim-tests/redis::a_pipeline_keeps"],
+    },
+    Mutant {
+        id: "K13",
+        star: false,
+        what: "the proxy port repeats a write that takes long under a new number",
+        seen: "a write through the proxy port takes effect once",
+        edits: &[edit(
+            "kv::write",
+            "async move { client.batch(ops).await };",
+            "async move {
+                let first = client.batch(ops.clone());
+                match world::clock::timeout(Duration::from_millis(300), first).await {
+                    Ok(written) => written,
+                    Err(_) => client.batch(ops).await,
+                }
+            };",
+        )],
+        tests: &["sim-tests/redis::an_addition"],
+    },
+    Mutant {
+        id: "K14",
+        star: false,
+        what: "a command on keys of different slots is accepted when one shard has them all",
+        seen: "it works until the cluster has more shards",
+        edits: &[edit(
+            "kv::one_slot",
+            "        if *found.get_or_insert(slot) != slot {",
+            "        if *found.get_or_insert(slot) >> 10 != slot >> 10 {",
+        )],
+        tests: &["sim-tests/redis::keys_of_two_slots"],
+    },
+    Mutant {
+        id: "K15",
+        star: false,
+        what: "a scan leaves a shard after the first step",
+        seen: "a scan finds every key that is there from its beginning to its end",
+        edits: &[edit(
+            "kv::step",
+            "                    Some(behind) => (from, width) = (behind, width.div_ceil(4)),",
+            "                    Some(_) if rest.len() > 1 => rest = &rest[1..],
+                    Some(behind) => (from, width) = (behind, width.div_ceil(4)),",
+        )],
+        tests: &["sim-tests/redis::a_scan"],
+    },
+    Mutant {
+        id: "K16",
+        star: false,
+        what: "a scan skips the keys that it has no room for in a step",
+        seen: "a scan finds every key that is there from its beginning to its end",
+        edits: &[edit(
+            "kv::scan",
+            "        let count = (count as usize).clamp(1, SCAN_KEYS);
+        let mut found = rows.range(&start, &end, count, SCAN_BYTES)?;",
+            "        let count = (count as usize).clamp(1, SCAN_KEYS);
+        let mut found = rows.range(&start, &end, count + 1, SCAN_BYTES)?;
+        found.swap_remove(0);",
+        )],
+        tests: &["kv/machine::redis::a_scan_finds"],
+    },
+    Mutant {
+        id: "K17",
+        star: false,
+        what: "a group accepts commands of the cluster port for a shard that it is handing off",
+        seen: "writes after the freeze are lost",
+        edits: &[edit(
+            "kv::execute",
+            "        if let Some(refusal) = self.refusal(shard) {
+            return Ok(refusal);
+        }
+        if let Err(reason) = self.check(shard, ops) {
+            return Ok(Response::Invalid(reason));",
+            "        if let Some(refusal) = self.refusal(shard)
+            && !self.shards.contains_key(&shard)
+        {
+            return Ok(refusal);
+        }
+        if let Err(reason) = self.check(shard, ops) {
+            return Ok(Response::Invalid(reason));",
+        )],
+        tests: &[
+            "sim-tests/redis::deadlines::a_lock_is",
+            "sim-tests/campaign::campaign",
+        ],
+    },
+    Mutant {
+        id: "K18",
+        star: false,
+        what: "a transaction takes effect although a watched key has changed",
+        seen: "EXEC is all or nothing",
+        edits: &[edit(
+            "kv::exec",
+            "            .map(|(key, version)| Op::Expect { key, version })",
+            "            .map(|(key, version)| Op::Expect { key, version })
+            .skip(1)",
+        )],
+        tests: &["sim-tests/redis::a_watched_key"],
+    },
+    Mutant {
+        id: "K19",
+        star: false,
+        what: "the Redis ports look for groups where they were when they joined",
+        seen: "a group whose members have moved has no leader for Redis clients",
+        edits: &[edit(
+            "kv::servers",
+            "self.records.get(id).map_or(joined, |record| &record.group)",
+            "joined",
+        )],
+        tests: &[
+            "sim-tests/redis::a_leader_is_named_when",
+            "sim-tests/campaign::campaign",
+        ],
+    },
+    Mutant {
+        id: "K20",
+        star: false,
+        what: "a shard that had no deadlines is never searched for one again",
+        seen: "the rows of expired keys stay",
+        edits: &[edit(
+            "kv::run",
+            "*here.may_expire.get_mut() |= expires;",
+            "",
+        )],
+        tests: &["kv/machine::redis::the_next_deadline"],
+    },
+    Mutant {
+        id: "K21",
+        star: false,
+        what: "a connection reads no requests while its replies wait",
+        seen: "a client that sends a whole pipeline before it reads is stuck",
+        edits: &[edit(
+            "kv::read",
+            "self.may_read_ahead() && self.is_stalled()",
+            "self.may_read_ahead() && self.is_stalled() && self.outbox.is_empty()",
+        )],
+        tests: &["sim-tests/redis::connections::a_pipeline_that_is_sent_whole"],
+    },
+];

@@ -1,0 +1,198 @@
+//! Bugs of moving shards.
+
+use super::mutant::{Mutant, edit};
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        id: "H01",
+        star: true,
+        what: "sessions do not move with the shard",
+        seen: "6.824 lab 4",
+        edits: &[edit(
+            "kv::export",
+            "        let key = row.slice(keys::COPY_LEN..);\n",
+            "        let key = row.slice(keys::COPY_LEN..);
+        if key.first() == Some(&SESSIONS) {
+            continue;
+        }\n",
+        )],
+        tests: &["kv/shards::"],
+    },
+    Mutant {
+        id: "H02",
+        star: false,
+        what: "ownership is checked when the leader receives the request, not at a log position",
+        seen: "dgraph #4496",
+        edits: &[
+            edit(
+                "kv::write",
+                "        if let Some(refusal) = self.refusal(shard) {
+            return Ok(reply(&refusal));
+        }",
+                "        if let Some(refusal) = self.refusal(shard)
+            && !self.shards.contains_key(&shard)
+        {
+            return Ok(reply(&refusal));
+        }",
+            ),
+            edit(
+                "kv::serve",
+                "            Request::Write { shard, seq, ops } => match check_write(&ops) {
+                Ok(()) => {",
+                "            Request::Write { shard, seq, ops } => match check_write(&ops) {
+                Ok(()) => {
+                    use kv_client::api::ShardState::{Leaving, Serving};
+                    let page = self.page().await.unwrap_or_default();
+                    let refused = page.shards.iter().find(|s| {
+                        let served = s.state == Serving || s.state == Leaving && !s.frozen;
+                        s.shard == shard && !served
+                    });
+                    if let Some(status) = refused {
+                        let (config, owner) = (page.config, status.peer);
+                        return encode(&Response::WrongGroup { config, owner });
+                    }",
+            ),
+        ],
+        tests: &["kv/shards::rules::a_frozen_shard"],
+    },
+    Mutant {
+        id: "H03",
+        star: false,
+        what: "the new owner serves a shard before it is installed",
+        seen: "dgraph #4575",
+        edits: &[edit(
+            "kv::accepts",
+            "            ShardState::Absent | ShardState::Arriving | ShardState::Held => false,",
+            "            ShardState::Arriving => true,
+            ShardState::Absent | ShardState::Held => false,",
+        )],
+        tests: &["kv/shards::"],
+    },
+    Mutant {
+        id: "H04",
+        star: true,
+        what: "the old owner deletes a shard after sending it, before the new owner has committed \
+               it",
+        seen: "garnet #1912",
+        edits: &[edit(
+            "kv::answer",
+            "        let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);",
+            "        let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);
+        if let (MoveReply::Rows(chunk), MoveRequest::Pull { shard, .. }) = (&answer, &ask.request)
+            && chunk.next.is_none()
+        {
+            let (shard, num) = (*shard, ask.num);
+            let _ = self.propose(Command::Release { shard, num }).await;
+        }",
+        )],
+        tests: &[
+            "sim-tests/kv_scenarios::moves::rows_that_are_lost",
+            "sim-tests/kv_scenarios::many_groups::unreliable_1",
+        ],
+    },
+    Mutant {
+        id: "H07",
+        star: false,
+        what: "a deletion does not name its configuration",
+        seen: "TiKV #11457",
+        edits: &[
+            edit(
+                "kv::release",
+                "        let Some(here) = self.fenced(shard, num, ShardState::Leaving) else {
+            world::mark!(\"move: a late release\");",
+                "        let _ = num;
+        let Some(here) = self.fenced(shard, self.meta.config, ShardState::Leaving) else {",
+            ),
+            edit(
+                "kv::answer",
+                "shards.retain(|shard| self.leaving_to(*shard, num, to).is_some());",
+                "let _ = num;
+                shards.retain(|s| self.leaving_to(*s, self.meta.config, to).is_some());",
+            ),
+        ],
+        tests: &[
+            "kv/shards::late::",
+            "sim-tests/kv_scenarios::moves::a_notice_of_an_earlier",
+        ],
+    },
+    Mutant {
+        id: "H08",
+        star: false,
+        what: "a group skips a configuration",
+        seen: "6.824 lab 4",
+        edits: &[
+            edit(
+                "kv::enter",
+                "if enter.num != self.meta.config + 1 {",
+                "if enter.num <= self.meta.config {",
+            ),
+            edit(
+                "kv::next",
+                "self.mover.ctrlers.next(group, after, CONTROL).await",
+                "self.mover.ctrlers.query(None, CONTROL).await",
+            ),
+            edit(
+                "kv::entering",
+                "        Some(1) => Some(Command::Enter(Enter::new(next))),
+        Some(_) => Some(Command::Skip(Skip::new(after, next))),",
+                "        Some(_) => Some(Command::Enter(Enter::new(next))),",
+            ),
+        ],
+        tests: &["kv/shards::rules::configurations_are_entered"],
+    },
+    Mutant {
+        id: "H11",
+        star: false,
+        what: "deletions do not move with a shard, so rows of an earlier copy reappear",
+        seen: "scylla #20788",
+        edits: &[
+            edit(
+                "kv::copied",
+                "    key[5..].copy_from_slice(&incarnation.to_be_bytes());",
+                "    let incarnation = if tag == COPY { 0 } else { incarnation };
+    key[5..].copy_from_slice(&incarnation.to_be_bytes());",
+            ),
+            edit(
+                "kv::sweep",
+                "        for (row, value) in &found {
+            rows.delete(row)?;",
+                "        let live = self.shards.contains_key(&shard);
+        for (row, value) in &found {
+            if !live {
+                rows.delete(row)?;
+            }",
+            ),
+        ],
+        tests: &["kv/shards::"],
+    },
+    Mutant {
+        id: "H13",
+        star: false,
+        what: "all shards are blocked during a move",
+        seen: "6.824 challenge 2",
+        edits: &[edit(
+            "kv::refusal",
+            "            Some(here) if here.row.accepts() => return None,",
+            "            Some(here) if here.row.accepts() && self.settled() => return None,",
+        )],
+        tests: &["kv/shards::known_bugs::a_shard_that_has_arrived"],
+    },
+    Mutant {
+        id: "H17",
+        star: false,
+        what: "ownership is checked for writes only",
+        seen: "dgraph #4496",
+        edits: &[edit(
+            "kv::served_for_read",
+            "        if let Some(refusal) = self.refusal(shard) {
+            return Err(refusal);
+        }",
+            "        if let Some(refusal) = self.refusal(shard)
+            && !self.shards.contains_key(&shard)
+        {
+            return Err(refusal);
+        }",
+        )],
+        tests: &["kv/shards::rules::a_frozen_shard"],
+    },
+];
