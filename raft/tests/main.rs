@@ -1,21 +1,9 @@
-//! The tests of the log, the store, sessions and identities.
-//! Asynchronous ones run on real tokio, and again in the simulation.
+//! The tests of the log, the store, sessions and identities. Those that wait for a simulated disk
+//! run in the simulation, where a seed repeats them: `cargo sim -- log_`.
 
 mod identity;
-mod log_damage;
-mod log_kept;
-mod log_overwrite;
-mod log_read;
-mod log_room;
-mod log_support;
-mod log_walk;
 mod store;
 mod store_common;
-mod store_direct;
-mod store_install;
-mod store_lost;
-mod store_rewrite;
-mod store_walk;
 
 #[cfg(not(madsim))]
 mod session;
@@ -25,3 +13,28 @@ mod session_walk;
 mod store_checksums;
 #[cfg(not(madsim))]
 mod store_checksums_real;
+
+#[cfg(madsim)]
+mod log_damage;
+#[cfg(madsim)]
+mod log_kept;
+#[cfg(madsim)]
+mod log_overwrite;
+#[cfg(madsim)]
+mod log_read;
+#[cfg(madsim)]
+mod log_room;
+#[cfg(madsim)]
+mod log_support;
+#[cfg(madsim)]
+mod log_walk;
+#[cfg(madsim)]
+mod store_direct;
+#[cfg(madsim)]
+mod store_install;
+#[cfg(madsim)]
+mod store_lost;
+#[cfg(madsim)]
+mod store_rewrite;
+#[cfg(madsim)]
+mod store_walk;

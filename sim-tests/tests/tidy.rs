@@ -45,6 +45,8 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
     let simulation = name.starts_with("raft/world/")
         || name.starts_with("sim-tests/")
         || name.contains("/tests/");
+    // `.ci/long` runs the ignored tests of this package, and no others.
+    let is_long_tier = name.starts_with("sim-tests/explore/");
     let gates = ["cfg(madsim", "cfg(not(madsim", "cfg_attr(madsim"];
     let choice = "select".to_owned() + "! {";
     // Drawings and commands may be wider.
@@ -72,7 +74,8 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
             complain(number, "`select!` without `biased` does not replay".into());
         }
         for mark in unfinished() {
-            if line.contains(&mark) && !(mark.starts_with('#') && trimmed.starts_with("//")) {
+            let is_allowed = trimmed.starts_with("//") || is_long_tier;
+            if line.contains(&mark) && !(mark.starts_with('#') && is_allowed) {
                 complain(number, format!("unfinished: {mark}"));
             }
         }

@@ -91,7 +91,7 @@ fn accepted_and_dialled_sockets_are_kept_alive() {
 
 #[test]
 fn thousands_of_idle_connections_take_little_memory_and_keep_nobody_waiting() {
-    let _turn = crate::machine::turn();
+    let _turn = crate::machine::alone();
     let files = world::files::allow_open_files().unwrap_or(u64::MAX);
     let number = files.saturating_sub(files / 16 + 300).min(5000);
     let up = Up::start(1, 1, 1);

@@ -59,7 +59,7 @@ fn write(ctrlers: &str, bytes: usize, count: usize, at_once: usize) {
 /// One member is down for the first half: it needs a snapshot, and the others send one.
 #[test]
 fn servers_stay_within_the_least_memory_under_writes_of_every_size() {
-    let _turn = turn();
+    let _turn = crate::machine::alone();
     if !cfg!(target_os = "linux") {
         return;
     }

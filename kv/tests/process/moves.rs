@@ -2,7 +2,7 @@
 
 use crate::cluster::{Members, Up, page};
 use crate::load::{Done, Load};
-use crate::machine::{turn, until};
+use crate::machine::until;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -110,7 +110,7 @@ fn under_load(up: &Up, command: &[&str]) -> (Done, BTreeSet<u32>) {
 
 #[test]
 fn groups_join_and_leave_under_load() {
-    let _turn = turn();
+    let _turn = crate::machine::alone();
     let up = Up::start(2, 3, 3);
     bulk(&up);
     let mut third = Members::new(up.dir.path(), 3, up.ports.base + 40, &up.ctrlers);

@@ -100,7 +100,7 @@ fn commands_on_many_keys_cost_an_entry_per_shard() {
 
 #[test]
 fn a_scan_passes_many_empty_shards_in_one_call() {
-    let _turn = crate::machine::turn();
+    let _turn = crate::machine::alone();
     let up = Up::start_with(1, 1, 1, &["--shards", "4096"]);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     fill(&mut redis, 200);

@@ -1,4 +1,4 @@
-//! The searches that `cargo test` has time for.
+//! Searches within small bounds. `.ci/long explore` runs the ignored ones too.
 
 mod raft;
 mod shards;

@@ -42,6 +42,7 @@ fn elections_with_a_crash_and_a_slow_disk() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn three_terms() {
     let bound = Bound {
         terms: 3,
@@ -51,6 +52,7 @@ fn three_terms() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn pre_votes_and_two_leaders() {
     let bound = Bound {
         terms: 2,
@@ -71,6 +73,7 @@ fn a_command_and_two_leaders() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_read_and_two_leaders() {
     let bound = Bound {
         terms: 2,

@@ -51,6 +51,7 @@ fn three_writes_in_flight_there_and_back_and_there() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn two_shards_in_every_history_of_three_configurations() {
     let all = histories(2, 3);
     let all = all.iter().map(|history| Scenario::new(history, &[1, 0]));

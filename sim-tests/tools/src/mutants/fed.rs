@@ -83,6 +83,18 @@ pub const MUTANTS: &[Mutant] = &[
         ],
     },
     Mutant {
+        id: "X131",
+        star: false,
+        what: "writes are slowed down for a snapshot whose log is gone",
+        seen: "I21: one long write holds all others up for seconds",
+        edits: &[edit(
+            "raft::catching_up",
+            "self.taken.as_ref().is_some_and(|s| s.stamp.index >= base)",
+            "self.taken.is_some()",
+        )],
+        tests: &["sim-tests/campaign::kept_plans"],
+    },
+    Mutant {
         id: "X89",
         star: true,
         what: "a follower is sent nothing when the entries it needs cannot be read",
