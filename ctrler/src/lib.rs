@@ -3,8 +3,8 @@
 //! Three or five controllers form one Raft group. Its state machine is a list of *configurations*,
 //! numbered from 0. Each assigns every shard to a group. An accepted change (join, leave, move,
 //! unpin) appends the next configuration, and none is ever changed. Groups and clients read the
-//! list, and the groups move the shards among themselves. `ctrler/README.md` explains the model and
-//! the life cycle of a moving shard.
+//! list, and the groups move the shards among themselves. `kv/docs/shards.md` explains the model
+//! and the life cycle of a moving shard.
 //!
 //! A change passes through these modules, from top to bottom:
 //!

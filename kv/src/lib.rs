@@ -144,7 +144,7 @@
 //! | [`server`] | [`server::run`], which starts everything |
 //! | [`redis`], [`ctl`], [`command`] | the Redis ports, `kvctl`, the flags of `kv` |
 //!
-//! The client is the crate [`kv_client`]. `kv/README.md` is the manual for operators.
+//! The client is the crate [`kv_client`]. The manual is in `kv/docs`.
 
 pub mod command;
 pub mod ctl;

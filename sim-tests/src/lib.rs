@@ -1,5 +1,5 @@
 //! Tests of Holdfast as a whole: simulated clusters under faults, and the checks and reports that
-//! belong to them. `README.md` explains how to use all this; this page is a map.
+//! belong to them. `sim-tests/docs` explains how to use all this; this page is a map.
 //!
 //! # Two builds
 //!

@@ -1,6 +1,8 @@
 //! The simulated clusters (`--cfg madsim`), and the checks of the source tree.
 
 #[cfg(not(madsim))]
+mod docs;
+#[cfg(not(madsim))]
 mod marks;
 #[cfg(not(madsim))]
 mod replay_line;

@@ -61,7 +61,7 @@ impl Request {
     }
 }
 
-/// A change of the controllers' state. `ctrler/README.md` explains each.
+/// A change of the controllers' state. `kv/docs/shards.md` explains each.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Adds groups.
@@ -75,7 +75,7 @@ pub enum Change {
     Settled {
         /// The group.
         group: GroupId,
-        /// Its birth id and current servers.
+        /// Its bootstrap id and current servers.
         info: Group,
         /// The configuration.
         through: ConfigNum,
@@ -89,7 +89,7 @@ pub enum Change {
     Addresses {
         /// The group.
         group: GroupId,
-        /// Its birth id and the addresses.
+        /// Its bootstrap id and the addresses.
         info: Group,
         /// The membership that they are from. If the controllers know those of a newer one, nothing
         /// changes. `None` when an operator says so: that counts until the group reports again.

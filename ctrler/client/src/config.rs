@@ -31,8 +31,8 @@ pub struct Group {
     /// The addresses of its servers, `host:port` each.
     #[serde(deserialize_with = "crate::bounded::servers")]
     pub servers: Vec<String>,
-    /// Its birth id: a random number from the first entry of its log, which identifies the group's
-    /// data. A group number is never used with another birth id.
+    /// Its bootstrap id: a random number from the first entry of its log, which identifies the
+    /// group's data. A group number is never used with another bootstrap id.
     pub uid: u128,
 }
 
@@ -92,7 +92,7 @@ pub struct MembershipIndex {
 /// What a group has reported to the controllers. Kept after the group has left.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Its birth id and current servers.
+    /// Its bootstrap id and current servers.
     pub group: Group,
     /// The group has completed its migrations for every configuration up to this one.
     pub settled: ConfigNum,

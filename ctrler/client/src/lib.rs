@@ -2,7 +2,7 @@
 //!
 //! A [configuration](config::Config) assigns each shard to a replica group. [`Client`] reads and
 //! changes configurations; servers of groups, the store's client and `kvctl` use it.
-//! `ctrler/README.md` explains the model.
+//! `kv/docs/shards.md` explains the model.
 
 pub mod api;
 mod bounded;

@@ -86,7 +86,7 @@ pub enum Request {
         #[serde(deserialize_with = "bounded")]
         ops: Vec<Op>,
     },
-    /// Asks for the group's number, birth id and members, which a Join needs.
+    /// Asks for the group's number, bootstrap id and members, which a Join needs.
     Identify,
     /// Asks for this server's status.
     Status,
@@ -156,8 +156,8 @@ pub enum Response {
     Identity {
         /// The group's number.
         group: GroupId,
-        /// Its birth id: a random number that identifies the group's data. `None` until the group's
-        /// first log entry is committed.
+        /// Its bootstrap id: a random number that identifies the group's data. `None` until the
+        /// group's first log entry is committed.
         uid: Option<u128>,
         /// The addresses of its members.
         servers: Vec<String>,
@@ -203,7 +203,7 @@ pub enum Response {
     Member(u64),
 }
 
-/// The state of a shard in one group. `ctrler/README.md` has the transitions.
+/// The state of a shard in one group. `kv/docs/shards.md` has the transitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardState {
     /// The group has no copy.

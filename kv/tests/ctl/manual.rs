@@ -1,11 +1,10 @@
-//! The manual, `kv/README.md` and `kv/docs/redis.md`, names every command of `kvctl` and of the
-//! ports for clients of Redis.
+//! The manual names every command of `kvctl` and of the ports for clients of Redis.
 
 use clap::Subcommand;
 use kv::ctl::args::Command;
 use std::collections::BTreeSet;
 
-const MANUAL: &str = include_str!("../../README.md");
+const KVCTL: &str = include_str!("../../docs/kvctl.md");
 const REDIS: &str = include_str!("../../docs/redis.md");
 
 /// The words in `code` in the first column of a section's tables. None may be there twice.
@@ -33,7 +32,7 @@ fn every_redis_command_is_described_and_no_other() {
 #[test]
 fn every_command_of_kvctl_is_described() {
     let commands = Command::augment_subcommands(clap::Command::new("kvctl"));
-    let listed = listed(MANUAL, "\n## kvctl\n");
+    let listed = listed(KVCTL, "\n## Commands\n");
     for command in commands.get_subcommands() {
         let name = command.get_name();
         assert!(listed.contains(name), "{name} is missing");

@@ -14,6 +14,7 @@ mod addresses;
 mod bad_input;
 mod connections;
 mod damage;
+mod first_page;
 mod groups;
 mod keys;
 mod kvctl;

@@ -4,7 +4,7 @@
 //! followed from it. To write the files anew, run
 //!
 //! ```text
-//! UPDATE_GOLDEN=1 cargo test -p raft-protocol --test transcripts
+//! UPDATE_GOLDEN=1 cargo test -p raft-protocol transcripts
 //! ```
 //!
 //! and read the difference before you accept it. The commands are:

@@ -106,8 +106,8 @@ fn members_change_under_one_leader() {
     every_state(bound, 400_000);
 }
 
-/// All states would take minutes: see the package's README. The bugs that
-/// [`sim_tests::mutants`] puts back are among the nearest.
+/// All states would take minutes: see `sim-tests/docs/results.md`. The bugs that the kill
+/// matrix puts back are among the nearest.
 #[test]
 fn members_change_between_two_leaders() {
     let bound = Bound {
