@@ -102,32 +102,33 @@ impl RouteError {
 impl Answer {
     /// Classifies the result of a call.
     pub fn of(result: Result<Bytes, CallError>) -> Answer {
-        let body = match result {
-            Ok(body) => body,
+        Answer::response(result).map_or_else(|failed| failed, Answer::from)
+    }
+
+    /// The server's response in the result of a call, or why there is none.
+    pub(crate) fn response(result: Result<Bytes, CallError>) -> Result<Response, Answer> {
+        let error = match result {
+            Ok(body) => match postcard::from_bytes(&body) {
+                Ok(response) => return Ok(response),
+                Err(error) => RouteError::Unreadable(format!("unreadable answer: {error}")),
+            },
             Err(CallError::TooLarge { size, limit }) => {
-                return Answer::Invalid(format!(
+                return Err(Answer::Invalid(format!(
                     "the request has {size} bytes, more than a frame may have ({limit})"
-                ));
+                )));
             }
             // Errors have no address here: the caller reports it with the error.
             Err(CallError::NoAnswer { reason, .. }) => {
-                return Answer::RouteError(RouteError::Silent(format!(
-                    "sent, and no answer: {reason}"
-                )));
+                RouteError::Silent(format!("sent, and no answer: {reason}"))
             }
             Err(CallError::NotSent { reason, .. }) => {
-                return Answer::RouteError(RouteError::Unreachable(format!("not sent: {reason}")));
+                RouteError::Unreachable(format!("not sent: {reason}"))
             }
             Err(CallError::Refused { reason, .. }) => {
-                return Answer::RouteError(RouteError::Unreachable(format!("refused: {reason}")));
+                RouteError::Unreachable(format!("refused: {reason}"))
             }
         };
-        match postcard::from_bytes::<Response>(&body) {
-            Ok(response) => Answer::from(response),
-            Err(error) => Answer::RouteError(RouteError::Unreadable(format!(
-                "unreadable answer: {error}"
-            ))),
-        }
+        Err(Answer::RouteError(error))
     }
 }
 

@@ -2,24 +2,28 @@
 //!
 //! Reads are sent from the caller's own task. Writes go through [`Writers`].
 
+mod commands;
 mod keys;
 mod lifetime;
 mod read;
 mod shards;
 
+pub use commands::TimeToLive;
 pub use keys::Keys;
-pub use lifetime::{PutOptions, TimeToLive};
+pub use lifetime::PutOptions;
 pub use shards::ShardSize;
 
 use crate::answer::RouteError;
-use crate::api::{MAX_VALUE, Op, Outcome};
+use crate::api::{Op, Outcome};
 use crate::error::{BuildError, ReadError, WriteError};
+use crate::local::LocalServer;
 use crate::router::Router;
 use crate::writers::Writers;
 use crate::{api, limits};
 use bytes::Bytes;
+use commands::unexpected;
 use ctrler_client::config::Config;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use world::clock::now;
 use world::net::address::check_address;
@@ -65,6 +69,17 @@ impl ClientBuilder {
     ///
     /// [`BuildError`] when there is no address, or one is not `host:port`.
     pub fn build(self) -> Result<Client, BuildError> {
+        self.finish(None)
+    }
+
+    /// For Holdfast's own servers: like [`build`](ClientBuilder::build), for a client that calls
+    /// `server` directly while that leads a shard's group.
+    #[doc(hidden)]
+    pub fn build_inside(self, server: Weak<dyn LocalServer>) -> Result<Client, BuildError> {
+        self.finish(Some(server))
+    }
+
+    fn finish(self, local: Option<Weak<dyn LocalServer>>) -> Result<Client, BuildError> {
         if self.controllers.is_empty() {
             return Err(BuildError::NoControllers);
         }
@@ -76,6 +91,7 @@ impl ClientBuilder {
             self.timeout,
             self.hello,
             self.limits,
+            local,
         ))
     }
 }
@@ -122,8 +138,9 @@ impl Client {
         timeout: Duration,
         hello: fn() -> Hello,
         limits: Limits,
+        local: Option<Weak<dyn LocalServer>>,
     ) -> Client {
-        let router = Router::new(controllers.clone(), limits, hello);
+        let router = Router::new(controllers.clone(), limits, hello, local);
         Client {
             timeout,
             inner: Arc::new(Inner {
@@ -171,6 +188,7 @@ impl Client {
             self.timeout,
             Hello::client,
             Limits::default(),
+            None,
         )
     }
 
@@ -229,7 +247,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`WriteError`]. [`WriteError::Invalid`] also when the value would become longer than
-    /// [`MAX_VALUE`].
+    /// [`MAX_VALUE`](api::MAX_VALUE).
     pub async fn append(&self, key: &[u8], value: &[u8]) -> Result<u64, WriteError> {
         limits::value(value).map_err(WriteError::Invalid)?;
         let op = Op::Append {
@@ -349,14 +367,4 @@ impl Client {
 
 fn copy(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
-}
-
-/// The error for an outcome that this kind of operation does not have.
-fn unexpected(outcome: Outcome) -> WriteError {
-    match outcome {
-        Outcome::TooLarge(reason) => WriteError::Invalid(reason),
-        other => WriteError::Unknown(format!(
-            "unexpected outcome {other:?} (values may have up to {MAX_VALUE} bytes)"
-        )),
-    }
 }

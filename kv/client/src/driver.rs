@@ -3,7 +3,6 @@
 
 use crate::answer::{Answer, RouteError};
 use crate::api::{Op, Request};
-use crate::older::Encoded;
 use crate::router::{self, Route, Router};
 use crate::stream::{Attempt, Sending, Step, Stream};
 use crate::write_handle::Pending;
@@ -168,7 +167,7 @@ impl Task {
                     let request = Request::Open { shard: self.shard };
                     let epoch = self.stream.epoch();
                     if let Some(route) = self.route() {
-                        self.call(Call::Open(epoch), route, &request);
+                        self.call(Call::Open(epoch), route, request);
                     }
                 }
                 Step::Send(writes) => self.send_writes(writes),
@@ -200,7 +199,7 @@ impl Task {
                 },
                 ops: ops.to_vec(),
             };
-            self.call(Call::Write(attempt), route.clone(), &request);
+            self.call(Call::Write(attempt), route.clone(), request);
         }
     }
 
@@ -217,9 +216,8 @@ impl Task {
     }
 
     /// Queues a call. New calls are polled in the order in which they were queued, so they enter
-    /// the connection in that order.
-    fn call(&mut self, call: Call, route: Route, request: &Request) {
-        let request = Encoded::new(request);
+    /// the connection, or the local server, in that order.
+    fn call(&mut self, call: Call, route: Route, request: Request) {
         let router = self.router.clone();
         let failures = self.stream.failures();
         self.calls.push(Box::pin(async move {
@@ -275,7 +273,7 @@ impl Task {
                 shard: self.shard,
                 session,
             };
-            self.call(Call::Close(done), route, &request);
+            self.call(Call::Close(done), route, request);
         }
     }
 }

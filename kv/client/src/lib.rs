@@ -124,6 +124,8 @@ mod driver;
 mod error;
 mod limits;
 #[doc(hidden)]
+pub mod local;
+#[doc(hidden)]
 pub mod older;
 mod router;
 pub mod slot;

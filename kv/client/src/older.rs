@@ -4,10 +4,8 @@
 //! older form. Both forms of a write have the same number, so at most one of them takes effect.
 
 use crate::api::{Op, Request};
-use bytes::Bytes;
 use kv_redis::Read;
 use world::clock::unix_ms;
-use world::codec::encode;
 
 /// The older form of a write, if it has another one. That of a flush has no operations.
 pub fn ops(ops: &[Op]) -> Option<Vec<Op>> {
@@ -20,23 +18,8 @@ pub fn ops(ops: &[Op]) -> Option<Vec<Op>> {
     ops.iter().any(is_newer).then(|| all().unwrap_or_default())
 }
 
-/// An encoded request, with its older form if it has another one.
-#[derive(Clone)]
-pub(crate) struct Encoded {
-    pub(crate) body: Bytes,
-    pub(crate) older: Option<Bytes>,
-}
-
-impl Encoded {
-    pub(crate) fn new(request: &Request) -> Encoded {
-        Encoded {
-            body: encode(request),
-            older: older(request).as_ref().map(encode),
-        }
-    }
-}
-
-fn older(request: &Request) -> Option<Request> {
+/// The older form of a request, if it has another one.
+pub(crate) fn request(request: &Request) -> Option<Request> {
     match *request {
         Request::Write {
             shard,

@@ -10,8 +10,8 @@
 //! transaction is aborted without need.
 
 use super::keys::{self, Place};
-use super::keyspace::Target;
 use super::state::{Row, number};
+use super::target::Target;
 use super::value::Head;
 use ctrler_client::config::{ConfigNum, ShardId};
 use raft::store::{Rows, StoreError};

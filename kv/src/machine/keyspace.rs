@@ -5,15 +5,17 @@
 
 mod changes;
 
+pub use super::target::Target;
 pub use changes::Changes;
+pub(super) use changes::check_length;
 
+use super::absence;
 use super::value::{self, Head, PIECE_BYTES, Stored};
-use super::{absence, keys};
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::api::MAX_FOUND_BYTES;
 use kv_redis::{Deadline, Keyspace, Now, Stat};
-use raft::store::{Key, Rows, StoreError};
+use raft::store::{Rows, StoreError};
 use std::ops::Range;
 
 /// Most keys that one command may access. Every member looks them up in one uninterrupted step.
@@ -60,44 +62,6 @@ impl Budget {
             )));
         }
         Ok(())
-    }
-}
-
-/// What a command works on: a copy of a shard, at a position of the log.
-#[derive(Clone, Copy, Debug)]
-pub struct Target {
-    /// The shard.
-    pub shard: ShardId,
-    /// The configuration with which the copy came to this group.
-    pub incarnation: ConfigNum,
-    /// The number in the prefix of its keys.
-    pub generation: u64,
-    /// The version that changed keys get. For a read: the highest with which a key was created.
-    pub change: u64,
-    /// Log time and time of day.
-    pub now: Now,
-    /// The feature level of the group.
-    pub level: u32,
-}
-
-impl Target {
-    fn data(&self, key: &[u8]) -> Key {
-        keys::data(self.shard, self.generation, key)
-    }
-
-    fn piece(&self, key: &[u8], number: u32) -> Vec<u8> {
-        keys::piece(self.shard, self.generation, key, number)
-    }
-
-    /// Reads a piece of a value of `len` bytes from its row.
-    fn stored_piece(
-        &self,
-        rows: &Rows,
-        key: &[u8],
-        number: u32,
-        len: usize,
-    ) -> Result<Bytes, StoreError> {
-        value::piece(rows, (self.shard, self.generation), key, number, len)
     }
 }
 

@@ -29,6 +29,7 @@ mod moving;
 pub mod query;
 mod read;
 pub mod state;
+mod target;
 pub mod value;
 pub mod wakeup;
 pub mod write;

@@ -1,12 +1,13 @@
 //! Executes the operations of a client's write: all of them, or none.
 
-use super::keyspace::{Changes, Failure, Target};
+use super::keyspace::{Changes, Failure, Target, check_length};
 use super::state::Counters;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_BATCH_BYTES, Op, Outcome};
 use kv_client::slot;
-use kv_redis::{Keyspace, KeyspaceMut};
+use kv_redis::op::{Condition, Lifetime, SetReply};
+use kv_redis::{Keyspace, Write};
 use raft::store::{Rows, StoreError};
 
 /// Longest present value that the reply to a failed comparison contains, bytes.
@@ -79,24 +80,12 @@ pub fn execute(
     Ok(Executed { outcomes, expires })
 }
 
+/// Put, Append and Delete are the Redis writes SET, APPEND and DEL with outcomes of their own.
 fn run(changes: &mut Changes<'_>, op: &Op) -> Result<Outcome, Failure> {
     Ok(match op {
-        Op::Put { key, value } => {
-            changes.set(key, value.clone(), None)?;
-            Outcome::Written {
-                len: value.len() as u64,
-            }
-        }
-        Op::Append { key, value } => {
-            let before = changes.stat(key)?.map_or(0, |stat| stat.len);
-            changes.write(key, before, value)?;
-            Outcome::Written {
-                len: (before + value.len()) as u64,
-            }
-        }
-        Op::Delete { key } => Outcome::Deleted {
-            existed: changes.delete(key)?,
-        },
+        Op::Put { key, value } => put(changes, key, value)?,
+        Op::Append { key, value } => append(changes, key, value)?,
+        Op::Delete { key } => delete(changes, key)?,
         Op::CompareAndSet {
             key,
             expected,
@@ -106,6 +95,33 @@ fn run(changes: &mut Changes<'_>, op: &Op) -> Result<Outcome, Failure> {
         Op::Expect { key, version } if changes.is_unchanged(key, *version)? => Outcome::Unchanged,
         Op::Expect { .. } => Outcome::Changed,
     })
+}
+
+fn put(changes: &mut Changes<'_>, key: &Bytes, value: &Bytes) -> Result<Outcome, Failure> {
+    let set = Write::Set {
+        key: key.clone(),
+        value: value.clone(),
+        condition: Condition::Always,
+        lifetime: Lifetime::Unlimited,
+        reply: SetReply::Number,
+    };
+    set.execute(changes)?;
+    let len = value.len() as u64;
+    Ok(Outcome::Written { len })
+}
+
+fn append(changes: &mut Changes<'_>, key: &Bytes, value: &Bytes) -> Result<Outcome, Failure> {
+    let len = changes.stat(key)?.map_or(0, |stat| stat.len) + value.len();
+    // APPEND replies with an error and lets the rest of its write go on. Append fails the write.
+    check_length(len)?;
+    Write::Append(key.clone(), value.clone()).execute(changes)?;
+    Ok(Outcome::Written { len: len as u64 })
+}
+
+fn delete(changes: &mut Changes<'_>, key: &Bytes) -> Result<Outcome, Failure> {
+    let existed = changes.stat(key)?.is_some();
+    Write::Delete(vec![key.clone()]).execute(changes)?;
+    Ok(Outcome::Deleted { existed })
 }
 
 fn compare_and_set(
@@ -133,8 +149,8 @@ fn compare_and_set(
         });
     }
     match value {
-        Some(value) => changes.set(key, value.clone(), None)?,
-        None => drop(changes.delete(key)?),
-    }
+        Some(value) => put(changes, key, value)?,
+        None => delete(changes, key)?,
+    };
     Ok(Outcome::Swapped)
 }

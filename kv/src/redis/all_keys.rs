@@ -3,11 +3,12 @@
 //! side.
 
 use super::errors::not_an_integer;
-use super::store::{Kind, Store, in_part, shard_of};
+use super::store::{Kind, Store, in_part};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
+use kv_client::slot::shard_of;
 use kv_client::{Client, ShardSize, slot};
 use kv_redis::{Reply, glob, number};
 

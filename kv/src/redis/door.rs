@@ -1,8 +1,8 @@
 //! What the connections of a port share.
 
 use super::clients::Clients;
+use super::options::RedisOptions;
 use super::patience::TIMEOUT;
-use super::ports::RedisOptions;
 use super::store::{Kind, Store};
 use super::topology::Topology;
 use crate::server::service::KvService;

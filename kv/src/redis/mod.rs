@@ -9,7 +9,8 @@
 //! Both ports are linearizable. On the cluster port a write is sent once, and an outcome that is
 //! not known is reported as an error that clients do not retry. On the proxy port the server's own
 //! client carries the command to the group that has the key, and repeats it under one number until
-//! its outcome is known or its time is over (`patience`).
+//! its outcome is known or its time is over (`patience`). If this server leads that group, the
+//! client calls it without the network.
 
 mod all_keys;
 mod clients;
@@ -20,6 +21,7 @@ mod door;
 mod errors;
 mod info;
 mod keys;
+mod options;
 mod patience;
 mod ports;
 mod session;
@@ -27,7 +29,7 @@ mod stop;
 mod store;
 mod topology;
 
+pub use options::RedisOptions;
 pub(crate) use patience::parse_timeout;
-pub use ports::RedisOptions;
 pub(crate) use ports::RedisPorts;
 pub(crate) use stop::Stop;

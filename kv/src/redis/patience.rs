@@ -120,6 +120,32 @@ impl Patience {
     }
 }
 
+/// The time that one command has.
+pub(super) enum CommandTime {
+    /// That of its connection. It was begun at this moment.
+    Begun(Arc<Patience>, Instant),
+    /// It belongs to no connection: each step has this timeout.
+    PerStep(Duration),
+}
+
+impl CommandTime {
+    /// How long a command may wait for other servers.
+    pub(super) fn timeout(&self) -> Duration {
+        match self {
+            CommandTime::Begun(patience, _) => patience.timeout,
+            CommandTime::PerStep(timeout) => *timeout,
+        }
+    }
+
+    /// The time that the next step may wait for a place. `None`: it has none.
+    pub(super) fn allow(&self, place: Place) -> Option<Allowed> {
+        match self {
+            CommandTime::Begun(patience, begun) => patience.allow(*begun, place),
+            CommandTime::PerStep(timeout) => Patience::new(*timeout).allow(now(), place),
+        }
+    }
+}
+
 impl Allowed {
     pub(super) fn left(&self) -> Duration {
         self.until.saturating_duration_since(now())

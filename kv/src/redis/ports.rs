@@ -2,34 +2,20 @@
 
 use super::connection::serve;
 use super::door::Door;
+use super::options::RedisOptions;
 use super::stop::Running;
 use super::store::Kind;
 use super::topology::Topology;
+use crate::server::local::Local;
 use crate::server::service::{Doors, KvService};
 use kv_client::Client;
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
 use tracing::info;
 use world::net::{Hello, Limits, Server, StreamPort};
 
 /// Sent to a connection that exceeds the limit of connections.
 const REFUSAL: &[u8] = b"-ERR max number of clients reached\r\n";
-
-/// Which ports a server has for clients of Redis.
-#[derive(Clone, Debug, Default)]
-pub struct RedisOptions {
-    /// Address to listen on for clients that know where keys are ("host:port").
-    pub cluster: Option<String>,
-    /// Address to listen on for any client.
-    pub proxy: Option<String>,
-    /// Where clients reach the cluster port, when that is not the server's own host and port.
-    pub announce: Option<String>,
-    /// How long a command waits for other servers before it gets an error; by default 4 s.
-    pub timeout: Option<Duration>,
-    /// Time after which an idle connection is closed; by default, and with zero, it never is.
-    pub idle_timeout: Option<Duration>,
-}
 
 /// Ports that are bound.
 pub(crate) struct RedisPorts {
@@ -93,10 +79,12 @@ impl RedisPorts {
         }
         let Doors { redis, proxy } = &self.doors;
         info!(redis, proxy, "Redis ports");
+        let local = Arc::new(Local::new(service.clone()));
+        let inside = Arc::downgrade(&local);
         let Ok(client) = Client::builder(ctrlers.clone())
             .hello(Hello::server)
             .send_queue(limits.send_queue)
-            .build()
+            .build_inside(inside)
         else {
             return;
         };

@@ -2,6 +2,7 @@
 
 mod expiry;
 mod forwarder;
+pub(crate) mod local;
 mod proposer;
 pub(crate) mod service;
 

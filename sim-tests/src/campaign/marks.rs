@@ -74,6 +74,7 @@ pub const EXPECTED: &[&str] = &[
     "pre-vote: refused",
     "propose: commands wait for those before to be applied",
     "propose: no room until the deadline",
+    "proxy: its own server leads, and is called directly",
     "read: a follower is refused",
     "read: a key has expired since the last command",
     "read: asked of a leader before its term has committed anything",

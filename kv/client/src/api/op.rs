@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Longest key, in bytes: 64 KiB.
 pub const MAX_KEY: usize = 64 << 10;
 /// Longest value, in bytes: 8 MiB. An append that would exceed it fails.
-pub const MAX_VALUE: usize = 8 << 20;
+pub const MAX_VALUE: usize = kv_redis::MAX_VALUE;
 /// Most operations in one batch.
 pub const MAX_BATCH: usize = 1024;
 /// Most bytes of keys and values in one batch, the expected values of comparisons included.

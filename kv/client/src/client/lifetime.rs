@@ -1,12 +1,12 @@
 //! What a key has besides its value: a time to live, and a version.
 
-use crate::api::{Op, Outcome};
-use crate::client::{Client, copy, unexpected};
+use super::commands::{self, ReadCommand, TimeToLive, WriteCommand, unexpected};
+use crate::api::Outcome;
+use crate::client::{Client, copy};
 use crate::error::{ReadError, WriteError};
 use crate::limits;
 use bytes::Bytes;
-use kv_redis::op::{Condition, ExpireCondition, Lifetime, SetReply};
-use kv_redis::{Read, Reply, Write};
+use kv_redis::Reply;
 use std::time::Duration;
 
 /// Conditions and time to live of a [`Client::put_with`]. By default there are none.
@@ -40,17 +40,6 @@ impl PutOptions {
         self.expected = Some(Some(version));
         self
     }
-}
-
-/// How long a key has left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimeToLive {
-    /// The key does not exist.
-    Absent,
-    /// The key does not expire.
-    Unlimited,
-    /// The key expires after this time, in whole milliseconds.
-    Limited(Duration),
 }
 
 impl Client {
@@ -91,31 +80,8 @@ impl Client {
         if options.ttl == Some(Duration::ZERO) {
             return Err(WriteError::Invalid("a time to live of zero".into()));
         }
-        let key = copy(key);
-        let set = Write::Set {
-            key: key.clone(),
-            value: copy(value),
-            condition: Condition::Always,
-            lifetime: match options.ttl {
-                Some(ttl) => Lifetime::Limited(milliseconds(ttl)),
-                None => Lifetime::Unlimited,
-            },
-            reply: SetReply::Done,
-        };
-        let expect = options.expected.map(|version| Op::Expect {
-            key: key.clone(),
-            version,
-        });
-        let version = Op::Redis(kv_redis::Op::Read(Read::Versions(vec![key])));
-        let ops = expect.into_iter().chain([write(set), version]).collect();
-        match self.last(ops).await? {
-            Some(Reply::Array(versions)) => match versions[..] {
-                [Reply::Integer(version)] => Ok(Some(version as u64)),
-                _ => Err(unexpected(Outcome::Reply(Reply::Array(versions)))),
-            },
-            Some(other) => Err(refused(other)),
-            None => Ok(None),
-        }
+        let put = commands::put(copy(key), copy(value), options.ttl, options.expected);
+        self.write_command(put).await
     }
 
     /// Deletes a key if it has not changed since it had this version. Returns whether it did.
@@ -124,15 +90,8 @@ impl Client {
     ///
     /// See [`WriteError`].
     pub async fn delete_if_version(&self, key: &[u8], version: u64) -> Result<bool, WriteError> {
-        let key = copy(key);
-        let expect = Op::Expect {
-            key: key.clone(),
-            version: Some(version),
-        };
-        let deleted = self
-            .last(vec![expect, write(Write::Delete(vec![key]))])
-            .await?;
-        deleted.map_or(Ok(false), yes_or_no)
+        let delete = commands::delete_if_version(copy(key), version);
+        Ok(self.write_command(delete).await?.unwrap_or(false))
     }
 
     /// Returns the value of a key and its version, or `None` when the key does not exist.
@@ -142,16 +101,8 @@ impl Client {
     ///
     /// See [`Client::get`].
     pub async fn get_with_version(&self, key: &[u8]) -> Result<Option<(Bytes, u64)>, ReadError> {
-        match self.read_one(Read::GetVersion(copy(key))).await? {
-            Reply::Null => Ok(None),
-            Reply::Array(parts) => match &parts[..] {
-                [Reply::Bulk(value), Reply::Integer(version)] => {
-                    Ok(Some((value.clone(), *version as u64)))
-                }
-                _ => Err(unreadable(&Reply::Array(parts))),
-            },
-            other => Err(unreadable(&other)),
-        }
+        self.read_command(commands::get_with_version(copy(key)))
+            .await
     }
 
     /// Lets a key expire after `ttl`, which is rounded up to milliseconds. Replaces the time that
@@ -166,14 +117,8 @@ impl Client {
     ///
     /// See [`WriteError`].
     pub async fn expire(&self, key: &[u8], ttl: Duration) -> Result<bool, WriteError> {
-        let expire = Write::Expire {
-            key: copy(key),
-            remaining_ms: milliseconds(ttl),
-            condition: ExpireCondition::default(),
-        };
-        self.last(vec![write(expire)])
-            .await?
-            .map_or(Ok(false), yes_or_no)
+        let expire = commands::expire(copy(key), ttl);
+        Ok(self.write_command(expire).await?.unwrap_or(false))
     }
 
     /// Removes the time limit of a key, if it has one. Returns false when the key does not exist.
@@ -182,11 +127,8 @@ impl Client {
     ///
     /// See [`WriteError`].
     pub async fn persist(&self, key: &[u8]) -> Result<bool, WriteError> {
-        let key = copy(key);
-        let exists = Op::Redis(kv_redis::Op::Read(Read::Exists(vec![key.clone()])));
-        self.last(vec![write(Write::Persist(key)), exists])
-            .await?
-            .map_or(Ok(false), yes_or_no)
+        let persist = commands::persist(copy(key));
+        Ok(self.write_command(persist).await?.unwrap_or(false))
     }
 
     /// Returns how long a key has left. The read is linearizable.
@@ -195,18 +137,7 @@ impl Client {
     ///
     /// See [`Client::get`].
     pub async fn ttl(&self, key: &[u8]) -> Result<TimeToLive, ReadError> {
-        let remaining = Read::Remaining {
-            key: copy(key),
-            seconds: false,
-        };
-        match self.read_one(remaining).await? {
-            Reply::Integer(-2) => Ok(TimeToLive::Absent),
-            Reply::Integer(-1) => Ok(TimeToLive::Unlimited),
-            Reply::Integer(ms) if ms >= 0 => {
-                Ok(TimeToLive::Limited(Duration::from_millis(ms as u64)))
-            }
-            other => Err(unreadable(&other)),
-        }
+        self.read_command(commands::ttl(copy(key))).await
     }
 
     /// Adds to the number that a key holds, and returns the sum. The value is a decimal number, as
@@ -224,67 +155,22 @@ impl Client {
     /// See [`WriteError`]. [`WriteError::Invalid`] also when the value is not a number, or the sum
     /// is beyond 64 bits.
     pub async fn increment(&self, key: &[u8], by: i64) -> Result<i64, WriteError> {
-        match self
-            .last(vec![write(Write::Increment(copy(key), by))])
-            .await?
-        {
-            Some(Reply::Integer(sum)) => Ok(sum),
-            Some(other) => Err(refused(other)),
-            None => Err(unexpected(Outcome::Changed)),
-        }
+        let sum = self
+            .write_command(commands::increment(copy(key), by))
+            .await?;
+        sum.ok_or_else(|| unexpected(Outcome::Changed))
     }
 
-    /// Executes a batch, and returns the reply to its last operation. `None`: a key had another
-    /// version than expected, and nothing changed.
-    async fn last(&self, ops: Vec<Op>) -> Result<Option<Reply>, WriteError> {
-        let mut outcomes = self.batch(ops).await?;
-        let cause = |outcome: &Outcome| outcome.fails() && *outcome != Outcome::Aborted;
-        let last = match outcomes.iter().position(cause) {
-            Some(at) => Some(outcomes.swap_remove(at)),
-            None => outcomes.pop(),
-        };
-        match last {
-            Some(Outcome::Reply(reply)) => Ok(Some(reply)),
-            Some(Outcome::Changed) => Ok(None),
-            Some(other) => Err(unexpected(other)),
-            None => Err(WriteError::Unknown("an answer without an outcome".into())),
-        }
+    /// `None`: a key had another version than expected, and nothing changed.
+    async fn write_command<T>(&self, command: WriteCommand<T>) -> Result<Option<T>, WriteError> {
+        command.result.of_write(self.batch(command.ops).await?)
     }
 
-    async fn read_one(&self, read: Read) -> Result<Reply, ReadError> {
-        let mut replies = self.read(vec![read]).await?;
+    async fn read_command<T>(&self, command: ReadCommand<T>) -> Result<T, ReadError> {
+        let mut replies = self.read(vec![command.read]).await?;
         // `read` returns as many replies as there are commands.
-        Ok(replies.pop().unwrap_or(Reply::Null))
+        command
+            .result
+            .of_read(&replies.pop().unwrap_or(Reply::Null))
     }
-}
-
-fn write(write: Write) -> Op {
-    Op::Redis(kv_redis::Op::Write(write))
-}
-
-/// A time in milliseconds, rounded up: a key must not expire early.
-fn milliseconds(time: Duration) -> i64 {
-    i64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
-}
-
-fn yes_or_no(reply: Reply) -> Result<bool, WriteError> {
-    match reply {
-        Reply::Integer(number) => Ok(number > 0),
-        other => Err(refused(other)),
-    }
-}
-
-/// The error for a reply that says why nothing was done.
-fn refused(reply: Reply) -> WriteError {
-    match reply {
-        Reply::Error(text) => WriteError::Invalid(match text.strip_prefix("ERR ") {
-            Some(reason) => reason.into(),
-            None => text,
-        }),
-        other => unexpected(Outcome::Reply(other)),
-    }
-}
-
-fn unreadable(reply: &Reply) -> ReadError {
-    ReadError::Unavailable(format!("unexpected reply to a read: {reply:?}"))
 }

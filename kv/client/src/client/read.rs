@@ -4,7 +4,6 @@ use crate::answer::{Answer, RouteError};
 use crate::api::{self, Request};
 use crate::client::Client;
 use crate::error::ReadError;
-use crate::older::Encoded;
 use crate::router::{self, Route};
 use crate::slot;
 use bytes::Bytes;
@@ -147,12 +146,11 @@ impl Client {
             None => routes.first_config().await,
         };
         let shard = shard(config.shards.len() as u32);
-        let request = Encoded::new(&request(shard));
         let mut failures = 0;
         loop {
             let (at, error) = match routes.route(shard) {
                 Err(error) => (None, error),
-                Ok(route) => match routes.ask(&route, request.clone(), failures).await {
+                Ok(route) => match routes.ask(&route, request(shard), failures).await {
                     Answer::Invalid(reason) => return Err(ReadError::Invalid(reason)),
                     Answer::RouteError(error) => (Some(route), error),
                     answer => return Ok((answer, route)),

@@ -10,7 +10,6 @@ use futures_util::future::try_join_all;
 use kv_redis::{Read, Reply, Write};
 use std::collections::BTreeMap;
 use world::clock::{now, timeout};
-use world::codec::encode;
 
 /// The size of a shard. Keys that have expired count until they are deleted, within seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,9 +100,8 @@ impl Client {
     }
 
     async fn sizes_in_status(&self, route: &Route) -> Option<Vec<ShardSize>> {
-        let asked = self.inner.router.call(route, encode(&Request::Status), 0);
-        let answer = timeout(self.timeout, asked).await.ok()?.ok()?;
-        let Ok(Response::Status(status)) = postcard::from_bytes(&answer) else {
+        let answer = timeout(self.timeout, route.call(Request::Status, 0)).await;
+        let Ok(Ok(Response::Status(status))) = answer else {
             return None;
         };
         let served = status.shards.iter().filter(|status| {

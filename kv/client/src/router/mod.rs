@@ -11,16 +11,18 @@ mod recover;
 mod timing;
 
 use crate::answer::{Answer, RouteError};
-use crate::api::{CHANNEL, FORWARD_CHANNEL, Response};
-use crate::older::Encoded;
-use bytes::Bytes;
+use crate::api::{CHANNEL, FORWARD_CHANNEL, Request, Response};
+use crate::local::LocalServer;
+use crate::{limits, older};
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use group::Group;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use timing::attempt_deadline;
 use tokio::sync::Notify;
-use world::net::{CallError, Hello, Limits, Link};
+use world::clock::timeout;
+use world::codec::encode;
+use world::net::{Hello, Limits, Link};
 use world::sync::lock;
 
 /// Number of links kept. Above it, links to servers that belong to no known group are dropped.
@@ -35,6 +37,8 @@ pub struct Route {
     pub link: Link,
     /// The server is asked to forward writes to the leader, which this client cannot reach.
     pub forwarded: bool,
+    /// The server, if this client runs inside it. The link then only names it, and never connects.
+    local: Option<Arc<dyn LocalServer>>,
 }
 
 /// The routing cache of a client and its clones.
@@ -46,6 +50,8 @@ pub struct Router {
     /// session ids count from 1 in every cluster, so another cluster at the same addresses would
     /// take a write for one of its own sessions.
     cluster: Arc<OnceLock<u128>>,
+    /// The server in whose process this client runs. Weak: the tasks of a client may outlive it.
+    local: Option<Weak<dyn LocalServer>>,
     state: Mutex<State>,
     /// Notified when the configuration, a group's addresses or a shard's former owner becomes
     /// known.
@@ -78,7 +84,12 @@ struct State {
 
 impl Router {
     /// A router that asks the controllers at these addresses.
-    pub fn new(ctrlers: Vec<String>, limits: Limits, own: fn() -> Hello) -> Arc<Router> {
+    pub fn new(
+        ctrlers: Vec<String>,
+        limits: Limits,
+        own: fn() -> Hello,
+        local: Option<Weak<dyn LocalServer>>,
+    ) -> Arc<Router> {
         let cluster = Arc::<OnceLock<u128>>::default();
         let known = cluster.clone();
         let hello: Arc<dyn Fn() -> Hello + Send + Sync> = Arc::new(move || Hello {
@@ -90,6 +101,7 @@ impl Router {
             limits,
             hello,
             cluster,
+            local,
             state: Mutex::default(),
             changed: Notify::new(),
         })
@@ -120,14 +132,27 @@ impl Router {
             config: config.num,
         };
         let group = hint.or(owner).ok_or(nobody.clone())?;
-        let target = state.groups.get(&group).and_then(Group::target);
-        let (server, forwarded) = target.ok_or(nobody)?;
+        let (server, forwarded, local) = match self.local_leader(group) {
+            Some((server, local)) => (server, false, Some(local)),
+            None => {
+                let target = state.groups.get(&group).and_then(Group::target);
+                let (server, forwarded) = target.ok_or(nobody)?;
+                (server, forwarded, None)
+            }
+        };
         let link = self.link(&mut state, group, server);
         Ok(Route {
             group,
             link,
             forwarded,
+            local,
         })
+    }
+
+    /// The server in whose process this client runs, and its address, if it leads the group.
+    fn local_leader(&self, group: GroupId) -> Option<(String, Arc<dyn LocalServer>)> {
+        let local = self.local.as_ref()?.upgrade()?;
+        Some((local.leads(*self.cluster.get()?, group)?, local))
     }
 
     /// The link to a server. It accepts only a member of this group, in this cluster.
@@ -165,29 +190,42 @@ impl Router {
     }
 
     /// Sends a request, and its older form if the server does not take it.
-    pub(crate) async fn ask(&self, route: &Route, request: Encoded, failures: u32) -> Answer {
-        let mut result = self.call(route, request.body, failures).await;
-        if let (Some(older), Ok(answer)) = (request.older, &result)
-            && let Ok(Response::Malformed(_)) = postcard::from_bytes(answer)
-        {
-            result = self.call(route, older, failures).await;
+    pub(crate) async fn ask(&self, route: &Route, request: Request, failures: u32) -> Answer {
+        let older = older::request(&request);
+        let mut result = route.call(request, failures).await;
+        if let (Some(older), Ok(Response::Malformed(_))) = (older, &result) {
+            result = route.call(older, failures).await;
         }
-        Answer::of(result)
+        result.map_or_else(|failed| failed, Answer::from)
     }
+}
 
-    /// Sends a request. `failures` in a row lengthen the time that the server gets.
-    pub async fn call(
-        &self,
-        route: &Route,
-        body: Bytes,
-        failures: u32,
-    ) -> Result<Bytes, CallError> {
+impl Route {
+    /// Sends a request. `failures` in a row lengthen the time that the server gets. The error says
+    /// why there is no response.
+    pub async fn call(&self, request: Request, failures: u32) -> Result<Response, Answer> {
+        if let Some(local) = &self.local {
+            let bytes = match &request {
+                Request::Write { ops, .. } => limits::size(ops),
+                _ => 0,
+            };
+            let deadline = attempt_deadline(bytes, failures);
+            let response = timeout(deadline, local.clone().call(request, deadline)).await;
+            return response.map_err(|_| {
+                let reason = format!("sent, and no answer: none within {deadline:.1?}");
+                Answer::RouteError(RouteError::Silent(reason))
+            });
+        }
+        let body = encode(&request);
+        // While the call waits, only the encoded copy is needed.
+        drop(request);
         let deadline = attempt_deadline(body.len(), failures);
-        let channel = match route.forwarded {
-            true => FORWARD_CHANNEL,
-            false => CHANNEL,
+        let channel = if self.forwarded {
+            FORWARD_CHANNEL
+        } else {
+            CHANNEL
         };
-        route.link.call(channel, body, deadline).await
+        Answer::response(self.link.call(channel, body, deadline).await)
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod keys;
 mod lifetime;
+mod local;
 mod routes;
 mod servers;
 

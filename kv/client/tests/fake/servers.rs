@@ -314,6 +314,7 @@ pub struct World {
     pub config: Arc<Mutex<Config>>,
     pub control: Arc<Mutex<Control>>,
     pub groups: BTreeMap<u64, Arc<Mutex<State>>>,
+    pub ctrlers: Vec<String>,
     pub client: Client,
 }
 
@@ -378,7 +379,7 @@ pub async fn start(deadline: Duration) -> World {
     let control = Arc::new(Mutex::new(Control::default()));
     let service = Arc::new(Ctrler(config.clone(), control.clone()));
     tokio::spawn(server.serve(service));
-    let client = Client::builder(ctrlers)
+    let client = Client::builder(ctrlers.clone())
         .timeout(deadline)
         .build()
         .expect("well-formed addresses");
@@ -386,6 +387,7 @@ pub async fn start(deadline: Duration) -> World {
         config,
         control,
         groups,
+        ctrlers,
         client,
     }
 }
@@ -404,6 +406,11 @@ impl World {
     }
     pub fn group(&self, group: u64) -> std::sync::MutexGuard<'_, State> {
         self.groups[&group].lock().expect("no panic holds it")
+    }
+    /// A member of a group without its port.
+    pub fn member(&self, group: u64, node: u64) -> Arc<dyn Service> {
+        let state = self.groups[&group].clone();
+        Arc::new(Member { group, node, state })
     }
     pub fn twist(&self, twists: impl IntoIterator<Item = Twist>) {
         self.group(1).twists.extend(twists);

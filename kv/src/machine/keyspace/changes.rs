@@ -423,7 +423,8 @@ impl KeyspaceMut for Changes<'_> {
     }
 }
 
-fn check_length(len: usize) -> Result<(), Failure> {
+/// The limit of a value.
+pub(in crate::machine) fn check_length(len: usize) -> Result<(), Failure> {
     if len > MAX_VALUE {
         return Err(Failure::TooLarge(format!(
             "the value would have {len} bytes: the limit is {MAX_VALUE}"

@@ -106,7 +106,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a command whose outcome is unknown is answered with a word that means \"try again\"",
         seen: "clients send the command a second time",
         edits: &[edit(
-            "kv::unknown",
+            "kv::reply",
             "UNKNOWN the command may or may not have taken effect: {reason}",
             "TRYAGAIN {reason}",
         )],

@@ -1,0 +1,87 @@
+//! Commands of the proxy port: the server's own client carries them to the group that has the key,
+//! exactly once. Both ports also ask this client about the cluster as a whole.
+
+use super::refusal::Refusal;
+use crate::redis::patience::{Allowed, CommandTime, Place};
+use bytes::Bytes;
+use ctrler_client::config::{Config, ShardId};
+use kv_client::api::{Op, Outcome};
+use kv_client::{Client, ShardSize, WriteError};
+use kv_redis::{Read, Reply};
+use std::sync::Arc;
+
+/// The server's own client, in the time that one command has.
+#[derive(Clone, Copy)]
+pub(super) struct AnyGroup<'a> {
+    pub(super) client: &'a Client,
+    pub(super) time: &'a CommandTime,
+}
+
+impl AnyGroup<'_> {
+    pub(super) async fn write(self, shard: ShardId, ops: Vec<Op>) -> Result<Vec<Outcome>, Refusal> {
+        let write = |client: Client| async move { client.batch(ops).await };
+        self.carry(shard, write).await
+    }
+
+    /// The replies, or their size if that is above `limit`.
+    pub(super) async fn read(
+        self,
+        shard: ShardId,
+        reads: Vec<Read>,
+        limit: u64,
+    ) -> Result<Result<Vec<Reply>, u64>, Refusal> {
+        let read = |client: Client| async move { client.read_within(reads, limit).await };
+        self.carry(shard, read).await
+    }
+
+    pub(super) async fn scan(
+        self,
+        shard: ShardId,
+        from: u64,
+        count: u32,
+    ) -> Result<(Vec<Bytes>, Option<u64>), Refusal> {
+        let scan = |client: Client| async move { client.scan(shard, from, count).await };
+        self.carry(shard, scan).await
+    }
+
+    /// A call about one shard. A write that the client reports as unavailable is never sent later.
+    pub(super) async fn carry<T, E: Into<WriteError>, F: Future<Output = Result<T, E>>>(
+        self,
+        shard: ShardId,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Refusal> {
+        let owner = self.config().await?.shards.get(shard as usize).copied();
+        let (client, allowed) = self.client_for(Place::Group(owner.flatten()))?;
+        call(client).await.map_err(|error| {
+            allowed.failed();
+            Refusal::from(error.into())
+        })
+    }
+
+    pub(super) async fn sizes(self, shards: &[ShardId]) -> Result<Vec<ShardSize>, Refusal> {
+        let (client, allowed) = self.client_for(Place::AllGroups)?;
+        client.sizes(shards).await.map_err(|error| {
+            allowed.failed();
+            Refusal::unavailable(error)
+        })
+    }
+
+    /// The newest configuration that the client has seen.
+    pub(super) async fn config(self) -> Result<Arc<Config>, Refusal> {
+        let (client, allowed) = self.client_for(Place::Controllers)?;
+        match client.config().await {
+            Ok(config) if !config.shards.is_empty() => Ok(config),
+            Ok(_) => Err(Refusal::unavailable("no configuration yet")),
+            Err(error) => {
+                allowed.failed();
+                Err(Refusal::unavailable(error))
+            }
+        }
+    }
+
+    /// The client with the time that the next step may wait for a place.
+    fn client_for(self, place: Place) -> Result<(Client, Allowed), Refusal> {
+        let allowed = self.time.allow(place).ok_or(Refusal::Overdue)?;
+        Ok((self.client.with_timeout(allowed.left()), allowed))
+    }
+}

@@ -1,0 +1,102 @@
+//! Why a command has no result, and how each reason is put to a Redis client.
+//!
+//! Clients act on the first word of an error: after `MOVED`, `TRYAGAIN` and `CLUSTERDOWN` they send
+//! the command again. Only a command that had no effect may get one of these.
+
+use super::kind::Kind;
+use kv_client::WriteError;
+use kv_client::api::Response;
+use kv_redis::Reply;
+
+/// Why a command has no result. All but [`Refusal::Unknown`] say that it had no effect.
+pub(super) enum Refusal {
+    /// It exceeds a limit, or cannot be understood.
+    Invalid(String),
+    /// Its keys are in several slots.
+    CrossSlot,
+    /// A disk is nearly full.
+    Full(String),
+    /// The server has no room for it at the moment.
+    Busy,
+    /// Its slot is on the way to this group.
+    Arriving,
+    /// The cluster port at this address serves its slot.
+    Moved { slot: u32, address: String },
+    /// Nobody who can carry it out was reached in time.
+    Unavailable(String),
+    /// A command before it has used up the time.
+    Overdue,
+    /// It may or may not have taken effect.
+    Unknown(String),
+}
+
+impl Refusal {
+    /// The error that a client of a port gets.
+    pub(super) fn reply(self, kind: Kind) -> Reply {
+        Reply::Error(match self {
+            Refusal::Invalid(reason) => return Reply::error(reason),
+            Refusal::CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot".into(),
+            Refusal::Full(reason) => format!("MISCONF {reason}"),
+            Refusal::Busy => "TRYAGAIN The server is busy".into(),
+            Refusal::Arriving => "TRYAGAIN The slot is being moved to this server".into(),
+            // Clients split the address at its last colon, and take brackets for a part of the
+            // host's name.
+            Refusal::Moved { slot, address } => {
+                format!("MOVED {slot} {}", address.replace(['[', ']'], ""))
+            }
+            Refusal::Unavailable(reason) => match kind {
+                Kind::Cluster => format!("CLUSTERDOWN {reason}"),
+                // After a word of Redis Cluster, clients send a whole pipeline again, with the
+                // commands that were carried out.
+                Kind::Proxy => format!("UNAVAILABLE the command was not carried out: {reason}"),
+            },
+            Refusal::Overdue => {
+                let reason = "a command before this one has run out of time";
+                return Refusal::unavailable(reason).reply(kind);
+            }
+            Refusal::Unknown(reason) => {
+                format!("UNKNOWN the command may or may not have taken effect: {reason}")
+            }
+        })
+    }
+
+    pub(super) fn unavailable(reason: impl ToString) -> Refusal {
+        Refusal::Unavailable(reason.to_string())
+    }
+}
+
+/// An answer of this server that has no result, and names no other server.
+impl From<Response> for Refusal {
+    fn from(response: Response) -> Refusal {
+        match response {
+            Response::Busy => Refusal::Busy,
+            Response::Full(reason) => Refusal::Full(reason),
+            Response::Invalid(reason) => Refusal::Invalid(reason),
+            Response::Unknown => {
+                Refusal::Unknown("the leader changed, or did not commit it in time".into())
+            }
+            other => Refusal::Invalid(format!("unexpected answer {other:?}")),
+        }
+    }
+}
+
+impl From<WriteError> for Refusal {
+    fn from(error: WriteError) -> Refusal {
+        match error {
+            WriteError::Invalid(reason) => Refusal::Invalid(reason),
+            WriteError::Full(reason) => Refusal::Full(reason),
+            WriteError::Unavailable(reason) => Refusal::Unavailable(reason),
+            WriteError::Unknown(reason) => Refusal::Unknown(reason),
+        }
+    }
+}
+
+/// The reply to a command of several writes, one of which has failed with this error.
+pub(in crate::redis) fn in_part(error: &Reply) -> Reply {
+    let Reply::Error(reason) = error else {
+        return error.clone();
+    };
+    Reply::Error(format!(
+        "UNKNOWN the command may have changed some of its keys: {reason}"
+    ))
+}

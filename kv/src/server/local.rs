@@ -1,0 +1,51 @@
+//! This server as its own client sees it: the proxy port skips the network while the server leads.
+
+use super::service::KvService;
+use ctrler_client::config::GroupId;
+use kv_client::api::{Request, Response};
+use kv_client::local::LocalServer;
+use raft::protocol::NodeId;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use world::net::BoxFuture;
+
+/// The service of this server, called without a connection.
+pub(crate) struct Local {
+    service: KvService,
+    node: NodeId,
+    /// The cluster of the data directory. It never changes once it is known.
+    cluster: OnceLock<u128>,
+}
+
+impl Local {
+    pub(crate) fn new(service: KvService) -> Local {
+        Local {
+            node: service.replica.identity().node,
+            service,
+            cluster: OnceLock::new(),
+        }
+    }
+
+    fn cluster(&self) -> Option<u128> {
+        if let Some(known) = self.cluster.get() {
+            return Some(*known);
+        }
+        let cluster = self.service.replica.identity().cluster?;
+        Some(*self.cluster.get_or_init(|| cluster))
+    }
+}
+
+impl LocalServer for Local {
+    fn leads(&self, cluster: u128, group: GroupId) -> Option<String> {
+        let replica = &self.service.replica;
+        // A server learns its cluster once the controllers have its bootstrap id. Until then the
+        // group that they know by this number may be another one.
+        let is_member = group == self.service.group && self.cluster() == Some(cluster);
+        (is_member && replica.is_leader()).then(|| replica.address(self.node))?
+    }
+
+    fn call(self: Arc<Self>, request: Request, deadline: Duration) -> BoxFuture<Response> {
+        world::mark!("proxy: its own server leads, and is called directly");
+        Box::pin(async move { self.service.answer(request, deadline).await })
+    }
+}
