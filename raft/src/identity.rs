@@ -69,8 +69,8 @@ pub struct Identity {
 pub struct Later {
     /// The id in the server's flags, if the group has admitted it under another number.
     pub id: Option<u64>,
-    /// The members of the group have changed since its birth. The log names them; the flags of a
-    /// server may still name the initial ones.
+    /// The members of the group have changed since its bootstrap. The log names them; the flags of
+    /// a server may still name the initial ones.
     pub changed: bool,
     /// The era of the group when this server last had all that the group had settled with others:
     /// see [`unsafe_recovery`](crate::replica::unsafe_recovery).

@@ -170,8 +170,8 @@ impl Walk {
     }
 
     async fn wait(&mut self) -> Result<(), StoreError> {
-        let patience = Duration::from_millis(self.rng.below(3));
-        let Ok(done) = tokio::time::timeout(patience, self.store.done()).await else {
+        let wait = Duration::from_millis(self.rng.below(3));
+        let Ok(done) = tokio::time::timeout(wait, self.store.done()).await else {
             self.count("dropped");
             return Ok(());
         };

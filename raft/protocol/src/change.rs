@@ -20,70 +20,16 @@
 //!   does not stand, and if its log were longer than all others, nobody could win.
 
 use crate::core::Core;
+use crate::input::{Change, ChangeRefusal, Changed};
 use crate::membership::{Goal, Membership};
 use crate::progress::{Progress, ProgressState};
-use crate::types::{Body, DiskId, Entry, Index, NodeId, Role, Term};
+use crate::types::{Body, Entry, Index, NodeId, Role};
 use std::collections::BTreeSet;
 
 /// The most members of a group, learners included.
 pub const MAX_MEMBERS: usize = 15;
 /// A voter that lacks more of the log than this, in bytes, does not count when a change is judged.
 const MAX_BEHIND: usize = 4 << 20;
-
-/// A change of the members of a group. To repeat one is safe: what holds already is confirmed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Change {
-    /// Admits a new member as a learner. The log gives it its number. If the disk is that of a
-    /// member, this only changes its address and its goal.
-    Add {
-        /// The disk of the member.
-        disk: DiskId,
-        /// Where it is reached, "host:port"; empty: the servers know it from elsewhere.
-        address: String,
-        /// What becomes of it. `None`: it stays a learner.
-        goal: Option<Goal>,
-    },
-    /// Changes what becomes of a learner.
-    SetGoal {
-        /// The learner.
-        learner: NodeId,
-        /// What becomes of it.
-        goal: Option<Goal>,
-    },
-    /// Removes a member.
-    Remove(NodeId),
-}
-
-/// A change that was appended. It is certain when `index` is committed in `term`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Changed {
-    /// The member that the change concerns.
-    pub node: NodeId,
-    /// The term of the entry.
-    pub term: Term,
-    /// The index of the entry.
-    pub index: Index,
-}
-
-/// Why a change was refused. Nothing was changed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum ChangeRefusal {
-    /// This node does not lead. The leader, if it knows one.
-    NotLeader(Option<NodeId>),
-    /// Another change or a transfer of leadership is under way, or the leader is new. Try again.
-    Busy,
-    /// No member has this number.
-    NoMember(NodeId),
-    /// This voter is the only one.
-    LastVoter,
-    /// The group has [`MAX_MEMBERS`].
-    TooMany,
-    /// This learner replaces the same voter already.
-    ReplacedBy(NodeId),
-    /// Of the voters that the change leaves, these do not answer or lack too much of the log. The
-    /// others are no majority.
-    NoMajority(BTreeSet<NodeId>),
-}
 
 impl Membership {
     /// The member that a change concerns, and the membership after it; `None` if it holds already.

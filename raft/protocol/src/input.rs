@@ -1,11 +1,11 @@
 //! The interface of the core: [`Input`] is everything that can happen to it, [`Output`] is
 //! everything it asks its driver to do.
 
-use crate::change::{Change, ChangeRefusal, Changed};
-use crate::membership::Membership;
+use crate::membership::{Goal, Membership};
 use crate::message::{Envelope, Message};
-use crate::types::{Entry, HardState, Index, NodeId, Payload, Role, Term};
+use crate::types::{DiskId, Entry, HardState, Index, NodeId, Payload, Role, Term};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The last log position that a snapshot, or a compacted prefix of the log, covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -229,4 +229,59 @@ pub struct Output {
     /// One line of text per decision of the core, with its reason. Filled only if
     /// [`crate::Settings::explain`] is set.
     pub reasons: Vec<String>,
+}
+
+/// A change of the members of a group. To repeat one is safe: what holds already is confirmed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Change {
+    /// Admits a new member as a learner. The log gives it its number. If the disk is that of a
+    /// member, this only changes its address and its goal.
+    Add {
+        /// The disk of the member.
+        disk: DiskId,
+        /// Where it is reached, "host:port"; empty: the servers know it from elsewhere.
+        address: String,
+        /// What becomes of it. `None`: it stays a learner.
+        goal: Option<Goal>,
+    },
+    /// Changes what becomes of a learner.
+    SetGoal {
+        /// The learner.
+        learner: NodeId,
+        /// What becomes of it.
+        goal: Option<Goal>,
+    },
+    /// Removes a member.
+    Remove(NodeId),
+}
+
+/// A change that was appended. It is certain when `index` is committed in `term`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Changed {
+    /// The member that the change concerns.
+    pub node: NodeId,
+    /// The term of the entry.
+    pub term: Term,
+    /// The index of the entry.
+    pub index: Index,
+}
+
+/// Why a change was refused. Nothing was changed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum ChangeRefusal {
+    /// This node does not lead. The leader, if it knows one.
+    NotLeader(Option<NodeId>),
+    /// Another change or a transfer of leadership is under way, or the leader is new. Try again.
+    Busy,
+    /// No member has this number.
+    NoMember(NodeId),
+    /// This voter is the only one.
+    LastVoter,
+    /// The group has [`MAX_MEMBERS`](crate::MAX_MEMBERS).
+    TooMany,
+    /// This learner replaces the same voter already.
+    ReplacedBy(NodeId),
+    /// Of the voters that the change leaves, these do not answer or lack too much of the log. The
+    /// others are no majority.
+    NoMajority(BTreeSet<NodeId>),
 }

@@ -2,7 +2,6 @@
 //! wait for them. The handlers are in `leader`, `replication` and `reads`.
 
 use crate::progress::Progress;
-use crate::transfer::Transfer;
 use crate::types::{Index, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -31,6 +30,15 @@ pub(crate) struct LeaderState {
     pub(crate) disk_stall: (u64, u32),
     /// The transfer of leadership under way.
     pub(crate) transfer: Option<Transfer>,
+}
+
+/// A transfer under way.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Transfer {
+    /// The target is the last one. The others replace it, from the end, when it refuses.
+    pub(crate) targets: Vec<NodeId>,
+    /// Ticks until the leader gives up.
+    pub(crate) ticks_left: u32,
 }
 
 /// A read that waits for a round: the node that asked (the leader itself or a follower), the

@@ -145,6 +145,7 @@ mod election;
 mod entries;
 mod evicted;
 mod follower;
+mod ids;
 mod input;
 mod invariants;
 mod leader;
@@ -164,9 +165,10 @@ mod voting;
 mod writes;
 
 pub use crate::core::{Core, Settings, Start, Status};
-pub use change::{Change, ChangeRefusal, Changed, MAX_MEMBERS};
+pub use change::MAX_MEMBERS;
 pub use input::{
-    Fetch, Input, Output, Proposed, ReadOutcome, ReadRefusal, RoleChange, SnapshotMeta, Write,
+    Change, ChangeRefusal, Changed, Fetch, Input, Output, Proposed, ReadOutcome, ReadRefusal,
+    RoleChange, SnapshotMeta, Write,
 };
 pub use invariants::{Facts, check_transition};
 pub use membership::{Goal, Membership};

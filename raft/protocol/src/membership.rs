@@ -1,6 +1,6 @@
 //! The members of a group: a value that is replicated in the log (§6; thesis §4.3).
 
-use crate::types::{DiskId, NodeId};
+use crate::ids::{DiskId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

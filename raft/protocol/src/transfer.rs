@@ -16,19 +16,11 @@
 //! leader continues to lead.
 
 use crate::core::Core;
+use crate::leader_state::Transfer;
 use crate::message::Message;
 use crate::progress::{Progress, ProgressState};
 use crate::types::{Index, NodeId, Term};
 use std::cmp::Reverse;
-
-/// A transfer under way.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Transfer {
-    /// The target is the last one. The others replace it, from the end, when it refuses.
-    targets: Vec<NodeId>,
-    /// Ticks until the leader gives up.
-    pub(crate) ticks_left: u32,
-}
 
 impl Core {
     /// The follower that this leader hands over to; `None` if no transfer is under way.

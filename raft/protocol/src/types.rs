@@ -1,11 +1,10 @@
 //! The vocabulary of the crate: terms, indices, log entries, hard state, roles.
 
+pub use crate::ids::{DiskId, NodeId};
 use crate::membership::Membership;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
-/// Identifies a member of the group. 0 is not a valid node.
-pub type NodeId = u64;
 /// A Raft term; 0 before the first election.
 pub type Term = u64;
 /// A position in the log. The first entry has index 1; index 0 precedes it.
@@ -16,9 +15,6 @@ pub type Index = u64;
 /// a higher number is malformed and ignored. The limit leaves headroom: the core can count on from
 /// any number it accepted without overflow.
 pub const MAX_NUMBER: u64 = u64::MAX / 2;
-/// The random identity of a data directory. A member is a pair of node and disk, so a node that
-/// returns with an empty directory is not taken for the member it was.
-pub type DiskId = u128;
 
 /// An opaque command for the state machine. Cheap to clone; the core never reads its bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

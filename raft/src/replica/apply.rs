@@ -3,27 +3,29 @@
 //! It applies committed entries to the rows, answers queries ([`reads`]), flushes the rows to disk
 //! ([`flushing`]), and replaces the state by a received snapshot.
 
+pub(super) mod events;
 mod flushing;
+pub(super) mod handle;
 mod reads;
 
-use super::backpressure::Backpressure;
-use super::bootstrap::initial_membership;
-use super::error::{Fatal, ReadError};
-use super::shared::{Apply, Committed, Internal, Query, Shared, Waiter};
-use super::trace;
-use super::wire::unwrap;
 use crate::machine::{LogPosition, Machine};
+use crate::replica::consensus::events::Internal;
+use crate::replica::error::{Fatal, ReadError};
+use crate::replica::flow::backpressure::Backpressure;
+use crate::replica::members::bootstrap::initial_membership;
+use crate::replica::net::wire::unwrap;
+use crate::replica::shared::Shared;
+use crate::replica::trace;
 use crate::store::{Done, Install, Installed, Stamp, Store, StoreError};
 use bytes::Bytes;
+use events::{Apply, Committed, Query, Waiter};
 use raft_protocol::{Body, Entry, Index, Membership, SnapshotMeta};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::sync::{mpsc, oneshot};
 use world::clock::{Duration, Instant, now, sleep};
 use world::observe;
 use world::observe::LISTENING;
-use world::sync::lock;
 
 /// Pauses for back-pressure are saved up until they are this long, because timers are coarse.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(4);
@@ -41,7 +43,7 @@ const MAX_RECEIVED: usize = 8;
 /// election timeout.
 const TURN: Duration = Duration::from_millis(2);
 
-pub(super) struct Applier<M> {
+pub(crate) struct Applier<M> {
     shared: Arc<Shared>,
     store: Store,
     machine: M,
@@ -87,7 +89,7 @@ impl Turn {
 }
 
 impl<M: Machine> Applier<M> {
-    pub(super) fn new(
+    pub(crate) fn new(
         shared: Arc<Shared>,
         store: Store,
         machine: M,
@@ -113,7 +115,7 @@ impl<M: Machine> Applier<M> {
     }
 
     /// Runs until [`Apply::Stop`], then flushes the state.
-    pub(super) async fn run(mut self) -> Result<(), Fatal> {
+    pub(crate) async fn run(mut self) -> Result<(), Fatal> {
         self.trace();
         self.publish();
         // The previous run may have ended after a flush and before the log was compacted. The next
@@ -162,7 +164,7 @@ impl<M: Machine> Applier<M> {
             }
             Apply::TakeSnapshot if self.store.applied_index() == 0 => {
                 let nothing = Err("nothing is applied here yet".to_string());
-                self.shared.notify(Internal::SnapshotTaken(nothing));
+                self.shared.raft.notify(Internal::SnapshotTaken(nothing));
             }
             Apply::TakeSnapshot => self.store.start_snapshot(),
             Apply::Install {
@@ -173,7 +175,7 @@ impl<M: Machine> Applier<M> {
             Apply::Filled(installed) => {
                 let meta = installed.stamp.meta();
                 self.received.push(installed);
-                self.shared.notify(Internal::Ready(meta));
+                self.shared.raft.notify(Internal::Ready(meta));
                 self.drop_passed().await;
             }
             Apply::Switch { meta, reply } => self.switch(&meta, reply).await?,
@@ -213,7 +215,7 @@ impl<M: Machine> Applier<M> {
             }
         }
         self.reply(&mut replies);
-        self.shared.notify(Internal::Applied { bytes });
+        self.shared.raft.notify(Internal::Applied { bytes });
         if !self.received.is_empty() {
             self.drop_passed().await;
         }
@@ -299,10 +301,10 @@ impl<M: Machine> Applier<M> {
                 // The state was flushed before this member knew the initial members. Later ones may
                 // be in force by now, but not at that index.
                 if snapshot.stamp.membership.voters.is_empty() {
-                    snapshot.stamp.membership = initial_membership(&lock(&self.shared.identity));
+                    snapshot.stamp.membership = initial_membership(&self.shared.identity.read());
                 }
                 let taken = Ok(Arc::new(snapshot));
-                self.shared.notify(Internal::SnapshotTaken(taken));
+                self.shared.raft.notify(Internal::SnapshotTaken(taken));
             }
         }
     }
@@ -382,6 +384,7 @@ impl<M: Machine> Applier<M> {
         let durable = [("index", self.store.durable().meta().index)];
         observe(self.shared.site, "durable", &durable);
         self.shared
+            .raft
             .notify(Internal::Durable(self.store.durable().meta()));
     }
 
@@ -404,23 +407,17 @@ impl<M: Machine> Applier<M> {
 
     /// Publishes what is applied to the handle and the other tasks.
     fn publish(&self) {
-        let stamp = self.store.stamp();
-        let shared = &self.shared;
-        shared.digest.store(stamp.digest, Ordering::Relaxed);
-        shared.time_ms.store(stamp.time_ms, Ordering::Relaxed);
-        shared.applied.store(stamp.index, Ordering::Relaxed);
-        shared.apply_budget.store(self.budget(), Ordering::Relaxed);
-        shared.space.unflushed(self.store.memory());
+        let (shared, store) = (&self.shared, &self.store);
+        shared.apply.publish_applied(&store.stamp());
+        shared.apply.publish_budget(self.budget());
+        shared.space.unflushed(store.memory());
         shared
-            .durable
-            .store(self.store.durable().index, Ordering::Relaxed);
-        shared
-            .state_bytes
-            .store(self.store.bytes(), Ordering::Relaxed);
-        shared.bump();
+            .apply
+            .publish_durable(store.durable().index, store.bytes());
+
+        shared.version.bump();
     }
 }
 
 #[cfg(test)]
-#[path = "apply_tests.rs"]
 mod tests;

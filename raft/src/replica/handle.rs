@@ -1,12 +1,14 @@
 //! The handle of a running replica: what the server and its clients call.
 
-use super::admission::{Admission, Admitted};
+use super::apply::events::{Apply, Query, Waiter};
+use super::consensus::events::Event;
 use super::error::{ChangeError, ProposeError, ReadError, TransferError};
-use super::shared::{Apply, Event, Query, Shared, Waiter};
+use super::flow::admission::{Admission, Admitted};
+use super::members::{self, handshake};
+use super::net::wire::wrap;
+use super::shared::Shared;
+use super::snapshot::receive::Receiver;
 use super::space::{FullDisk, Space};
-use super::transfer::Receiver;
-use super::wire::wrap;
-use super::{handshake, member_change, members};
 use crate::identity::Identity;
 use crate::machine::Machine;
 use bytes::Bytes;
@@ -19,7 +21,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use world::clock::{now, timeout, unix_ms};
-use world::sync::lock;
 
 /// The handle of a running replica. Cheap to clone.
 pub struct Replica<M: Machine> {
@@ -59,7 +60,7 @@ impl<M: Machine> Replica<M> {
     /// fail with [`ProposeError::Busy`] if that lasts until the deadline. `deadline` counts from
     /// now. If the future is dropped, the command may or may not take effect.
     pub async fn propose(&self, command: Bytes, deadline: Duration) -> Result<Bytes, ProposeError> {
-        let admission = &self.shared.admission;
+        let admission = self.shared.flow.admission();
         self.propose_in(admission, command, false, deadline).await
     }
 
@@ -71,7 +72,7 @@ impl<M: Machine> Replica<M> {
         command: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, ProposeError> {
-        let admission = &self.shared.own_admission;
+        let admission = self.shared.flow.own_admission();
         self.propose_in(admission, command, false, deadline).await
     }
 
@@ -83,7 +84,7 @@ impl<M: Machine> Replica<M> {
         command: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, ProposeError> {
-        let admission = &self.shared.admission;
+        let admission = self.shared.flow.admission();
         self.propose_in(admission, command, true, deadline).await
     }
 
@@ -99,7 +100,7 @@ impl<M: Machine> Replica<M> {
         if size > limit {
             return Err(ProposeError::TooLarge { size, limit });
         }
-        if shared.is_stopping() {
+        if shared.lifecycle.is_stopping() {
             return Err(ProposeError::Stopped);
         }
         let (reply, answer) = oneshot::channel();
@@ -109,7 +110,7 @@ impl<M: Machine> Replica<M> {
         drop(command);
         let event = move |admitted| {
             // Checked after admission: from then on, the bytes in flight include this command.
-            if grows && let Some(full) = shared.full_disk(shared.in_flight()) {
+            if grows && let Some(full) = shared.full_disk(shared.flow.in_flight()) {
                 return Err(ProposeError::Full(full));
             }
             let waiter = Waiter {
@@ -119,7 +120,7 @@ impl<M: Machine> Replica<M> {
             let command = wrapped;
             Ok(Event::Propose { command, waiter })
         };
-        let left = if let Some(place) = shared.try_reserve()
+        let left = if let Some(place) = shared.raft.try_reserve()
             && let Some(admitted) = admission.try_pass(size)
         {
             place.send(event(admitted)?);
@@ -146,7 +147,7 @@ impl<M: Machine> Replica<M> {
     ) -> Result<Duration, ProposeError> {
         let end = now() + deadline;
         let enter = admission.pass(size, |admitted| async move {
-            let asked = self.shared.ask(event(admitted)?).await;
+            let asked = self.shared.raft.ask(event(admitted)?).await;
             asked.then_some(()).ok_or(ProposeError::Stopped)
         });
         let Ok(entered) = timeout(deadline, enter).await else {
@@ -162,7 +163,7 @@ impl<M: Machine> Replica<M> {
     /// are applied regardless.)
     pub fn full_disk(&self, command: usize) -> Option<FullDisk> {
         let shared = &self.shared;
-        shared.full_disk(shared.in_flight() + command)
+        shared.full_disk(shared.flow.in_flight() + command)
     }
 
     /// A disk of the group without space for `bytes` bytes of rows that arrive one after the other.
@@ -170,7 +171,7 @@ impl<M: Machine> Replica<M> {
     pub fn full_disk_for_rows(&self, bytes: u64) -> Option<FullDisk> {
         let shared = &self.shared;
         let rows = Space::as_commands(bytes);
-        shared.full_disk(shared.in_flight().saturating_add(rows))
+        shared.full_disk(shared.flow.in_flight().saturating_add(rows))
     }
 
     /// A linearizable read, on any member; see [`Machine::read`]. `deadline` counts from now.
@@ -180,7 +181,7 @@ impl<M: Machine> Replica<M> {
     pub async fn read(&self, query: Bytes, deadline: Duration) -> Result<Bytes, ReadError> {
         let (reply, answer) = oneshot::channel();
         let event = Event::Read(Query { query, reply });
-        if !self.shared.ask(event).await {
+        if !self.shared.raft.ask(event).await {
             return Err(ReadError::Stopped);
         }
         match timeout(deadline, answer).await {
@@ -194,17 +195,13 @@ impl<M: Machine> Replica<M> {
     pub async fn inspect(&self, query: Bytes) -> Result<Bytes, ReadError> {
         let (reply, answer) = oneshot::channel();
         let event = Apply::Inspect(Query { query, reply });
-        self.shared
-            .apply
-            .send(event)
-            .map_err(|_| ReadError::Stopped)?;
+        self.shared.apply.send(event);
         answer.await.unwrap_or(Err(ReadError::Stopped))
     }
 
     /// The leader, if this node knows it, and the term.
     pub fn leader(&self) -> (Option<NodeId>, Term) {
-        let view = lock(&self.shared.view);
-        (view.status.leader, view.status.term)
+        self.shared.raft.leader()
     }
 
     /// Whether this node leads and has applied an entry of its own term. Its state then contains
@@ -220,39 +217,43 @@ impl<M: Machine> Replica<M> {
 
     /// Log time of the last command applied here, in milliseconds.
     pub fn applied_time(&self) -> u64 {
-        self.shared.time_ms.load(Ordering::Relaxed)
+        self.shared.apply.time_ms()
     }
 
     /// The log time of a command that is proposed now, in milliseconds. `None` when this node does
     /// not lead.
     pub fn log_time(&self) -> Option<u64> {
-        self.is_leader().then(|| self.shared.log_time())
+        self.is_leader().then(|| self.shared.raft.log_time())
     }
 
     /// The latest time of day that the clocks of a majority have reached, in milliseconds since
     /// 1970. `None` when this node has not heard a majority lately, as followers usually have not.
     pub fn time_of_day(&self) -> Option<u64> {
         let own = (self.shared.options.node, unix_ms().max(0) as u64);
-        let members = lock(&self.shared.members);
-        lock(&self.shared.clocks).reached(&members.membership, own, now())
+        let known = self.shared.members.known();
+        self.shared.clocks.reached(&known.membership, own, now())
     }
 
     /// Waits until something was applied, or the role, term or leader has changed, since the last
     /// call on this handle. It may also return without a change.
     pub async fn changed(&self) {
-        let version = self.shared.changed(self.seen.load(Ordering::Relaxed)).await;
+        let version = self
+            .shared
+            .version
+            .changed(self.seen.load(Ordering::Relaxed))
+            .await;
         self.seen.store(version, Ordering::Relaxed);
     }
 
     /// The present identity of this member.
     pub fn identity(&self) -> Identity {
-        lock(&self.shared.identity).clone()
+        self.shared.identity.read().clone()
     }
 
     /// Records durably to which cluster this data directory belongs. An error if it belongs to
     /// another one.
     pub async fn set_cluster(&self, cluster: u128) -> Result<(), String> {
-        match lock(&self.shared.identity).cluster {
+        match self.shared.identity.read().cluster {
             Some(known) if known == cluster => return Ok(()),
             Some(known) => {
                 return Err(format!(
@@ -265,10 +266,12 @@ impl<M: Machine> Replica<M> {
         let stamp = |own: &mut Identity| {
             own.cluster.get_or_insert(cluster);
         };
-        handshake::update(&self.shared, stamp)
+        self.shared
+            .identity
+            .update(stamp)
             .await
             .map_err(|error| error.to_string())?;
-        match lock(&self.shared.identity).cluster {
+        match self.shared.identity.read().cluster {
             Some(known) if known != cluster => Err(format!(
                 "this data directory belongs to cluster {known:032x}, not to {cluster:032x}"
             )),
@@ -281,22 +284,25 @@ impl<M: Machine> Replica<M> {
     /// Until the application calls [`Replica::caught_up`] it should serve nothing, and no member
     /// can be added.
     pub fn is_catching_up(&self) -> bool {
-        self.shared.is_catching_up()
+        self.shared.members.is_catching_up()
     }
 
     /// Records durably that nothing is missing that the group had settled with others.
     pub async fn caught_up(&self) {
-        let era = self.shared.era();
+        let era = self.shared.members.era();
         // An error ends the replica by itself.
-        let _ = handshake::update(&self.shared, |own| own.later.era = era).await;
+        let _ = self.shared.identity.update(|own| own.later.era = era).await;
     }
 
     /// Records durably where the controllers are reached, for later starts.
     pub async fn set_controllers(&self, controllers: Vec<String>) {
-        if !controllers.is_empty() && lock(&self.shared.identity).later.controllers != controllers {
+        if !controllers.is_empty() && self.shared.identity.read().later.controllers != controllers {
             // An error ends the replica by itself.
-            let _ =
-                handshake::update(&self.shared, |own| own.later.controllers = controllers).await;
+            let _ = self
+                .shared
+                .identity
+                .update(|own| own.later.controllers = controllers)
+                .await;
         }
     }
 
@@ -309,7 +315,7 @@ impl<M: Machine> Replica<M> {
         let options = &self.shared.options;
         let limit = 2 * options.tick * options.election_ticks;
         let step_aside = async {
-            if self.shared.ask(Event::StepAside { done }).await {
+            if self.shared.raft.ask(Event::StepAside { done }).await {
                 let _ = over.await;
             }
         };
@@ -322,7 +328,7 @@ impl<M: Machine> Replica<M> {
     /// leader. Takes at most about an election timeout.
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, TransferError> {
         let (done, result) = oneshot::channel();
-        match self.shared.ask(Event::Transfer { to, done }).await {
+        match self.shared.raft.ask(Event::Transfer { to, done }).await {
             true => result.await.unwrap_or(Err(TransferError::Stopped)),
             false => Err(TransferError::Stopped),
         }
@@ -334,18 +340,18 @@ impl<M: Machine> Replica<M> {
     /// A member that is added starts as a learner. Whoever leads takes the further steps: see
     /// [`Replica::members`].
     pub async fn change_members(&self, change: MemberChange) -> Result<NodeId, ChangeError> {
-        member_change::change(&self.shared, change).await
+        members::change::change(&self.shared, change).await
     }
 
     /// The members of the group, as this one knows them.
     pub fn members(&self) -> Members {
-        members::list(&self.shared)
+        self.shared.members.list(self.leader().0)
     }
 
     /// The addresses of the members whose votes count, by number. An address that a member shares
     /// with the one that it replaces is listed once, under the new number.
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
-        self.shared.voters()
+        self.shared.members.voters()
     }
 
     /// The same from a leader, with an era and an index at which they were in force. The higher
@@ -353,7 +359,7 @@ impl<M: Machine> Replica<M> {
     /// the newest membership is not committed.
     pub fn committed_addresses(&self) -> Option<((u64, u64), BTreeMap<NodeId, String>)> {
         let at = self.shared.committed_membership()?;
-        let addresses = self.shared.voters();
+        let addresses = self.shared.members.voters();
         // It may have changed in between.
         (self.shared.committed_membership()? == at).then_some((at, addresses))
     }
@@ -369,21 +375,18 @@ impl<M: Machine> Replica<M> {
     /// The highest feature level that the builds of all members can read; 0 if one of them was not
     /// reached yet.
     pub fn common_level(&self) -> u32 {
-        self.shared.common_level()
+        self.shared.members.common_level()
     }
 
     /// The same for the members that were reached since this one started. For a leader those are a
     /// majority.
     pub fn reached_level(&self) -> u32 {
-        let members = lock(&self.shared.members).membership.members();
-        let levels = lock(&self.shared.levels);
-        let reached = members.iter().filter_map(|node| levels.get(node).copied());
-        reached.fold(self.shared.options.level, u32::min)
+        self.shared.members.reached_level()
     }
 
     /// Where a member is reached, if this one knows it.
     pub fn address(&self, node: NodeId) -> Option<String> {
-        self.shared.address(node)
+        self.shared.members.address(node)
     }
 
     /// Stops the replica. Commands that wait get [`ProposeError::Unknown`], and the state is
@@ -391,7 +394,7 @@ impl<M: Machine> Replica<M> {
     /// changes of the identity that have begun: poll or drop the futures of
     /// [`Replica::set_cluster`] and its like.
     pub fn stop(&self) {
-        self.shared.stop();
+        self.shared.lifecycle.stop();
     }
 }
 

@@ -3,10 +3,11 @@
 
 use super::*;
 use crate::identity;
-use crate::replica::admission::COMMAND_BYTES;
-use crate::replica::shared::{INBOX, Receivers};
+use crate::replica::consensus::events::INBOX;
+use crate::replica::flow::admission::COMMAND_BYTES;
+use crate::replica::net::wire::{Answer, Call, decode, encode, encode_messages, unwrap};
+use crate::replica::shared::Receivers;
 use crate::replica::test_fixtures::{NoopMachine, disk, options, shared};
-use crate::replica::wire::{Answer, Call, decode, encode, encode_mail, unwrap};
 use crate::store::Stamp;
 use raft_protocol::{Body, Entry, Message, Payload};
 use std::collections::BTreeMap;
@@ -14,7 +15,6 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::Poll;
 use world::net::{Hello, PROTOCOL};
-use world::sync::lock;
 use world::testing::block_on_test;
 
 fn peer() -> Hello {
@@ -56,10 +56,10 @@ fn append(entries: impl IntoIterator<Item = Body>) -> Bytes {
         commit: 0,
         entries: entries.collect(),
     };
-    encode_mail(&[append], None, None, PROTOCOL.1)
+    encode_messages(&[append], None, None, PROTOCOL.1)
 }
 
-/// Sends mail until no more is accepted. Returns how many were.
+/// Sends a batch of messages again and again. Returns how many were accepted.
 fn fill(replica: &Replica<NoopMachine>, ends: &Receivers, body: &Bytes) -> usize {
     loop {
         let before = ends.inbox.len();
@@ -73,7 +73,7 @@ fn fill(replica: &Replica<NoopMachine>, ends: &Receivers, body: &Bytes) -> usize
 /// A leader sends large appends while the Raft task is stuck. Their bytes limit them long before
 /// their number does, and space is free again as soon as one is taken.
 #[test]
-fn mail_that_waits_is_bounded_in_bytes() {
+fn messages_that_wait_are_bounded_in_bytes() {
     let (replica, mut ends) = replica();
     let body = append([Body::Command(vec![7; 1 << 20].into())]);
     let taken = fill(&replica, &ends, &body);
@@ -92,9 +92,9 @@ fn mail_that_waits_is_bounded_in_bytes() {
     assert_eq!(ends.inbox.len(), taken + 1);
 }
 
-/// Mail that is small on the wire and large in memory counts with its size in memory.
+/// MessageBatch that is small on the wire and large in memory counts with its size in memory.
 #[test]
-fn mail_counts_with_its_size_in_memory() {
+fn messages_count_with_their_size_in_memory() {
     let (replica, ends) = replica();
     let body = append((0..100_000).map(|_| Body::Noop));
     let taken = fill(&replica, &ends, &body);
@@ -102,9 +102,9 @@ fn mail_counts_with_its_size_in_memory() {
     assert!(taken > 10);
 }
 
-/// The number of waiting mails is limited as well.
+/// The number of waiting batches is limited as well.
 #[test]
-fn mail_that_waits_is_bounded_in_number() {
+fn messages_that_wait_are_bounded_in_number() {
     let (replica, ends) = replica();
     assert_eq!(fill(&replica, &ends, &append([])), INBOX);
 }
@@ -131,9 +131,10 @@ fn only_a_recorded_start_is_answered_with_met() {
             ..peer()
         };
         assert!(matches!(handshake(later.clone()).await, Answer::Refused(_)));
-        lock(&replica.shared.identity)
-            .boots
-            .insert(2, (boot, nonce));
+        let record = |own: &mut Identity| {
+            own.boots.insert(2, (boot, nonce));
+        };
+        replica.shared.identity.update(record).await.unwrap();
         assert!(matches!(handshake(later).await, Answer::Met { disk: 1 }));
 
         // Its earlier start is refused from then on.
@@ -384,11 +385,11 @@ fn an_ended_replica_does_not_write_its_identity() {
 fn the_addresses_of_a_later_leader_are_newer() {
     let at = |base, leads_from, commit| {
         let (replica, _ends) = replica();
-        lock(&replica.shared.view).leads_from = Some(leads_from);
-        {
-            let mut known = lock(&replica.shared.members);
-            (known.index, known.committed, known.commit) = (base, true, commit);
-        }
+        let shared = &replica.shared;
+        shared.raft.publish(shared.raft.status(), Some(leads_from));
+        let mut known = shared.members.known().clone();
+        (known.index, known.committed, known.commit) = (base, true, commit);
+        shared.members.publish(known);
         replica.committed_addresses().map(|(at, _)| at)
     };
     let before = at(600, 640, 650);
@@ -402,12 +403,12 @@ fn the_addresses_of_a_later_leader_are_newer() {
 fn a_member_and_its_successor_at_one_address_are_one_server() {
     let (replica, _ends) = replica();
     let addresses = |all: &[(u64, &str)]| all.iter().map(|(n, a)| (*n, a.to_string())).collect();
-    {
-        let membership = &mut lock(&replica.shared.members).membership;
-        membership.outgoing = [(1, 11), (2, 12), (3, 13)].into();
-        membership.voters = [(1, 11), (4, 14)].into();
-        membership.addresses = addresses(&[(1, "a:1"), (2, "b:1"), (3, "c:1"), (4, "c:1")]);
-    }
+    let mut known = replica.shared.members.known().clone();
+    let membership = &mut known.membership;
+    membership.outgoing = [(1, 11), (2, 12), (3, 13)].into();
+    membership.voters = [(1, 11), (4, 14)].into();
+    membership.addresses = addresses(&[(1, "a:1"), (2, "b:1"), (3, "c:1"), (4, "c:1")]);
+    replica.shared.members.publish(known);
     let expected = addresses(&[(1, "a:1"), (2, "b:1"), (4, "c:1")]);
     assert_eq!(replica.addresses(), expected);
 }
@@ -422,7 +423,7 @@ fn a_new_command_does_not_overtake_one_that_has_waited() {
             if inbox_is_full {
                 fill(&replica, &ends, &append([]));
             }
-            let admission = &replica.shared.admission;
+            let admission = replica.shared.flow.admission();
             let all = (!inbox_is_full).then(|| admission.try_pass(1 << 30));
             let mut proposals = vec![proposed(&replica, vec![7], false).await];
             let mut waiters = Vec::new();

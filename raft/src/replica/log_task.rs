@@ -3,14 +3,17 @@
 //! One write is in flight at a time. Writes that arrive meanwhile become the next batch and share a
 //! sync (group commit). Maintenance of the log runs beside the writes, one piece at a time.
 
-use super::disk_watch;
-use super::error::Fatal;
-use super::shared::{Apply, Internal, Shared};
-use super::trace;
+pub(super) mod handle;
+
 use crate::log::{Batch, Finished, Log, LogError};
+use crate::replica::apply::events::Apply;
+use crate::replica::consensus::events::Internal;
+use crate::replica::error::Fatal;
+use crate::replica::shared::Shared;
+use crate::replica::space::disk_watch;
+use crate::replica::trace;
 use raft_protocol::{SnapshotMeta, Write};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use world::clock::sleep;
@@ -26,7 +29,7 @@ const MAX_BATCH_BYTES: usize = 4 << 20;
 
 /// Work for the log, done in the order in which it was sent. The core bounds the queue: by the
 /// uncommitted bytes of a leader, and by the append window of a follower.
-pub(super) enum LogOp {
+pub(crate) enum LogOp {
     /// Append entries, or begin a new log after a snapshot. Reported with [`Internal::Persisted`].
     Write(Write),
     /// Remove segments that end at or before this base.
@@ -34,7 +37,7 @@ pub(super) enum LogOp {
 }
 
 /// Runs until the Raft task drops its end of `ops`, or the disk fails.
-pub(super) async fn run(
+pub(crate) async fn run(
     shared: Arc<Shared>,
     mut log: Log,
     mut ops: mpsc::UnboundedReceiver<LogOp>,
@@ -86,7 +89,7 @@ pub(super) async fn run(
                     make_room(&shared, &batch).await?;
                 }
                 log = job(&shared, log, move |log| log.append(&batch)).await?;
-                shared.notify(Internal::Persisted(number));
+                shared.raft.notify(Internal::Persisted(number));
                 trace::logged(shared.site, number, &log);
                 if log.prepare_due() && pending.is_none() && ops.is_empty() {
                     log = job(&shared, log, Log::prepare).await?;
@@ -181,7 +184,7 @@ async fn reset(shared: &Arc<Shared>, log: Log, write: Write) -> Result<Log, Fata
         return Ok(log);
     };
     let (reply, switched) = oneshot::channel();
-    let _ = shared.apply.send(Apply::Switch {
+    shared.apply.send(Apply::Switch {
         meta: meta.clone(),
         reply,
     });
@@ -195,7 +198,7 @@ async fn reset(shared: &Arc<Shared>, log: Log, write: Write) -> Result<Log, Fata
         log.reset(hard_state, &meta, &entries)
     })
     .await?;
-    shared.notify(Internal::Persisted(write.number));
+    shared.raft.notify(Internal::Persisted(write.number));
     trace::logged(shared.site, write.number, &log);
     Ok(log)
 }
@@ -213,7 +216,7 @@ async fn make_room(shared: &Arc<Shared>, batch: &Batch) -> Result<(), Fatal> {
     }
     world::mark!("log: a batch waits for the space of a copy of the state");
     let (reply, done) = oneshot::channel();
-    let _ = shared.apply.send(Apply::MakeRoom(reply));
+    shared.apply.send(Apply::MakeRoom(reply));
     // Without an answer the apply task has failed, and its error ends the replica.
     let _ = done.await;
     Ok(())
@@ -236,7 +239,7 @@ async fn job(
     if log.base_index() != base {
         world::observe(shared.site, "purge", &[("index", log.base_index())]);
     }
-    shared.log_bytes.store(log.bytes(), Ordering::Relaxed);
+    shared.log.publish(log.bytes());
     if let Some(free) = log.take_free() {
         disk_watch::note(shared, free);
     }
@@ -244,5 +247,4 @@ async fn job(
 }
 
 #[cfg(test)]
-#[path = "log_task_tests.rs"]
 mod tests;

@@ -1,44 +1,44 @@
 //! A running replica: its tasks, its connections to the other members, and the handle for its
 //! users.
 //!
-//! The Raft task (`consensus`) owns the consensus core, the `log_task` the log, and the task in
-//! `apply` the state machine with its rows. They send each other the events in `shared`; the
-//! front page of this crate draws them.
+//! | module | what it owns | how the others reach it |
+//! |---|---|---|
+//! | `consensus` | the Raft task, with the consensus core | `RaftHandle` |
+//! | `log_task` | the log on disk | `LogHandle` |
+//! | `apply` | the state machine with its rows | `ApplyHandle` |
+//! | `members` | the members, and this one's identity | `Roster`, `IdentityFile`, `Standing` |
+//! | `snapshot` | transfers of the state | `Transfers` |
+//! | `flow` | the limits for commands, messages and replies | `Flow` |
+//! | `net` | the connections to the other members | `Peers`, `Clocks` |
+//! | `space` | what is known of free disk space | `Space` |
+//!
+//! `shared` bundles the handles, and `start` spawns the tasks. The front page of this crate draws
+//! what they send each other.
 //!
 //! Nothing that blocks runs in the Raft task. A message that promises something about this member's
 //! disk leaves only after the log task has reported the write on which it rests.
 
-mod admission;
 mod apply;
-mod backpressure;
-mod bootstrap;
 mod consensus;
-mod disk_watch;
 mod error;
+mod flow;
 mod handle;
-mod handshake;
+mod lifecycle;
 mod log_task;
-mod member_change;
 mod members;
-mod old_state;
+mod net;
 mod options;
-mod outgrown;
-mod peers;
-mod reply_budget;
-mod serving;
 mod shared;
 mod sizes;
+mod snapshot;
 mod space;
 mod start;
 mod status;
 #[cfg(test)]
 mod test_fixtures;
-mod throttle;
-mod time_of_day;
 mod trace;
-mod transfer;
 pub mod unsafe_recovery;
-mod wire;
+mod version;
 
 pub use error::{ChangeError, Fatal, ProposeError, ReadError, TransferError};
 pub use handle::Replica;

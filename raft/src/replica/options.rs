@@ -61,7 +61,7 @@ pub struct Options {
     pub max_append_bytes: usize,
     /// See [`Settings::max_inflight_bytes`].
     pub max_inflight_bytes: usize,
-    /// Limit for the mail that waits for the Raft task, in bytes of memory. Beyond it, mail is
+    /// Limit for the messages that wait for the Raft task, in bytes of memory. Beyond it, they are
     /// dropped. It is several times what a leader has in flight to a follower.
     pub max_mail_bytes: usize,
     /// Limit for the bytes of commands that wait to be applied, where each counts 4 KiB more than

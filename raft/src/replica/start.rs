@@ -2,16 +2,17 @@
 //! fails or the replica stops.
 
 use super::apply::Applier;
-use super::bootstrap;
+use super::apply::events::Apply;
 use super::consensus::Consensus;
-use super::disk_watch;
 use super::error::Fatal;
 use super::handle::Replica;
 use super::log_task;
-use super::old_state;
+use super::members::bootstrap;
+use super::net::peers::Peers;
 use super::options::Options;
-use super::peers::Peers;
-use super::shared::{Apply, Receivers, Shared};
+use super::shared::{Receivers, Shared};
+use super::snapshot::old_state;
+use super::space::disk_watch;
 use super::trace;
 use crate::identity::{self, Identity};
 use crate::log::{Log, LogError, LogOwner, Recovered};
@@ -24,7 +25,6 @@ use tokio::task::{JoinError, JoinHandle};
 use world::disk::{DirLock, Disk};
 use world::net::BoxFuture;
 use world::random;
-use world::sync::lock;
 
 impl<M: Machine> Replica<M> {
     /// Opens the data directory on `disk`, or creates it, and starts the replica.
@@ -263,7 +263,7 @@ async fn supervise(shared: Arc<Shared>, mut tasks: Tasks) -> Result<(), Fatal> {
     loop {
         tokio::select! {
             biased;
-            error = shared.failed() => return Err(error),
+            error = shared.lifecycle.failed() => return Err(error),
             ended = &mut tasks.log => {
                 // Without an error, it ends only after the Raft task has.
                 flatten(ended)?;
@@ -282,16 +282,15 @@ async fn supervise(shared: Arc<Shared>, mut tasks: Tasks) -> Result<(), Fatal> {
     if let Err(error) = (&mut tasks.raft).await {
         return Err(Fatal::Other(format!("the Raft task failed: {error}")));
     }
-    if !shared.is_stopping() {
+    if !shared.lifecycle.is_stopping() {
         return Err(Fatal::Other("the Raft task ended".into()));
     }
     // The apply task is last: it flushes the state.
-    let _ = shared.apply.send(Apply::Stop);
+    shared.apply.send(Apply::Stop);
     flatten((&mut tasks.apply).await)?;
     // Waits for a change of the identity. Later ones would overwrite what the next start writes.
-    let _last = shared.saving.acquire().await;
-    shared.saving.close();
-    let end = lock(&shared.end).take();
+    shared.identity.close().await;
+    let end = shared.lifecycle.take_end();
     if let Some(Fatal::OldState { index }) = end {
         old_state::remove(&shared, index).await?;
     }

@@ -7,7 +7,7 @@
 
 use super::StoreError;
 use super::base::Base;
-use super::snapshot::{HEADER, ROW_HEADER, Snapshot, Source, chunk_of, put_row};
+use super::chunk::{chunk_of, put_row};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{Error, ErrorKind};
 use std::path::PathBuf;
@@ -46,6 +46,18 @@ struct Start {
 }
 
 impl Direct {
+    /// Reads what `base` sees: `chunks` pieces of `piece_bytes` bytes, the last one shorter.
+    pub(super) fn new(base: Base, piece_bytes: usize, chunks: u64) -> Direct {
+        Direct {
+            path: base.path(),
+            piece_bytes,
+            chunks,
+            free: base.generation.place.disk.free().unwrap_or(0),
+            closed: AtomicBool::new(false),
+            open: Mutex::new(Some(base)),
+        }
+    }
+
     /// Lets later flushes use all pages again. Waits for a chunk that is being read. Blocks.
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::Relaxed);
@@ -126,11 +138,9 @@ pub(super) struct Readers(Vec<Weak<Direct>>);
 
 impl Readers {
     /// Adds the reader of a snapshot, if it has one.
-    pub(super) fn add(&mut self, snapshot: &Snapshot) {
+    pub(super) fn add(&mut self, direct: Option<&Arc<Direct>>) {
         self.0.retain(|reader| reader.strong_count() > 0);
-        if let Source::Direct(direct) = &snapshot.source {
-            self.0.push(Arc::downgrade(direct));
-        }
+        self.0.extend(direct.map(Arc::downgrade));
     }
 
     /// Whether any is open.
@@ -154,27 +164,4 @@ impl Readers {
         let readers = self.0.iter().filter_map(Weak::upgrade);
         readers.for_each(|reader| reader.close());
     }
-}
-
-/// A snapshot of what `base` sees, in chunks of `chunk_bytes` bytes.
-pub(super) fn read_directly(base: Base, chunk_bytes: usize) -> Result<Snapshot, StoreError> {
-    let (stamp, totals) = base.stamp()?;
-    let piece_bytes = chunk_bytes - HEADER;
-    let stream = totals.bytes + totals.rows * ROW_HEADER as u64;
-    let chunks = stream.div_ceil(piece_bytes as u64);
-    let direct = Direct {
-        path: base.path(),
-        piece_bytes,
-        chunks,
-        free: base.generation.place.disk.free().unwrap_or(0),
-        closed: AtomicBool::new(false),
-        open: Mutex::new(Some(base)),
-    };
-    Ok(Snapshot {
-        stamp,
-        id: world::random::random_u128(),
-        chunks,
-        bytes: stream + chunks * HEADER as u64,
-        source: Source::Direct(Arc::new(direct)),
-    })
 }

@@ -156,7 +156,7 @@ impl Store {
             _ => live,
         };
         // A rewrite that gave way to a flush would have to give way again at once.
-        let patience = if self.gave_way { live } else { 0 };
+        let least_flushed = if self.gave_way { live } else { 0 };
         // In quarters of the attainable size. Free pages inside the file do not help a disk that is
         // nearly full.
         let much = match self.shortage {
@@ -164,7 +164,7 @@ impl Store {
             Shortage::Short => 8,
             Shortage::NearlyFull => 5,
         };
-        (4 * self.file_bytes > much * attainable && self.flushed_bytes >= patience)
+        (4 * self.file_bytes > much * attainable && self.flushed_bytes >= least_flushed)
             || (self.file_bytes > 2 * attainable && self.flushed_bytes >= REWRITE_AFTER * live)
     }
 }

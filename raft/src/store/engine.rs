@@ -234,7 +234,7 @@ impl Store {
                     let taken = ended.inspect_err(|_| self.failed = true)?;
                     let Some(snapshot) = taken else { continue };
                     self.wanted = None;
-                    self.readers.add(&snapshot);
+                    self.readers.add(snapshot.reader());
                     return Ok(Done::SnapshotTaken(snapshot));
                 }
             }

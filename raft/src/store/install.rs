@@ -1,9 +1,9 @@
 //! Installing a snapshot: its chunks fill a new generation, which then may become current.
 
 use super::base::Base;
+use super::chunk::open_chunk;
 use super::filling::Filling;
 use super::generation::Place;
-use super::snapshot::open_chunk;
 use super::{Stamp, StoreError, Totals};
 use bytes::{Buf, Bytes, BytesMut};
 use std::sync::Arc;

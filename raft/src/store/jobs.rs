@@ -1,8 +1,9 @@
 //! The jobs of a store: what each one does on the disk, and what its result changes.
 
 use super::base::Base;
+use super::chunk::HEADER;
 use super::current::Current;
-use super::direct::{Readers, read_directly};
+use super::direct::Readers;
 use super::engine::{Done, Store};
 use super::generation::{Place, commit_layer};
 use super::layer::Layer;
@@ -11,8 +12,7 @@ use super::rows::Rows;
 use super::running::{Outcome, Running};
 use super::schema::Meta;
 use super::scrub::{Pass, scrub};
-use super::snapshot::HEADER;
-use super::spool::write_spool;
+use super::snapshot::{read_directly, spool};
 use super::{Stamp, StoreError, Totals};
 use std::sync::atomic::AtomicBool;
 use world::clock::now;
@@ -34,7 +34,7 @@ impl Store {
                 let sizes = (chunk_bytes, self.options.reserve_bytes);
                 let work = move |cancel: &AtomicBool| {
                     let base = Base::view(generation)?;
-                    match write_spool(&base, sizes, cancel) {
+                    match spool(&base, sizes, cancel) {
                         Err(error) if error.is_full() => {
                             world::mark!("store: no room for a spool");
                             read_directly(base, chunk_bytes).map(Some)

@@ -54,6 +54,7 @@
 mod arena;
 mod base;
 pub mod checksums;
+mod chunk;
 mod current;
 mod direct;
 mod due;

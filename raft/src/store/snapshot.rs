@@ -1,65 +1,16 @@
-//! Snapshots: the state of one index, read in chunks for a transfer.
-//!
-//! ```text
-//! chunk   0 version u8   1 crc32 of (chunk number u64, piece)   5 piece of the stream
-//! stream  for each row, in key order: key length u32, value length u32, key, value
-//! ```
-//!
-//! Numbers are little-endian. All chunks but the last have the same length, so a row may lie across
-//! several chunks.
+//! Snapshots: the state of one index, read in chunks ([`super::chunk`]) for a transfer.
 //!
 //! The chunks are usually spooled to a file ([`super::spool`]). If the disk has no space for it,
 //! they are read from the state file during the transfer ([`super::direct`]).
 
+use super::base::Base;
+use super::chunk::{HEADER, ROW_HEADER};
 use super::direct::{Cursor, Direct};
-use super::spool::Spool;
+use super::spool::{Spool, Spooled, write_spool};
 use super::{Stamp, StoreError};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use std::sync::Arc;
-
-const VERSION: u8 = 1;
-/// Bytes of a chunk before its piece.
-pub(super) const HEADER: usize = 5;
-/// Bytes of a row in the stream before its key.
-pub(super) const ROW_HEADER: usize = 8;
-
-fn checksum(number: u64, piece: &[u8]) -> [u8; 4] {
-    let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&number.to_le_bytes());
-    hasher.update(piece);
-    hasher.finalize().to_le_bytes()
-}
-
-/// Appends a row to the stream.
-pub(super) fn put_row(stream: &mut BytesMut, key: &[u8], value: &[u8]) {
-    stream.put_u32_le(key.len() as u32);
-    stream.put_u32_le(value.len() as u32);
-    stream.put_slice(key);
-    stream.put_slice(value);
-}
-
-/// Encodes the chunk that has this piece of the stream.
-pub(super) fn chunk_of(number: u64, piece: &[u8]) -> Vec<u8> {
-    let mut chunk = Vec::with_capacity(HEADER + piece.len());
-    chunk.push(VERSION);
-    chunk.extend_from_slice(&checksum(number, piece));
-    chunk.extend_from_slice(piece);
-    chunk
-}
-
-/// Verifies an encoded chunk and returns its piece of the stream.
-pub(super) fn open_chunk(number: u64, chunk: &[u8]) -> Result<&[u8], String> {
-    let Some((header, piece)) = chunk.split_at_checked(HEADER) else {
-        return Err(format!("chunk {number} has {} bytes", chunk.len()));
-    };
-    if header[0] != VERSION {
-        return Err(format!("chunk {number} has version {}", header[0]));
-    }
-    if header[1..] != checksum(number, piece) {
-        return Err(format!("chunk {number}: its checksum does not match"));
-    }
-    Ok(piece)
-}
+use std::sync::atomic::AtomicBool;
 
 /// A snapshot. The store continues meanwhile. Dropping the value removes the file, if it has one.
 pub struct Snapshot {
@@ -71,11 +22,11 @@ pub struct Snapshot {
     pub chunks: u64,
     /// Length of all chunks together.
     pub bytes: u64,
-    pub(super) source: Source,
+    source: Source,
 }
 
 /// Where the chunks come from.
-pub(super) enum Source {
+enum Source {
     Spool(Spool),
     Direct(Arc<Direct>),
 }
@@ -101,8 +52,48 @@ impl Snapshot {
         matches!(self.source, Source::Direct(_))
     }
 
+    /// What reads it from the state file, if it has no file of its own.
+    pub(super) fn reader(&self) -> Option<&Arc<Direct>> {
+        match &self.source {
+            Source::Spool(_) => None,
+            Source::Direct(direct) => Some(direct),
+        }
+    }
+
     /// Whether the store has closed it; see [`Snapshot::chunk`].
     pub fn is_closed(&self) -> bool {
         matches!(&self.source, Source::Direct(direct) if direct.is_closed())
     }
+}
+
+/// A snapshot of what `base` sees, in chunks of `chunk_bytes` bytes.
+pub(super) fn read_directly(base: Base, chunk_bytes: usize) -> Result<Snapshot, StoreError> {
+    let (stamp, totals) = base.stamp()?;
+    let piece_bytes = chunk_bytes - HEADER;
+    let stream = totals.bytes + totals.rows * ROW_HEADER as u64;
+    let chunks = stream.div_ceil(piece_bytes as u64);
+    let direct = Direct::new(base, piece_bytes, chunks);
+    Ok(Snapshot {
+        stamp,
+        id: world::random::random_u128(),
+        chunks,
+        bytes: stream + chunks * HEADER as u64,
+        source: Source::Direct(Arc::new(direct)),
+    })
+}
+
+/// A snapshot of what `base` sees, in a spool file; see [`write_spool`].
+pub(super) fn spool(
+    base: &Base,
+    sizes: (usize, u64),
+    cancel: &AtomicBool,
+) -> Result<Option<Snapshot>, StoreError> {
+    let snapshot = |spooled: Spooled| Snapshot {
+        stamp: spooled.stamp,
+        id: spooled.id,
+        chunks: spooled.chunks,
+        bytes: spooled.bytes,
+        source: Source::Spool(spooled.spool),
+    };
+    Ok(write_spool(base, sizes, cancel)?.map(snapshot))
 }

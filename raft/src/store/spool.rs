@@ -4,9 +4,9 @@
 //! reader still sees, so a state file that is read during a transfer may grow.
 
 use super::base::Base;
+use super::chunk::{HEADER, chunk_of, open_chunk, put_row};
 use super::error::check_free;
-use super::snapshot::{HEADER, Snapshot, Source, chunk_of, open_chunk, put_row};
-use super::{StoreError, Totals};
+use super::{Stamp, StoreError, Totals};
 use bytes::{Bytes, BytesMut};
 use std::sync::atomic::{AtomicBool, Ordering};
 use world::disk::{Disk, File, Open};
@@ -75,13 +75,22 @@ impl Drop for Spool {
     }
 }
 
+/// A complete spool file, and what is in it.
+pub(super) struct Spooled {
+    pub(super) spool: Spool,
+    pub(super) stamp: Stamp,
+    pub(super) id: u128,
+    pub(super) chunks: u64,
+    pub(super) bytes: u64,
+}
+
 /// Writes what `base` sees to a spool file. `None` when cancelled. Refused when the disk would have
 /// less than `reserve` bytes free. Blocks.
 pub(super) fn write_spool(
     base: &Base,
     (chunk_bytes, reserve): (usize, u64),
     cancel: &AtomicBool,
-) -> Result<Option<Snapshot>, StoreError> {
+) -> Result<Option<Spooled>, StoreError> {
     let (stamp, expected) = base.stamp()?;
     let needed = reserve.saturating_add(expected.bytes);
     let id = world::random::random_u128();
@@ -125,11 +134,11 @@ pub(super) fn write_spool(
             "its rows ({totals}) are not those of its stamp ({expected})"
         )));
     }
-    Ok(Some(Snapshot {
+    Ok(Some(Spooled {
         stamp,
         id,
         chunks,
         bytes,
-        source: Source::Spool(spool),
+        spool,
     }))
 }

@@ -1,7 +1,7 @@
 //! A server's log on standard error. Logging never fails and never stops the server.
 //!
 //! A thread writes the lines. Whoever logs waits until the line is written, so a server that is
-//! killed loses none. If standard error takes nothing for [`PATIENCE`] (a pipe that nobody reads, a
+//! killed loses none. If standard error takes nothing for [`TIMEOUT`] (a pipe that nobody reads, a
 //! disk that hangs), nobody waits until it has caught up. Lines that cannot be written are counted,
 //! and the count is logged before the next line that can.
 
@@ -13,10 +13,10 @@ use tracing_subscriber::EnvFilter;
 use world::sync::lock;
 
 /// Longest wait for a line to be written.
-const PATIENCE: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Longest wait for the last words of a process.
-const LAST_PATIENCE: Duration = Duration::from_secs(3);
+const LAST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Bytes of lines that wait to be written. Further lines are dropped and counted.
 const MAX_WAITING: usize = 256 << 10;
@@ -98,12 +98,12 @@ fn submit(line: &[u8], is_last: bool) {
     queue.bytes += line.len();
     queue.lines.push_back(line.to_vec());
     CHANGED.notify_all();
-    let patience = match (is_last, queue.stalled) {
-        (true, _) => LAST_PATIENCE,
-        (false, false) => PATIENCE,
+    let timeout = match (is_last, queue.stalled) {
+        (true, _) => LAST_TIMEOUT,
+        (false, false) => TIMEOUT,
         (false, true) => return,
     };
-    let waited = CHANGED.wait_timeout_while(queue, patience, |queue| queue.bytes > 0);
+    let waited = CHANGED.wait_timeout_while(queue, timeout, |queue| queue.bytes > 0);
     let (mut queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
     queue.stalled = queue.bytes > 0;
 }

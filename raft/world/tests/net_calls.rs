@@ -208,7 +208,7 @@ fn beyond_max_calls_the_socket_is_not_read_and_nothing_is_lost() {
         let calls: Vec<_> = (0..40)
             .map(|_| {
                 let link = link.clone();
-                // Slower than the link's patience: a full server must not be taken for a dead one.
+                // Slower than the link's timeout: a full server must not be taken for a dead one.
                 tokio::spawn(async move { link.call(SLOW, bytes(500), 20 * SECOND).await })
             })
             .collect();

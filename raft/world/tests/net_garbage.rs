@@ -83,7 +83,7 @@ fn an_over_long_frame_is_refused_by_its_header() {
 #[test]
 fn a_flipped_bit_is_not_delivered() {
     block_on_test(async {
-        // A damaged frame that the server waits to complete ends with its patience.
+        // A damaged frame that the server waits to complete ends with its timeout.
         let limits = Limits {
             idle_limit: 10 * MS,
             ..Limits::default()

@@ -252,7 +252,7 @@ fn a_living_connection_is_kept_however_idle_or_one_sided() {
             }
         };
 
-        // Idle for longer than the server's patience of 20 idle limits.
+        // Idle for longer than the server's timeout of 20 idle limits.
         steady(2500 * MS).await;
 
         // While a slow request is in service.

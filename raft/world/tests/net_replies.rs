@@ -10,7 +10,7 @@ use world::clock::now;
 use world::net::{Kind, Limits};
 use world::testing::block_on_test;
 
-/// The server's idle limit. Its patience is twenty times this.
+/// The server's idle limit. Its timeout is twenty times this.
 const IDLE: Duration = Duration::from_millis(50);
 const REPLIES: u64 = 60;
 const REPLY: u64 = 1 << 20;

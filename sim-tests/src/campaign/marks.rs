@@ -136,7 +136,7 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ),
     (
         "read: a short answer passes where long ones wait to be sent",
-        "raft/src/replica/apply_tests.rs::replies_that_wait_to_be_sent_are_bounded",
+        "raft/src/replica/apply/tests.rs::replies_that_wait_to_be_sent_are_bounded",
     ),
     (
         "ctrler: a change is refused, a disk is nearly full",
@@ -148,7 +148,7 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ),
     (
         "log: a batch waits for the space of a copy of the state",
-        "raft/src/replica/log_task_tests.rs::a_batch_waits_for_the_space_of_a_copy_of_the_state",
+        "raft/src/replica/log_task/tests.rs::a_batch_waits_for_the_space_of_a_copy_of_the_state",
     ),
     (
         "log: what a follower needs is gone when it is read",
@@ -160,7 +160,7 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ),
     (
         "mail: a message of an unknown kind is left out",
-        "raft/src/replica/wire.rs::one_unknown_message_leaves_the_others",
+        "raft/src/replica/net/wire.rs::one_unknown_message_leaves_the_others",
     ),
     (
         "client: told that its number is stale",

@@ -2,7 +2,6 @@
 //! points as the binaries.
 
 use super::nodes::{Key, Nodes, Program, eventually};
-use super::redis::RedisPort;
 use ctrler_client::config::{Config, ConfigNum, Group, GroupId, ShardId};
 use kv::redis::RedisOptions;
 use kv_client::Client;
@@ -166,6 +165,15 @@ pub struct KvCluster {
 
 fn ip(group: GroupId, place: u64) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, group as u8, place as u8)
+}
+
+/// One of the two Redis ports of a kv server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RedisPort {
+    /// For clients that know where keys are.
+    Cluster,
+    /// For any client.
+    Proxy,
 }
 
 /// Where Redis clients reach a kv server.

@@ -3,12 +3,12 @@
 //! Two things grow between flushes: the rows in memory, and the log that a restart has to apply
 //! again. Both have limits, which are lower on a short disk.
 
+use super::events::APPLY_WINDOW_BYTES;
 use super::reads::MAX_WAITING_READS;
 use super::{Applier, MAX_RECEIVED};
 use crate::log::SECTOR;
 use crate::machine::Machine;
 use crate::replica::error::Fatal;
-use crate::replica::shared::APPLY_WINDOW_BYTES;
 use crate::replica::trace;
 use world::clock::now;
 
@@ -98,7 +98,7 @@ impl<M: Machine> Applier<M> {
         let options = &self.shared.options;
         let overlays = options.store.overlay_limit + 4 * APPLY_WINDOW_BYTES;
         let replies = 2 * options.max_reply_bytes + options.limits.max_frame;
-        let unsent = self.shared.reply_budget.bytes();
+        let unsent = self.shared.flow.replies().bytes();
         let sizes = [
             ("unsent replies", unsent, replies),
             ("overlays", self.store.memory(), overlays),

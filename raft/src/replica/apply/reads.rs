@@ -75,7 +75,7 @@ impl<M: Machine> Applier<M> {
         if query.reply.is_closed() {
             return Ok(());
         }
-        let unsent = self.shared.reply_budget.bytes();
+        let unsent = self.shared.flow.replies().bytes();
         let may = match max_unsent.saturating_sub(unsent) {
             0 => false,
             left if left > max_unsent / 2 => true,
@@ -95,7 +95,9 @@ impl<M: Machine> Applier<M> {
         let answer = self
             .machine
             .read(self.store.rows(), self.time_ms, &query.query)?;
-        let _ = query.reply.send(Ok(self.shared.reply_budget.count(answer)));
+        let _ = query
+            .reply
+            .send(Ok(self.shared.flow.replies().count(answer)));
         Ok(())
     }
 }

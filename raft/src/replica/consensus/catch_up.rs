@@ -2,19 +2,18 @@
 //! from disk, and sends snapshots when those entries are gone.
 
 use super::Consensus;
+use super::events::Internal;
 use crate::log::{LogError, Place};
+use crate::replica::apply::events::Apply;
+use crate::replica::flow::throttle::CatchUp;
 use crate::replica::log_task::LogOp;
-use crate::replica::shared::{Apply, Internal};
-use crate::replica::throttle::CatchUp;
-use crate::replica::transfer;
+use crate::replica::snapshot::send;
 use crate::store::Snapshot;
 use raft_protocol::{Entry, Fetch, Index, Input, NodeId, Role, SnapshotMeta};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use world::clock::now;
 use world::observe;
-use world::sync::lock;
 
 impl Consensus {
     /// The durable state covers the log through `durable`. Removes the log up to there, except for
@@ -48,7 +47,7 @@ impl Consensus {
     /// would be free without it, and less on a short disk.
     fn longest_log(&self) -> u64 {
         let shared = &self.shared;
-        let used = shared.log_bytes.load(Ordering::Relaxed);
+        let used = shared.log.bytes();
         let half = shared.space.free().saturating_add(used) / 2;
         let longest = half.min(shared.options.max_kept_log_bytes);
         let within = shared.space.within(usize::MAX);
@@ -57,8 +56,8 @@ impl Consensus {
 
     /// Slows down proposals if the log that is kept for a follower becomes long.
     pub(super) fn throttle(&mut self) {
-        let log = self.shared.log_bytes.load(Ordering::Relaxed) as f64;
-        let heard = *lock(&self.shared.receiver_heard);
+        let log = self.shared.log.bytes() as f64;
+        let heard = self.shared.transfers.receiver_heard();
         // After a loss of leadership, a transfer may take some time to end, but throttling ends at
         // once.
         let base = self.leads_from.map(|_| self.core.base().index);
@@ -70,7 +69,7 @@ impl Consensus {
         let (before, site) = (self.throttle.is_on(), self.shared.site);
         let begins = self.throttle.update(now(), catch_up);
         let slowed = self.throttle.is_on();
-        self.shared.slowed.store(slowed, Ordering::Relaxed);
+        self.shared.flow.set_throttled(slowed);
         if begins {
             tracing::warn!(
                 group = site.group,
@@ -95,14 +94,16 @@ impl Consensus {
             let to = fetch.to;
             let read = shared.disk.job(move || reader.read(&fetch, place)).await;
             let (entries, place) = match read {
-                Err(LogError::Io(error)) => return shared.fail(LogError::Io(error).into()),
+                Err(LogError::Io(error)) => {
+                    return shared.lifecycle.fail(LogError::Io(error).into());
+                }
                 Err(error) => {
                     tracing::error!(%error, to, "cannot read the log for a follower: it gets a snapshot");
                     (Vec::new(), None)
                 }
                 Ok(read) => read,
             };
-            shared.notify(Internal::Fetched { to, entries, place });
+            shared.raft.notify(Internal::Fetched { to, entries, place });
         });
     }
 
@@ -122,7 +123,7 @@ impl Consensus {
     fn cut(&mut self) {
         let status = self.core.status();
         let mut through = self.snapshots.durable.min(status.commit);
-        let log_bytes = self.shared.log_bytes.load(Ordering::Relaxed);
+        let log_bytes = self.shared.log.bytes();
         if log_bytes <= self.longest_log() {
             through = self.within_from_end(through);
             let snapshot = self.snapshots.taken.as_ref().map(|s| s.stamp.index);
@@ -134,11 +135,11 @@ impl Consensus {
             }
             // For a follower that only lags, the log is kept while it is too short to slow down
             // clients.
-            let patience = match log_bytes <= self.longest_log() / 3 {
+            let timeout = match log_bytes <= self.longest_log() / 3 {
                 true => self.shared.options.patience,
                 false => Duration::ZERO,
             };
-            through = self.snapshots.keep_for_followers(through, patience);
+            through = self.snapshots.keep_for_followers(through, timeout);
             if self.snapshots.log_is_kept {
                 world::mark!("compaction: the log is kept for a member that lags");
             }
@@ -175,13 +176,13 @@ impl Consensus {
                     }
                     self.snapshots.active.push((to, term));
                     let link = self.peers.bulk(to);
-                    transfer::send(self.shared.clone(), to, term, link, snapshot.clone());
+                    send::start(self.shared.clone(), to, term, link, snapshot.clone());
                 }
             }
             _ if self.snapshots.requested.is_none() => {
                 self.drop_snapshot();
-                self.snapshots.requested = Some(self.shared.applied.load(Ordering::Relaxed));
-                let _ = self.shared.apply.send(Apply::TakeSnapshot);
+                self.snapshots.requested = Some(self.shared.apply.applied());
+                self.shared.apply.send(Apply::TakeSnapshot);
             }
             _ => {}
         }

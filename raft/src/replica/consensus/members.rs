@@ -1,37 +1,17 @@
 //! What the Raft task does when the members of the group change.
 
 use super::Consensus;
+use super::events::ChangeDone;
 use crate::replica::error::ChangeError;
-use crate::replica::member_change::explain;
-use crate::replica::members::Known;
-use crate::replica::shared::ChangeDone;
-use raft_protocol::{Change, Changed, Core, Input, Role};
+use crate::replica::members::change::explain;
+use crate::replica::members::roster::Known;
+use raft_protocol::{Change, Changed, Input, Role};
 use std::collections::BTreeMap;
-use std::time::Duration;
-use world::sync::lock;
 
 /// A change that is in the log, and the operator who waits until it is committed.
 pub(super) struct Waiting {
     changed: Changed,
     done: ChangeDone,
-}
-
-impl Known {
-    /// The members as a core knows them. `tick` is the length of its ticks.
-    pub(in crate::replica) fn of(core: &Core, tick: Duration) -> Known {
-        let status = core.status();
-        let progress = |(node, matched): &(u64, u64)| {
-            let silent = core.silent(*node).map(|ticks| tick * ticks);
-            (*node, (status.last_index - matched, silent))
-        };
-        Known {
-            membership: core.membership().clone(),
-            index: core.membership_index(),
-            committed: status.commit >= core.membership_index(),
-            commit: status.commit,
-            progress: status.matched.iter().map(progress).collect(),
-        }
-    }
 }
 
 impl Consensus {
@@ -53,7 +33,7 @@ impl Consensus {
                 self.follow_members();
             }
             Some(Err(refusal)) => {
-                let progress = lock(&self.shared.members).progress.clone();
+                let progress = self.shared.members.known().progress.clone();
                 let error = explain(refusal, self.shared.options.group, &progress);
                 let _ = done.send(Err(error));
             }
@@ -85,11 +65,12 @@ impl Consensus {
         let known = Known::of(&self.core, self.shared.options.tick);
         let followers: BTreeMap<_, _> = known.progress.clone();
         let certain = known.committed && !known.membership.is_unchanged();
-        *lock(&self.shared.members) = known;
+        self.shared.members.publish(known);
         self.peers.introduce_anew(self.role == Role::Leader);
         // Who was removed hears about it before the connection ends.
-        self.peers
-            .follow(&self.shared.others(), |node| followers.contains_key(&node));
+        self.peers.follow(&self.shared.members.others(), |node| {
+            followers.contains_key(&node)
+        });
         if certain && !std::mem::replace(&mut self.members_changed, true) {
             self.note_change();
         }
@@ -98,13 +79,12 @@ impl Consensus {
     /// Records durably that only the log knows the members.
     fn note_change(&self) {
         let shared = self.shared.clone();
-        if lock(&shared.identity).later.changed {
+        if shared.identity.read().later.changed {
             return;
         }
         tokio::spawn(async move {
             // An error ends the replica by itself.
-            let _ =
-                crate::replica::handshake::update(&shared, |own| own.later.changed = true).await;
+            let _ = shared.identity.update(|own| own.later.changed = true).await;
         });
     }
 }

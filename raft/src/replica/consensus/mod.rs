@@ -1,41 +1,41 @@
 //! The Raft task: owns the consensus core, and never blocks.
 //!
 //! In one turn, it takes all waiting events, passes them to the core, and carries out what the core
-//! asks for. Messages to the same peer leave in one mail.
+//! asks for. Messages to the same peer leave in one batch.
 //!
 //! The clock of the core advances only after all waiting events are processed, and missed ticks
 //! count as one. So a slow machine does not take its leader for dead while the heartbeats are still
 //! in the inbox.
 
 mod catch_up;
+pub(super) mod events;
+pub(super) mod handle;
 mod members;
 mod proposals;
 mod reads;
 mod snapshots;
 mod step_aside;
 
-use super::admission::COMMAND_BYTES;
-use super::error::{ProposeError, ReadError};
-use super::log_task::LogOp;
-use super::peers::Peers;
-use super::shared::{
-    APPLY_WINDOW_BYTES, Apply, Committed, Event, INBOX, Internal, Query, Shared, View, Waiter,
-};
-use super::throttle::Throttle;
-use super::trace;
-use super::wire::unwrap;
 use crate::log::LogReader;
+use crate::replica::apply::events::{APPLY_WINDOW_BYTES, Apply, Committed, Query, Waiter};
+use crate::replica::error::{ProposeError, ReadError};
+use crate::replica::flow::admission::COMMAND_BYTES;
+use crate::replica::flow::throttle::Throttle;
+use crate::replica::log_task::LogOp;
+use crate::replica::net::peers::Peers;
+use crate::replica::net::wire::unwrap;
+use crate::replica::shared::Shared;
+use crate::replica::trace;
+use events::{Event, INBOX, Internal};
 use raft_protocol::{Body, Core, Entry, Index, Input, Output, Payload, Role, Term, Write};
 use reads::refuse;
 use snapshots::Snapshots;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use step_aside::StepAside;
 use tokio::sync::mpsc;
 use world::clock::{Instant, sleep_until};
 use world::observe;
-use world::sync::lock;
 
 /// Bytes of appends that may still arrive when the log in memory is full. Only for the checkers.
 const IN_FLIGHT_BYTES: usize = 16 << 20;
@@ -77,7 +77,7 @@ pub(super) struct Consensus {
     /// The last time that no command waited, or that the disk was checked.
     disk_checked: Instant,
     role: Role,
-    /// See [`View::leads_from`].
+    /// When leading: the index of the first entry of this term, a no-op.
     leads_from: Option<Index>,
     sizes: trace::SizeTrace,
     steps: trace::StepTrace,
@@ -135,7 +135,7 @@ impl Consensus {
             let shared = self.shared.clone();
             tokio::select! {
                 biased;
-                () = shared.stopped() => break,
+                () = shared.lifecycle.stopped() => break,
                 Some(event) = self.internal.recv() => self.internal(event),
                 _ = self.inbox.recv_many(&mut events, INBOX) => {}
                 () = sleep_until(next_tick) => {}
@@ -200,7 +200,7 @@ impl Consensus {
 
     fn event(&mut self, event: Event) {
         match event {
-            Event::Mail {
+            Event::Messages {
                 from,
                 messages,
                 share: _share,
@@ -334,7 +334,7 @@ impl Consensus {
             }
             self.leads_from = Some(status.last_index);
             self.step_aside.elected();
-            *lock(&self.shared.lead_time) = (self.last_log_time(), world::clock::now());
+            self.shared.raft.start_log_time(self.last_log_time());
         }
         if role != Role::Leader {
             if self.role == Role::Leader && !self.waiters.is_empty() {
@@ -353,7 +353,7 @@ impl Consensus {
     /// Log time of the last command in the log, or of the state if that is later.
     fn last_log_time(&self) -> u64 {
         let status = self.core.status();
-        let applied = self.shared.time_ms.load(Ordering::Relaxed);
+        let applied = self.shared.apply.time_ms();
         let not_handed = self.core.entries(self.handed + 1, Index::MAX, usize::MAX);
         let in_log = last_time(not_handed).unwrap_or(self.handed_time);
         debug_assert!(
@@ -405,7 +405,7 @@ impl Consensus {
             self.handed_time = last_time(entries).unwrap_or(self.handed_time);
             self.handed = through;
             trace::commit(self.shared.site, &self.core, through, term);
-            let _ = self.shared.apply.send(Apply::Entries(batch));
+            self.shared.apply.send(Apply::Entries(batch));
         }
         let cache = self.shared.options.cache_log_bytes;
         let status = self.core.status();
@@ -438,20 +438,12 @@ impl Consensus {
 
     /// Publishes the status to the handle.
     fn publish(&mut self) {
-        let status = self.core.status();
-        let view = View {
-            status,
-            leads_from: self.leads_from,
-        };
-        let changed = {
-            let mut shown = lock(&self.shared.view);
-            let changed = (shown.status.role, shown.status.term, shown.status.leader)
-                != (view.status.role, view.status.term, view.status.leader);
-            *shown = view;
-            changed
-        };
-        if changed {
-            self.shared.bump();
+        if self
+            .shared
+            .raft
+            .publish(self.core.status(), self.leads_from)
+        {
+            self.shared.version.bump();
         }
     }
 }

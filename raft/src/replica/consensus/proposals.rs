@@ -6,9 +6,8 @@
 
 use super::Consensus;
 use crate::replica::error::ProposeError;
-use crate::replica::wire::stamp;
+use crate::replica::net::wire::stamp;
 use raft_protocol::{Entry, Index, Input, Payload, Proposed, Role};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use world::clock::Instant;
 
@@ -29,7 +28,7 @@ impl Consensus {
         if self.role != Role::Leader {
             return usize::MAX; // The core refuses them at once.
         }
-        let budget = self.shared.apply_budget.load(Ordering::Relaxed);
+        let budget = self.shared.apply.budget();
         let most = AHEAD_BYTES.min(budget.div_ceil(AHEAD_PART));
         let not_handed = self.core.entries(self.handed + 1, Index::MAX, usize::MAX);
         let ahead = self.handed_bytes + not_handed.iter().map(Entry::size).sum::<usize>();
@@ -93,7 +92,7 @@ impl Consensus {
         if admitted == 0 {
             return None;
         }
-        let time_ms = self.shared.log_time();
+        let time_ms = self.shared.raft.log_time();
         let (mut payloads, mut waiters) = (Vec::new(), Vec::new());
         for (mut command, waiter) in self.proposals.drain(..admitted) {
             stamp(&mut command, time_ms);

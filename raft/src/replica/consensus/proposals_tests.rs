@@ -2,11 +2,13 @@
 
 use super::*;
 use crate::log::{Log, LogOptions, LogOwner};
+use crate::replica::apply::events::{Apply, Query, Waiter};
+use crate::replica::consensus::events::{Event, Internal};
 use crate::replica::log_task::LogOp;
-use crate::replica::peers::Peers;
-use crate::replica::shared::{Apply, Event, Internal, Query, Shared, Waiter};
+use crate::replica::net::peers::Peers;
+use crate::replica::net::wire::wrap;
+use crate::replica::shared::Shared;
 use crate::replica::test_fixtures::{disk, options, shared};
-use crate::replica::wire::wrap;
 use crate::store::Stamp;
 use bytes::Bytes;
 use raft_protocol::{Core, HardState, Membership, SnapshotMeta, Start, Write};
@@ -35,27 +37,32 @@ impl Leader {
 
     /// Reports the write as synced, and its entries as applied when the Raft task sends them.
     async fn carry_out(&mut self, write: &Write) {
-        self.shared.notify(Internal::Persisted(write.number));
+        self.shared.raft.notify(Internal::Persisted(write.number));
         let mut left = write.entries.len();
         while left > 0 {
             if let Some(Apply::Entries(batch)) = self.applies.recv().await {
                 left -= batch.len();
                 let bytes = batch.iter().map(|c| c.entry.size()).sum();
-                self.shared.notify(Internal::Applied { bytes });
+                self.shared.raft.notify(Internal::Applied { bytes });
             }
         }
     }
 
     async fn propose(&self, bytes: usize) {
         let (reply, _) = oneshot::channel();
-        let admission = &self.shared.admission;
+        let admission = self.shared.flow.admission();
         let admitted = admission.pass(0, |admitted| async { admitted }).await;
         let waiter = Waiter {
             reply,
             _admitted: admitted.expect("there is space"),
         };
         let command = wrap(&vec![7; bytes]);
-        assert!(self.shared.ask(Event::Propose { command, waiter }).await);
+        assert!(
+            self.shared
+                .raft
+                .ask(Event::Propose { command, waiter })
+                .await
+        );
     }
 }
 
@@ -125,12 +132,18 @@ async fn leader() -> Leader {
 fn reads_do_not_wait_for_commands_that_cannot_be_applied() {
     block_on_test(async {
         let mut leader = leader().await;
-        leader.shared.apply_budget.store(0, Ordering::Relaxed);
+        leader.shared.apply.publish_budget(0);
         leader.propose(1 << 20).await;
 
         let (reply, _answer) = oneshot::channel();
         let query = Bytes::new();
-        assert!(leader.shared.ask(Event::Read(Query { query, reply })).await);
+        assert!(
+            leader
+                .shared
+                .raft
+                .ask(Event::Read(Query { query, reply }))
+                .await
+        );
         match leader.applies.recv().await {
             Some(Apply::Reads { index, .. }) => assert_eq!(index, 1),
             _ => panic!("the read is sent first"),
@@ -141,7 +154,7 @@ fn reads_do_not_wait_for_commands_that_cannot_be_applied() {
             leader.carry_out(&write).await;
         }
 
-        leader.shared.apply_budget.store(1, Ordering::Relaxed);
+        leader.shared.apply.publish_budget(1);
         let write = leader.write().await.expect("the command is proposed");
         assert_eq!(write.entries.len(), 1);
     });

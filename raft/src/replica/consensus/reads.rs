@@ -1,8 +1,8 @@
 //! Linearizable reads: the Raft task gets a read index from the core, and the apply task answers.
 
 use super::Consensus;
+use crate::replica::apply::events::{Apply, Query};
 use crate::replica::error::ReadError;
-use crate::replica::shared::{Apply, Query};
 use raft_protocol::{Input, ReadOutcome, ReadRefusal};
 use world::observe;
 
@@ -32,7 +32,7 @@ impl Consensus {
             Ok(index) => {
                 let fields = [("read", outcome.id), ("index", index)];
                 observe(self.shared.site, "read-index", &fields);
-                let _ = self.shared.apply.send(Apply::Reads { index, queries });
+                self.shared.apply.send(Apply::Reads { index, queries });
             }
             Err(refusal @ (ReadRefusal::NoLeader | ReadRefusal::Deposed)) => {
                 if refusal == ReadRefusal::Deposed {

@@ -13,7 +13,7 @@ use world::clock::{Instant, now};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The log is kept after a snapshot for a follower that has installed it, unless the follower makes
 /// no progress for this long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STALLED: Duration = Duration::from_secs(5);
 /// Clients are slowed down for a follower that receives a snapshot, unless it has not answered for
 /// this long. (The answer to the last chunk may take long, because the whole snapshot becomes
 /// durable first.)
@@ -82,7 +82,7 @@ impl Member {
         if self.has >= near {
             self.since = now();
         }
-        self.installed &= self.has < near && self.since.elapsed() < PATIENCE;
+        self.installed &= self.has < near && self.since.elapsed() < STALLED;
         let (at, had) = self.measured;
         let elapsed = at.elapsed();
         if elapsed >= INTERVAL {
@@ -147,9 +147,9 @@ impl Snapshots {
     ///
     /// The log is kept for followers that have installed a snapshot: without it, they would need
     /// another snapshot, and another, as long as the load lasts. It is also kept for those that
-    /// made progress, or were near the end of the log, within `patience`.
-    pub(super) fn keep_for_followers(&mut self, through: Index, patience: Duration) -> Index {
-        let waited = |m: &&Member| m.installed || m.since.elapsed() < patience;
+    /// made progress, or were near the end of the log, within `timeout`.
+    pub(super) fn keep_for_followers(&mut self, through: Index, timeout: Duration) -> Index {
+        let waited = |m: &&Member| m.installed || m.since.elapsed() < timeout;
         let needed = self.members.values().filter(waited).map(|m| m.has).min();
         let least = needed.unwrap_or(through).min(through);
         self.log_is_kept = least < through;
@@ -252,41 +252,41 @@ mod tests {
     /// A follower that restarts, or is cut off for a moment, still finds the entries that it needs.
     /// The log is not kept for one that is gone for longer.
     #[test]
-    fn who_lags_is_waited_for_with_patience() {
+    fn who_lags_is_waited_for_until_a_timeout() {
         block_on_test(async {
-            const PATIENCE: Duration = Duration::from_millis(300);
+            const TIMEOUT: Duration = Duration::from_millis(300);
             let mut snapshots = Snapshots::default();
             let members = |two, three| [(2, two), (3, three)];
             snapshots.progress(100, &members(100, 100));
-            sleep(2 * PATIENCE).await;
+            sleep(2 * TIMEOUT).await;
 
             // Follower 2 was near the end all the time, and stops only now.
             snapshots.progress(100, &members(100, 100));
             snapshots.progress(900, &members(100, 900));
-            assert_eq!(snapshots.keep_for_followers(800, PATIENCE), 100);
+            assert_eq!(snapshots.keep_for_followers(800, TIMEOUT), 100);
             assert_eq!(snapshots.keep_for_followers(800, Duration::ZERO), 800);
             assert_eq!(
                 snapshots.catching_up(None, 0),
                 None,
                 "clients are not slowed down for it"
             );
-            sleep(PATIENCE / 2).await;
+            sleep(TIMEOUT / 2).await;
             snapshots.progress(900, &members(101, 900));
-            sleep(PATIENCE / 2).await;
+            sleep(TIMEOUT / 2).await;
             snapshots.progress(900, &members(101, 900));
             assert_eq!(
-                snapshots.keep_for_followers(800, PATIENCE),
+                snapshots.keep_for_followers(800, TIMEOUT),
                 101,
                 "it makes progress"
             );
-            sleep(PATIENCE).await;
+            sleep(TIMEOUT).await;
             snapshots.progress(900, &members(101, 900));
-            assert_eq!(snapshots.keep_for_followers(800, PATIENCE), 800);
+            assert_eq!(snapshots.keep_for_followers(800, TIMEOUT), 800);
 
             // It is not a member any more.
             snapshots.ended(2, Some(500));
             snapshots.progress(900, &members(500, 900)[1..]);
-            assert_eq!(snapshots.keep_for_followers(800, PATIENCE), 800);
+            assert_eq!(snapshots.keep_for_followers(800, TIMEOUT), 800);
         });
     }
 }

@@ -2,10 +2,9 @@
 //! the clients whose commands are in the log at that time.
 
 use super::Consensus;
+use super::events::TransferDone;
 use crate::replica::error::{ProposeError, TransferError};
-use crate::replica::shared::TransferDone;
 use raft_protocol::{Index, Input, Message, NodeId, Role};
-use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 use world::clock::Instant;
 
@@ -100,8 +99,8 @@ impl Consensus {
     /// Hands over when nothing is applied any more, as when the state file hangs. The core does not
     /// notice that while the log can be written. Tries again after each election timeout.
     fn watch_apply(&mut self) {
-        let applied = self.shared.applied.load(Ordering::Relaxed);
-        let awaits_flush = self.shared.apply_budget.load(Ordering::Relaxed) == 0;
+        let applied = self.shared.apply.applied();
+        let awaits_flush = self.shared.apply.budget() == 0;
         let state = &mut self.step_aside;
         let stands = std::mem::replace(&mut state.applied, applied) == applied;
         state.stuck_ticks = match stands && (awaits_flush || self.handed_bytes > 0) {
@@ -141,8 +140,8 @@ impl Consensus {
         if let Some(target) = self.step_aside.target.take() {
             world::mark!("transfer: another member takes over");
             // The new leader has the whole log of this one, and commits it.
-            let patience = options.tick * options.election_ticks;
-            self.step_aside.answer_until = Some(world::clock::now() + patience);
+            let timeout = options.tick * options.election_ticks;
+            self.step_aside.answer_until = Some(world::clock::now() + timeout);
             let leader = Some(target);
             for (_, waiter) in std::mem::take(&mut self.proposals) {
                 let _ = waiter.reply.send(Err(ProposeError::NotLeader { leader }));

@@ -19,7 +19,7 @@ struct Request {
 }
 
 /// Remembers what was reported, so that only changes are.
-pub(in crate::replica) struct StepTrace {
+pub(crate) struct StepTrace {
     site: Site,
     /// The input of the present step, if it is such a request.
     request: Option<Request>,
@@ -30,7 +30,7 @@ pub(in crate::replica) struct StepTrace {
 }
 
 impl StepTrace {
-    pub(in crate::replica) fn new(site: Site, core: &Core) -> StepTrace {
+    pub(crate) fn new(site: Site, core: &Core) -> StepTrace {
         StepTrace {
             site,
             request: None,
@@ -42,7 +42,7 @@ impl StepTrace {
     }
 
     /// Call this before a step that takes a tick or a message.
-    pub(in crate::replica) fn input(&mut self, core: &Core, options: &Options, input: &Input) {
+    pub(crate) fn input(&mut self, core: &Core, options: &Options, input: &Input) {
         match input {
             Input::Tick if LISTENING => self.tick(core, options),
             Input::Receive { from, message } if LISTENING => self.receives(core, *from, message),
@@ -51,7 +51,7 @@ impl StepTrace {
     }
 
     /// Call this after every step, before its output is carried out.
-    pub(in crate::replica) fn output(&mut self, core: &Core, output: &Output) {
+    pub(crate) fn output(&mut self, core: &Core, output: &Output) {
         if !LISTENING {
             return;
         }
@@ -82,7 +82,7 @@ impl StepTrace {
     }
 
     /// The members in force by this node's log, if they have changed.
-    pub(in crate::replica) fn members(&mut self, core: &Core) {
+    pub(crate) fn members(&mut self, core: &Core) {
         if LISTENING && self.members != *core.membership() {
             self.members.clone_from(core.membership());
             observe(self.site, "members", &member_fields(&self.members));

@@ -5,7 +5,7 @@ use super::frame::{Frame, FrameError, Head, Kind};
 use super::heartbeat::{TICKS, Ticker};
 use super::hello::Hello;
 use super::inject::{self, FrameInfo, Verdict};
-use super::link::{Outgoing, Shared, State, What};
+use super::link_state::{Outgoing, Shared, State, What};
 use super::wire::{Wire, WireError};
 use crate::clock::{Duration, Instant, now};
 use bytes::Bytes;

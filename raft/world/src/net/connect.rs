@@ -3,7 +3,7 @@
 
 use super::frame::{Frame, FrameError, Head, Kind, MARK};
 use super::hello::{Hello, MAX_HELLO, common_protocol};
-use super::link::Shared;
+use super::link_state::Shared;
 use super::wire::{Wire, WireError};
 use crate::clock::{Duration, sleep, timeout};
 use std::future::{Future, pending, poll_fn};

@@ -4,7 +4,7 @@
 use super::CallError;
 use super::calling::Calling;
 use super::connect::{Connected, Failure, connect};
-use super::link::Shared;
+use super::link_state::Shared;
 use super::wire::WireError;
 use crate::clock::{Duration, Instant, Sleep, now, sleep_until};
 use crate::log_backoff::LogBackoff;

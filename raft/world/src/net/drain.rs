@@ -3,7 +3,7 @@
 //! The kernel reports progress in large steps, of up to a third of its send buffer. So progress is
 //! measured over many ticks.
 
-/// Bytes that a peer must take, while replies wait for it, before the server's patience ends.
+/// Bytes that a peer must take, while replies wait for it, before the server's timeout ends.
 pub(super) const LEAST_TAKEN: usize = 64 << 10;
 
 /// The progress of a peer since replies began to wait for the socket, or since it last took enough.
@@ -18,8 +18,8 @@ impl Drain {
     ///
     /// `taken` is the number of bytes that the socket accepted since the last tick; `emptied`,
     /// whether nothing was left to write at some moment since then. The peer must take
-    /// [`LEAST_TAKEN`] bytes within `patience` ticks.
-    pub(super) fn tick(&mut self, taken: usize, emptied: bool, patience: u32) -> bool {
+    /// [`LEAST_TAKEN`] bytes within `timeout` ticks.
+    pub(super) fn tick(&mut self, taken: usize, emptied: bool, timeout: u32) -> bool {
         if emptied {
             *self = Drain::default();
             return true;
@@ -29,7 +29,7 @@ impl Drain {
         if self.taken >= LEAST_TAKEN {
             *self = Drain::default();
         }
-        self.ticks < patience
+        self.ticks < timeout
     }
 }
 
@@ -38,10 +38,10 @@ mod tests {
     use super::*;
 
     /// Ticks until a peer is given up that takes `taken` bytes per tick; at most 1000.
-    fn ticks(taken: usize, patience: u32) -> u32 {
+    fn ticks(taken: usize, timeout: u32) -> u32 {
         let mut drain = Drain::default();
         (1..1000)
-            .find(|_| !drain.tick(taken, false, patience))
+            .find(|_| !drain.tick(taken, false, timeout))
             .unwrap_or(1000)
     }
 
@@ -51,13 +51,13 @@ mod tests {
         assert_eq!(ticks(512, 80), 80);
         assert_eq!(ticks(LEAST_TAKEN / 80 - 1, 80), 80);
         assert_eq!(ticks(LEAST_TAKEN / 80 + 1, 80), 1000);
-        // With less patience it must take the same amount in less time.
+        // With a shorter timeout it must take the same amount in less time.
         assert_eq!(ticks(LEAST_TAKEN / 80 + 1, 20), 20);
         assert_eq!(ticks(LEAST_TAKEN / 20 + 1, 20), 1000);
     }
 
     #[test]
-    fn a_peer_that_takes_everything_or_enough_gets_new_patience() {
+    fn a_peer_that_takes_everything_or_enough_gets_a_new_timeout() {
         let mut drain = Drain::default();
         for _ in 0..3 {
             for _ in 0..79 {
@@ -69,7 +69,7 @@ mod tests {
             }
             assert!(drain.tick(LEAST_TAKEN, false, 80));
         }
-        // The patience may shrink while a peer is being measured.
+        // The timeout may shrink while a peer is being measured.
         for _ in 0..40 {
             assert!(drain.tick(0, false, 80));
         }

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Age of a lookup after which the known addresses are used without it.
-const PATIENCE: Duration = Duration::from_millis(50);
+const LOOKUP_WAIT: Duration = Duration::from_millis(50);
 
 /// Lookups that run at once. Others wait, each name once.
 const MAX_LOOKUPS: usize = 64;
@@ -129,7 +129,7 @@ impl Names {
             .get_or_insert_with(|| (now(), watch::Sender::new(())));
         let limit = match name.addresses.is_empty() {
             true => LOOKUP_TIMEOUT,
-            false => PATIENCE.saturating_sub(now().duration_since(*since)),
+            false => LOOKUP_WAIT.saturating_sub(now().duration_since(*since)),
         };
         let ended = end.subscribe();
         if is_new {

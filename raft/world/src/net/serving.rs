@@ -407,7 +407,7 @@ impl Serving {
     }
 
     /// Closes a connection that takes memory without using it: its frame does not arrive, or its
-    /// peer does not read the replies. Patience is shorter while others wait for memory.
+    /// peer does not read the replies. The timeout is shorter while others wait for memory.
     fn check_pace(&mut self, at: Instant, full: bool) -> Result<(), WireError> {
         let wanted = self.share.is_contended();
         let hurry = if wanted { 10 } else { 1 };
@@ -421,13 +421,13 @@ impl Serving {
         {
             return Err(WireError::Slow("a frame did not arrive completely", limit));
         }
-        let patience = match wanted || self.held() > self.share.granted() {
+        let ticks = match wanted || self.held() > self.share.granted() {
             true => SILENT_TICKS / 4,
             false => SILENT_TICKS,
         };
         let (taken, emptied) = self.wire.take_progress();
-        if !self.drain.tick(taken, emptied, patience) {
-            let time = self.limits.idle_limit * patience / TICKS;
+        if !self.drain.tick(taken, emptied, ticks) {
+            let time = self.limits.idle_limit * ticks / TICKS;
             return Err(WireError::Slow(
                 "the peer read almost none of its replies",
                 time,

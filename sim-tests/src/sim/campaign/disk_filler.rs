@@ -2,7 +2,7 @@
 //! disk fuller must be refused before it is full, all other requests must be served, and deleting
 //! must free space.
 
-use super::liveness::health;
+use super::health::health;
 use super::machines::Machines;
 use crate::campaign::plan::Options;
 use crate::history::{Answer, Call};

@@ -66,7 +66,7 @@ struct Owner {
 /// Waits for a leader that has the shard, and has applied its whole log.
 async fn owner(machines: &Machines, shard: ShardId) -> Owner {
     loop {
-        for (group, node) in super::redis::well(machines) {
+        for (group, node) in super::health::well(machines) {
             if let Some(page) = machines.cluster.status(group, node).await
                 && page.replica.role == Role::Leader
                 && page.replica.applied == page.replica.last

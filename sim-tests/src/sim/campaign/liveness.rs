@@ -4,8 +4,8 @@
 //! Converged means: one leader per group, equal states, every shard with its owner, nothing left to
 //! delete, short logs, and no leftover files.
 
+use super::health::health;
 use super::machines::Machines;
-use super::network;
 use crate::campaign::plan::{Broken, Options};
 use crate::sim::nodes::Key;
 use crate::sim::recorder::Recorder;
@@ -380,46 +380,4 @@ async fn fresh(machines: &Machines, options: &Options, recorder: &Recorder, id: 
     if options.long_pipelines {
         super::redis::reads_ahead(machines, id).await;
     }
-}
-
-/// The state of every server, to show in a message that those needed are up and hear each other.
-pub(super) async fn health(machines: &Machines) -> String {
-    let cluster = &machines.cluster;
-    let mut lines = Vec::new();
-    for key in machines.all() {
-        let (group, node) = machines.site(key);
-        let status = cluster.replica(group, node).await;
-        let up = cluster.nodes.is_up(key);
-        let (spoiled, well) = (machines.spoiled().contains(&key), machines.is_well(key));
-        let shown = status.map_or("no answer".to_owned(), |s| {
-            format!(
-                "{:?} term {} leader {} last {} commit {} applied {} {}",
-                s.role,
-                s.term,
-                s.leader.map_or("none".into(), |leader| leader.to_string()),
-                s.last,
-                s.commit,
-                s.applied,
-                s.not_voting.unwrap_or_default()
-            )
-        });
-        let name = cluster.nodes.name(key);
-        let disk = cluster.nodes.disk(key);
-        let space = match disk.options().capacity {
-            u64::MAX => String::new(),
-            capacity => format!(
-                "; {} of {capacity} bytes used by {:?}",
-                disk.used(),
-                disk.files()
-            ),
-        };
-        lines.push(format!(
-            "  {name}: up {up}, well {well}, damaged {spoiled}: {shown}{space}"
-        ));
-    }
-    lines.push(format!(
-        "  no frames are lost or late; cuts: {:?}",
-        network::cuts()
-    ));
-    lines.join("\n")
 }

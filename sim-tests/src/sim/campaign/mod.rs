@@ -11,6 +11,7 @@ pub mod damage;
 pub mod disk_filler;
 mod expiry;
 pub mod healing;
+mod health;
 pub mod liveness;
 pub mod machines;
 pub mod nemesis;

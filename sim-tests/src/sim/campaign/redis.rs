@@ -1,7 +1,7 @@
 //! The clients of the Redis ports in a run. They use the keys of the other clients, and keys of
 //! their own that have deadlines.
 
-use super::liveness::health;
+use super::health::{health, well};
 use super::machines::Machines;
 use super::work::key;
 use crate::campaign::fault::Fault;
@@ -12,7 +12,7 @@ use crate::sim::kv_cluster::KvCluster;
 use crate::sim::recorder::{Recorder, token};
 use crate::sim::redis::{RecordingRedis, RedisClient, RedisPort};
 use bytes::Bytes;
-use ctrler_client::config::{GroupId, ShardId};
+use ctrler_client::config::ShardId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -272,14 +272,4 @@ pub(super) async fn expires(machines: &Machines, options: &Options, recorder: &R
             let _ = redis.perform(key.as_bytes(), call).await;
         }
     }
-}
-
-/// The kv servers that are well: group and node.
-pub(super) fn well(machines: &Machines) -> Vec<(GroupId, u64)> {
-    let well = machines
-        .all()
-        .into_iter()
-        .filter(|key| machines.serves(*key));
-    let servers = well.map(|key| machines.site(key));
-    servers.filter(|(group, _)| *group > 0).collect()
 }

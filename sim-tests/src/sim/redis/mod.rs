@@ -5,7 +5,7 @@ mod absence;
 mod connection;
 mod recording;
 
-pub use super::kv_cluster::redis_address;
+pub use super::kv_cluster::{RedisPort, redis_address};
 pub use connection::{Connection, Failure, command};
 pub use recording::RecordingRedis;
 
@@ -25,15 +25,6 @@ use world::random::random_u64;
 const CONNECT: Duration = Duration::from_secs(1);
 /// Pause before a command that was refused is sent again.
 const PAUSE: Duration = Duration::from_millis(50);
-
-/// One of the two Redis ports of a kv server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RedisPort {
-    /// For clients that know where keys are.
-    Cluster,
-    /// For any client.
-    Proxy,
-}
 
 /// A client of one kind of port. It has a connection to each server that it uses.
 pub struct RedisClient {

@@ -78,7 +78,7 @@ pub const MUTANTS: &[Mutant] = &[
             "const SHARE: f64 = 1.5;",
         )],
         tests: &[
-            "raft/lib::replica::throttle::tests::a_slow",
+            "raft/lib::replica::flow::throttle::tests::a_slow",
             "sim-tests/raft_scenarios::catch_up::who_is_slower",
         ],
     },
@@ -140,8 +140,8 @@ pub const MUTANTS: &[Mutant] = &[
         seen: "a member that restarts under load is sent the whole state",
         edits: &[edit(
             "raft::keep_for_followers",
-            "|m: &&Member| m.installed || m.since.elapsed() < patience;",
-            "|m: &&Member| m.installed && m.since.elapsed() >= Duration::ZERO.min(patience);",
+            "|m: &&Member| m.installed || m.since.elapsed() < timeout;",
+            "|m: &&Member| m.installed && m.since.elapsed() >= Duration::ZERO.min(timeout);",
         )],
         tests: &[
             "raft/lib::replica::consensus::snapshots::tests::who_lags",

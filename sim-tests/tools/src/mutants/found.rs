@@ -250,8 +250,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "under steady load a follower is sent the whole state over and over",
         edits: &[edit(
             "raft::has_acknowledged",
-            "        self.installed &= self.has < near && self.since.elapsed() < PATIENCE;\n",
-            "        self.installed &= self.has < near && self.since.elapsed() < PATIENCE && near == 0;\n",
+            "        self.installed &= self.has < near && self.since.elapsed() < STALLED;\n",
+            "        self.installed &= self.has < near && self.since.elapsed() < STALLED && near == 0;\n",
         )],
         tests: &["sim-tests/raft_scenarios::snapshots::snapshot_install_under_load"],
     },

@@ -10,9 +10,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "one wrong clock ends keys early",
         edits: &[edit(
             "raft::reached",
-            "        self.known = Some((unix_ms, reached));",
+            "        seen.known = Some((unix_ms, reached));",
             "        let reached = reached.max(unix_ms);
-        self.known = Some((unix_ms, reached));",
+        seen.known = Some((unix_ms, reached));",
         )],
         tests: &["sim-tests/redis::time_of_day::a_leader_with_a_wrong_clock"],
     },

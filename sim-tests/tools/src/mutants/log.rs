@@ -278,7 +278,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "one long value, or many waiting commands, use up the reserve",
         edits: &[edit(
             "raft::propose_in",
-            "shared.full_disk(shared.in_flight()) {",
+            "shared.full_disk(shared.flow.in_flight()) {",
             "shared.full_disk(0) {",
         )],
         tests: &["sim-tests/kv_scenarios::disks::long_values"],
@@ -397,7 +397,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "    status.last_index < index && status.abstain.is_none()",
             "    index > 0 && status.abstain.is_none()",
         )],
-        tests: &["raft/lib::replica::old_state"],
+        tests: &["raft/lib::replica::snapshot::old_state"],
     },
     Mutant {
         id: "X110",
@@ -468,10 +468,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "I17: no later transfer succeeds, and a group that needs one stands still",
         edits: &[edit(
             "raft::chunk",
-            "shared.fail(error.into());",
+            "shared.lifecycle.fail(error.into());",
             "drop((shared, error));",
         )],
-        tests: &["raft/lib::replica::transfer::tests::a_state_file_that_cannot"],
+        tests: &["raft/lib::replica::snapshot::send::tests::a_state_file_that_cannot"],
     },
     Mutant {
         id: "X129",
@@ -480,8 +480,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "I17: it looks healthy, so nobody enlarges the disk when the group needs it",
         edits: &[edit(
             "raft::note_outgrown",
-            "    if shared.is_stopping() {",
-            "    if shared.is_stopping() || snapshot.0 > 0 {",
+            "    if shared.lifecycle.is_stopping() {",
+            "    if shared.lifecycle.is_stopping() || snapshot.0 > 0 {",
         )],
         tests: &["sim-tests/kv_scenarios::disks::a_member_that_its_group_has_outgrown"],
     },

@@ -193,7 +193,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "raft::done",
             "                let taken = Ok(Arc::new(snapshot));\n",
-            "                let newest = lock(&self.shared.members).membership.clone();\n                snapshot.stamp.membership = newest;\n                let taken = Ok(Arc::new(snapshot));\n",
+            "                let newest = self.shared.members.known().membership.clone();\n                snapshot.stamp.membership = newest;\n                let taken = Ok(Arc::new(snapshot));\n",
         )],
         tests: &["raft/lib::replica::apply::tests::a_snapshot_names"],
     },
@@ -238,7 +238,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a server that is admitted, and starts again, may still get the identity of its first start",
         seen: "seed 851693: its boot number goes back, and the others take it for a copy",
-        edits: &[edit("raft::supervise", "    shared.saving.close();\n", "")],
+        edits: &[edit("raft::close", "    self.saving.close();\n", "")],
         tests: &["raft/lib::replica::handle::tests::an_ended_replica"],
     },
     Mutant {
@@ -342,7 +342,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a member that missed the move of another answers it at its old address",
         seen: "I17: these two are a majority, and elect nobody",
-        edits: &[edit("raft::welcome", "shared.note_address(peer);", "")],
+        edits: &[edit(
+            "raft::welcome",
+            "shared.members.note_address(peer);",
+            "",
+        )],
         tests: &["sim-tests/kv_scenarios::members::a_member_that_missed_a_move"],
     },
     Mutant {

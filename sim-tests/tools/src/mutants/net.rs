@@ -122,8 +122,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a frozen shard waits for Install and Freeze behind eight writers",
         edits: &[edit(
             "raft::propose_own",
-            "        let admission = &self.shared.own_admission;",
-            "        let admission = &self.shared.admission;",
+            "        let admission = self.shared.flow.own_admission();",
+            "        let admission = self.shared.flow.admission();",
         )],
         tests: &["raft/lib::replica::handle::tests::own_commands"],
     },

@@ -80,7 +80,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             edit(
                 "raft::reset",
                 "    let (reply, switched) = oneshot::channel();
-    let _ = shared.apply.send",
+    shared.apply.send",
                 "    let (hard_state, entries) = (write.hard_state, write.entries);
     let base = meta.clone();
     let log = job(shared, log, move |log| {
@@ -88,7 +88,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     })
     .await?;
     let (reply, switched) = oneshot::channel();
-    let _ = shared.apply.send",
+    shared.apply.send",
             ),
             edit(
                 "raft::reset",
@@ -97,8 +97,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         log.reset(hard_state, &meta, &entries)
     })
     .await?;
-    shared.notify",
-                "    shared.notify",
+    shared.raft.notify",
+                "    shared.raft.notify",
             ),
         ],
         tests: &[

@@ -279,11 +279,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "one message of an unknown kind discards the whole batch of messages",
         seen: "during a rolling upgrade newer members send new kinds",
         edits: &[edit(
-            "raft::decode_mail",
+            "raft::decode_messages",
             "Err(_) => world::mark!(\"mail: a message of an unknown kind is left out\"),",
             "Err(reason) => return Err(reason),",
         )],
-        tests: &["raft/lib::replica::wire::tests::one_unknown"],
+        tests: &["raft/lib::replica::net::wire::tests::one_unknown"],
     },
     Mutant {
         id: "X61",

@@ -1,7 +1,7 @@
 //! Watches the free space of this member's disk, and logs when it runs short.
 
-use super::shared::Shared;
-use super::space::Report;
+use super::Report;
+use crate::replica::shared::Shared;
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::sleep;
@@ -12,7 +12,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Measures the free space until the task is dropped. The disk may fill up, or be given space,
 /// while this replica writes nothing. An error is ignored: the next write will fail too and end the
 /// replica.
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         let disk = shared.disk.clone();
         if let Ok(free) = shared.disk.job(move || disk.free()).await {
@@ -23,7 +23,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Takes in that `free` bytes are free, and logs it if that is too little, or enough again.
-pub(super) fn note(shared: &Shared, free: u64) {
+pub(crate) fn note(shared: &Shared, free: u64) {
     let site = shared.site;
     let (path, reserve) = (shared.disk.path(""), shared.options.log.reserve_bytes);
     let path = path.display();

@@ -2,10 +2,10 @@
 
 mod steps;
 
-pub(super) use steps::StepTrace;
+pub(crate) use steps::StepTrace;
 
-use super::Options;
 use crate::log::Log;
+use crate::replica::Options;
 use raft_protocol::{
     AppendVerdict, Body, Core, Entry, HeartbeatVerdict, Index, Membership, Message, NodeId,
     RoleChange, Status, Term, Write,
@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// A start, and what it has found on disk.
 ///
 /// `id` is the one in the flags, which tells on which machine the member runs.
-pub(super) fn start(site: Site, core: &Core, id: u64, boot: u64, damaged: bool, lost: bool) {
+pub(crate) fn start(site: Site, core: &Core, id: u64, boot: u64, damaged: bool, lost: bool) {
     if !LISTENING {
         return;
     }
@@ -58,7 +58,7 @@ fn write(site: Site, write: &Write) {
 }
 
 /// What the files of the log say once write `number` is in them.
-pub(super) fn logged(site: Site, number: u64, log: &Log) {
+pub(crate) fn logged(site: Site, number: u64, log: &Log) {
     let (hard_state, (last, last_term)) = (log.hard_state(), log.last());
     let fields = [
         ("write", number),
@@ -109,7 +109,7 @@ fn sum(entry: &Entry) -> u64 {
 }
 
 /// An entry that is about to be applied, and the limit for those before it that are not flushed.
-pub(super) fn applies(site: Site, entry: &Entry, options: &Options) {
+pub(crate) fn applies(site: Site, entry: &Entry, options: &Options) {
     if LISTENING {
         let fields = [
             ("index", entry.index),
@@ -125,11 +125,11 @@ const SIZES_TICKS: u32 = 40;
 
 /// Reports sizes once in [`SIZES_TICKS`].
 #[derive(Default)]
-pub(super) struct SizeTrace(u32);
+pub(crate) struct SizeTrace(u32);
 
 impl SizeTrace {
     /// Call this at every tick. `sizes` has names, sizes and limits.
-    pub(super) fn tick(
+    pub(crate) fn tick(
         &mut self,
         site: Site,
         sizes: impl FnOnce() -> [(&'static str, usize, usize); 4],
@@ -146,7 +146,7 @@ impl SizeTrace {
 }
 
 /// Names, sizes and limits of what must not grow without bound.
-pub(super) fn size(site: Site, sizes: &[(&'static str, usize, usize)]) {
+pub(crate) fn size(site: Site, sizes: &[(&'static str, usize, usize)]) {
     if LISTENING {
         let pair = |(name, size, limit): &(&'static str, usize, usize)| {
             [(*name, *size as u64), ("limit", *limit as u64)]
@@ -157,7 +157,7 @@ pub(super) fn size(site: Site, sizes: &[(&'static str, usize, usize)]) {
 }
 
 /// A change of role, term or leader.
-pub(super) fn role(site: Site, core: &Core, change: &RoleChange) {
+pub(crate) fn role(site: Site, core: &Core, change: &RoleChange) {
     if LISTENING {
         let fields = [
             ("role", change.role as u64),
@@ -171,7 +171,7 @@ pub(super) fn role(site: Site, core: &Core, change: &RoleChange) {
 
 /// Differs for different memberships. 0 for the initial one, which a member may learn of only after
 /// it has applied entries.
-pub(super) fn digest(membership: &Membership) -> u64 {
+pub(crate) fn digest(membership: &Membership) -> u64 {
     if membership.is_unchanged() {
         return 0;
     }
@@ -196,7 +196,7 @@ fn matches(site: Site, status: &Status) {
 
 /// Entries through `index` are sent to the apply task. A leader also reports the match index of
 /// each follower.
-pub(super) fn commit(site: Site, core: &Core, index: Index, term: Term) {
+pub(crate) fn commit(site: Site, core: &Core, index: Index, term: Term) {
     if LISTENING {
         let status = core.status();
         matches(site, &status);
@@ -210,7 +210,7 @@ pub(super) fn commit(site: Site, core: &Core, index: Index, term: Term) {
 }
 
 /// A message that is about to be sent, if it promises something about a disk.
-pub(super) fn promise(site: Site, to: NodeId, message: &Message) {
+pub(crate) fn promise(site: Site, to: NodeId, message: &Message) {
     if !LISTENING {
         return;
     }

@@ -34,12 +34,12 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of the followers that have to catch up.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct CatchUp {
+pub(crate) struct CatchUp {
     /// Size of the log on disk, as a fraction of its limit.
-    pub(super) fill: f64,
+    pub(crate) fill: f64,
     /// Entries per second that the slowest of them acknowledges; `None` while one receives a
     /// snapshot.
-    pub(super) acknowledged: Option<f64>,
+    pub(crate) acknowledged: Option<f64>,
 }
 
 /// The highest rates of proposals, per second.
@@ -51,7 +51,7 @@ struct Rates {
 
 /// Decides how many commands may be proposed.
 #[derive(Debug)]
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     /// `Some` while proposals are slowed down.
     rates: Option<Rates>,
     /// Smoothed rate of proposals without throttling, bytes per second.
@@ -65,7 +65,7 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    pub(super) fn new(now: Instant) -> Throttle {
+    pub(crate) fn new(now: Instant) -> Throttle {
         Throttle {
             rates: None,
             usual: 0.0,
@@ -77,7 +77,7 @@ impl Throttle {
     }
 
     /// Updates the rates; call it at every tick. Returns true if throttling begins.
-    pub(super) fn update(&mut self, now: Instant, catch_up: Option<CatchUp>) -> bool {
+    pub(crate) fn update(&mut self, now: Instant, catch_up: Option<CatchUp>) -> bool {
         let since = now.saturating_duration_since(self.measured);
         if since >= INTERVAL {
             let rate = std::mem::take(&mut self.bytes) as f64 / since.as_secs_f64();
@@ -104,7 +104,7 @@ impl Throttle {
 
     /// Returns how many of the given commands may be proposed now, starting with the first.
     /// `commands` has their lengths in bytes.
-    pub(super) fn admit(&mut self, now: Instant, commands: impl Iterator<Item = usize>) -> usize {
+    pub(crate) fn admit(&mut self, now: Instant, commands: impl Iterator<Item = usize>) -> usize {
         let Some(rates) = self.rates else {
             let all = commands.fold((0, 0), |(n, bytes), len| (n + 1, bytes + len));
             self.bytes = self.bytes.saturating_add(all.1);
@@ -125,7 +125,7 @@ impl Throttle {
     }
 
     /// Whether proposals are slowed down.
-    pub(super) fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.rates.is_some()
     }
 }

@@ -1,19 +1,24 @@
 //! The time of day that the clocks of a majority have reached.
 //!
-//! Every mail carries its sender's time of day. So a new leader knows that of a majority from their
-//! votes, and no minority of clocks, the leader's included, can put it ahead.
+//! Every batch of messages carries its sender's time of day. So a new leader knows that of a
+//! majority from their votes, and no minority of clocks, the leader's included, can put it ahead.
 
 use raft_protocol::{Membership, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 use std::time::Duration;
 use world::clock::Instant;
+use world::sync::lock;
 
 /// A report counts for this long. The clock may have been corrected since.
 const FRESH: Duration = Duration::from_secs(2);
 
 /// What the other members' clocks have shown. Times are milliseconds since 1970.
 #[derive(Default)]
-pub(super) struct Clocks {
+pub(crate) struct Clocks(Mutex<Seen>);
+
+#[derive(Default)]
+struct Seen {
     /// The last report of each, and when it arrived.
     reports: BTreeMap<NodeId, (u64, Instant)>,
     /// The last result, by this member's time of day then. Every write asks for it.
@@ -22,25 +27,27 @@ pub(super) struct Clocks {
 
 impl Clocks {
     /// Takes in the time of day of a member.
-    pub(super) fn report(&mut self, node: NodeId, unix_ms: u64, now: Instant) {
-        if self.reports.insert(node, (unix_ms, now)).is_none() {
+    pub(crate) fn report(&self, node: NodeId, unix_ms: u64, now: Instant) {
+        let mut seen = lock(&self.0);
+        if seen.reports.insert(node, (unix_ms, now)).is_none() {
             let is_fresh = |at| now.saturating_duration_since(at) <= FRESH;
-            self.reports.retain(|_, (_, at)| is_fresh(*at));
+            seen.reports.retain(|_, (_, at)| is_fresh(*at));
         }
     }
 
     /// The latest time that a quorum has reached, when the clock of member `own` shows `unix_ms`.
     /// `None`: too few have reported.
-    pub(super) fn reached(
-        &mut self,
+    pub(crate) fn reached(
+        &self,
         membership: &Membership,
         (own, unix_ms): (NodeId, u64),
         now: Instant,
     ) -> Option<u64> {
-        if let Some((_, reached)) = self.known.filter(|(at, _)| *at == unix_ms) {
+        let mut seen = lock(&self.0);
+        if let Some((_, reached)) = seen.known.filter(|(at, _)| *at == unix_ms) {
             return Some(reached);
         }
-        let others = self.reports.iter().filter_map(|(node, (shown, at))| {
+        let others = seen.reports.iter().filter_map(|(node, (shown, at))| {
             let age = now.saturating_duration_since(*at);
             (age <= FRESH).then(|| (shown.saturating_add(age.as_millis() as u64), *node))
         });
@@ -51,7 +58,7 @@ impl Clocks {
             nodes.insert(*node);
             membership.is_quorum(&nodes)
         })?;
-        self.known = Some((unix_ms, reached));
+        seen.known = Some((unix_ms, reached));
         Some(reached)
     }
 }
@@ -68,7 +75,7 @@ mod tests {
                 learners: [(4, 4)].into(),
                 ..Membership::default()
             };
-            let (mut clocks, start) = (Clocks::default(), world::clock::now());
+            let (clocks, start) = (Clocks::default(), world::clock::now());
             let after = |ms| start + Duration::from_millis(ms);
             assert_eq!(clocks.reached(&membership, (1, 90_000), start), None);
 

@@ -4,6 +4,8 @@
 //! state is flushed early. Below the second one it is *nearly full*: commands that make the state
 //! grow are refused, and what is left is kept for votes, deletions and restarts.
 
+pub(super) mod disk_watch;
+
 use crate::store::Shortage;
 use raft_protocol::NodeId;
 use std::collections::BTreeMap;
@@ -28,7 +30,7 @@ const STATE_COST: u64 = 2;
 const REPORT_VALID: Duration = Duration::from_secs(3);
 
 /// What is known of the free space on this member's disk, and on those of the others.
-pub(super) struct Space {
+pub(crate) struct Space {
     /// The disk is short with less than this free, bytes.
     short_below: u64,
     /// The disk is nearly full with less than this free, bytes.
@@ -55,7 +57,7 @@ pub struct FullDisk {
 
 /// What to log after a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Report {
+pub(crate) enum Report {
     Nothing,
     /// The disk is short.
     Short,
@@ -85,7 +87,7 @@ impl Reports {
 
 impl Space {
     /// Assumes an empty disk until the first measurement. Both thresholds are in bytes.
-    pub(super) fn new(short_below: u64, full_below: u64) -> Space {
+    pub(crate) fn new(short_below: u64, full_below: u64) -> Space {
         Space {
             short_below,
             full_below,
@@ -98,36 +100,36 @@ impl Space {
     }
 
     /// Bytes free when last measured.
-    pub(super) fn free(&self) -> u64 {
+    pub(crate) fn free(&self) -> u64 {
         self.free.load(Ordering::Relaxed)
     }
 
     /// Whether the last measurement may be reported at `now`. A disk that hangs is not measured any
     /// more, and its member must not keep the others from writing forever.
-    pub(super) fn is_recent(&self, now: Instant) -> bool {
+    pub(crate) fn is_recent(&self, now: Instant) -> bool {
         now.saturating_duration_since(*lock(&self.measured)) < REPORT_VALID
     }
 
     /// Takes in how many bytes of rows are applied and not flushed.
-    pub(super) fn unflushed(&self, bytes: usize) {
+    pub(crate) fn unflushed(&self, bytes: usize) {
         let cost = STATE_COST * bytes as u64;
         self.unflushed.store(cost, Ordering::Relaxed);
     }
 
     /// Bytes that will be free after everything that is applied is flushed.
-    pub(super) fn left(&self) -> u64 {
+    pub(crate) fn left(&self) -> u64 {
         let unflushed = self.unflushed.load(Ordering::Relaxed);
         self.free().saturating_sub(unflushed)
     }
 
     /// Whether the disk is short.
-    pub(super) fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.free() < self.short_below
     }
 
     /// How short the disk is for the store, which should begin to save space before the disk is
     /// nearly full: at twice that threshold.
-    pub(super) fn shortage(&self) -> Shortage {
+    pub(crate) fn shortage(&self) -> Shortage {
         match self.free() {
             free if free >= self.short_below => Shortage::None,
             free if free >= 2 * self.full_below => Shortage::Short,
@@ -137,7 +139,7 @@ impl Space {
 
     /// A limit in bytes: `usual`, or less if the disk is short. With lower limits the state is
     /// flushed, and the log behind it removed, before they fill the disk.
-    pub(super) fn within(&self, usual: usize) -> usize {
+    pub(crate) fn within(&self, usual: usize) -> usize {
         match self.is_short() {
             true => usual.min(self.share()),
             false => usual,
@@ -145,13 +147,13 @@ impl Space {
     }
 
     /// The part of the free bytes that one thing may take at a time; at least 1.
-    pub(super) fn share(&self) -> usize {
+    pub(crate) fn share(&self) -> usize {
         let share = (self.free() / SHARE).max(self.full_below / LEAST_SHARE);
         usize::try_from(share).unwrap_or(usize::MAX).max(1)
     }
 
     /// Takes in what another member reports about its disk: the free bytes if it is short.
-    pub(super) fn peer_reports(&self, node: NodeId, short: Option<u64>) {
+    pub(crate) fn peer_reports(&self, node: NodeId, short: Option<u64>) {
         let mut peers = lock(&self.peers);
         match short {
             Some(free) => {
@@ -165,7 +167,7 @@ impl Space {
 
     /// Another member whose disk will be nearly full after `in_flight` bytes of commands, if there
     /// is one.
-    pub(super) fn full_peer(&self, in_flight: usize, now: Instant) -> Option<FullDisk> {
+    pub(crate) fn full_peer(&self, in_flight: usize, now: Instant) -> Option<FullDisk> {
         let peers = lock(&self.peers);
         let full = peers.iter().find(|(_, (free, at))| {
             now.saturating_duration_since(*at) < REPORT_VALID
@@ -182,13 +184,13 @@ impl Space {
 
     /// Whether this disk will be nearly full after `in_flight` bytes of commands. Each byte of them
     /// goes to the log and then to the state.
-    pub(super) fn is_full(&self, in_flight: usize) -> bool {
+    pub(crate) fn is_full(&self, in_flight: usize) -> bool {
         self.leaves_too_little(self.left(), in_flight)
     }
 
     /// Converts `bytes` of rows that arrive one after the other into bytes of commands that take as
     /// much space. Such rows cost less, because the log is compacted while they arrive.
-    pub(super) fn as_commands(bytes: u64) -> usize {
+    pub(crate) fn as_commands(bytes: u64) -> usize {
         let commands = bytes.saturating_mul(STATE_COST) / (1 + STATE_COST);
         usize::try_from(commands).unwrap_or(usize::MAX)
     }
@@ -199,7 +201,7 @@ impl Space {
     }
 
     /// Takes in a measurement. The result says what to log about it.
-    pub(super) fn note(&self, free: u64) -> Report {
+    pub(crate) fn note(&self, free: u64) -> Report {
         let now = now();
         self.free.store(free, Ordering::Relaxed);
         *lock(&self.measured) = now;

@@ -8,13 +8,15 @@
 //! trace, because only [`Identity::bootstrapped`](crate::identity::Identity) distinguishes an
 //! unused directory from one whose log is missing.
 
-use super::CHANNEL;
-use super::handshake::{link, update};
-use super::member_change;
-use super::shared::{Apply, Internal, Shared};
-use super::wire::{Answer, Call, decode, encode};
+use super::change;
+use super::handshake::link;
 use crate::advice::has_remedy;
 use crate::identity::{Identity, IdentityError};
+use crate::replica::CHANNEL;
+use crate::replica::apply::events::Apply;
+use crate::replica::consensus::events::Internal;
+use crate::replica::net::wire::{Answer, Call, decode, encode};
+use crate::replica::shared::Shared;
 use raft_protocol::{DiskId, Membership, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +25,6 @@ use tokio::task::JoinHandle;
 use world::clock::{now, sleep};
 use world::log_backoff::LogBackoff;
 use world::net::{CallError, Link};
-use world::sync::lock;
 
 /// Pause between two rounds of calls to the initial members that are still missing.
 const MEET_PAUSE: Duration = Duration::from_millis(200);
@@ -44,7 +45,7 @@ const NOT_BOOTSTRAPPED: &str = "start all members in --peers; not a voter yet: e
 const NOT_ADMITTED: &str = "admit it with `kvctl member add` or `replace`; it is no member yet";
 
 /// The first membership of a group: all initial members, with the disks they had when they met.
-pub(super) fn initial_membership(own: &Identity) -> Membership {
+pub(crate) fn initial_membership(own: &Identity) -> Membership {
     Membership {
         voters: own.initial.clone(),
         ..Membership::default()
@@ -71,7 +72,7 @@ impl Announcing {
             let stays = members.get(node) == Some(address);
             if !stays {
                 task.abort();
-                lock(&shared.refusals).remove(node);
+                shared.standing.forget_refusal(*node);
             }
             stays
         });
@@ -127,31 +128,31 @@ async fn meet(link: &Link, node: NodeId, disk: DiskId) -> Result<DiskId, NotMet>
 }
 
 /// Makes every peer record this start, as soon as it can be reached. Only peers that know of a
-/// later start can recognise an older image of this disk, so this does not wait for other mail to a
-/// peer.
+/// later start can recognise an older image of this disk, so this does not wait for other messages
+/// to a peer.
 ///
 /// Continues to ask. If a copy of this disk is started elsewhere, the peers refuse this replica
 /// from then on, and its status has to say so. A leader also tells new members that they are
 /// members.
-pub(super) async fn announce(shared: Arc<Shared>) {
+pub(crate) async fn announce(shared: Arc<Shared>) {
     // Until then, `meet_all` calls the peers.
-    while !lock(&shared.identity).bootstrapped {
+    while !shared.identity.read().bootstrapped {
         sleep(RETRY_PAUSE).await;
     }
     let mut announcing = Announcing::default();
     loop {
-        announcing.follow(&shared, shared.others());
+        announcing.follow(&shared, shared.members.others());
         sleep(MEMBERS_PAUSE).await;
     }
 }
 
 async fn announce_to(shared: Arc<Shared>, node: NodeId, link: Link) {
-    let disk = lock(&shared.identity).disk;
+    let disk = shared.identity.read().disk;
     let mut warnings = LogBackoff::default();
     let mut failures = 0u32;
     loop {
         let Err(NotMet { why, refused }) = meet(&link, node, disk).await else {
-            lock(&shared.refusals).remove(&node);
+            shared.standing.forget_refusal(node);
             warnings.over();
             failures = 0;
             sleep(RECHECK_PAUSE).await;
@@ -159,11 +160,11 @@ async fn announce_to(shared: Arc<Shared>, node: NodeId, link: Link) {
         };
         if !refused {
             // A peer that cannot be reached does not refuse anything.
-            lock(&shared.refusals).remove(&node);
+            shared.standing.forget_refusal(node);
             failures = 0;
         }
         failures += 1;
-        member_change::admit(&shared, node).await;
+        change::admit(&shared, node).await;
         if refused && failures > QUIET_FAILURES {
             if warnings.is_due(now()) {
                 tracing::warn!(
@@ -172,7 +173,7 @@ async fn announce_to(shared: Arc<Shared>, node: NodeId, link: Link) {
                     "a peer refuses this server: {why}"
                 );
             }
-            lock(&shared.refusals).insert(node, why);
+            shared.standing.note_refusal(node, why);
         } else {
             tracing::debug!(node, why, "a peer has not recorded this start");
         }
@@ -181,7 +182,7 @@ async fn announce_to(shared: Arc<Shared>, node: NodeId, link: Link) {
 }
 
 /// Meets every initial member, then gives this node its vote.
-pub(super) fn bootstrap(
+pub(crate) fn bootstrap(
     shared: Arc<Shared>,
 ) -> impl Future<Output = Result<(), IdentityError>> + Send + 'static {
     // At once, and not when the future is first polled: the status must never claim that this node
@@ -192,34 +193,36 @@ pub(super) fn bootstrap(
     } else {
         NOT_BOOTSTRAPPED
     };
-    *lock(&shared.not_voting_reason) = Some(reason.to_owned());
+    shared.standing.set_not_voting(Some(reason.to_owned()));
     async move {
         if joins {
             return std::future::pending().await;
         }
         let members = meet_all(&shared).await;
-        update(&shared, |identity| {
-            if identity.bootstrapped {
-                return; // The group has admitted this server meanwhile.
-            }
-            for (node, disk) in &members {
-                if *node != identity.node {
-                    identity.met.insert(*node, *disk);
+        shared
+            .identity
+            .update(|identity| {
+                if identity.bootstrapped {
+                    return; // The group has admitted this server meanwhile.
                 }
-            }
-            identity.initial = members;
-            identity.bootstrapped = true;
-        })
-        .await?;
-        *lock(&shared.not_voting_reason) = None;
+                for (node, disk) in &members {
+                    if *node != identity.node {
+                        identity.met.insert(*node, *disk);
+                    }
+                }
+                identity.initial = members;
+                identity.bootstrapped = true;
+            })
+            .await?;
+        shared.standing.set_not_voting(None);
         tracing::info!(
             group = shared.options.group,
             node = shared.options.node,
             "met all initial members: may vote"
         );
-        let membership = initial_membership(&lock(&shared.identity));
-        let _ = shared.apply.send(Apply::Membership(membership.clone()));
-        shared.notify(Internal::Bootstrapped(membership));
+        let membership = initial_membership(&shared.identity.read());
+        shared.apply.send(Apply::Membership(membership.clone()));
+        shared.raft.notify(Internal::Bootstrapped(membership));
         Ok(())
     }
 }
@@ -227,7 +230,7 @@ pub(super) fn bootstrap(
 /// Calls all initial members until each has recorded this node. Returns the disks of all, this one
 /// included.
 async fn meet_all(shared: &Arc<Shared>) -> BTreeMap<NodeId, DiskId> {
-    let own = lock(&shared.identity).clone();
+    let own = shared.identity.read().clone();
     let mut members = BTreeMap::from([(own.node, own.disk)]);
     let links: BTreeMap<NodeId, _> = links(shared).collect();
     // Logged when the missing members change, and otherwise after twice as many rounds each time.
@@ -265,7 +268,9 @@ async fn meet_all(shared: &Arc<Shared>) -> BTreeMap<NodeId, DiskId> {
             (reported, next_report) = (waits_for, round * 2);
         }
         world::mark!("birth: it waits for a member");
-        *lock(&shared.not_voting_reason) = remedy.or(Some(format!("{NOT_BOOTSTRAPPED}; {why}")));
+        shared
+            .standing
+            .set_not_voting(remedy.or(Some(format!("{NOT_BOOTSTRAPPED}; {why}"))));
         sleep(MEET_PAUSE).await;
     }
 }

@@ -11,7 +11,7 @@ use world::log_backoff::LogBackoff;
 
 /// The newest snapshot that this member has refused for lack of space.
 #[derive(Debug, Default)]
-pub(super) struct Outgrown {
+pub(crate) struct Outgrown {
     /// The last index that it covers; 0 if there is none.
     index: Index,
     /// Its least length, bytes.
@@ -22,7 +22,7 @@ pub(super) struct Outgrown {
 impl Outgrown {
     /// Takes in that a snapshot at `index` with `bytes` bytes did not fit, while `applied` was the
     /// last applied index. True if that should be logged.
-    pub(super) fn refused(
+    pub(crate) fn refused(
         &mut self,
         (index, bytes): (Index, u64),
         applied: Index,
@@ -36,7 +36,7 @@ impl Outgrown {
     }
 
     /// What an operator has to know, until this member has applied what the snapshot covers.
-    pub(super) fn advice(&self, applied: Index) -> Option<String> {
+    pub(crate) fn advice(&self, applied: Index) -> Option<String> {
         (applied < self.index).then(|| {
             format!(
                 "its disk had no space for the state of the group, of {} bytes or more: enlarge \

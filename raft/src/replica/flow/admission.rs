@@ -8,21 +8,21 @@ use world::fair_gate::FairGate;
 
 /// What a command counts besides its bytes. However short it is, every member has to store, commit
 /// and apply it. So a few thousand of them can wait, not millions.
-pub(super) const COMMAND_BYTES: usize = 4 << 10;
+pub(crate) const COMMAND_BYTES: usize = 4 << 10;
 
 /// A command's share of the limit. It is dropped when the command is applied or has failed.
-pub(super) type Admitted = OwnedSemaphorePermit;
+pub(crate) type Admitted = OwnedSemaphorePermit;
 
 /// Admits commands in the order in which they arrived, each when there is space for all of it. So
 /// short commands cannot overtake a long one again and again.
-pub(super) struct Admission {
+pub(crate) struct Admission {
     bytes: usize,
     space: Arc<Semaphore>,
     turn: FairGate,
 }
 
 impl Admission {
-    pub(super) fn new(bytes: usize) -> Admission {
+    pub(crate) fn new(bytes: usize) -> Admission {
         let bytes = bytes.min(u32::MAX as usize);
         Admission {
             bytes,
@@ -32,7 +32,7 @@ impl Admission {
     }
 
     /// Bytes of the commands that were admitted and are not applied yet.
-    pub(super) fn taken(&self) -> usize {
+    pub(crate) fn taken(&self) -> usize {
         self.bytes.saturating_sub(self.space.available_permits())
     }
 
@@ -42,7 +42,7 @@ impl Admission {
     }
 
     /// Admits a command of `command` bytes, if there is space and no other command waits.
-    pub(super) fn try_pass(&self, command: usize) -> Option<Admitted> {
+    pub(crate) fn try_pass(&self, command: usize) -> Option<Admitted> {
         let space = self.turn.is_clear().then(|| self.space.clone())?;
         space.try_acquire_many_owned(self.cost(command)).ok()
     }
@@ -52,7 +52,7 @@ impl Admission {
     /// `enter` is polled once before the next command has its turn. So commands also keep their
     /// order in the queue in which `enter` places them. Returns `None` only if the semaphore were
     /// closed, which never happens.
-    pub(super) async fn pass<F: Future>(
+    pub(crate) async fn pass<F: Future>(
         &self,
         command: usize,
         enter: impl FnOnce(Admitted) -> F,

@@ -5,18 +5,17 @@
 //! acknowledgements, so it is refused. For that, each member records the starts of the others
 //! durably, and ignores a peer until then.
 
-use super::error::Fatal;
-use super::shared::Shared;
-use super::wire::Answer;
 use crate::advice;
-use crate::identity::{self, Identity, IdentityError, PeerCheck};
+use crate::identity::{self, Identity, PeerCheck};
+use crate::replica::error::Fatal;
+use crate::replica::net::wire::Answer;
+use crate::replica::shared::Shared;
 use raft_protocol::{DiskId, NodeId};
 use std::sync::Arc;
 use world::net::{Hello, Link};
-use world::sync::lock;
 
 /// A link to another member of the group.
-pub(super) fn link(shared: &Arc<Shared>, to: NodeId, address: &str) -> Link {
+pub(crate) fn link(shared: &Arc<Shared>, to: NodeId, address: &str) -> Link {
     let group = shared.options.group;
     let (introduce, judge) = (shared.clone(), shared.clone());
     Link::new(
@@ -29,10 +28,10 @@ pub(super) fn link(shared: &Arc<Shared>, to: NodeId, address: &str) -> Link {
 
 /// This member's hello. `to` is the group and node that the caller expects at the other end, if
 /// any.
-pub(super) fn hello(shared: &Shared, to: Option<(u64, u64)>) -> Hello {
-    let next = lock(&shared.members).membership.next;
-    let (era, registered) = (shared.era(), shared.is_registered());
-    let identity = lock(&shared.identity);
+pub(crate) fn hello(shared: &Shared, to: Option<(u64, u64)>) -> Hello {
+    let next = shared.members.known().membership.next;
+    let (era, registered) = (shared.members.era(), shared.members.is_registered());
+    let identity = shared.identity.read();
     Hello {
         protocol: shared.options.protocol,
         cluster: identity.cluster,
@@ -44,14 +43,14 @@ pub(super) fn hello(shared: &Shared, to: Option<(u64, u64)>) -> Hello {
         to,
         before: identity.before.clone(),
         level: shared.options.level,
-        address: shared.own_address.clone(),
+        address: shared.members.own_address().to_owned(),
         era,
         next,
         registered,
     }
 }
 
-pub(super) fn check_cluster(own: &Identity, peer: &Hello) -> Result<(), String> {
+pub(crate) fn check_cluster(own: &Identity, peer: &Hello) -> Result<(), String> {
     match (own.cluster, peer.cluster) {
         (Some(ours), Some(theirs)) if ours != theirs => Err(format!(
             "this server belongs to cluster {ours:032x}, the caller to cluster {theirs:032x}"
@@ -61,7 +60,7 @@ pub(super) fn check_cluster(own: &Identity, peer: &Hello) -> Result<(), String> 
 }
 
 /// Who has sent a hello, in words.
-pub(super) fn name(peer: &Hello) -> String {
+pub(crate) fn name(peer: &Hello) -> String {
     match peer.group {
         Some(group) => identity::name_of(group, peer.node),
         None => "a client".to_owned(),
@@ -70,9 +69,9 @@ pub(super) fn name(peer: &Hello) -> String {
 
 /// Takes in that the group has come to this era. If that is later than this member's, it ends, with
 /// the reason. A member that waits to be admitted has no era.
-pub(super) fn continued_in(shared: &Shared, era: u64) -> Result<(), String> {
-    let own = shared.era();
-    let own = lock(&shared.identity).bootstrapped.then_some(own);
+pub(crate) fn continued_in(shared: &Shared, era: u64) -> Result<(), String> {
+    let own = shared.members.era();
+    let own = shared.identity.read().bootstrapped.then_some(own);
     if own.is_none_or(|own| era <= own) {
         return Ok(());
     }
@@ -80,18 +79,18 @@ pub(super) fn continued_in(shared: &Shared, era: u64) -> Result<(), String> {
     let group = shared.options.group;
     let error = Fatal::LeftBehind { group, era };
     let reason = error.to_string();
-    shared.fail(error);
+    shared.lifecycle.fail(error);
     Err(reason)
 }
 
 /// Checks the hello that comes back on a link to member `node`. Records nothing: [`welcome`] does
 /// that, when the peer connects to this member.
-pub(super) fn check(shared: &Shared, node: NodeId, peer: &Hello) -> Result<(), String> {
-    check_cluster(&lock(&shared.identity), peer)?;
+pub(crate) fn check(shared: &Shared, node: NodeId, peer: &Hello) -> Result<(), String> {
+    check_cluster(&shared.identity.read(), peer)?;
     if peer.group == Some(shared.options.group) {
         continued_in(shared, peer.era)?;
     }
-    let own = lock(&shared.identity);
+    let own = shared.identity.read();
     if (peer.group, peer.node) != (Some(own.group), node) {
         return Err(format!(
             "expected node {node} of group {}, found {} there",
@@ -105,7 +104,7 @@ pub(super) fn check(shared: &Shared, node: NodeId, peer: &Hello) -> Result<(), S
     match judged {
         PeerCheck::Refused(reason) => Err(reason),
         PeerCheck::Known | PeerCheck::Updated => {
-            lock(&shared.levels).insert(node, peer.level);
+            shared.members.note_level(node, peer.level);
             Ok(())
         }
     }
@@ -115,10 +114,10 @@ pub(super) fn check(shared: &Shared, node: NodeId, peer: &Hello) -> Result<(), S
 ///
 /// If the caller is a member of the same group, its start is recorded in the background. Until that
 /// is durable, [`on_record`] keeps its messages out.
-pub(super) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, String> {
+pub(crate) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, String> {
     let own_group = shared.options.group;
     let own_node = shared.options.node;
-    check_cluster(&lock(&shared.identity), peer)?;
+    check_cluster(&shared.identity.read(), peer)?;
     if is_left_behind(shared, peer) {
         // The hello tells it, and it ends.
         return Ok(hello(shared, None));
@@ -127,9 +126,9 @@ pub(super) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, Strin
         && (group, node) != (own_group, own_node)
     {
         // The flags of an emptied server name the first members, who may all have been replaced.
-        let is_successor = group == own_group && lock(&shared.members).has_left(node);
+        let is_successor = group == own_group && shared.members.known().has_left(node);
         if is_successor && peer.group == Some(own_group) && peer.node != 0 {
-            shared.judge_member(peer)?;
+            shared.members.judge_member(peer)?;
         }
         return Err(format!(
             "the caller looks for node {node} of group {group}; this is node {own_node} of \
@@ -137,30 +136,30 @@ pub(super) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, Strin
         ));
     }
     // A leader that admits this server does not look for a number, and is not recorded.
-    let admits = peer.to.is_none() && !lock(&shared.identity).bootstrapped;
+    let admits = peer.to.is_none() && !shared.identity.read().bootstrapped;
     if peer.group == Some(own_group) && peer.node != 0 && !admits && !asks_itself(shared, peer) {
-        shared.judge_member(peer)?;
+        shared.members.judge_member(peer)?;
         // Checked on a copy, because only what is durable may be in the identity.
-        let mut judged = lock(&shared.identity).clone();
+        let mut judged = shared.identity.read().clone();
         match judged.check_peer(peer.node, peer.disk, peer.boot, peer.nonce, &peer.before) {
             PeerCheck::Known => {}
             PeerCheck::Refused(reason) => return Err(reason),
             PeerCheck::Updated => record(shared, peer),
         }
-        shared.note_address(peer);
+        shared.members.note_address(peer);
     }
     Ok(hello(shared, None))
 }
 
 /// Whether this server asks who is at an address, which is another spelling of its own.
 fn asks_itself(shared: &Shared, peer: &Hello) -> bool {
-    let own = lock(&shared.identity);
+    let own = shared.identity.read();
     peer.to.is_none() && (peer.disk, peer.boot, peer.nonce) == (own.disk, own.boot, own.nonce)
 }
 
 /// Records a new start of a peer in the background.
 fn record(shared: &Arc<Shared>, peer: &Hello) {
-    if lock(&shared.identity).boots.contains_key(&peer.disk) {
+    if shared.identity.read().boots.contains_key(&peer.disk) {
         tracing::info!(
             group = shared.options.group,
             node = shared.options.node,
@@ -170,10 +169,10 @@ fn record(shared: &Arc<Shared>, peer: &Hello) {
         );
     }
     let (shared, peer) = (shared.clone(), peer.clone());
-    let membership = lock(&shared.members).membership.clone();
+    let membership = shared.members.known().membership.clone();
     let in_flags = shared.options.peers.contains_key(&peer.node);
     tokio::spawn(async move {
-        let saved = update(&shared, |own| {
+        let saved = shared.identity.update(|own| {
             own.check_peer(peer.node, peer.disk, peer.boot, peer.nonce, &peer.before);
             if !in_flags && !peer.address.is_empty() {
                 let next = membership.next_number();
@@ -190,55 +189,33 @@ fn record(shared: &Arc<Shared>, peer: &Hello) {
 }
 
 /// Whether the caller is a member of an earlier era: see
-/// [`unsafe_recovery`](super::unsafe_recovery).
+/// [`unsafe_recovery`](crate::replica::unsafe_recovery).
 fn is_left_behind(shared: &Shared, peer: &Hello) -> bool {
-    peer.group == Some(shared.options.group) && peer.node != 0 && peer.era < shared.era()
+    peer.group == Some(shared.options.group) && peer.node != 0 && peer.era < shared.members.era()
 }
 
 /// Whether this start of a member's disk is recorded durably. Messages of others are ignored.
-pub(super) fn on_record(shared: &Shared, peer: &Hello) -> bool {
+pub(crate) fn on_record(shared: &Shared, peer: &Hello) -> bool {
     if is_left_behind(shared, peer) {
         return false;
     }
-    let own = lock(&shared.identity);
+    let own = shared.identity.read();
     peer.group == Some(own.group)
         && own.met.get(&peer.node) == Some(&peer.disk)
         && own.boots.get(&peer.disk) == Some(&(peer.boot, peer.nonce))
 }
 
-/// Changes the identity: first on disk, then in memory. If the disk fails, that ends the replica.
-///
-/// When the future is dropped, the change may still take effect.
-pub(super) async fn update(
-    shared: &Arc<Shared>,
-    change: impl FnOnce(&mut Identity),
-) -> Result<(), IdentityError> {
-    let Ok(turn) = shared.saving.clone().acquire_owned().await else {
-        return Err(IdentityError::Ended);
-    };
-    let mut next = lock(&shared.identity).clone();
-    change(&mut next);
-    let own = shared.clone();
-    let save = move || {
-        let _turn = turn;
-        identity::save(&own.disk, &next)?;
-        *lock(&own.identity) = next;
-        Ok(())
-    };
-    let saved = shared.disk.job(save).await;
-    saved.inspect_err(|error: &IdentityError| shared.fail(Fatal::Other(error.to_string())))
-}
-
-/// Answers [`Call::Meet`](super::wire::Call::Meet): yes once this start of the caller's disk is
-/// recorded durably. It is not enough that the disk is known from an earlier start. The caller
-/// would stop asking, and if this member then lost power, nobody would know of the new start.
-pub(super) fn met(shared: &Shared, peer: &Hello, disk: DiskId) -> Answer {
+/// Answers [`Call::Meet`](crate::replica::net::wire::Call::Meet): yes once this start of the
+/// caller's disk is recorded durably. It is not enough that the disk is known from an earlier
+/// start. The caller would stop asking, and if this member then lost power, nobody would know of
+/// the new start.
+pub(crate) fn met(shared: &Shared, peer: &Hello, disk: DiskId) -> Answer {
     if is_left_behind(shared, peer) {
-        let (group, era) = (shared.options.group, shared.era());
+        let (group, era) = (shared.options.group, shared.members.era());
         return Answer::Refused(Fatal::LeftBehind { group, era }.to_string());
     }
     let recorded = on_record(shared, peer);
-    let own = lock(&shared.identity);
+    let own = shared.identity.read();
     match own.met.get(&peer.node) {
         Some(known) if *known != disk => Answer::Refused(advice::emptied(own.group, peer.node)),
         // This connection is older than a later start of the same disk.

@@ -1,5 +1,5 @@
-//! The wire format between replicas of one group, on [`super::CHANNEL`]: mail with consensus
-//! messages, and calls with answers. Also the envelope of commands in the log.
+//! The wire format between replicas of one group, on [`CHANNEL`](crate::replica::CHANNEL): batches
+//! of consensus messages, and calls with answers. Also the envelope of commands in the log.
 //!
 //! The encoding is postcard, so the order of variants and fields is the format. New variants go at
 //! the end.
@@ -11,20 +11,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// First byte of a mail: its form.
+/// First byte of a batch: its form.
 ///
 /// ```text
 /// 0: the messages, as a postcard list
 /// 1: for each message: length u32, little endian; the message
 /// ```
 ///
-/// A reader of the first form cannot skip a message of an unknown kind, and so drops the mail. In
+/// A reader of the first form cannot skip a message of an unknown kind, and so drops the batch. In
 /// the second form it skips just that message. This is used to report a short disk: the second form
 /// may begin with an item of kind [`SHORT`] or [`FULL`] and the number of free bytes, which older
 /// builds skip. (Builds that know only [`FULL`] refuse writes when they see it.) An item of kind
 /// [`CLOCK`] has the sender's time of day.
-const MAIL_V1: u8 = 0;
-const MAIL_V2: u8 = 1;
+const BATCH_V1: u8 = 0;
+const BATCH_V2: u8 = 1;
 /// The sender's disk is nearly full. This is in the place of a message's kind; the kinds of
 /// consensus messages count up from 0 and will never get this far.
 const FULL: u8 = 127;
@@ -35,40 +35,40 @@ const CLOCK: u8 = 125;
 /// The first protocol version with the second form.
 const LENGTHS: u16 = 2;
 
-/// A decoded mail.
+/// A decoded batch.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Mail {
+pub(crate) struct MessageBatch {
     /// Consensus messages, in order.
-    pub(super) messages: Vec<Message>,
+    pub(crate) messages: Vec<Message>,
     /// The free bytes of the sender's disk, if that is short.
-    pub(super) short: Option<u64>,
+    pub(crate) short: Option<u64>,
     /// The sender's time of day, milliseconds since 1970.
-    pub(super) unix_ms: Option<u64>,
+    pub(crate) unix_ms: Option<u64>,
 }
 
 /// The state of a disk that is short.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ShortDisk {
+pub(crate) struct ShortDisk {
     /// Free bytes.
-    pub(super) free: u64,
+    pub(crate) free: u64,
     /// Whether it is nearly full.
-    pub(super) full: bool,
+    pub(crate) full: bool,
 }
 
 /// Encodes consensus messages for a peer. `protocol` is the version used with it. `short` describes
 /// the sender's disk if that is short, and `unix_ms` is its time of day. Version 1 has neither.
-pub(super) fn encode_mail(
+pub(crate) fn encode_messages(
     messages: &[Message],
     short: Option<ShortDisk>,
     unix_ms: Option<u64>,
     protocol: u16,
 ) -> Bytes {
     if protocol < LENGTHS {
-        let body = postcard::to_extend(messages, vec![MAIL_V1]);
+        let body = postcard::to_extend(messages, vec![BATCH_V1]);
         return body.expect("messages are plain data").into();
     }
     let mut body = Vec::with_capacity(16 + messages.iter().map(Message::size).sum::<usize>());
-    body.push(MAIL_V2);
+    body.push(BATCH_V2);
     if let Some(ShortDisk { free, full }) = short {
         let kind = if full { FULL } else { SHORT };
         with_length(&mut body, &(kind, free));
@@ -90,34 +90,34 @@ fn with_length<T: Serialize>(body: &mut Vec<u8>, item: &T) {
     body[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
 
-/// Decodes a mail, without messages of unknown kinds. `protocol` is the highest version that this
-/// member supports. The error says why the mail is unreadable.
-pub(super) fn decode_mail(body: &[u8], protocol: u16) -> Result<Mail, String> {
+/// Decodes a batch, without messages of unknown kinds. `protocol` is the highest version that this
+/// member supports. The error says why the batch is unreadable.
+pub(crate) fn decode_messages(body: &[u8], protocol: u16) -> Result<MessageBatch, String> {
     match body.split_first() {
-        Some((&MAIL_V1, rest)) => Ok(Mail {
+        Some((&BATCH_V1, rest)) => Ok(MessageBatch {
             messages: decode(rest)?,
-            ..Mail::default()
+            ..MessageBatch::default()
         }),
-        Some((&MAIL_V2, mut rest)) if protocol >= LENGTHS => {
-            let mut mail = Mail::default();
+        Some((&BATCH_V2, mut rest)) if protocol >= LENGTHS => {
+            let mut batch = MessageBatch::default();
             while !rest.is_empty() {
                 let (length, behind) = rest.split_first_chunk().ok_or("it ends in a length")?;
                 let length = u32::from_le_bytes(*length) as usize;
                 let message = behind.split_at_checked(length);
                 let (message, behind) = message.ok_or("it ends in a message")?;
                 match decode(message) {
-                    Ok(message) => mail.messages.push(message),
+                    Ok(message) => batch.messages.push(message),
                     Err(_) if matches!(message.first(), Some(&(FULL | SHORT))) => {
-                        mail.short = decode::<(u8, u64)>(message).ok().map(|(_, free)| free);
+                        batch.short = decode::<(u8, u64)>(message).ok().map(|(_, free)| free);
                     }
                     Err(_) if message.first() == Some(&CLOCK) => {
-                        mail.unix_ms = decode::<(u8, u64)>(message).ok().map(|(_, ms)| ms);
+                        batch.unix_ms = decode::<(u8, u64)>(message).ok().map(|(_, ms)| ms);
                     }
                     Err(_) => world::mark!("mail: a message of an unknown kind is left out"),
                 }
                 rest = behind;
             }
-            Ok(mail)
+            Ok(batch)
         }
         Some((form, _)) => Err(format!("protocol {protocol} has no mail of form {form}")),
         None => Err("it is empty".to_owned()),
@@ -126,7 +126,7 @@ pub(super) fn decode_mail(body: &[u8], protocol: u16) -> Result<Mail, String> {
 
 /// A request to another member.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(super) enum Call {
+pub(crate) enum Call {
     /// Asks whether the callee knows this start of the caller's disk. The callee records it durably
     /// before it answers [`Answer::Met`].
     Meet {
@@ -154,20 +154,20 @@ pub(super) enum Call {
 
 /// An offer of a snapshot.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Offer {
+pub(crate) struct Offer {
     /// The leader's term.
-    pub(super) term: Term,
+    pub(crate) term: Term,
     /// What the snapshot covers.
-    pub(super) stamp: Stamp,
+    pub(crate) stamp: Stamp,
     /// Id of the snapshot on the sender's disk.
-    pub(super) snapshot: u128,
+    pub(crate) snapshot: u128,
     /// Number of chunks.
-    pub(super) chunks: u64,
+    pub(crate) chunks: u64,
 }
 
 impl Offer {
     /// The call that makes this offer.
-    pub(super) fn call(mut self) -> Call {
+    pub(crate) fn call(mut self) -> Call {
         let (stamp, membership) = self.stamp.split();
         self.stamp = stamp;
         match membership {
@@ -179,22 +179,22 @@ impl Offer {
 
 /// What a server needs to know to become a member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Admission {
+pub(crate) struct Admission {
     /// The disk that was admitted.
-    pub(super) disk: DiskId,
+    pub(crate) disk: DiskId,
     /// Its number in the group.
-    pub(super) node: NodeId,
+    pub(crate) node: NodeId,
     /// The initial members of the group, with their disks. The log does not name them.
-    pub(super) initial: BTreeMap<NodeId, DiskId>,
+    pub(crate) initial: BTreeMap<NodeId, DiskId>,
     /// Where the present members are reached.
-    pub(super) addresses: BTreeMap<NodeId, String>,
+    pub(crate) addresses: BTreeMap<NodeId, String>,
     /// The era of the group: it rises when the group continues without a majority.
-    pub(super) era: u64,
+    pub(crate) era: u64,
 }
 
 /// The answer to a [`Call`].
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(crate) enum Answer {
     /// To [`Call::Meet`]: the caller's start is recorded durably, and the caller was never met with
     /// another disk.
     Met {
@@ -223,14 +223,14 @@ pub(super) enum Answer {
 }
 
 /// Encodes a call or an answer. That cannot fail for these types.
-pub(super) fn encode<T: Serialize>(value: &T) -> Bytes {
+pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
     postcard::to_allocvec(value)
         .map(Bytes::from)
         .unwrap_or_default()
 }
 
 /// Decodes a call, an answer or a message. The error says why it is unreadable.
-pub(super) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
+pub(crate) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
     postcard::from_bytes(bytes).map_err(|e| e.to_string())
 }
 
@@ -241,7 +241,7 @@ const COMMAND_V1: u8 = 1;
 const ENVELOPE: usize = 9;
 
 /// Puts a command into its envelope. The log time is 0 until the leader sets it with [`stamp`].
-pub(super) fn wrap(command: &[u8]) -> Payload {
+pub(crate) fn wrap(command: &[u8]) -> Payload {
     // The command stays in this allocation until it is in the log.
     let mut payload: Arc<[u8]> = std::iter::repeat_n(0, ENVELOPE + command.len()).collect();
     let bytes = Arc::make_mut(&mut payload);
@@ -251,12 +251,12 @@ pub(super) fn wrap(command: &[u8]) -> Payload {
 }
 
 /// Sets the log time of a wrapped command.
-pub(super) fn stamp(payload: &mut Payload, time_ms: u64) {
+pub(crate) fn stamp(payload: &mut Payload, time_ms: u64) {
     Arc::make_mut(&mut payload.0)[1..ENVELOPE].copy_from_slice(&time_ms.to_le_bytes());
 }
 
 /// The log time and the command in an envelope; `None` if its format is unknown.
-pub(super) fn unwrap(payload: &[u8]) -> Option<(u64, &[u8])> {
+pub(crate) fn unwrap(payload: &[u8]) -> Option<(u64, &[u8])> {
     let (&[COMMAND_V1, ref time @ ..], command) = payload.split_first_chunk::<ENVELOPE>()? else {
         return None;
     };
@@ -275,10 +275,10 @@ mod tests {
         vec![reply(300), reply(5)]
     }
 
-    fn mail_of(messages: Vec<Message>) -> Mail {
-        Mail {
+    fn batch_of(messages: Vec<Message>) -> MessageBatch {
+        MessageBatch {
             messages,
-            ..Mail::default()
+            ..MessageBatch::default()
         }
     }
 
@@ -287,58 +287,61 @@ mod tests {
     fn a_short_disk_is_reported_before_the_messages() {
         for (full, kind) in [(true, 127), (false, 126)] {
             let disk = Some(ShortDisk { free: 300, full });
-            let mail = encode_mail(&votes(), disk, None, 2);
+            let batch = encode_messages(&votes(), disk, None, 2);
             let front = [1, 3, 0, 0, 0, kind, 0xac, 2];
-            assert_eq!(mail[..8], front);
+            assert_eq!(batch[..8], front);
             assert!(decode::<Message>(&front[5..]).is_err());
-            let short = Mail {
+            let short = MessageBatch {
                 messages: votes(),
                 short: Some(300),
                 unix_ms: None,
             };
-            assert_eq!(decode_mail(&mail, 2), Ok(short));
+            assert_eq!(decode_messages(&batch, 2), Ok(short));
             assert_eq!(
-                encode_mail(&votes(), disk, None, 1),
-                encode_mail(&votes(), None, None, 1)
+                encode_messages(&votes(), disk, None, 1),
+                encode_messages(&votes(), None, None, 1)
             );
         }
     }
 
     #[test]
     fn the_time_of_day_is_an_item_that_older_builds_skip() {
-        let mail = encode_mail(&votes(), None, Some(300), 2);
-        assert_eq!(mail[..8], [1, 3, 0, 0, 0, 125, 0xac, 2]);
-        assert!(decode::<Message>(&mail[5..8]).is_err());
-        let read = decode_mail(&mail, 2).expect("its own mail");
+        let batch = encode_messages(&votes(), None, Some(300), 2);
+        assert_eq!(batch[..8], [1, 3, 0, 0, 0, 125, 0xac, 2]);
+        assert!(decode::<Message>(&batch[5..8]).is_err());
+        let read = decode_messages(&batch, 2).expect("its own batch");
         assert_eq!((read.messages, read.unix_ms), (votes(), Some(300)));
     }
 
-    /// Mail of each protocol version keeps its bytes and stays readable.
+    /// A batch of each protocol version keeps its bytes and stays readable.
     #[test]
-    fn golden_mail() {
+    fn golden_batches() {
         let first = [0, 2, 3, 0xac, 2, 1, 3, 5, 1];
         let second = [1, 4, 0, 0, 0, 3, 0xac, 2, 1, 3, 0, 0, 0, 3, 5, 1];
-        assert_eq!(encode_mail(&votes(), None, None, 1)[..], first);
-        assert_eq!(encode_mail(&votes(), None, None, 2)[..], second);
-        assert_eq!(decode_mail(&first, 2), Ok(mail_of(votes())));
-        assert_eq!(decode_mail(&second, 2), Ok(mail_of(votes())));
-        assert_eq!(decode_mail(&first, 1), Ok(mail_of(votes())));
-        assert!(decode_mail(&second, 1).is_err(), "an older build cannot");
+        assert_eq!(encode_messages(&votes(), None, None, 1)[..], first);
+        assert_eq!(encode_messages(&votes(), None, None, 2)[..], second);
+        assert_eq!(decode_messages(&first, 2), Ok(batch_of(votes())));
+        assert_eq!(decode_messages(&second, 2), Ok(batch_of(votes())));
+        assert_eq!(decode_messages(&first, 1), Ok(batch_of(votes())));
+        assert!(
+            decode_messages(&second, 1).is_err(),
+            "an older build cannot"
+        );
     }
 
     /// A newer build may send a message that this one does not know. The others are still read.
     #[test]
     fn one_unknown_message_leaves_the_others() {
         let mixed = [
-            &encode_mail(&votes()[..1], None, None, 2)[..],
+            &encode_messages(&votes()[..1], None, None, 2)[..],
             &[3, 0, 0, 0, 200, 1, 7],
-            &encode_mail(&votes()[1..], None, None, 2)[1..],
+            &encode_messages(&votes()[1..], None, None, 2)[1..],
         ];
-        assert_eq!(decode_mail(&mixed.concat(), 2), Ok(mail_of(votes())));
+        assert_eq!(decode_messages(&mixed.concat(), 2), Ok(batch_of(votes())));
     }
 
     #[test]
-    fn bad_mail_is_refused_with_a_reason() {
+    fn a_bad_batch_is_refused_with_a_reason() {
         let bad = [
             &[][..],
             &[2, 0],
@@ -347,13 +350,13 @@ mod tests {
             &[0, 9],
         ];
         for body in bad {
-            assert!(decode_mail(body, 2).is_err(), "{body:?}");
+            assert!(decode_messages(body, 2).is_err(), "{body:?}");
         }
-        let all = encode_mail(&votes(), None, None, 2);
+        let all = encode_messages(&votes(), None, None, 2);
         let whole = [1, 9, all.len()];
         for cut in 0..all.len() {
             assert_eq!(
-                decode_mail(&all[..cut], 2).is_ok(),
+                decode_messages(&all[..cut], 2).is_ok(),
                 whole.contains(&cut),
                 "{cut}"
             );

@@ -1,176 +1,18 @@
-//! Snapshot transfers between members: the sender of the leader, and the receiver of a follower.
-//!
-//! A snapshot is sent in chunks, over a connection of its own. Each answer says which chunk the
-//! receiver wants next, so an interrupted transfer resumes where it stopped. The sender's disk and
-//! the id of the snapshot identify a transfer.
+//! The follower's side of a snapshot transfer.
 
-use super::CHANNEL;
 use super::old_state;
-use super::shared::{Apply, Internal, Shared};
-use super::wire::{Answer, Call, Offer, decode, encode};
-use crate::store::{Cursor, Install, Snapshot, StoreError};
+use crate::replica::apply::events::Apply;
+use crate::replica::consensus::events::Internal;
+use crate::replica::net::wire::{Answer, Offer};
+use crate::replica::shared::Shared;
+use crate::store::{Install, StoreError};
 use bytes::Bytes;
-use raft_protocol::{DiskId, Index, NodeId, Term};
+use raft_protocol::{DiskId, Index};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use world::clock::{Instant, now, sleep, timeout};
-use world::net::{Hello, Link};
-use world::sync::lock;
-
-/// Deadline of one call: of the first one, and the longest. It doubles with each call in a row that
-/// fails. A lost answer costs only the first deadline. Installing the last chunk may take the
-/// longest one; the receiver continues with that after the call has timed out, and the next offer
-/// gets the result.
-const DEADLINE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(20));
-/// The sender gives up after this many calls in a row without an answer (two and a half minutes).
-const MAX_FAILURES: u32 = 10;
-/// Pause after a call without an answer.
-const RETRY: Duration = Duration::from_millis(200);
-
-/// Sends a snapshot to follower `to` in a task of its own, and reports the end to the Raft task.
-/// `term` is the one in which this node leads.
-pub(super) fn send(
-    shared: Arc<Shared>,
-    to: NodeId,
-    term: Term,
-    link: Option<Link>,
-    snapshot: Arc<Snapshot>,
-) {
-    tokio::spawn(async move {
-        let installed = match link {
-            Some(link) => {
-                tokio::select! {
-                    biased;
-                    () = shared.stopped() => None,
-                    installed = transfer(&shared, to, term, &link, &snapshot) => installed,
-                }
-            }
-            None => None,
-        };
-        shared.notify(Internal::SnapshotSent {
-            to,
-            term,
-            installed,
-        });
-        // Dropping the last reference removes the file, which blocks.
-        let disk = shared.disk.clone();
-        disk.job(move || drop(snapshot)).await;
-    });
-}
-
-/// Offers the snapshot, then sends the chunks that the follower asks for. Returns the index that
-/// the follower has applied in the end, or `None` if it did not take the snapshot.
-async fn transfer(
-    shared: &Arc<Shared>,
-    to: NodeId,
-    term: Term,
-    link: &Link,
-    snapshot: &Arc<Snapshot>,
-) -> Option<Index> {
-    tracing::info!(
-        to,
-        index = snapshot.stamp.index,
-        bytes = snapshot.bytes,
-        "sending a snapshot"
-    );
-    let offer = Offer {
-        term,
-        stamp: snapshot.stamp.clone(),
-        snapshot: snapshot.id,
-        chunks: snapshot.chunks,
-    };
-    let offer = encode(&offer.call());
-    let (mut failures, mut next) = (0, offer.clone());
-    let mut cursor = Cursor::default();
-    loop {
-        if lock(&shared.view).status.term != term {
-            world::mark!("snapshot: its sender is deposed");
-            return None; // The new leader sends a snapshot if it is still needed.
-        }
-        match call(shared, link, next, failures).await {
-            Ok(Answer::Want(number)) => {
-                failures = 0;
-                (next, cursor) = chunk(shared, snapshot, number, cursor).await?;
-            }
-            Ok(Answer::Installed(index)) => return Some(index),
-            Ok(other) => {
-                let reason = match other {
-                    Answer::Refused(reason) => reason,
-                    _ => "the receiver is of another version".to_owned(),
-                };
-                tracing::info!(to, reason, "snapshot not taken");
-                return None;
-            }
-            Err(reason) => {
-                failures += 1;
-                if failures >= MAX_FAILURES {
-                    tracing::info!(to, %reason, "gave up sending a snapshot");
-                    return None;
-                }
-                // The answer to an offer says which chunk is wanted next.
-                next = offer.clone();
-                sleep(RETRY).await;
-            }
-        }
-    }
-}
-
-/// One call, after `failures` in a row without an answer.
-async fn call(
-    shared: &Shared,
-    link: &Link,
-    request: Bytes,
-    failures: u32,
-) -> Result<Answer, String> {
-    let deadline = DEADLINE.1.min(DEADLINE.0 * (1 << failures.min(8)));
-    let answer = link.call(CHANNEL, request, deadline).await;
-    let body = answer.map_err(|error| error.to_string())?;
-    *lock(&shared.receiver_heard) = Some(now());
-    decode::<Answer>(&body)
-}
-
-/// The call with chunk `number`, and the cursor behind it; `None` if that cannot be read.
-///
-/// An error of the state file ends this replica. After a failed read redb refuses all later ones,
-/// and a damaged page stays so. No transfer would succeed again, and if the group needs one to
-/// commit, nothing else would read the file and notice.
-async fn chunk(
-    shared: &Shared,
-    snapshot: &Arc<Snapshot>,
-    number: u64,
-    mut cursor: Cursor,
-) -> Option<(Bytes, Cursor)> {
-    let from = snapshot.clone();
-    let read = move || {
-        let data = from.chunk(number, &mut cursor)?;
-        Ok::<_, StoreError>((data, cursor))
-    };
-    match shared.disk.job(read).await {
-        Ok((data, cursor)) => {
-            let chunk = Call::Chunk {
-                snapshot: snapshot.id,
-                number,
-                data,
-            };
-            Some((encode(&chunk), cursor))
-        }
-        Err(error) if error.is_full() => {
-            tracing::info!(%error, "a transfer ends");
-            None
-        }
-        // The number is the receiver's choice, and a wrong one says nothing about this disk.
-        Err(error) if snapshot.is_direct() && number < snapshot.chunks => {
-            shared.fail(error.into());
-            None
-        }
-        Err(error) => {
-            tracing::error!(%error, "a snapshot cannot be read");
-            None
-        }
-    }
-}
+use world::net::Hello;
 
 /// A transfer is abandoned, and its file removed, when nothing has arrived for this long. That is
 /// longer than the sender keeps trying. The file must not stay: while it exists, the store rewrites
@@ -197,13 +39,13 @@ struct Incoming {
 
 /// The receiver. It handles one transfer at a time; a new one replaces the old one.
 #[derive(Clone, Default)]
-pub(super) struct Receiver {
+pub(crate) struct Receiver {
     incoming: Arc<Mutex<Option<Incoming>>>,
 }
 
 impl Receiver {
     /// Answers [`Call::Offer`].
-    pub(super) async fn offer(&self, shared: &Arc<Shared>, peer: &Hello, offer: Offer) -> Answer {
+    pub(crate) async fn offer(&self, shared: &Arc<Shared>, peer: &Hello, offer: Offer) -> Answer {
         let Offer {
             term,
             stamp,
@@ -213,7 +55,7 @@ impl Receiver {
         let mut incoming = self.incoming.clone().lock_owned().await;
         let (reply, accepted) = oneshot::channel();
         let index = stamp.index;
-        shared.notify(Internal::Offered {
+        shared.raft.notify(Internal::Offered {
             from: peer.node,
             term,
             meta: stamp.meta(),
@@ -221,7 +63,7 @@ impl Receiver {
         });
         if accepted.await != Ok(true) {
             world::mark!("snapshot: an offer is not wanted");
-            let applied = shared.applied.load(Ordering::Relaxed);
+            let applied = shared.apply.applied();
             if applied >= index {
                 return Answer::Installed(applied);
             }
@@ -240,7 +82,7 @@ impl Receiver {
         }
         let (reply, install) = oneshot::channel();
         let bytes = length(shared, chunks);
-        let _ = shared.apply.send(Apply::Install {
+        shared.apply.send(Apply::Install {
             stamp,
             bytes,
             reply,
@@ -265,7 +107,7 @@ impl Receiver {
     }
 
     /// Answers [`Call::Chunk`].
-    pub(super) async fn chunk(
+    pub(crate) async fn chunk(
         &self,
         shared: &Arc<Shared>,
         peer: &Hello,
@@ -301,7 +143,7 @@ impl Receiver {
             let (stopped, step) = (shared.clone(), step(&shared, incoming, index, chunk));
             tokio::select! {
                 biased;
-                () = stopped.stopped() => Answer::Refused("shutting down".into()),
+                () = stopped.lifecycle.stopped() => Answer::Refused("shutting down".into()),
                 answer = step => answer,
             }
         })
@@ -317,13 +159,13 @@ impl Receiver {
             loop {
                 tokio::select! {
                     biased;
-                    () = shared.stopped() => return,
+                    () = shared.lifecycle.stopped() => return,
                     () = sleep(LOOK) => {}
                 }
                 let mut incoming = incoming.lock().await;
                 match incoming.as_ref() {
                     Some(known) if known.snapshot == snapshot => {
-                        let applied = shared.applied.load(Ordering::Relaxed);
+                        let applied = shared.apply.applied();
                         let overtaken = applied >= known.install.stamp.index;
                         if overtaken || known.heard.elapsed() >= ABANDONED {
                             let old = incoming.take();
@@ -356,14 +198,11 @@ async fn refused(shared: &Arc<Shared>, (index, chunks): (Index, u64), error: Sto
 /// Tells the operator of a snapshot (its index and bytes) that did not fit, unless this replica
 /// ends to make way for it.
 fn note_outgrown(shared: &Shared, snapshot: (Index, u64)) {
-    if shared.is_stopping() {
+    if shared.lifecycle.is_stopping() {
         return;
     }
-    let applied = shared.applied.load(Ordering::Relaxed);
-    let mut outgrown = lock(&shared.outgrown);
-    if outgrown.refused(snapshot, applied, now())
-        && let Some(advice) = outgrown.advice(applied)
-    {
+    let applied = shared.apply.applied();
+    if let Some(advice) = shared.transfers.note_no_space(snapshot, applied) {
         let (group, node) = (shared.site.group, shared.site.node);
         tracing::warn!(group, node, "this member stores no writes: {advice}");
     }
@@ -400,7 +239,7 @@ async fn step(
     let finished = shared.disk.job(move || known.install.finish()).await;
     match finished {
         Ok(installed) => {
-            let _ = shared.apply.send(Apply::Filled(installed));
+            shared.apply.send(Apply::Filled(installed));
         }
         Err(error) => {
             tracing::warn!(%error, "cannot use a received snapshot");
@@ -410,17 +249,13 @@ async fn step(
     let switched = async {
         let mut seen = 0;
         loop {
-            let applied = shared.applied.load(Ordering::Relaxed);
+            let applied = shared.apply.applied();
             if applied >= index {
                 return Answer::Installed(applied);
             }
-            seen = shared.changed(seen).await;
+            seen = shared.version.changed(seen).await;
         }
     };
     let late = |_| Answer::Refused("installing the snapshot takes long".into());
     timeout(SWITCH, switched).await.unwrap_or_else(late)
 }
-
-#[cfg(test)]
-#[path = "transfer_tests.rs"]
-mod tests;

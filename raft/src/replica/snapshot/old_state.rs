@@ -9,30 +9,27 @@
 //! have. That entry is committed, so a quorum without this member has it on disk, and with it
 //! everything before. Any minority of the members may still be lost.
 
-use super::error::Fatal;
-use super::shared::Shared;
+use crate::replica::error::Fatal;
+use crate::replica::shared::Shared;
 use crate::store::{self, StoreError};
 use raft_protocol::Index;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use world::observe;
-use world::sync::lock;
 
 /// Ends this replica if removing its old state makes space for a snapshot at `index` with `bytes`
 /// bytes.
-pub(super) async fn make_way(shared: &Arc<Shared>, index: Index, bytes: u64) {
-    let state = shared.state_bytes.load(Ordering::Relaxed);
+pub(crate) async fn make_way(shared: &Arc<Shared>, index: Index, bytes: u64) {
+    let state = shared.apply.state_bytes();
     let reserve = shared.options.store.reserve_bytes / 4;
     let disk = shared.disk.clone();
     let Ok(free) = shared.disk.job(move || disk.free()).await else {
         return;
     };
     let helps = state > 0 && free.saturating_add(state) >= bytes.saturating_add(reserve);
-    if !helps || !is_dispensable(shared, index) || shared.is_stopping() {
+    if !helps || !is_dispensable(shared, index) || shared.lifecycle.is_stopping() {
         return;
     }
-    *lock(&shared.end) = Some(Fatal::OldState { index });
-    shared.stop();
+    shared.lifecycle.stop_with(Fatal::OldState { index });
 }
 
 /// Whether a snapshot at `index` shows that no promise depends on this member's state.
@@ -41,13 +38,12 @@ pub(super) async fn make_way(shared: &Arc<Shared>, index: Index, bytes: u64) {
 /// one whose log reaches back to the first entry: from that, the next start would build the state
 /// again.
 fn is_dispensable(shared: &Shared, index: Index) -> bool {
-    let view = lock(&shared.view);
-    let status = &view.status;
+    let status = shared.raft.status();
     status.last_index < index && status.abstain.is_none() && status.base_index > 0
 }
 
 /// Removes the state, when all tasks have ended: the log may have grown until then.
-pub(super) async fn remove(shared: &Arc<Shared>, index: Index) -> Result<(), StoreError> {
+pub(crate) async fn remove(shared: &Arc<Shared>, index: Index) -> Result<(), StoreError> {
     if !is_dispensable(shared, index) {
         return Ok(());
     }
@@ -61,13 +57,20 @@ pub(super) async fn remove(shared: &Arc<Shared>, index: Index) -> Result<(), Sto
 mod tests {
     use super::*;
     use crate::replica::test_fixtures::{disk, options, shared};
-    use raft_protocol::Abstain;
+    use raft_protocol::{Abstain, Status};
     use std::collections::BTreeMap;
     use world::disk::SimDiskOptions;
     use world::testing::block_on_test;
 
     /// Bytes of the old state, and of the snapshot.
     const STATE: u64 = 50 << 20;
+
+    /// Changes the status that the Raft task has published.
+    fn show(shared: &Shared, change: impl FnOnce(&mut Status)) {
+        let mut status = shared.raft.status();
+        change(&mut status);
+        shared.raft.publish(status, None);
+    }
 
     /// Whether a member whose log ends at 9 gives up its state for a snapshot at `index`.
     async fn gives_way(index: Index, free: u64, change: impl FnOnce(&Shared)) -> bool {
@@ -77,19 +80,18 @@ mod tests {
             ..disk.options()
         });
         let (shared, _ends) = shared(&disk, options(BTreeMap::new()), &Default::default());
-        shared.state_bytes.store(STATE, Ordering::Relaxed);
-        {
-            let mut view = lock(&shared.view);
-            (view.status.base_index, view.status.last_index) = (4, 9);
-        }
+        shared.apply.publish_durable(0, STATE);
+        show(&shared, |status| {
+            (status.base_index, status.last_index) = (4, 9)
+        });
         change(&shared);
         make_way(&shared, index, STATE).await;
-        let end = lock(&shared.end).take();
+        let end = shared.lifecycle.take_end();
         assert_eq!(
             matches!(end, Some(Fatal::OldState { .. })),
-            shared.is_stopping()
+            shared.lifecycle.is_stopping()
         );
-        shared.is_stopping()
+        shared.lifecycle.is_stopping()
     }
 
     /// A snapshot beyond the end of the log shows that a quorum of others has everything.
@@ -103,16 +105,17 @@ mod tests {
                 "it may have committed 9"
             );
             let damaged = |shared: &Shared| {
-                lock(&shared.view).status.abstain = Some(Abstain { term: 1, index: 20 });
+                let abstain = Abstain { term: 1, index: 20 };
+                show(shared, |status| status.abstain = Some(abstain));
             };
             assert!(!gives_way(10, small, damaged).await, "it may have had 10");
-            let whole = |shared: &Shared| lock(&shared.view).status.base_index = 0;
+            let whole = |shared: &Shared| show(shared, |status| status.base_index = 0);
             assert!(!gives_way(10, small, whole).await, "it would come back");
             assert!(
                 !gives_way(10, 1 << 20, |_| {}).await,
                 "it would not suffice"
             );
-            let gone = |shared: &Shared| shared.state_bytes.store(0, Ordering::Relaxed);
+            let gone = |shared: &Shared| shared.apply.publish_durable(0, 0);
             assert!(!gives_way(10, 1 << 30, gone).await, "there is none");
         });
     }

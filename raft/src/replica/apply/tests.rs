@@ -52,7 +52,7 @@ async fn applier_with(
 async fn install(shared: &Shared, stamp: &Stamp) -> Install {
     let (reply, install) = oneshot::channel();
     let (stamp, bytes) = (stamp.clone(), 0);
-    let _ = shared.apply.send(Apply::Install {
+    shared.apply.send(Apply::Install {
         stamp,
         bytes,
         reply,
@@ -71,8 +71,8 @@ fn fill(mut install: Install, snapshot: &Snapshot) -> Installed {
 
 /// A committed command of term 1 without a client.
 fn committed(index: u64, command: &[u8]) -> Committed {
-    let mut command = crate::replica::wire::wrap(command);
-    crate::replica::wire::stamp(&mut command, 1);
+    let mut command = crate::replica::net::wire::wrap(command);
+    crate::replica::net::wire::stamp(&mut command, 1);
     let body = Body::Command(command);
     let entry = Entry {
         term: 1,
@@ -117,7 +117,7 @@ fn on_a_short_disk_rows_are_counted_by_their_pages() {
 
         (0..100).for_each(|n| row(&mut applier, n));
         applier.store.applied(2, 1, 1);
-        let short = |free: u64| crate::replica::disk_watch::note(&shared, free);
+        let short = |free: u64| crate::replica::space::disk_watch::note(&shared, free);
         short(8 << 20);
         assert!(!applier.flush_due(), "100 rows take less than a MiB");
 
@@ -136,7 +136,7 @@ fn a_trickle_of_entries_puts_off_a_flush_unless_the_disk_is_short() {
     block_on_test(async {
         let (shared, mut applier, _ends) = applier(&disk("a")).await;
         for (index, free, puts_off) in [(1, 1 << 30, true), (2, 8 << 20, false)] {
-            crate::replica::disk_watch::note(&shared, free);
+            crate::replica::space::disk_watch::note(&shared, free);
             let due = now();
             applier.idle_at = due;
             applier.entries(vec![committed(index, b"")]).await.unwrap();
@@ -155,9 +155,9 @@ fn a_second_install_does_not_take_away_the_first() {
         let task = tokio::spawn(applier.run());
 
         let first = fill(install(&shared, &old.stamp).await, &old);
-        let _ = shared.apply.send(Apply::Filled(first));
+        shared.apply.send(Apply::Filled(first));
         let second = fill(install(&shared, &new.stamp).await, &new);
-        let _ = shared.apply.send(Apply::Filled(second));
+        shared.apply.send(Apply::Filled(second));
 
         for snapshot in [&old, &new] {
             match news(&mut ends).await {
@@ -166,11 +166,11 @@ fn a_second_install_does_not_take_away_the_first() {
             }
             let (reply, switched) = oneshot::channel();
             let meta = snapshot.stamp.meta();
-            let _ = shared.apply.send(Apply::Switch { meta, reply });
+            shared.apply.send(Apply::Switch { meta, reply });
             switched.await.expect("the snapshot is there");
-            assert_eq!(shared.applied.load(Ordering::Relaxed), snapshot.stamp.index);
+            assert_eq!(shared.apply.applied(), snapshot.stamp.index);
         }
-        let _ = shared.apply.send(Apply::Stop);
+        shared.apply.send(Apply::Stop);
         task.await.unwrap().unwrap();
     });
 }
@@ -185,24 +185,24 @@ fn a_snapshot_that_the_state_has_passed_is_removed() {
         let task = tokio::spawn(applier.run());
         for snapshot in [&old, &new] {
             let installed = fill(install(&shared, &snapshot.stamp).await, snapshot);
-            let _ = shared.apply.send(Apply::Filled(installed));
+            shared.apply.send(Apply::Filled(installed));
             assert!(matches!(news(&mut ends).await, Some(Internal::Ready(_))));
         }
 
         // The state is replaced by the newer one.
         let (reply, switched) = oneshot::channel();
         let meta = new.stamp.meta();
-        let _ = shared.apply.send(Apply::Switch { meta, reply });
+        shared.apply.send(Apply::Switch { meta, reply });
         switched.await.unwrap();
         let (reply, answer) = oneshot::channel();
         let query = Bytes::new();
-        let _ = shared.apply.send(Apply::Inspect(Query { query, reply }));
+        shared.apply.send(Apply::Inspect(Query { query, reply }));
         assert_eq!(answer.await.unwrap().unwrap(), "20");
 
         let names = disk.disk().list("").unwrap();
         let states = names.iter().filter(|n| n.starts_with("state-"));
         assert_eq!(states.count(), 1, "{names:?}");
-        let _ = shared.apply.send(Apply::Stop);
+        shared.apply.send(Apply::Stop);
         task.await.unwrap().unwrap();
     });
 }
@@ -213,13 +213,13 @@ fn a_snapshot_of_an_empty_state_is_refused_each_time() {
         let (shared, applier, mut ends) = applier(&disk("a")).await;
         let task = tokio::spawn(applier.run());
         for _ in 0..2 {
-            let _ = shared.apply.send(Apply::TakeSnapshot);
+            shared.apply.send(Apply::TakeSnapshot);
             assert!(matches!(
                 news(&mut ends).await,
                 Some(Internal::SnapshotTaken(Err(_)))
             ));
         }
-        let _ = shared.apply.send(Apply::Stop);
+        shared.apply.send(Apply::Stop);
         task.await.unwrap().unwrap();
     });
 }
@@ -247,7 +247,9 @@ fn a_snapshot_names_the_members_at_its_index() {
         applier.entries(vec![change(1, &old)]).await.unwrap();
         let request = Apply::TakeSnapshot;
         applier.event(request).await.unwrap();
-        lock(&shared.members).membership = new.clone();
+        let mut known = shared.members.known().clone();
+        known.membership = new.clone();
+        shared.members.publish(known);
         applier.entries(vec![change(2, &new)]).await.unwrap();
 
         let written = loop {
@@ -309,7 +311,7 @@ fn entries_applied_during_a_flush_are_flushed_next() {
         let task = tokio::spawn(applier.run());
         let batch = |index| Apply::Entries(vec![committed(index, &[b'.'; 200])]);
         for index in 1..=2 {
-            let _ = shared.apply.send(batch(index));
+            shared.apply.send(batch(index));
         }
         let durable = async {
             loop {
@@ -320,10 +322,10 @@ fn entries_applied_during_a_flush_are_flushed_next() {
                 }
             }
         };
-        let patience = IDLE / 2;
-        let flushed = world::clock::timeout(patience, durable).await;
-        assert!(flushed.is_ok(), "not flushed within {patience:?}");
-        let _ = shared.apply.send(Apply::Stop);
+        let limit = IDLE / 2;
+        let flushed = world::clock::timeout(limit, durable).await;
+        assert!(flushed.is_ok(), "not flushed within {limit:?}");
+        shared.apply.send(Apply::Stop);
         task.await.unwrap().unwrap();
     });
 }
@@ -356,13 +358,13 @@ fn replies_that_wait_to_be_sent_are_bounded() {
         // A reply that was dropped does not count.
         drop(ask(&mut applier, false).unwrap());
         let second = ask(&mut applier, false).unwrap();
-        assert_eq!(shared.reply_budget.bytes(), 120);
+        assert_eq!(shared.flow.replies().bytes(), 120);
         assert_eq!(ask(&mut applier, false), Err(ReadError::Busy));
 
         // The second half is for short replies, of at most a quarter of what is left.
         let short = ask_for(&mut applier, b"short", false);
         assert!(short.is_ok(), "{short:?}");
-        assert_eq!(shared.reply_budget.bytes(), 140);
+        assert_eq!(shared.flow.replies().bytes(), 140);
         assert_eq!(ask_for(&mut applier, b"short", false), Err(ReadError::Busy));
         drop(short);
 
@@ -380,7 +382,7 @@ fn replies_that_wait_to_be_sent_are_bounded() {
         let third = ask(&mut applier, false);
         assert!(third.is_ok(), "{third:?}");
         drop((second, third));
-        assert_eq!(shared.reply_budget.bytes(), 0);
+        assert_eq!(shared.flow.replies().bytes(), 0);
     });
 }
 
@@ -419,7 +421,7 @@ fn a_flush_that_fails_under_an_install_ends_the_replica() {
         disk.fail_nth(DiskOp::Sync, 1, ErrorKind::Other);
         let (reply, answer) = oneshot::channel();
         let stamp = offered.stamp.clone();
-        let _ = shared.apply.send(Apply::Install {
+        shared.apply.send(Apply::Install {
             stamp,
             bytes: 0,
             reply,
@@ -488,7 +490,7 @@ fn short_commands_with_long_rows_wait_for_the_flush_within_a_batch() {
         assert!(memory <= limit + 110_000, "{memory} bytes in memory");
 
         // When nothing more may be applied, the Raft task can see it, and a flush has begun.
-        let budget = || shared.apply_budget.load(Ordering::Relaxed);
+        let budget = || shared.apply.budget();
         let mut index = 100;
         while budget() > 0 {
             index += 1;

@@ -18,7 +18,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(50);
 
 /// Computes the pauses from the rate of past flushes.
 #[derive(Debug)]
-pub(super) struct Backpressure {
+pub(crate) struct Backpressure {
     /// Smoothed rate of past flushes, bytes per second.
     rate: f64,
     /// Fill of the overlay when the running flush began.
@@ -26,7 +26,7 @@ pub(super) struct Backpressure {
 }
 
 impl Backpressure {
-    pub(super) fn new() -> Backpressure {
+    pub(crate) fn new() -> Backpressure {
         Backpressure {
             rate: FIRST_RATE,
             begun: None,
@@ -34,12 +34,12 @@ impl Backpressure {
     }
 
     /// Call this when a flush begins. `fill` is that of the overlay.
-    pub(super) fn flush_begins(&mut self, fill: f32) {
+    pub(crate) fn flush_begins(&mut self, fill: f32) {
         self.begun = Some(fill);
     }
 
     /// Call this when the flush has ended. `overlay_bytes` is the size of a full overlay.
-    pub(super) fn flush_ended(&mut self, took: Duration, overlay_bytes: usize) {
+    pub(crate) fn flush_ended(&mut self, took: Duration, overlay_bytes: usize) {
         let Some(fill) = self.begun.take() else {
             return;
         };
@@ -48,7 +48,7 @@ impl Backpressure {
     }
 
     /// The pause after a batch that has raised the fill from `before` to `after`.
-    pub(super) fn pause(&self, before: f32, after: f32, overlay_bytes: usize) -> Duration {
+    pub(crate) fn pause(&self, before: f32, after: f32, overlay_bytes: usize) -> Duration {
         if self.begun.is_none() || after <= FREE || after <= before {
             return Duration::ZERO;
         }

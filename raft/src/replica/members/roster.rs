@@ -1,79 +1,138 @@
 //! The members of the group: who they are, and where they are reached.
 
-use super::shared::Shared;
+use super::identity_file::IdentityFile;
 use crate::advice;
+use crate::replica::options::Options;
 use raft_api::{Member, MemberKind};
-use raft_protocol::{DiskId, Index, Membership, NodeId};
+use raft_protocol::{Core, DiskId, Index, Membership, NodeId};
 use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use world::net::Hello;
 use world::sync::lock;
 
 /// The status of a member that continued alone.
-pub(super) const CATCHING_UP: &str = "the group continued without a majority, and has not caught up with \
+pub(crate) const CATCHING_UP: &str = "the group continued without a majority, and has not caught up with \
                                       what it had settled with others";
 /// Most later members that a member knows only from their hellos.
 const MAX_LATER: usize = 64;
 
 /// The members by the newest entry of the log that names them.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Known {
-    pub(super) membership: Membership,
+pub(crate) struct Known {
+    pub(crate) membership: Membership,
     /// The index of that entry; 0 for the initial members.
-    pub(super) index: Index,
+    pub(crate) index: Index,
     /// Whether it is committed.
-    pub(super) committed: bool,
+    pub(crate) committed: bool,
     /// The commit index.
-    pub(super) commit: Index,
+    pub(crate) commit: Index,
     /// From a leader, for each other member: the entries that it lacks, and the time since its last
     /// answer.
-    pub(super) progress: BTreeMap<NodeId, (u64, Option<Duration>)>,
+    pub(crate) progress: BTreeMap<NodeId, (u64, Option<Duration>)>,
 }
 
 impl Known {
+    /// The members as a core knows them. `tick` is the length of its ticks.
+    pub(crate) fn of(core: &Core, tick: Duration) -> Known {
+        let status = core.status();
+        let progress = |(node, matched): &(u64, u64)| {
+            let silent = core.silent(*node).map(|ticks| tick * ticks);
+            (*node, (status.last_index - matched, silent))
+        };
+        Known {
+            membership: core.membership().clone(),
+            index: core.membership_index(),
+            committed: status.commit >= core.membership_index(),
+            commit: status.commit,
+            progress: status.matched.iter().map(progress).collect(),
+        }
+    }
+
     /// Whether this number was given to a member that was removed since, for certain.
-    pub(super) fn has_left(&self, node: NodeId) -> bool {
+    pub(crate) fn has_left(&self, node: NodeId) -> bool {
         let changed = self.membership.next > 0 && self.committed;
         changed && node < self.membership.next && !self.membership.is_member(node)
     }
 }
 
-impl Shared {
+/// Who the members are and where, from the log, the flags, the identity and their own hellos.
+pub(crate) struct Roster {
+    options: Arc<Options>,
+    identity: Arc<IdentityFile>,
+    own_address: String,
+    known: Mutex<Known>,
+    /// The highest feature levels that the other members' builds can read, as they said when they
+    /// were last reached.
+    levels: Mutex<BTreeMap<NodeId, u32>>,
+    /// The addresses of members whose hellos say that their own logs name them.
+    registered: Mutex<BTreeMap<NodeId, String>>,
+}
+
+impl Roster {
+    pub(crate) fn new(options: Arc<Options>, identity: Arc<IdentityFile>, core: &Core) -> Roster {
+        let own_address = options.peers.get(&identity.read().id()).cloned();
+        Roster {
+            own_address: own_address.unwrap_or_default(),
+            known: Mutex::new(Known::of(core, options.tick)),
+            levels: Mutex::default(),
+            registered: Mutex::default(),
+            options,
+            identity,
+        }
+    }
+
+    /// The members by the log. They are locked until the result is dropped.
+    pub(crate) fn known(&self) -> impl Deref<Target = Known> {
+        lock(&self.known)
+    }
+
+    /// Takes in what the log says now.
+    pub(crate) fn publish(&self, known: Known) {
+        *lock(&self.known) = known;
+    }
+
+    /// Where the others reach this member.
+    pub(super) fn own_address(&self) -> &str {
+        &self.own_address
+    }
+
     /// Where a member is reached, as far as this node knows. The log knows best; then come the
     /// flags, then what members have said themselves.
-    pub(super) fn address(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         let (disk, logged) = {
             let Known {
                 membership,
                 committed,
                 ..
-            } = &*lock(&self.members);
+            } = &*lock(&self.known);
             let disk = membership.disk(node).filter(|_| !committed);
             (disk, membership.addresses.get(&node).cloned())
         };
         // An entry that is not committed may name another server than the one that got this number.
         let is_other = |met: &DiskId| disk.is_some_and(|disk| disk != *met);
-        let is_other = lock(&self.identity).met.get(&node).is_some_and(is_other);
+        let is_other = self.identity.read().met.get(&node).is_some_and(is_other);
         if logged.is_some() && !is_other {
             return logged;
         }
         if node == self.options.node {
             return Some(self.own_address.clone());
         }
-        let said = || lock(&self.identity).later.addresses.get(&node).cloned();
+        let said = || self.identity.read().later.addresses.get(&node).cloned();
         self.options.peers.get(&node).cloned().or_else(said)
     }
 
     /// Whether this node runs at the address that its log names for it.
-    pub(super) fn is_registered(&self) -> bool {
-        let known = lock(&self.members);
+    pub(crate) fn is_registered(&self) -> bool {
+        let known = lock(&self.known);
         known.membership.addresses.get(&self.options.node) == Some(&self.own_address)
     }
 
     /// Takes in where a member says that it is. This node's log may lack the entry by which it has
     /// moved, and could not get that from a leader or candidate which it cannot answer.
-    pub(super) fn note_address(&self, peer: &Hello) {
-        let members = lock(&self.members).membership.members();
+    pub(crate) fn note_address(&self, peer: &Hello) {
+        let members = lock(&self.known).membership.members();
         let mut registered = lock(&self.registered);
         registered.insert(peer.node, peer.address.clone());
         registered
@@ -81,22 +140,21 @@ impl Shared {
     }
 
     /// Era, and an index at which the membership in force was committed. `None` unless this node
-    /// leads, has committed an entry of its term, and that membership is committed.
+    /// has committed the first entry of its leadership, at `leads_from`, and that membership.
     ///
     /// It is the commit index, which the first entry of a leader's term puts above that of every
     /// earlier leader. The index of the membership's entry would not do: once that is compacted,
     /// members know it differently.
-    pub(super) fn committed_membership(&self) -> Option<(u64, Index)> {
-        let leads_from = lock(&self.view).leads_from?;
-        let known = lock(&self.members);
+    pub(crate) fn committed_membership(&self, leads_from: Index) -> Option<(u64, Index)> {
+        let known = lock(&self.known);
         let is_settled = known.committed && known.commit >= leads_from;
         is_settled.then_some((known.membership.era, known.commit))
     }
 
     /// The highest feature level that the builds of all members can read; 0 if one of them was not
     /// reached yet.
-    pub(super) fn common_level(&self) -> u32 {
-        let members = lock(&self.members).membership.members();
+    pub(crate) fn common_level(&self) -> u32 {
+        let members = lock(&self.known).membership.members();
         let levels = lock(&self.levels);
         let level = |node: &NodeId| match *node == self.options.node {
             true => self.options.level,
@@ -105,9 +163,22 @@ impl Shared {
         members.iter().map(level).min().unwrap_or(0)
     }
 
-    /// The addresses of the voters, each once. Before the group's birth those of the flags.
-    pub(super) fn voters(&self) -> BTreeMap<NodeId, String> {
-        let membership = lock(&self.members).membership.clone();
+    /// The same for the members that were reached since this one started.
+    pub(crate) fn reached_level(&self) -> u32 {
+        let members = lock(&self.known).membership.members();
+        let levels = lock(&self.levels);
+        let reached = members.iter().filter_map(|node| levels.get(node).copied());
+        reached.fold(self.options.level, u32::min)
+    }
+
+    /// Takes in the highest feature level that a member's build can read.
+    pub(super) fn note_level(&self, node: NodeId, level: u32) {
+        lock(&self.levels).insert(node, level);
+    }
+
+    /// The addresses of the voters, each once. Before the bootstrap those of the flags.
+    pub(crate) fn voters(&self) -> BTreeMap<NodeId, String> {
+        let membership = lock(&self.known).membership.clone();
         if membership.voters.is_empty() {
             return self.options.peers.clone();
         }
@@ -125,9 +196,9 @@ impl Shared {
     /// The members with which this node keeps a connection, and their addresses: all that the log
     /// names, and those that lead or may lead although it does not name them: not yet, or not any
     /// more by an entry that may still be cut.
-    pub(super) fn others(&self) -> BTreeMap<NodeId, String> {
+    pub(crate) fn others(&self) -> BTreeMap<NodeId, String> {
         let (membership, committed) = {
-            let known = lock(&self.members);
+            let known = lock(&self.known);
             (known.membership.clone(), known.committed)
         };
         let next = membership.next_number();
@@ -135,7 +206,7 @@ impl Shared {
         if membership.voters.is_empty() || !committed {
             nodes.extend(self.options.peers.keys());
         }
-        let later = lock(&self.identity).later.addresses.clone();
+        let later = self.identity.read().later.addresses.clone();
         nodes.extend(later.into_keys().filter(|node| *node >= next || !committed));
         nodes.remove(&self.options.node);
         nodes.remove(&0);
@@ -150,23 +221,23 @@ impl Shared {
 
     /// The era of the group, as far as this member knows. It rises each time that the group
     /// continues without a majority.
-    pub(super) fn era(&self) -> u64 {
-        let in_log = lock(&self.members).membership.era;
-        in_log.max(lock(&self.identity).later.era)
+    pub(crate) fn era(&self) -> u64 {
+        let in_log = lock(&self.known).membership.era;
+        in_log.max(self.identity.read().later.era)
     }
 
-    /// See [`Replica::is_catching_up`](super::Replica::is_catching_up).
-    pub(super) fn is_catching_up(&self) -> bool {
-        let in_log = lock(&self.members).membership.era;
-        in_log > lock(&self.identity).later.era
+    /// See [`Replica::is_catching_up`](crate::replica::Replica::is_catching_up).
+    pub(crate) fn is_catching_up(&self) -> bool {
+        let in_log = lock(&self.known).membership.era;
+        in_log > self.identity.read().later.era
     }
 
     /// Whether a caller may take part in the consensus of this group: a member by the newest
     /// configuration here, with the disk that was admitted, or a later one. A node that lags must
     /// hear leaders that it does not know.
-    pub(super) fn judge_member(&self, peer: &Hello) -> Result<(), String> {
+    pub(crate) fn judge_member(&self, peer: &Hello) -> Result<(), String> {
         let group = self.options.group;
-        let known = lock(&self.members);
+        let known = lock(&self.known);
         let membership = &known.membership;
         let stranger = || {
             Err(format!(
@@ -208,7 +279,7 @@ impl Shared {
     /// or a server that has the number from its flags because its directory was emptied.
     fn former_member(&self, peer: &Hello, known: &Known) -> String {
         let group = self.options.group;
-        let first_disk = lock(&self.identity).initial.get(&peer.node).copied();
+        let first_disk = self.identity.read().initial.get(&peer.node).copied();
         if first_disk.is_none_or(|disk| disk == peer.disk) {
             return format!(
                 "node {} can be stopped, and its directory deleted; it was removed from group {group} \
@@ -217,7 +288,7 @@ impl Shared {
             );
         }
         // The operator may have spelled the address in another way than the server's flags do.
-        let said = lock(&self.identity).later.addresses.clone();
+        let said = self.identity.read().later.addresses.clone();
         let is_there = |node: &NodeId| {
             said.get(node) == Some(&peer.address)
                 || self.address(*node).as_ref() == Some(&peer.address)
@@ -227,53 +298,53 @@ impl Shared {
     }
 
     fn has_room_for(&self, node: NodeId) -> bool {
-        let addresses = &lock(&self.identity).later.addresses;
+        let addresses = &self.identity.read().later.addresses;
         addresses.contains_key(&node) || addresses.len() < MAX_LATER
     }
-}
 
-/// The members as [`Replica::members`](super::Replica::members) shows them.
-pub(super) fn list(shared: &Shared) -> raft_api::Members {
-    let known = lock(&shared.members).clone();
-    let view = lock(&shared.view).status.clone();
-    let Known { membership, .. } = &known;
-    let member = |node: NodeId| {
-        let kind = if membership.voters.contains_key(&node) {
-            MemberKind::Voter
-        } else if membership.outgoing.contains_key(&node) {
-            MemberKind::Leaving
-        } else {
-            MemberKind::Learner(membership.goals.get(&node).copied())
+    /// The members as [`Replica::members`](crate::replica::Replica::members) shows them.
+    pub(crate) fn list(&self, leader: Option<NodeId>) -> raft_api::Members {
+        let known = lock(&self.known).clone();
+        let Known { membership, .. } = &known;
+        let member = |node: NodeId| {
+            let kind = if membership.voters.contains_key(&node) {
+                MemberKind::Voter
+            } else if membership.outgoing.contains_key(&node) {
+                MemberKind::Leaving
+            } else {
+                MemberKind::Learner(membership.goals.get(&node).copied())
+            };
+            let progress = known.progress.get(&node);
+            Member {
+                node,
+                disk: membership.disk(node).unwrap_or_default(),
+                address: self.address(node),
+                kind,
+                behind: progress.map(|(behind, _)| *behind),
+                silent_ms: progress
+                    .and_then(|(_, silent)| Some(silent.as_ref()?.as_millis() as u64)),
+            }
         };
-        let progress = known.progress.get(&node);
-        Member {
-            node,
-            disk: membership.disk(node).unwrap_or_default(),
-            address: shared.address(node),
-            kind,
-            behind: progress.map(|(behind, _)| *behind),
-            silent_ms: progress.and_then(|(_, silent)| Some(silent.as_ref()?.as_millis() as u64)),
+        raft_api::Members {
+            node: self.options.node,
+            leader,
+            index: known.index,
+            committed: known.committed,
+            members: membership.members().into_iter().map(member).collect(),
         }
-    };
-    raft_api::Members {
-        node: shared.options.node,
-        leader: view.leader,
-        index: known.index,
-        committed: known.committed,
-        members: membership.members().into_iter().map(member).collect(),
     }
-}
 
-/// Why this node does not vote, if its place in the group is the reason.
-pub(super) fn not_voting(shared: &Shared) -> Option<String> {
-    let known = lock(&shared.members);
-    let node = shared.options.node;
-    if known.has_left(node) {
-        return Some(format!(
-            "this server can be stopped, and its directory deleted; it was removed from the group by entry {}",
-            known.index
-        ));
+    /// Why this node does not vote, if its place in the group is the reason.
+    pub(crate) fn not_voting(&self) -> Option<String> {
+        let known = lock(&self.known);
+        let node = self.options.node;
+        if known.has_left(node) {
+            return Some(format!(
+                "this server can be stopped, and its directory deleted; it was removed from the group by entry {}",
+                known.index
+            ));
+        }
+        let learns = known.membership.learners.contains_key(&node);
+        learns.then(|| "a learner: it receives the log and has no vote".to_owned())
     }
-    let learns = known.membership.learners.contains_key(&node);
-    learns.then(|| "a learner: it receives the log and has no vote".to_owned())
 }

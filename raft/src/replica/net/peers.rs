@@ -1,11 +1,11 @@
-//! Connections to the other members. Each has one for consensus mail, and one for snapshots, so
-//! that a snapshot never delays a heartbeat.
+//! Connections to the other members. Each has one for consensus messages, and one for snapshots,
+//! so that a snapshot never delays a heartbeat.
 
-use super::CHANNEL;
-use super::handshake::link;
-use super::shared::Shared;
-use super::trace;
-use super::wire::encode_mail;
+use super::wire::encode_messages;
+use crate::replica::CHANNEL;
+use crate::replica::members::handshake::link;
+use crate::replica::shared::Shared;
+use crate::replica::trace;
 use raft_protocol::{Envelope, Message, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,33 +13,33 @@ use world::clock::now;
 use world::net::{Link, PROTOCOL, common_protocol};
 use world::observe;
 
-/// Messages to one peer are put into one mail, up to about this many bytes.
-const MAIL_BYTES: usize = 1 << 20;
+/// Messages to one peer are put into one batch, up to about this many bytes.
+const BATCH_BYTES: usize = 1 << 20;
 /// The first protocol version in which members change.
 const CHANGES: u16 = 3;
 
-pub(super) struct Peers {
+pub(crate) struct Peers {
     shared: Arc<Shared>,
     peers: BTreeMap<NodeId, Peer>,
-    /// [`Shared::is_registered`] when it was last looked at.
+    /// Whether the log named this member's address when that was last looked at.
     registered: bool,
 }
 
 struct Peer {
-    mail: Link,
+    consensus: Link,
     bulk: Link,
     outbox: Vec<Message>,
     outbox_bytes: usize,
 }
 
 impl Peers {
-    pub(super) fn new(shared: Arc<Shared>) -> Peers {
+    pub(crate) fn new(shared: Arc<Shared>) -> Peers {
         let mut peers = Peers {
-            registered: shared.is_registered(),
+            registered: shared.members.is_registered(),
             shared,
             peers: BTreeMap::new(),
         };
-        let others = peers.shared.others();
+        let others = peers.shared.members.others();
         peers.follow(&others, |_| false);
         peers
     }
@@ -47,8 +47,8 @@ impl Peers {
     /// Ends all connections once the log names this member's address. Those that [`Peers::follow`]
     /// then makes say so in their hellos, also to a member that never gets that entry. A leader
     /// keeps its connections: it was elected, so it is reached.
-    pub(super) fn introduce_anew(&mut self, leads: bool) {
-        let before = std::mem::replace(&mut self.registered, self.shared.is_registered());
+    pub(crate) fn introduce_anew(&mut self, leads: bool) {
+        let before = std::mem::replace(&mut self.registered, self.shared.members.is_registered());
         if self.registered && !before && !leads {
             self.peers.clear();
         }
@@ -56,25 +56,25 @@ impl Peers {
 
     /// Connects to these members, at these addresses. Ends the other connections, except for those
     /// that `stays` names.
-    pub(super) fn follow(
+    pub(crate) fn follow(
         &mut self,
         members: &BTreeMap<NodeId, String>,
         stays: impl Fn(NodeId) -> bool,
     ) {
         self.peers.retain(|node, peer| match members.get(node) {
-            Some(address) => address == peer.mail.target(),
+            Some(address) => address == peer.consensus.target(),
             None => stays(*node),
         });
         let shared = &self.shared;
         for (node, address) in members {
             self.peers.entry(*node).or_insert_with(|| {
-                let mail = link(shared, *node, address);
+                let consensus = link(shared, *node, address);
                 // Followers send each other nothing until their leader has failed. Their first
                 // requests for votes must not get lost then, so every pair of members keeps a
                 // connection.
-                mail.keep();
+                consensus.keep();
                 Peer {
-                    mail,
+                    consensus,
                     bulk: link(shared, *node, address),
                     outbox: Vec::new(),
                     outbox_bytes: 0,
@@ -84,9 +84,9 @@ impl Peers {
     }
 
     /// A connected member whose version does not know that members change.
-    pub(super) fn outdated(&self) -> Option<NodeId> {
+    pub(crate) fn outdated(&self) -> Option<NodeId> {
         let old = |peer: &Peer| {
-            peer.mail
+            peer.consensus
                 .peer_protocol()
                 .is_some_and(|(_, high)| high < CHANGES)
         };
@@ -95,33 +95,33 @@ impl Peers {
     }
 
     /// The connection for snapshots to a member.
-    pub(super) fn bulk(&self, to: NodeId) -> Option<Link> {
+    pub(crate) fn bulk(&self, to: NodeId) -> Option<Link> {
         self.peers.get(&to).map(|peer| peer.bulk.clone())
     }
 
     /// Whether there is a connection to a member. Its end shows that the member's process has
     /// ended. With a member that is cut off, it lasts for some time.
-    pub(super) fn is_connected(&self, to: NodeId) -> bool {
+    pub(crate) fn is_connected(&self, to: NodeId) -> bool {
         let peer = self.peers.get(&to);
-        peer.is_some_and(|peer| peer.mail.peer_protocol().is_some())
+        peer.is_some_and(|peer| peer.consensus.peer_protocol().is_some())
     }
 
     /// Collects a message. [`Peers::flush`] sends it.
-    pub(super) fn push(&mut self, envelope: Envelope) {
+    pub(crate) fn push(&mut self, envelope: Envelope) {
         let Some(peer) = self.peers.get_mut(&envelope.to) else {
             return;
         };
         trace::promise(self.shared.site, envelope.to, &envelope.message);
         let bytes = envelope.message.size();
-        if peer.outbox_bytes > 0 && peer.outbox_bytes + bytes > MAIL_BYTES {
+        if peer.outbox_bytes > 0 && peer.outbox_bytes + bytes > BATCH_BYTES {
             send(&self.shared, envelope.to, peer);
         }
         peer.outbox_bytes += bytes;
         peer.outbox.push(envelope.message);
     }
 
-    /// Sends the collected messages: usually one mail per peer.
-    pub(super) fn flush(&mut self) {
+    /// Sends the collected messages: usually one batch per peer.
+    pub(crate) fn flush(&mut self) {
         for (to, peer) in &mut self.peers {
             if !peer.outbox.is_empty() {
                 send(&self.shared, *to, peer);
@@ -138,12 +138,12 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer) {
     let count = messages.len() as u64;
     // The peer's version is unknown until it has introduced itself. Until then nothing is delivered
     // anyway.
-    let theirs = peer.mail.peer_protocol().unwrap_or(PROTOCOL);
+    let theirs = peer.consensus.peer_protocol().unwrap_or(PROTOCOL);
     let spoken = common_protocol(shared.options.protocol, theirs).unwrap_or(PROTOCOL.0);
     let short = shared.short_disk(now());
     let unix_ms = u64::try_from(world::clock::unix_ms()).ok();
-    let mail = encode_mail(&messages, short, unix_ms, spoken);
-    let queued = peer.mail.mail(CHANNEL, mail);
+    let batch = encode_messages(&messages, short, unix_ms, spoken);
+    let queued = peer.consensus.mail(CHANNEL, batch);
     observe(
         shared.site,
         "send",

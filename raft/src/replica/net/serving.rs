@@ -1,36 +1,36 @@
 //! What a replica answers the other members of its group.
 
-use super::handle::Replica;
-use super::shared::{Event, Shared};
-use super::transfer::Receiver;
-use super::wire::{Answer, Call, Mail, decode, decode_mail, encode};
-use super::{handshake, member_change};
+use super::wire::{Answer, Call, MessageBatch, decode, decode_messages, encode};
 use crate::machine::Machine;
+use crate::replica::CHANNEL;
+use crate::replica::consensus::events::Event;
+use crate::replica::handle::Replica;
+use crate::replica::members::{change, handshake};
+use crate::replica::shared::Shared;
+use crate::replica::snapshot::receive::Receiver;
 use bytes::Bytes;
 use raft_protocol::Message;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{now, timeout};
 use world::net::{BoxFuture, Hello, Service};
-use world::sync::lock;
 
 /// Serves this replica alone on a port. A server that also has clients implements [`Service`]
-/// itself, and forwards to this one what arrives on [`CHANNEL`](super::CHANNEL).
+/// itself, and forwards to this one what arrives on [`CHANNEL`].
 impl<M: Machine> Service for Replica<M> {
     fn welcome(&self, peer: &Hello) -> Result<Hello, String> {
         Replica::welcome(self, peer)
     }
 
     fn mail(&self, peer: &Hello, channel: u8, body: Bytes) {
-        if channel == super::CHANNEL {
+        if channel == CHANNEL {
             Replica::mail(self, peer, body);
         }
     }
 
     fn call(&self, peer: &Hello, channel: u8, deadline: Duration, body: Bytes) -> BoxFuture<Bytes> {
         match channel {
-            super::CHANNEL => Replica::call(self, peer, deadline, body),
+            CHANNEL => Replica::call(self, peer, deadline, body),
             _ => Box::pin(async { Bytes::new() }),
         }
     }
@@ -48,52 +48,48 @@ impl<M: Machine> Replica<M> {
         handshake::welcome(&self.shared, peer)
     }
 
-    /// Takes mail that arrived on [`CHANNEL`](super::CHANNEL). Mail is dropped if the inbox is
-    /// full, and if it is unreadable. The consensus core repeats what matters.
+    /// Takes a batch of messages that arrived on [`CHANNEL`]. It is dropped if the inbox is full,
+    /// and if it is unreadable. The consensus core repeats what matters.
     pub fn mail(&self, peer: &Hello, body: Bytes) {
         let shared = &self.shared;
         if !handshake::on_record(shared, peer) {
             return;
         }
-        // Reserve the space first, so that mail without space costs no decoding.
-        let Some(mut share) = self.reserve_mail(body.len()) else {
+        // Reserve the space first, so that a batch without space costs no decoding.
+        let Some(mut share) = shared.flow.reserve_messages(body.len()) else {
             return;
         };
-        match decode_mail(&body, shared.options.protocol.1) {
-            Ok(Mail {
+        match decode_messages(&body, shared.options.protocol.1) {
+            Ok(MessageBatch {
                 messages,
                 short,
                 unix_ms,
             }) => {
                 if let Some(unix_ms) = unix_ms {
-                    lock(&shared.clocks).report(peer.node, unix_ms, now());
+                    shared.clocks.report(peer.node, unix_ms, now());
                 }
                 shared.space.peer_reports(peer.node, short);
                 // Messages may take more memory than their encoding.
                 let bytes: usize = messages.iter().map(Message::size).sum();
-                match self.reserve_mail(bytes.saturating_sub(body.len())) {
+                match shared
+                    .flow
+                    .reserve_messages(bytes.saturating_sub(body.len()))
+                {
                     Some(more) => share.merge(more),
                     None => return,
                 }
-                let event = Event::Mail {
+                let event = Event::Messages {
                     from: peer.node,
                     messages,
                     share,
                 };
-                let _ = shared.inbox.try_send(event);
+                shared.raft.send_or_drop(event);
             }
             Err(reason) => tracing::warn!(node = peer.node, %reason, "unreadable consensus mail"),
         }
     }
 
-    /// Reserves space for `bytes` bytes of mail in the inbox, if there is enough.
-    fn reserve_mail(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let bytes = u32::try_from(bytes).ok()?;
-        let space = self.shared.mail_space.clone();
-        space.try_acquire_many_owned(bytes).ok()
-    }
-
-    /// Answers a call that arrived on [`CHANNEL`](super::CHANNEL).
+    /// Answers a call that arrived on [`CHANNEL`].
     pub fn call(&self, peer: &Hello, deadline: Duration, body: Bytes) -> BoxFuture<Bytes> {
         let shared = self.shared.clone();
         let receiver = self.receiver.clone();
@@ -114,12 +110,11 @@ impl<M: Machine> Replica<M> {
 async fn answer(shared: &Arc<Shared>, receiver: &Receiver, peer: &Hello, body: &[u8]) -> Answer {
     match decode::<Call>(body) {
         Ok(Call::Meet { disk }) => handshake::met(shared, peer, disk),
-        Ok(Call::Describe) => member_change::describe(shared),
+        Ok(Call::Describe) => change::describe(shared),
         Ok(Call::Admit(admission)) => {
             // In a task of its own: this call may be dropped, and the disk must finish.
             let shared = shared.clone();
-            let admitted =
-                tokio::spawn(async move { member_change::admitted(&shared, admission).await });
+            let admitted = tokio::spawn(async move { change::admitted(&shared, admission).await });
             let answer = admitted.await;
             answer.unwrap_or_else(|error| Answer::Refused(error.to_string()))
         }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// is usually a connection, which drops the reply when it is written to the socket, or when the
 /// connection ends.
 #[derive(Clone, Default)]
-pub(super) struct ReplyBudget(Arc<AtomicUsize>);
+pub(crate) struct ReplyBudget(Arc<AtomicUsize>);
 
 struct Counted {
     reply: Bytes,
@@ -17,12 +17,12 @@ struct Counted {
 
 impl ReplyBudget {
     /// Bytes of all replies that still exist.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 
     /// Counts `reply` for as long as the result, or a slice of it, exists.
-    pub(super) fn count(&self, reply: Bytes) -> Bytes {
+    pub(crate) fn count(&self, reply: Bytes) -> Bytes {
         self.0.fetch_add(reply.len(), Ordering::Relaxed);
         let reply_budget = self.clone();
         Bytes::from_owner(Counted {

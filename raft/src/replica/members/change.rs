@@ -13,13 +13,14 @@
 //! A server is contacted only after its admission is committed. Otherwise another leader could give
 //! the same number to another disk.
 
-use super::CHANNEL;
-use super::error::{ChangeError, Fatal};
-use super::handshake::{check_cluster, hello, name, update};
-use super::members::CATCHING_UP;
-use super::shared::{Event, Shared};
-use super::wire::{Admission, Answer, Call, decode, encode};
+use super::handshake::{check_cluster, hello, name};
+use super::roster::CATCHING_UP;
 use crate::identity::Later;
+use crate::replica::CHANNEL;
+use crate::replica::consensus::events::Event;
+use crate::replica::error::{ChangeError, Fatal};
+use crate::replica::net::wire::{Admission, Answer, Call, decode, encode};
+use crate::replica::shared::Shared;
 use bytes::Bytes;
 use raft_api::{Goal, MemberChange};
 use raft_protocol::{Change, ChangeRefusal, DiskId, Membership, NodeId};
@@ -29,7 +30,6 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use world::clock::{now, sleep};
 use world::net::{CallError, Hello, Link};
-use world::sync::lock;
 
 /// Longest address of a member, in bytes. The addresses of all members have to fit into the header
 /// of a log segment.
@@ -47,15 +47,15 @@ const ADMIT: Duration = Duration::from_secs(2);
 
 /// Changes the members on behalf of an operator. Returns the member that the change concerns, once
 /// the change is committed.
-pub(super) async fn change(
+pub(crate) async fn change(
     shared: &Arc<Shared>,
     change: MemberChange,
 ) -> Result<NodeId, ChangeError> {
-    let leader = lock(&shared.view).status.leader;
+    let (leader, _) = shared.raft.leader();
     if leader != Some(shared.options.node) {
         return Err(ChangeError::NotLeader { leader });
     }
-    if shared.is_catching_up() {
+    if shared.members.is_catching_up() {
         return Err(ChangeError::Refused(CATCHING_UP.to_owned()));
     }
     let change = match change {
@@ -69,7 +69,7 @@ pub(super) async fn change(
         MemberChange::Remove(node) => Change::Remove(node),
     };
     let (done, result) = oneshot::channel();
-    match shared.ask(Event::Change { change, done }).await {
+    match shared.raft.ask(Event::Change { change, done }).await {
         true => result.await.unwrap_or(Err(ChangeError::Stopped)),
         false => Err(ChangeError::Stopped),
     }
@@ -83,8 +83,8 @@ async fn addition(
 ) -> Result<Change, String> {
     let address = match (address, goal) {
         (Some(address), _) => address,
-        (None, Some(Goal::Replace(old))) => shared.address(old).ok_or_else(|| {
-            let known = lock(&shared.members).membership.members();
+        (None, Some(Goal::Replace(old))) => shared.members.address(old).ok_or_else(|| {
+            let known = shared.members.known().membership.members();
             let members: Vec<String> = known.iter().map(NodeId::to_string).collect();
             match known.contains(&old) {
                 true => {
@@ -105,13 +105,13 @@ async fn addition(
             address.len()
         ));
     }
-    let disk = match address == shared.own_address {
+    let disk = match address == shared.members.own_address() {
         // A repeated command can meet the new member as the leader.
-        true => lock(&shared.identity).disk,
+        true => shared.identity.read().disk,
         false => disk_at(shared, &address).await?,
     };
     if let Some(Goal::Replace(old)) = goal {
-        let membership = lock(&shared.members).membership.clone();
+        let membership = shared.members.known().membership.clone();
         check_replacement(shared, &membership, old, (disk, &address))?;
     }
     Ok(Change::Add {
@@ -132,7 +132,7 @@ fn check_replacement(
     let group = shared.options.group;
     let votes = |node: NodeId| membership.voters.contains_key(&node);
     let has_left = !votes(old) && old < membership.next_number();
-    let is_initial = |node: NodeId| lock(&shared.identity).initial.contains_key(&node);
+    let is_initial = |node: NodeId| shared.identity.read().initial.contains_key(&node);
     match membership.with_disk(disk) {
         Some(node) if node == old => Err(format!(
             "node {old} runs at {address} with its data, so nothing was replaced: name a new server \
@@ -143,7 +143,8 @@ fn check_replacement(
              server with an empty directory"
         )),
         None if has_left && !membership.is_member(old) => {
-            let is_there = |node: &&NodeId| shared.address(**node).as_deref() == Some(address);
+            let is_there =
+                |node: &&NodeId| shared.members.address(**node).as_deref() == Some(address);
             let command = match membership.voters.keys().find(is_there) {
                 Some(node) => format!("replace {group} {node}"),
                 None => format!("add {group} {address}"),
@@ -163,7 +164,7 @@ async fn disk_at(shared: &Arc<Shared>, address: &str) -> Result<DiskId, String> 
     let Ok(Answer::Described { disk, member }) = decode(&answer) else {
         return Err(format!("{address} runs a version that cannot join a group"));
     };
-    let known = lock(&shared.members).membership.with_disk(disk);
+    let known = shared.members.known().membership.with_disk(disk);
     if let Some(member) = member
         && known.is_none()
     {
@@ -195,7 +196,7 @@ fn link_to_disk(shared: &Arc<Shared>, address: &str, disk: Option<DiskId>) -> Li
     let (introduce, judge) = (shared.clone(), shared.clone());
     let group = shared.options.group;
     let check = move |peer: &Hello| {
-        check_cluster(&lock(&judge.identity), peer)?;
+        check_cluster(&judge.identity.read(), peer)?;
         match disk {
             _ if peer.group != Some(group) => Err(format!(
                 "expected a server that is started for group {group}, found {}",
@@ -214,23 +215,23 @@ fn link_to_disk(shared: &Arc<Shared>, address: &str, disk: Option<DiskId>) -> Li
 }
 
 /// Tells a learner that it is one, if this node leads and the admission is committed.
-pub(super) async fn admit(shared: &Arc<Shared>, node: NodeId) {
-    let known = lock(&shared.members).clone();
+pub(crate) async fn admit(shared: &Arc<Shared>, node: NodeId) {
+    let known = shared.members.known().clone();
     let Some(disk) = known.membership.learners.get(&node) else {
         return;
     };
-    let Some(address) = shared.address(node) else {
+    let Some(address) = shared.members.address(node) else {
         return;
     };
     if !known.committed || !shared.is_leader() {
         return;
     }
-    let mut addresses = shared.others();
-    addresses.insert(shared.options.node, shared.own_address.clone());
+    let mut addresses = shared.members.others();
+    addresses.insert(shared.options.node, shared.members.own_address().to_owned());
     let admission = Admission {
         disk: *disk,
         node,
-        initial: lock(&shared.identity).initial.clone(),
+        initial: shared.identity.read().initial.clone(),
         addresses,
         era: known.membership.era,
     };
@@ -244,8 +245,8 @@ pub(super) async fn admit(shared: &Arc<Shared>, node: NodeId) {
 }
 
 /// Answers [`Call::Describe`].
-pub(super) fn describe(shared: &Shared) -> Answer {
-    let own = lock(&shared.identity);
+pub(crate) fn describe(shared: &Shared) -> Answer {
+    let own = shared.identity.read();
     Answer::Described {
         disk: own.disk,
         member: own.bootstrapped.then_some(own.node),
@@ -254,9 +255,9 @@ pub(super) fn describe(shared: &Shared) -> Answer {
 
 /// Answers [`Call::Admit`]: becomes a member. From then on this server votes and acknowledges under
 /// its new number, so that is durable first. The replica ends, to start again.
-pub(super) async fn admitted(shared: &Arc<Shared>, admission: Admission) -> Answer {
+pub(crate) async fn admitted(shared: &Arc<Shared>, admission: Admission) -> Answer {
     let node = admission.node;
-    let recorded = update(shared, |own| {
+    let recorded = shared.identity.update(|own| {
         if own.disk != admission.disk || own.bootstrapped {
             return;
         }
@@ -274,7 +275,7 @@ pub(super) async fn admitted(shared: &Arc<Shared>, admission: Admission) -> Answ
     if let Err(error) = recorded.await {
         return Answer::Refused(error.to_string());
     }
-    let own = lock(&shared.identity).clone();
+    let own = shared.identity.read().clone();
     if (own.disk, own.node) != (admission.disk, node) {
         return Answer::Refused(format!(
             "this is node {} with disk {:032x}",
@@ -283,14 +284,13 @@ pub(super) async fn admitted(shared: &Arc<Shared>, admission: Admission) -> Answ
     }
     if shared.options.node != node {
         world::mark!("members: a new member starts");
-        *lock(&shared.end) = Some(Fatal::Admitted(node));
-        shared.stop();
+        shared.lifecycle.stop_with(Fatal::Admitted(node));
     }
     Answer::Admitted
 }
 
 /// Says why a change was refused.
-pub(super) fn explain(
+pub(crate) fn explain(
     refusal: ChangeRefusal,
     group: u64,
     progress: &BTreeMap<NodeId, (u64, Option<Duration>)>,

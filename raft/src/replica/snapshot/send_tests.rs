@@ -6,6 +6,7 @@ use crate::replica::test_fixtures::{disk, options, shared};
 use crate::store::{Done, Opened, Store, StoreOptions};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use world::clock::timeout;
 use world::disk::{DiskOp, SimDisk, SimDiskOptions};
 use world::testing::block_on_test;
 
@@ -44,7 +45,7 @@ async fn end_after_a_failed_read(direct: bool, number: u64) -> Option<Fatal> {
     disk.fail_nth(DiskOp::Read, 1, ErrorKind::Other);
     let read = chunk(&shared, &snapshot, number, Cursor::default()).await;
     assert!(read.is_none());
-    timeout(Duration::from_millis(1), shared.failed())
+    timeout(Duration::from_millis(1), shared.lifecycle.failed())
         .await
         .ok()
 }

@@ -1,0 +1,64 @@
+//! What the apply task is asked to do.
+
+use crate::replica::error::{ProposeError, ReadError};
+use crate::replica::flow::admission::Admitted;
+use crate::store::{Install, Installed, Stamp, StoreError};
+use bytes::Bytes;
+use raft_protocol::{Entry, Index, Membership, SnapshotMeta};
+use tokio::sync::oneshot;
+
+/// Limit for the committed entries that the apply task has received and not applied yet, in bytes.
+pub(crate) const APPLY_WINDOW_BYTES: usize = 1 << 20;
+
+/// A client that waits for the reply to a command.
+pub(crate) struct Waiter {
+    pub(crate) reply: oneshot::Sender<Result<Bytes, ProposeError>>,
+    pub(crate) _admitted: Admitted,
+}
+
+/// A query, and the client that waits for its answer.
+pub(crate) struct Query {
+    pub(crate) query: Bytes,
+    pub(crate) reply: oneshot::Sender<Result<Bytes, ReadError>>,
+}
+
+/// A committed entry, and the client that waits for its reply.
+pub(crate) struct Committed {
+    pub(crate) entry: Entry,
+    pub(crate) waiter: Option<Waiter>,
+}
+
+/// Events for the apply task. [`APPLY_WINDOW_BYTES`] bounds the entries. Of the others there is at
+/// most one per request of a client, and the server bounds those.
+pub(crate) enum Apply {
+    Entries(Vec<Committed>),
+    /// Queries to answer once `index` is applied.
+    Reads {
+        index: Index,
+        queries: Vec<Query>,
+    },
+    /// A query to answer from the present state.
+    Inspect(Query),
+    /// The initial members have met, and this is the membership.
+    Membership(Membership),
+    /// Take a snapshot for followers.
+    TakeSnapshot,
+    /// Prepare a state file for a snapshot that another member sends.
+    Install {
+        stamp: Stamp,
+        /// About as many bytes as its rows have.
+        bytes: u64,
+        reply: oneshot::Sender<Result<Install, StoreError>>,
+    },
+    /// A received snapshot is complete.
+    Filled(Installed),
+    /// Replace the state by the received snapshot `meta`. The reply comes when that is durable.
+    Switch {
+        meta: SnapshotMeta,
+        reply: oneshot::Sender<()>,
+    },
+    /// The disk has no space for the log's next batch. The reply comes when no copy of the state
+    /// takes any that can be given up.
+    MakeRoom(oneshot::Sender<()>),
+    Stop,
+}

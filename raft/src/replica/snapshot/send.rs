@@ -1,0 +1,170 @@
+//! The leader's side of a snapshot transfer.
+
+use crate::replica::CHANNEL;
+use crate::replica::consensus::events::Internal;
+use crate::replica::net::wire::{Answer, Call, Offer, decode, encode};
+use crate::replica::shared::Shared;
+use crate::store::{Cursor, Snapshot, StoreError};
+use bytes::Bytes;
+use raft_protocol::{Index, NodeId, Term};
+use std::sync::Arc;
+use std::time::Duration;
+use world::clock::sleep;
+use world::net::Link;
+
+/// Deadline of one call: of the first one, and the longest. It doubles with each call in a row that
+/// fails. A lost answer costs only the first deadline. Installing the last chunk may take the
+/// longest one; the receiver continues with that after the call has timed out, and the next offer
+/// gets the result.
+const DEADLINE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(20));
+/// The sender gives up after this many calls in a row without an answer (two and a half minutes).
+const MAX_FAILURES: u32 = 10;
+/// Pause after a call without an answer.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// Sends a snapshot to follower `to` in a task of its own, and reports the end to the Raft task.
+/// `term` is the one in which this node leads.
+pub(crate) fn start(
+    shared: Arc<Shared>,
+    to: NodeId,
+    term: Term,
+    link: Option<Link>,
+    snapshot: Arc<Snapshot>,
+) {
+    tokio::spawn(async move {
+        let installed = match link {
+            Some(link) => {
+                tokio::select! {
+                    biased;
+                    () = shared.lifecycle.stopped() => None,
+                    installed = transfer(&shared, to, term, &link, &snapshot) => installed,
+                }
+            }
+            None => None,
+        };
+        shared.raft.notify(Internal::SnapshotSent {
+            to,
+            term,
+            installed,
+        });
+        // Dropping the last reference removes the file, which blocks.
+        let disk = shared.disk.clone();
+        disk.job(move || drop(snapshot)).await;
+    });
+}
+
+/// Offers the snapshot, then sends the chunks that the follower asks for. Returns the index that
+/// the follower has applied in the end, or `None` if it did not take the snapshot.
+async fn transfer(
+    shared: &Arc<Shared>,
+    to: NodeId,
+    term: Term,
+    link: &Link,
+    snapshot: &Arc<Snapshot>,
+) -> Option<Index> {
+    tracing::info!(
+        to,
+        index = snapshot.stamp.index,
+        bytes = snapshot.bytes,
+        "sending a snapshot"
+    );
+    let offer = Offer {
+        term,
+        stamp: snapshot.stamp.clone(),
+        snapshot: snapshot.id,
+        chunks: snapshot.chunks,
+    };
+    let offer = encode(&offer.call());
+    let (mut failures, mut next) = (0, offer.clone());
+    let mut cursor = Cursor::default();
+    loop {
+        if shared.raft.term() != term {
+            world::mark!("snapshot: its sender is deposed");
+            return None; // The new leader sends a snapshot if it is still needed.
+        }
+        match call(shared, link, next, failures).await {
+            Ok(Answer::Want(number)) => {
+                failures = 0;
+                (next, cursor) = chunk(shared, snapshot, number, cursor).await?;
+            }
+            Ok(Answer::Installed(index)) => return Some(index),
+            Ok(other) => {
+                let reason = match other {
+                    Answer::Refused(reason) => reason,
+                    _ => "the receiver is of another version".to_owned(),
+                };
+                tracing::info!(to, reason, "snapshot not taken");
+                return None;
+            }
+            Err(reason) => {
+                failures += 1;
+                if failures >= MAX_FAILURES {
+                    tracing::info!(to, %reason, "gave up sending a snapshot");
+                    return None;
+                }
+                // The answer to an offer says which chunk is wanted next.
+                next = offer.clone();
+                sleep(RETRY).await;
+            }
+        }
+    }
+}
+
+/// One call, after `failures` in a row without an answer.
+async fn call(
+    shared: &Shared,
+    link: &Link,
+    request: Bytes,
+    failures: u32,
+) -> Result<Answer, String> {
+    let deadline = DEADLINE.1.min(DEADLINE.0 * (1 << failures.min(8)));
+    let answer = link.call(CHANNEL, request, deadline).await;
+    let body = answer.map_err(|error| error.to_string())?;
+    shared.transfers.note_answer();
+    decode::<Answer>(&body)
+}
+
+/// The call with chunk `number`, and the cursor behind it; `None` if that cannot be read.
+///
+/// An error of the state file ends this replica. After a failed read redb refuses all later ones,
+/// and a damaged page stays so. No transfer would succeed again, and if the group needs one to
+/// commit, nothing else would read the file and notice.
+async fn chunk(
+    shared: &Shared,
+    snapshot: &Arc<Snapshot>,
+    number: u64,
+    mut cursor: Cursor,
+) -> Option<(Bytes, Cursor)> {
+    let from = snapshot.clone();
+    let read = move || {
+        let data = from.chunk(number, &mut cursor)?;
+        Ok::<_, StoreError>((data, cursor))
+    };
+    match shared.disk.job(read).await {
+        Ok((data, cursor)) => {
+            let chunk = Call::Chunk {
+                snapshot: snapshot.id,
+                number,
+                data,
+            };
+            Some((encode(&chunk), cursor))
+        }
+        Err(error) if error.is_full() => {
+            tracing::info!(%error, "a transfer ends");
+            None
+        }
+        // The number is the receiver's choice, and a wrong one says nothing about this disk.
+        Err(error) if snapshot.is_direct() && number < snapshot.chunks => {
+            shared.lifecycle.fail(error.into());
+            None
+        }
+        Err(error) => {
+            tracing::error!(%error, "a snapshot cannot be read");
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "send_tests.rs"]
+mod tests;
