@@ -15,7 +15,7 @@
 //! shorter, and the end of the old one stays behind it. Such a *remnant* is recognised, and ignored
 //! by everything but the writes of that level.
 
-use crate::{Keyspace, KeyspaceMut, Reply};
+use crate::Reply;
 use bytes::Bytes;
 
 /// Number of registers.
@@ -32,70 +32,6 @@ const DENSE: usize = HEADER + REGISTERS * 6 / 8;
 
 /// The header of the sparse values that are written here.
 const SPARSE_HEADER: &[u8; HEADER] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\x80";
-
-/// `PFADD`.
-pub(crate) fn add<K: KeyspaceMut>(
-    db: &mut K,
-    key: &Bytes,
-    elements: &[Bytes],
-) -> Result<Reply, K::Error> {
-    let before = db.get(key)?;
-    let exists = before.is_some();
-    let mut registers = match Registers::at_level(before, db.level()) {
-        Ok(registers) => registers,
-        Err(error) => return Ok(error),
-    };
-    // Not `any`: every element counts.
-    let changed = elements
-        .iter()
-        .fold(!exists, |changed, e| registers.add(e) | changed);
-    if changed {
-        store(db, key, &registers)?;
-    }
-    Ok(Reply::Integer(i64::from(changed)))
-}
-
-/// `PFMERGE`.
-pub(crate) fn merge<K: KeyspaceMut>(
-    db: &mut K,
-    to: &Bytes,
-    from: &[Bytes],
-) -> Result<Reply, K::Error> {
-    match union(db, std::iter::once(to).chain(from))? {
-        Ok(registers) => store(db, to, &registers).map(|()| Reply::ok()),
-        Err(error) => Ok(error),
-    }
-}
-
-/// `PFCOUNT`.
-pub(crate) fn count<K: Keyspace>(db: &mut K, keys: &[Bytes]) -> Result<Reply, K::Error> {
-    let count = |registers: Registers| Reply::Integer(registers.count() as i64);
-    Ok(union(db, keys.iter())?.map_or_else(|error| error, count))
-}
-
-/// The union of the sets under some keys, or the error if one of them holds something else.
-fn union<'a, K: Keyspace>(
-    db: &mut K,
-    keys: impl Iterator<Item = &'a Bytes>,
-) -> Result<Result<Registers, Reply>, K::Error> {
-    let mut union = Registers::default();
-    for key in keys {
-        match Registers::at_level(db.get(key)?, db.level()) {
-            Ok(registers) => union.merge(&registers),
-            Err(error) => return Ok(Err(error)),
-        }
-    }
-    Ok(Ok(union))
-}
-
-/// Replaces the value of a key, which keeps its deadline.
-fn store<K: KeyspaceMut>(db: &mut K, key: &Bytes, registers: &Registers) -> Result<(), K::Error> {
-    if db.level() < 3 {
-        return db.write(key, 0, &registers.to_bytes());
-    }
-    let deadline = db.stat(key)?.and_then(|stat| stat.deadline);
-    db.set(key, registers.to_bytes(), deadline)
-}
 
 /// Takes the first run off a sparse value: its length, and the value of its registers.
 fn next_run(bytes: &mut &[u8]) -> Option<(usize, u8)> {
@@ -142,7 +78,7 @@ impl Registers {
     }
 
     /// The same at a feature level, with the error that a command replies.
-    fn at_level(value: Option<Bytes>, level: u32) -> Result<Registers, Reply> {
+    pub(crate) fn at_level(value: Option<Bytes>, level: u32) -> Result<Registers, Reply> {
         let wrong_type =
             || Reply::Error("WRONGTYPE Key is not a valid HyperLogLog string value.".into());
         let mut registers = Registers::default();

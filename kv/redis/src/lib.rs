@@ -1,9 +1,8 @@
 //! Redis for the store: the protocol, the commands, and what each command does.
 
-pub mod bits;
+pub mod commands;
+mod dispatch;
 pub mod dump;
-mod execute;
-mod expiry;
 pub mod glob;
 pub mod hyperloglog;
 pub mod keyspace;
@@ -12,12 +11,16 @@ pub mod level;
 mod limits;
 pub mod memory;
 pub mod number;
-pub mod op;
+mod older;
 pub mod parse;
 pub mod reply;
 pub mod request;
 pub mod table;
+#[cfg(test)]
+mod testing;
 
+pub use commands::base::op;
+pub use commands::bits;
 pub use keyspace::{Deadline, Keyspace, KeyspaceMut, Now, Stat};
 pub use op::{Op, Read, Write};
 pub use reply::{Protocol, Reply};

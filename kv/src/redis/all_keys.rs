@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use kv_client::slot::shard_of;
 use kv_client::{Client, ShardSize, slot};
+use kv_redis::table::AllKeys;
 use kv_redis::{Reply, glob, number};
 
 /// Keys that SCAN looks at when the client names no number.
@@ -26,22 +27,21 @@ const MAX_KEYS_BYTES: usize = 8 << 20;
 const MAX_PATTERN: usize = 1 << 10;
 
 /// Answers one of these commands.
-pub(super) async fn answer(store: &Store, name: &str, args: &[Bytes]) -> Reply {
-    let result = match name {
-        "scan" => scan(store, args).await,
-        "keys" => keys(store, &args[0]).await,
-        "dbsize" => size(store)
+pub(super) async fn answer(store: &Store, asked: AllKeys, args: &[Bytes]) -> Reply {
+    let result = match asked {
+        AllKeys::Scan => scan(store, args).await,
+        AllKeys::Keys => keys(store, &args[0]).await,
+        AllKeys::Size => size(store)
             .await
             .map(|(keys, _)| Reply::Integer(keys as i64)),
-        "randomkey" => random_key(store).await,
-        "flushall" | "flushdb" => match args {
+        AllKeys::Random => random_key(store).await,
+        AllKeys::Flush => match args {
             [] => flush(store).await,
             [mode] if mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async") => {
                 flush(store).await
             }
             _ => Err(Reply::error("syntax error")),
         },
-        _ => Err(Reply::error(format_args!("'{name}' is not supported"))),
     };
     result.unwrap_or_else(|error| error)
 }

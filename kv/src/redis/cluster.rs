@@ -7,27 +7,36 @@ use super::store::{Kind, Store};
 use super::topology::{Member, View};
 use bytes::Bytes;
 use kv_client::slot;
+use kv_redis::table::Cluster;
 use kv_redis::{Reply, number};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// Answers a subcommand.
-pub(super) async fn answer(door: &Arc<Door>, store: &Store, args: &[Bytes]) -> Reply {
-    let name = args[0].to_ascii_lowercase();
-    if let (b"keyslot", [key]) = (&name[..], &args[1..]) {
-        return Reply::Integer(slot::slot(key).into());
+/// Answers a subcommand. `args`: those behind it.
+pub(super) async fn answer(
+    door: &Arc<Door>,
+    store: &Store,
+    asked: Cluster,
+    args: &[Bytes],
+) -> Reply {
+    let key_slot = || Reply::Integer(slot::slot(&args[0]).into());
+    // It needs no view of the cluster, and both ports answer it.
+    if asked == Cluster::KeySlot {
+        return key_slot();
     }
     if door.kind == Kind::Proxy {
         return Reply::error("This instance has cluster support disabled");
     }
     let view = door.topology.view().await;
     let own = (door.topology.group(), door.topology.node());
-    match (&name[..], &args[1..]) {
-        (b"slots", []) => slots(&view, own),
-        (b"shards", []) => shards(&view),
-        (b"nodes", []) => Reply::Text(nodes(&view, own, None)),
-        (b"replicas" | b"slaves", [node]) => {
+    match asked {
+        Cluster::KeySlot => key_slot(),
+        Cluster::Slots => slots(&view, own),
+        Cluster::Shards => shards(&view),
+        Cluster::Nodes => Reply::Text(nodes(&view, own, None)),
+        Cluster::Replicas => {
+            let node = &args[0];
             let groups = view.groups().into_iter();
             let mut members = groups.flat_map(|group| view.members(group));
             if !members.any(|member| id(member.group, member.node).as_bytes() == node) {
@@ -36,33 +45,24 @@ pub(super) async fn answer(door: &Arc<Door>, store: &Store, args: &[Bytes]) -> R
             let lines = nodes(&view, own, Some(node));
             Reply::Array(lines.lines().map(Reply::bulk).collect())
         }
-        (b"info", []) => {
+        Cluster::Info => {
             let stranded = door.topology.stranded(&view).await;
             Reply::Text(info(&view, view.served_slots(&stranded)))
         }
-        (b"myid", []) => Reply::bulk(id(own.0, own.1)),
-        (b"myshardid", []) => Reply::bulk(id(own.0, 0)),
-        (b"links", []) => Reply::Array(Vec::new()),
-        (b"countkeysinslot", [slot]) => match keys_of_slot(store, slot, None).await {
+        Cluster::MyId => Reply::bulk(id(own.0, own.1)),
+        Cluster::MyShardId => Reply::bulk(id(own.0, 0)),
+        Cluster::Links => Reply::Array(Vec::new()),
+        Cluster::CountKeysInSlot => match keys_of_slot(store, &args[0], None).await {
             Ok(keys) => Reply::count(keys.len()),
             Err(error) => error,
         },
-        (b"getkeysinslot", [slot, count]) => match keys_of_slot(store, slot, Some(count)).await {
+        Cluster::GetKeysInSlot => match keys_of_slot(store, &args[0], Some(&args[1])).await {
             Ok(keys) => Reply::Array(keys.into_iter().map(Reply::Bulk).collect()),
             Err(error) => error,
         },
-        (
-            b"addslots" | b"addslotsrange" | b"delslots" | b"delslotsrange" | b"setslot"
-            | b"flushslots" | b"meet" | b"forget" | b"reset" | b"replicate" | b"failover"
-            | b"bumpepoch" | b"saveconfig" | b"set-config-epoch",
-            _,
-        ) => Reply::error(
+        Cluster::Change => Reply::error(
             "slots are assigned by the controllers: use 'kvctl join', 'kvctl leave' and 'kvctl move'",
         ),
-        _ => Reply::error(format_args!(
-            "unknown subcommand or wrong number of arguments for '{}'. Try CLUSTER HELP.",
-            args[0].escape_ascii()
-        )),
     }
 }
 

@@ -1,32 +1,29 @@
 //! The COMMAND command: what the table of commands says.
 
 use bytes::Bytes;
-use kv_redis::table::{self, COMMANDS, Command, KeySpec};
+use kv_redis::table::{self, COMMANDS, Command, KeySpec, Query};
 use kv_redis::{Reply, glob};
 
 /// Names that COMMAND INFO and DOCS take: a reply is some hundred times as long as a name. More are
 /// refused.
 const MAX_NAMES: usize = 512;
 
-/// Answers a subcommand.
-pub(super) fn answer(args: &[Bytes]) -> Reply {
-    let Some((name, rest)) = args.split_first() else {
-        return Reply::Array(COMMANDS.iter().map(info).collect());
-    };
-    match (&name.to_ascii_lowercase()[..], rest) {
-        (b"count", []) => Reply::count(COMMANDS.len()),
-        (b"info", []) => Reply::Array(COMMANDS.iter().map(info).collect()),
-        (b"info" | b"docs", names) if names.len() > MAX_NAMES => {
+/// Answers a subcommand. `args`: those behind it.
+pub(super) fn answer(query: Query, args: &[Bytes]) -> Reply {
+    match (query, args) {
+        (Query::All, _) | (Query::Info, []) => Reply::Array(COMMANDS.iter().map(info).collect()),
+        (Query::Count, _) => Reply::count(COMMANDS.len()),
+        (Query::Info | Query::Docs, names) if names.len() > MAX_NAMES => {
             Reply::error(format_args!("more than {MAX_NAMES} names of commands"))
         }
-        (b"info", names) => {
+        (Query::Info, names) => {
             let info = |name: &Bytes| find(name).map_or(Reply::Null, info);
             Reply::Array(names.iter().map(info).collect())
         }
-        (b"docs", []) => Reply::Map(COMMANDS.iter().map(docs).collect()),
-        (b"docs", names) => Reply::Map(names.iter().filter_map(find).map(docs).collect()),
-        (b"list", []) => names(|_| true),
-        (b"list", [filter, kind, value]) if filter.eq_ignore_ascii_case(b"filterby") => {
+        (Query::Docs, []) => Reply::Map(COMMANDS.iter().map(docs).collect()),
+        (Query::Docs, names) => Reply::Map(names.iter().filter_map(find).map(docs).collect()),
+        (Query::List, []) => names(|_| true),
+        (Query::List, [filter, kind, value]) if filter.eq_ignore_ascii_case(b"filterby") => {
             let named = |category: &str| value.eq_ignore_ascii_case(category.as_bytes());
             match &kind.to_ascii_lowercase()[..] {
                 b"pattern" => names(|c| glob::matches(value, c.name.as_bytes(), true)),
@@ -35,22 +32,21 @@ pub(super) fn answer(args: &[Bytes]) -> Reply {
                 _ => Reply::error("syntax error"),
             }
         }
-        (b"getkeys", request) => keys(request, |key, _| key),
-        (b"getkeysandflags", request) => keys(request, |key, flags| {
+        (Query::List, _) => Reply::error("syntax error"),
+        (Query::GetKeys, request) => keys(request, |key, _| key),
+        (Query::GetKeysAndFlags, request) => keys(request, |key, flags| {
             Reply::Array(vec![key, Reply::Set(words(flags, ""))])
         }),
-        _ => Reply::error("syntax error"),
     }
 }
 
-/// The reply to a command's HELP.
-pub(super) fn help(command: &Command) -> Reply {
-    let name = command.name.to_uppercase();
+/// The reply to a command's HELP, from the row of that subcommand.
+pub(super) fn help(help: &Command) -> Reply {
+    let name = help.name.trim_end_matches("|help");
+    let subcommands = table::find(name.as_bytes()).map_or(&[][..], Command::subcommands);
+    let name = name.to_uppercase();
     let title = format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
-    let names = command
-        .subcommands()
-        .iter()
-        .map(|known| known.word().to_uppercase());
+    let names = subcommands.iter().map(|known| known.word().to_uppercase());
     Reply::Array(
         std::iter::once(title)
             .chain(names)
@@ -62,7 +58,7 @@ pub(super) fn help(command: &Command) -> Reply {
 /// A command by its name, or a subcommand by a name such as `client|list`.
 fn find(name: &Bytes) -> Option<&'static Command> {
     let mut words = name.splitn(2, |byte| *byte == b'|');
-    let command = table::find(&words.next()?.to_ascii_lowercase())?;
+    let command = table::find_any_case(words.next()?)?;
     words
         .next()
         .map_or(Some(command), |word| command.subcommand(word))
@@ -150,13 +146,7 @@ fn docs(command: &Command) -> (Reply, Reply) {
 
 /// The keys of a request, each as `show` makes it of the key and its flags.
 fn keys(request: &[Bytes], show: impl Fn(Reply, &str) -> Reply) -> Reply {
-    let name = request.first().map(|name| name.to_ascii_lowercase());
-    let command = name.and_then(|name| table::find(&name));
-    let command = command.and_then(|command| match request.get(1) {
-        Some(word) if !command.subcommands().is_empty() => command.subcommand(word),
-        _ => Some(command),
-    });
-    match command {
+    match table::named(request) {
         None => Reply::error("Invalid command specified"),
         Some(command) if command.uses.is_empty() => {
             Reply::error("The command has no key arguments")

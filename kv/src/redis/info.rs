@@ -1,12 +1,11 @@
-//! What a server says of itself: INFO, CONFIG and the like.
+//! What a server says of itself: INFO and CONFIG GET.
 
 use super::all_keys;
 use super::door::Door;
-use super::errors::{not_an_integer, wrong_number};
 use super::store::Kind;
 use bytes::Bytes;
 use kv_client::api::MAX_VALUE;
-use kv_redis::{Op, Read, Reply, glob, number};
+use kv_redis::{Reply, glob};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,39 +27,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("save", ""),
 ];
 
-/// The reply to a command that needs neither keys nor other servers; `None`: it does.
-pub(super) fn answer(door: &Door, name: &str, args: &[Bytes]) -> Option<Reply> {
-    let sub = args.first().map(|sub| sub.to_ascii_lowercase());
-    let sub = sub.as_deref().unwrap_or_default();
-    Some(match (name, sub) {
-        ("config", b"get") if args.len() > 1 => config(door, &args[1..]),
-        ("config", b"resetstat" | b"rewrite") => Reply::ok(),
-        ("config", b"set") => {
-            Reply::error("the settings of a server are its flags: see 'kv --help'")
-        }
-        ("slowlog", b"get") => Reply::Array(Vec::new()),
-        ("slowlog", b"len") => Reply::Integer(0),
-        ("slowlog", b"reset") => Reply::ok(),
-        ("latency", b"latest" | b"history") => Reply::Array(Vec::new()),
-        ("latency", b"reset") => Reply::Integer(0),
-        ("latency", b"doctor") => Reply::Text("No latency is recorded.\n".into()),
-        ("function" | "script", b"flush") => Reply::ok(),
-        ("function", b"list") => Reply::Array(Vec::new()),
-        ("function" | "script", _) => Reply::error("scripts and functions are not supported"),
-        ("debug", _) => Reply::error("DEBUG command not allowed"),
-        ("lolwut", _) => Reply::Text(format!("Holdfast {}\n", env!("CARGO_PKG_VERSION"))),
-        ("lastsave", _) => Reply::Integer(world::clock::unix_ms() / 1000),
-        ("memory", b"doctor") => Reply::Text("See 'kvctl status'.\n".into()),
-        ("memory", b"purge") => Reply::ok(),
-        ("config" | "slowlog" | "latency", _) => Reply::error(format_args!(
-            "unknown subcommand or wrong number of arguments for '{}'",
-            sub.escape_ascii()
-        )),
-        _ => return None,
-    })
-}
-
-fn config(door: &Door, patterns: &[Bytes]) -> Reply {
+/// CONFIG GET pattern ….
+pub(super) fn config(door: &Door, patterns: &[Bytes]) -> Reply {
     let longest = MAX_VALUE.to_string();
     let settings = SETTINGS.iter().copied();
     let settings = settings.chain([("proto-max-bulk-len", &longest[..])]);
@@ -77,40 +45,6 @@ fn config(door: &Door, patterns: &[Bytes]) -> Reply {
         Some((name, Reply::bulk(value)))
     });
     Reply::Map(pairs.collect())
-}
-
-/// OBJECT and MEMORY: what is known of one key.
-pub(super) fn about_key(command: &str, args: &[Bytes]) -> Result<Op, Reply> {
-    let sub = args[0].to_ascii_lowercase();
-    let Some(key) = args.get(1).cloned() else {
-        return Err(wrong_number(&format!("{command}|{}", sub.escape_ascii())));
-    };
-    Ok(Op::Read(match (command, &sub[..]) {
-        ("object", b"encoding") => Read::Encoding(key),
-        ("object", b"refcount") => Read::Constant(key, 1),
-        ("object", b"idletime" | b"freq") => Read::Constant(key, 0),
-        ("memory", b"usage") => {
-            match &args[2..] {
-                [] => {}
-                [option, count] if option.eq_ignore_ascii_case(b"samples") => {
-                    match number::integer(count) {
-                        None => return Err(not_an_integer()),
-                        Some(..0) => return Err(Reply::error("syntax error")),
-                        Some(_) => {}
-                    }
-                }
-                _ => return Err(Reply::error("syntax error")),
-            }
-            Read::Memory(key)
-        }
-        _ => {
-            return Err(Reply::error(format_args!(
-                "unknown subcommand '{}'. Try {} HELP.",
-                sub.escape_ascii(),
-                command.to_uppercase()
-            )));
-        }
-    }))
 }
 
 /// Memory of the process, bytes. 0 where the system does not say it.

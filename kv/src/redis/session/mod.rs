@@ -1,19 +1,18 @@
 //! What a connection remembers, and what each request does with it.
 
-mod lookup;
 mod settings;
 mod transaction;
 
 use super::clients::Client;
 use super::door::Door;
+use super::errors::wrong_number;
 use super::patience::{Patience, Place};
 use super::store::{Flow, Store, Unread};
 use super::{all_keys, cluster, info, keys};
 use bytes::Bytes;
-use kv_redis::parse::{self, Clock};
-use kv_redis::table::Command;
+use kv_redis::parse::Clock;
+use kv_redis::table::{self, Action, Command, Control, InTransaction, Remote};
 use kv_redis::{Protocol, Read, Reply};
-use lookup::known;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
@@ -214,8 +213,7 @@ impl Session {
 
     /// Whether a request changes how replies are sent: those before it must have been.
     pub(super) fn changes_replies(arguments: &[Bytes]) -> bool {
-        let name = arguments[0].to_ascii_lowercase();
-        matches!(&name[..], b"hello" | b"reset" | b"client")
+        table::named(arguments).is_some_and(|command| command.action.changes_replies())
     }
 
     /// Begins a request: the command's name, and its arguments.
@@ -237,21 +235,16 @@ impl Session {
         {
             return Begun::Quit(Done::reply(Reply::error("this port does not speak HTTP")));
         }
-        let (command, name) = match known(&arguments) {
+        let command = match table::resolve(&arguments) {
             Ok(found) => found,
             Err(reply) => return self.refuse(reply),
         };
         {
             let mut shown = lock(&self.client.shown);
-            shown.last_command = Some(name);
+            shown.last_command = Some(command.name);
             shown.active = Some(now());
         }
-        if self.transaction.is_some()
-            && !matches!(
-                command.name,
-                "exec" | "discard" | "multi" | "watch" | "quit" | "reset"
-            )
-        {
+        if self.transaction.is_some() && command.in_transaction != InTransaction::AtOnce {
             return Begun::Now(Done::reply(self.enqueue(command, &arguments)));
         }
         self.dispatch(command, arguments)
@@ -265,55 +258,56 @@ impl Session {
         Begun::Now(Done::reply(reply))
     }
 
+    /// Does what the row of a request says.
     fn dispatch(&mut self, command: &'static Command, arguments: Vec<Bytes>) -> Begun {
-        let clock = Clock { unix_ms: unix_ms() };
-        if let Some(parsed) = parse::op(command.name, &arguments, clock) {
-            return match parsed {
-                Ok(op) => self.run(op),
-                Err(reply) => Begun::Now(Done::reply(reply)),
-            };
-        }
-        let args = &arguments[1..];
-        if let Some(reply) = self.answer(command, args) {
-            return Begun::Now(Done::reply(reply));
-        }
-        match command.name {
-            "quit" => Begun::Quit(Done::reply(Reply::ok())),
-            "multi" if self.transaction.is_some() => {
-                self.now(Reply::error("MULTI calls can not be nested"))
+        let reply = match command.action {
+            Action::Parse(parser) => match parser.parse(&arguments, Clock { unix_ms: unix_ms() }) {
+                Ok(op) => return self.run(op),
+                Err(reply) => reply,
+            },
+            Action::Answer(answer) => answer(command.args(&arguments)),
+            Action::Local(local) => self.answer(local, command, &arguments),
+            Action::Remote(remote) => return self.ask_others(remote, command, arguments),
+            Action::Control(control) => return self.control(control, command.args(&arguments)),
+            Action::Container => wrong_number(command.name),
+        };
+        self.now(reply)
+    }
+
+    fn control(&mut self, control: Control, args: &[Bytes]) -> Begun {
+        let reply = match control {
+            Control::Exec => return self.exec(),
+            Control::Watch => return self.watch(args),
+            Control::Quit => return Begun::Quit(Done::reply(Reply::ok())),
+            Control::Reset => self.reset(),
+            Control::Multi if self.transaction.is_some() => {
+                Reply::error("MULTI calls can not be nested")
             }
-            "multi" => {
+            Control::Multi => {
                 self.transaction = Some(Transaction::default());
-                self.now(Reply::ok())
+                Reply::ok()
             }
-            "exec" => self.exec(),
-            "discard" if self.transaction.is_none() => {
-                self.now(Reply::error("DISCARD without MULTI"))
-            }
-            "discard" => {
+            Control::Discard if self.transaction.is_none() => Reply::error("DISCARD without MULTI"),
+            Control::Discard => {
                 self.transaction = None;
                 self.watched.clear();
-                self.now(Reply::ok())
+                Reply::ok()
             }
-            "watch" => self.watch(args),
-            "object" | "memory" => match info::about_key(command.name, args) {
-                Ok(op) => self.run(op),
-                Err(reply) => self.now(reply),
-            },
-            name => {
-                let (door, store) = (self.door.clone(), self.store());
-                let name = name.to_owned();
-                let args: Vec<Bytes> = args.to_vec();
-                self.later(Phase::Alone, async move {
-                    match &name[..] {
-                        "cluster" => cluster::answer(&door, &store, &args).await,
-                        "role" => cluster::role(&door).await,
-                        "info" => info::info(&door, &args).await,
-                        _ => all_keys::answer(&store, &name, &args).await,
-                    }
-                })
+        };
+        self.now(reply)
+    }
+
+    fn ask_others(&self, remote: Remote, command: &'static Command, request: Vec<Bytes>) -> Begun {
+        let (door, store) = (self.door.clone(), self.store());
+        self.later(Phase::Alone, async move {
+            let args = command.args(&request);
+            match remote {
+                Remote::AllKeys(asked) => all_keys::answer(&store, asked, args).await,
+                Remote::Cluster(asked) => cluster::answer(&door, &store, asked, args).await,
+                Remote::Info => info::info(&door, args).await,
+                Remote::Role => cluster::role(&door).await,
             }
-        }
+        })
     }
 
     fn now(&self, reply: Reply) -> Begun {

@@ -2,11 +2,11 @@
 //! other servers.
 
 use super::Session;
-use crate::redis::errors::{not_an_integer, wrong_number};
+use crate::redis::errors::not_an_integer;
 use crate::redis::store::Kind;
 use crate::redis::{commands, info};
 use bytes::Bytes;
-use kv_redis::table::Command;
+use kv_redis::table::{Client, Command, Local};
 use kv_redis::{Protocol, Reply, number};
 use world::clock::unix_ms;
 use world::sync::lock;
@@ -15,25 +15,14 @@ use world::sync::lock;
 const MAX_NAME: usize = 256;
 
 impl Session {
-    /// The reply to a command that needs neither keys nor other servers; `None`: it does.
-    pub(super) fn answer(&mut self, command: &Command, args: &[Bytes]) -> Option<Reply> {
-        if !command.subcommands().is_empty()
-            && args
-                .first()
-                .is_some_and(|a| a.eq_ignore_ascii_case(b"help"))
-        {
-            return Some(commands::help(command));
-        }
-        Some(match command.name {
-            "ping" => match args {
-                [] => Reply::Simple("PONG".into()),
-                [text] => Reply::Bulk(text.clone()),
-                _ => wrong_number("ping"),
-            },
-            "echo" => Reply::Bulk(args[0].clone()),
-            "hello" => self.hello(args),
-            "auth" => auth(args),
-            "select" => match number::integer(&args[0]) {
+    /// The reply to a request that needs neither keys nor other servers.
+    pub(super) fn answer(&mut self, local: Local, command: &Command, request: &[Bytes]) -> Reply {
+        let args = command.args(request);
+        match local {
+            Local::Help => commands::help(command),
+            Local::Hello => self.hello(args),
+            Local::Auth => auth(args),
+            Local::Select => match number::integer(&args[0]) {
                 None => not_an_integer(),
                 Some(0) => Reply::ok(),
                 _ if self.door.kind == Kind::Cluster => {
@@ -41,40 +30,42 @@ impl Session {
                 }
                 _ => Reply::error("DB index is out of range"),
             },
-            "reset" => {
-                self.transaction = None;
-                self.watched.clear();
-                self.read_only = false;
-                (self.mute, self.skip) = (false, 0);
-                self.set_protocol(Protocol::V2);
-                lock(&self.client.shown).name = Bytes::new();
-                Reply::Simple("RESET".into())
-            }
-            "readonly" | "readwrite" => {
-                self.read_only = command.name == "readonly";
+            Local::ReadOnly | Local::ReadWrite => {
+                self.read_only = local == Local::ReadOnly;
                 Reply::ok()
             }
-            "asking" => Reply::ok(),
-            "unwatch" => {
+            Local::Unwatch => {
                 self.watched.clear();
                 Reply::ok()
             }
-            "client" => self.client_command(args),
-            "command" => commands::answer(args),
+            Local::Client(asked) => self.client_command(asked, &request[1..]),
+            Local::Command(query) => commands::answer(query, args),
+            Local::ConfigGet => info::config(&self.door, args),
             // What is acknowledged is on the disks of a majority, the leader's included.
-            "wait" => match (number::integer(&args[0]), number::integer(&args[1])) {
+            Local::Wait => match (number::integer(&args[0]), number::integer(&args[1])) {
                 (None, _) => not_an_integer(),
                 (_, None) => Reply::error("timeout is not an integer or out of range"),
                 (_, Some(..0)) => Reply::error("timeout is negative"),
                 _ => Reply::count(self.door.topology.followers().div_ceil(2)),
             },
-            "time" => {
+            Local::Time => {
                 let now = unix_ms();
                 let parts = [(now / 1000).to_string(), (now % 1000 * 1000).to_string()];
                 Reply::Array(parts.into_iter().map(Reply::bulk).collect())
             }
-            _ => return info::answer(&self.door, command.name, args),
-        })
+            Local::LastSave => Reply::Integer(unix_ms() / 1000),
+        }
+    }
+
+    /// RESET: the connection is as a new one.
+    pub(super) fn reset(&mut self) -> Reply {
+        self.transaction = None;
+        self.watched.clear();
+        self.read_only = false;
+        (self.mute, self.skip) = (false, 0);
+        self.set_protocol(Protocol::V2);
+        lock(&self.client.shown).name = Bytes::new();
+        Reply::Simple("RESET".into())
     }
 
     fn set_protocol(&mut self, protocol: Protocol) {
@@ -153,19 +144,21 @@ impl Session {
         Ok(())
     }
 
-    fn client_command(&mut self, args: &[Bytes]) -> Reply {
-        let name = args[0].to_ascii_lowercase();
-        match (&name[..], &args[1..]) {
-            (b"id", []) => Reply::Integer(self.client.id as i64),
-            (b"getname", []) => match lock(&self.client.shown).name.clone() {
+    /// `args`: those of CLIENT, the subcommand first.
+    fn client_command(&mut self, asked: Client, args: &[Bytes]) -> Reply {
+        let rest = &args[1..];
+        match asked {
+            Client::Id => Reply::Integer(self.client.id as i64),
+            Client::GetName => match lock(&self.client.shown).name.clone() {
                 name if name.is_empty() => Reply::Null,
                 name => Reply::Bulk(name),
             },
-            (b"setname", [name]) => match self.set_name(name) {
+            Client::SetName => match self.set_name(&rest[0]) {
                 Ok(()) => Reply::ok(),
                 Err(error) => error,
             },
-            (b"setinfo", [attribute, value]) => {
+            Client::SetInfo => {
+                let (attribute, value) = (&rest[0], &rest[1]);
                 if !is_word(value) {
                     return Reply::error(format_args!(
                         "{} cannot contain spaces, newlines or special characters.",
@@ -184,20 +177,20 @@ impl Session {
                 }
                 Reply::ok()
             }
-            (b"info", []) => Reply::Text(self.client.line(Some(args))),
-            (b"list", filter) => {
-                let listed = self.door.clients.list(filter, (self.client.id, args));
+            Client::Info => Reply::Text(self.client.line(Some(args))),
+            Client::List => {
+                let listed = self.door.clients.list(rest, (self.client.id, args));
                 listed.unwrap_or_else(|error| error)
             }
-            (b"kill", filters) => match self.door.clients.kill(filters, self.client.id) {
+            Client::Kill => match self.door.clients.kill(rest, self.client.id) {
                 Ok((reply, itself)) => {
                     self.closing |= itself;
                     reply
                 }
                 Err(error) => error,
             },
-            (b"reply", [mode]) => {
-                match &mode.to_ascii_lowercase()[..] {
+            Client::Reply => {
+                match &rest[0].to_ascii_lowercase()[..] {
                     b"on" => (self.mute, self.skip) = (false, 0),
                     b"off" => self.mute = true,
                     // Neither this command nor the next one has a reply.
@@ -206,26 +199,6 @@ impl Session {
                 }
                 Reply::ok()
             }
-            (b"no-evict" | b"no-touch", [mode]) => match &mode.to_ascii_lowercase()[..] {
-                b"on" | b"off" => Reply::ok(),
-                _ => Reply::error("syntax error"),
-            },
-            (b"tracking", [mode, ..]) if mode.eq_ignore_ascii_case(b"off") => Reply::ok(),
-            (b"tracking", _) => Reply::error("client-side caching is not supported"),
-            // No command blocks.
-            (b"unblock", [id, ..]) if number::integer(id).is_none() => not_an_integer(),
-            (b"unblock", [_, how])
-                if !(how.eq_ignore_ascii_case(b"timeout")
-                    || how.eq_ignore_ascii_case(b"error")) =>
-            {
-                Reply::error("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
-            }
-            (b"unblock", _) => Reply::Integer(0),
-            (b"getredir", []) => Reply::Integer(-1),
-            _ => Reply::error(format_args!(
-                "unknown subcommand or wrong number of arguments for '{}'. Try CLIENT HELP.",
-                args[0].escape_ascii()
-            )),
         }
     }
 }

@@ -2,31 +2,18 @@
 //! changed.
 
 use super::{Begun, Done, Phase, Session};
-use crate::redis::info;
+use crate::redis::errors::wrong_number;
 use crate::redis::store::{Store, Unread};
 use bytes::Bytes;
 use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome};
-use kv_redis::parse::{self, Clock};
-use kv_redis::table::Command;
+use kv_redis::parse::Clock;
+use kv_redis::table::{self, Action, Command, InTransaction};
 use kv_redis::{Read, Reply};
 use std::collections::BTreeMap;
 use world::clock::unix_ms;
 
 /// Keys that a connection may watch.
 const MAX_WATCHED: usize = 1024;
-
-/// Commands that need other servers and are not one operation. A transaction cannot have them.
-const NOT_QUEUED: [&str; 9] = [
-    "cluster",
-    "role",
-    "info",
-    "scan",
-    "keys",
-    "dbsize",
-    "randomkey",
-    "flushall",
-    "flushdb",
-];
 
 /// What the next transaction of a connection depends on.
 #[derive(Default)]
@@ -56,8 +43,8 @@ pub(super) enum Change {
     Commands(Vec<(usize, Local)>),
 }
 
-/// A command that needs neither keys nor other servers, and its arguments.
-type Local = (&'static Command, Vec<Bytes>);
+/// A command that needs neither keys nor other servers, with its row and its request.
+type Local = (table::Local, &'static Command, Vec<Bytes>);
 
 /// Commands between MULTI and EXEC.
 #[derive(Default)]
@@ -78,7 +65,7 @@ impl Transaction {
 enum Step {
     Op(kv_redis::Op),
     Local(Local),
-    /// Its arguments are wrong.
+    /// Its reply follows from its arguments, which may be wrong.
     Reply(Reply),
 }
 
@@ -91,20 +78,22 @@ impl Session {
             .iter()
             .map(|a| Bytes::copy_from_slice(a))
             .collect();
-        let step = match parse::op(command.name, &copies, clock) {
-            Some(Ok(op)) => Ok(Step::Op(op)),
-            // Redis queues them and fails them in EXEC.
-            Some(Err(error)) => Ok(Step::Reply(error)),
-            None if NOT_QUEUED.contains(&command.name) => {
+        let step = match (command.in_transaction, command.action) {
+            (InTransaction::Fails, _) => Ok(Step::Reply(wrong_number(command.name))),
+            (InTransaction::Refused | InTransaction::AtOnce, _)
+            | (_, Action::Remote(_) | Action::Control(_) | Action::Container) => {
                 Err(Reply::error("Command not allowed inside a transaction"))
             }
-            None if matches!(command.name, "object" | "memory")
-                && !copies[1].eq_ignore_ascii_case(b"help") =>
-            {
-                let about = info::about_key(command.name, &copies[1..]);
-                Ok(about.map_or_else(Step::Reply, Step::Op))
+            // Redis queues a command with wrong arguments, and fails it in EXEC.
+            (InTransaction::Queued, Action::Parse(parser)) => Ok(parser
+                .parse(&copies, clock)
+                .map_or_else(Step::Reply, Step::Op)),
+            (InTransaction::Queued, Action::Answer(answer)) => {
+                Ok(Step::Reply(answer(command.args(&copies))))
             }
-            None => Ok(Step::Local((command, copies[1..].to_vec()))),
+            (InTransaction::Queued, Action::Local(local)) => {
+                Ok(Step::Local((local, command, copies.clone())))
+            }
         };
         let Some(transaction) = &mut self.transaction else {
             return Reply::error("EXEC without MULTI");
@@ -251,9 +240,8 @@ impl Session {
                 refusal
             }
             (Some(Change::Commands(commands)), Reply::Array(mut replies)) => {
-                for (place, (command, args)) in commands {
-                    let unknown = || Reply::error("Command not allowed inside a transaction");
-                    replies[place] = self.answer(command, &args).unwrap_or_else(unknown);
+                for (place, (local, command, request)) in commands {
+                    replies[place] = self.answer(local, command, &request);
                 }
                 Reply::Array(replies)
             }

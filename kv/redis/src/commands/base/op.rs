@@ -1,6 +1,10 @@
 //! Commands on keys, parsed: what the log and the wire between servers carry. Variants are only
 //! ever appended, and fields never change; golden bytes are in the tests of the store.
+//!
+//! The operations of levels 2 and 3 are variants of [`Read`] and [`Write`] themselves. Later ones
+//! are declared by their family, and travel in the variant `Family`.
 
+use super::super::{FamilyRead, FamilyWrite};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -200,6 +204,8 @@ pub enum Write {
     },
     /// `FLUSHALL` in one shard. It names no key, and is the only operation of its write.
     Flush,
+    /// An operation that its family declares.
+    Family(FamilyWrite),
 }
 
 /// A part of a value, in bytes or in bits, ends included; negative numbers count from its end.
@@ -285,6 +291,8 @@ pub enum Read {
     /// `DBSIZE`: three numbers for each shard that the group serves: the shard, its keys, and those
     /// of them that have a deadline. It names no key, and is the only command of its read.
     Sizes,
+    /// An operation that its family declares.
+    Family(FamilyRead),
 }
 
 /// A command on keys.
@@ -294,160 +302,4 @@ pub enum Op {
     Read(Read),
     /// It may change something.
     Write(Write),
-}
-
-impl Write {
-    /// Its keys, in the order of its arguments.
-    pub fn keys(&self) -> Vec<&Bytes> {
-        match self {
-            Write::SetAll(pairs) | Write::SetAllAbsent(pairs) => {
-                pairs.iter().map(|(key, _)| key).collect()
-            }
-            Write::Delete(keys) => keys.iter().collect(),
-            Write::Flush => Vec::new(),
-            Write::Rename { from, to, .. } | Write::Copy { from, to, .. } => vec![from, to],
-            Write::BitOp(_, to, from) | Write::PfMerge(to, from) => {
-                std::iter::once(to).chain(from).collect()
-            }
-            Write::Set { key, .. }
-            | Write::Expire { key, .. }
-            | Write::ExpireAt { key, .. }
-            | Write::Restore { key, .. }
-            | Write::Append(key, _)
-            | Write::SetRange(key, ..)
-            | Write::Increment(key, _)
-            | Write::IncrementFloat(key, _)
-            | Write::GetDelete(key)
-            | Write::GetExpire(key, _)
-            | Write::DeleteEqual(key, _)
-            | Write::Persist(key)
-            | Write::SetBit(key, ..)
-            | Write::BitField(key, _)
-            | Write::PfAdd(key, _) => vec![key],
-        }
-    }
-
-    /// Bytes of its keys and values.
-    fn bytes(&self) -> usize {
-        let keys: usize = self.keys().iter().map(|key| key.len()).sum();
-        let values = match self {
-            Write::Set {
-                value, condition, ..
-            } => {
-                value.len()
-                    + match condition {
-                        Condition::Equal(value) | Condition::Unequal(value) => value.len(),
-                        Condition::Always | Condition::Absent | Condition::Present => 0,
-                    }
-            }
-            Write::SetAll(pairs) | Write::SetAllAbsent(pairs) => {
-                pairs.iter().map(|(_, value)| value.len()).sum()
-            }
-            Write::Append(_, value)
-            | Write::SetRange(_, _, value)
-            | Write::IncrementFloat(_, value)
-            | Write::DeleteEqual(_, value)
-            | Write::Restore { value, .. } => value.len(),
-            Write::PfAdd(_, elements) => elements.iter().map(Bytes::len).sum(),
-            Write::BitField(_, operations) => size_of_val(operations.as_slice()),
-            Write::Increment(..)
-            | Write::GetDelete(_)
-            | Write::GetExpire(..)
-            | Write::Delete(_)
-            | Write::Rename { .. }
-            | Write::Copy { .. }
-            | Write::Expire { .. }
-            | Write::ExpireAt { .. }
-            | Write::Flush
-            | Write::Persist(_)
-            | Write::SetBit(..)
-            | Write::BitOp(..)
-            | Write::PfMerge(..) => 0,
-        };
-        keys + values
-    }
-
-    /// Whether its reply may carry a value, which may be long.
-    pub fn returns_value(&self) -> bool {
-        matches!(
-            self,
-            Write::GetDelete(_)
-                | Write::GetExpire(..)
-                | Write::Set {
-                    reply: SetReply::Before,
-                    ..
-                }
-        )
-    }
-
-    /// Whether it may make the state grow. What does not is still served when a disk is nearly
-    /// full.
-    fn grows(&self) -> bool {
-        !matches!(
-            self,
-            Write::GetDelete(_)
-                | Write::Delete(_)
-                | Write::DeleteEqual(..)
-                | Write::GetExpire(..)
-                | Write::Expire { .. }
-                | Write::ExpireAt { .. }
-                | Write::Flush
-                | Write::Persist(_)
-        )
-    }
-}
-
-impl Read {
-    /// Its keys, in the order of its arguments.
-    pub fn keys(&self) -> Vec<&Bytes> {
-        match self {
-            Read::GetAll(keys)
-            | Read::Exists(keys)
-            | Read::PfCount(keys)
-            | Read::Versions(keys)
-            | Read::Watch(keys) => keys.iter().collect(),
-            Read::Sizes => Vec::new(),
-            Read::CommonSubsequence { keys, .. } => vec![&keys.0, &keys.1],
-            Read::Get(key)
-            | Read::Length(key)
-            | Read::GetRange(key, ..)
-            | Read::Type(key)
-            | Read::Remaining { key, .. }
-            | Read::Deadline { key, .. }
-            | Read::GetVersion(key)
-            | Read::Dump(key)
-            | Read::GetBit(key, _)
-            | Read::BitCount(key, _)
-            | Read::BitPosition(key, ..)
-            | Read::BitField(key, _)
-            | Read::Encoding(key)
-            | Read::Constant(key, _)
-            | Read::Refused { key, .. }
-            | Read::Memory(key) => vec![key],
-        }
-    }
-}
-
-impl Op {
-    /// Its keys, in the order of its arguments.
-    pub fn keys(&self) -> Vec<&Bytes> {
-        match self {
-            Op::Read(read) => read.keys(),
-            Op::Write(write) => write.keys(),
-        }
-    }
-
-    /// Bytes of its keys and values.
-    pub fn bytes(&self) -> usize {
-        match self {
-            Op::Read(read) => read.keys().iter().map(|key| key.len()).sum(),
-            Op::Write(write) => write.bytes(),
-        }
-    }
-
-    /// Whether it may make the state grow. What does not is still served when a disk is nearly
-    /// full.
-    pub fn grows(&self) -> bool {
-        matches!(self, Op::Write(write) if write.grows())
-    }
 }

@@ -1,0 +1,234 @@
+//! Who answers a command. What needs the state of a connection or of a server is only named here:
+//! the server matches on these names without a default, so none can be left without an answer.
+
+use super::arguments::{Call, Clock, Parsed};
+use super::op::Op;
+use super::operation::Level;
+use crate::Reply;
+use bytes::Bytes;
+
+/// What is done with a request.
+#[derive(Clone, Copy, Debug)]
+pub enum Action {
+    /// It becomes an operation on keys.
+    Parse(Parser),
+    /// Its reply follows from the arguments behind its name.
+    Answer(fn(&[Bytes]) -> Reply),
+    /// The server answers it at once.
+    Local(Local),
+    /// The server answers it after it has asked others.
+    Remote(Remote),
+    /// It begins, guards or ends a transaction, or ends the connection.
+    Control(Control),
+    /// Only its subcommands do something.
+    Container,
+}
+
+/// Makes operations of the requests for one command.
+#[derive(Clone, Copy, Debug)]
+pub struct Parser {
+    pub(super) name: &'static str,
+    /// Words of the name.
+    pub(super) words: usize,
+    pub(super) level: Level,
+    pub(super) parse: fn(Call) -> Parsed<Op>,
+}
+
+impl Parser {
+    /// The feature level from which on a group takes every form of the command.
+    pub fn level(&self) -> u32 {
+        self.level.0
+    }
+
+    /// The operation of a request, name included, whose number of arguments the row allows.
+    ///
+    /// # Errors
+    /// The reply that says what is wrong with the arguments.
+    pub fn parse(&self, request: &[Bytes], clock: Clock) -> Result<Op, Reply> {
+        let (name, args) = (self.name, &request[self.words..]);
+        let op = (self.parse)(Call { name, args, clock })?;
+        debug_assert!(
+            op.level() <= self.level(),
+            "the row of {name} has too low a level"
+        );
+        Ok(op)
+    }
+}
+
+/// What becomes of a command between `MULTI` and `EXEC`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InTransaction {
+    /// It is carried out by `EXEC`.
+    Queued,
+    /// It is carried out at once.
+    AtOnce,
+    /// It is refused, and so is `EXEC`.
+    Refused,
+    /// It is queued, and `EXEC` says of it that the number of its arguments is wrong.
+    Fails,
+}
+
+/// Commands that need the state of the connection or of the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Local {
+    /// `AUTH`.
+    Auth,
+    /// `CLIENT`.
+    Client(Client),
+    /// `COMMAND`.
+    Command(Query),
+    /// `CONFIG GET`.
+    ConfigGet,
+    /// `HELLO`.
+    Hello,
+    /// The subcommand `HELP` of any command.
+    Help,
+    /// `LASTSAVE`.
+    LastSave,
+    /// `READONLY`.
+    ReadOnly,
+    /// `READWRITE`.
+    ReadWrite,
+    /// `SELECT`.
+    Select,
+    /// `TIME`.
+    Time,
+    /// `UNWATCH`.
+    Unwatch,
+    /// `WAIT`.
+    Wait,
+}
+
+/// Subcommands of `CLIENT`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Client {
+    /// `GETNAME`.
+    GetName,
+    /// `ID`.
+    Id,
+    /// `INFO`.
+    Info,
+    /// `KILL`.
+    Kill,
+    /// `LIST`.
+    List,
+    /// `REPLY`.
+    Reply,
+    /// `SETINFO`.
+    SetInfo,
+    /// `SETNAME`.
+    SetName,
+}
+
+/// What `COMMAND` is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Query {
+    /// No subcommand.
+    All,
+    /// `COUNT`.
+    Count,
+    /// `DOCS`.
+    Docs,
+    /// `GETKEYS`.
+    GetKeys,
+    /// `GETKEYSANDFLAGS`.
+    GetKeysAndFlags,
+    /// `INFO`.
+    Info,
+    /// `LIST`.
+    List,
+}
+
+/// Commands that need other servers and are not one operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remote {
+    /// A command on all keys.
+    AllKeys(AllKeys),
+    /// `CLUSTER`.
+    Cluster(Cluster),
+    /// `INFO`.
+    Info,
+    /// `ROLE`.
+    Role,
+}
+
+/// Commands on all keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AllKeys {
+    /// `FLUSHALL`, `FLUSHDB`.
+    Flush,
+    /// `KEYS`.
+    Keys,
+    /// `RANDOMKEY`.
+    Random,
+    /// `SCAN`.
+    Scan,
+    /// `DBSIZE`.
+    Size,
+}
+
+/// Subcommands of `CLUSTER`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cluster {
+    /// Any that would change the slots or the members.
+    Change,
+    /// `COUNTKEYSINSLOT`.
+    CountKeysInSlot,
+    /// `GETKEYSINSLOT`.
+    GetKeysInSlot,
+    /// `INFO`.
+    Info,
+    /// `KEYSLOT`.
+    KeySlot,
+    /// `LINKS`.
+    Links,
+    /// `MYID`.
+    MyId,
+    /// `MYSHARDID`.
+    MyShardId,
+    /// `NODES`.
+    Nodes,
+    /// `REPLICAS`, `SLAVES`.
+    Replicas,
+    /// `SHARDS`.
+    Shards,
+    /// `SLOTS`.
+    Slots,
+}
+
+/// Commands that are not queued in a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Control {
+    /// `DISCARD`.
+    Discard,
+    /// `EXEC`.
+    Exec,
+    /// `MULTI`.
+    Multi,
+    /// `QUIT`.
+    Quit,
+    /// `RESET`.
+    Reset,
+    /// `WATCH`.
+    Watch,
+}
+
+impl Action {
+    /// Whether it changes how replies are sent, or shows or ends connections: the replies before it
+    /// must have been sent.
+    pub fn changes_replies(&self) -> bool {
+        use {Control::*, Local::*};
+        match self {
+            Action::Local(Hello | Client(_)) | Action::Control(Reset) => true,
+            Action::Local(
+                Auth | Command(_) | ConfigGet | Help | LastSave | ReadOnly | ReadWrite | Select
+                | Time | Unwatch | Wait,
+            )
+            | Action::Control(Discard | Exec | Multi | Quit | Watch)
+            | Action::Parse(_)
+            | Action::Answer(_)
+            | Action::Remote(_)
+            | Action::Container => false,
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! What parsers are given, and what they share. Errors are replies, in Redis's words.
+
+use super::op::{Op, Read, Write};
+use crate::{Reply, number};
+use bytes::Bytes;
+
+pub(crate) type Parsed<T> = Result<T, Reply>;
+
+/// Where a request stands in time: a lifetime must end at a time of day that has a number.
+#[derive(Clone, Copy, Debug)]
+pub struct Clock {
+    /// Milliseconds since 1970.
+    pub unix_ms: i64,
+}
+
+/// A request, with a number of arguments that its row allows.
+#[derive(Clone, Copy)]
+pub(crate) struct Call<'a> {
+    /// The name of its row.
+    pub(crate) name: &'static str,
+    /// The arguments behind the name of the command, or of the subcommand.
+    pub(crate) args: &'a [Bytes],
+    pub(crate) clock: Clock,
+}
+
+impl Call<'_> {
+    /// The first argument.
+    pub(crate) fn key(&self) -> Bytes {
+        self.args[0].clone()
+    }
+}
+
+pub(crate) fn read(read: Read) -> Parsed<Op> {
+    Ok(Op::Read(read))
+}
+
+pub(crate) fn write(write: Write) -> Parsed<Op> {
+    Ok(Op::Write(write))
+}
+
+pub(crate) fn syntax_error() -> Reply {
+    Reply::error("syntax error")
+}
+
+pub(crate) fn syntax<T>() -> Parsed<T> {
+    Err(syntax_error())
+}
+
+pub(crate) fn wrong_number(name: &str) -> Reply {
+    Reply::error(format_args!(
+        "wrong number of arguments for '{name}' command"
+    ))
+}
+
+pub(crate) fn not_an_integer() -> Reply {
+    Reply::error("value is not an integer or out of range")
+}
+
+/// An integer, or the usual error.
+pub(crate) fn integer(text: &[u8]) -> Parsed<i64> {
+    number::integer(text).ok_or_else(not_an_integer)
+}
+
+/// An error that Redis finds only when the key exists.
+pub(crate) fn if_present(args: &[Bytes], absent: Option<i64>, error: Reply) -> Op {
+    let Reply::Error(error) = error else {
+        unreachable!("parsing fails with an error");
+    };
+    Op::Read(Read::Refused {
+        key: args[0].clone(),
+        absent,
+        error,
+    })
+}
+
+/// Arguments behind the name, and options in lower case.
+pub(crate) struct Options<'a> {
+    pub(crate) rest: &'a [Bytes],
+}
+
+impl<'a> Options<'a> {
+    pub(crate) fn next(&mut self) -> Option<Vec<u8>> {
+        let (first, rest) = self.rest.split_first()?;
+        self.rest = rest;
+        // No option is longer; a value in its place is not copied.
+        Some(first[..first.len().min(16)].to_ascii_lowercase())
+    }
+
+    /// The value of an option.
+    pub(crate) fn value(&mut self) -> Parsed<&'a Bytes> {
+        let Some((first, rest)) = self.rest.split_first() else {
+            return syntax();
+        };
+        self.rest = rest;
+        Ok(first)
+    }
+}

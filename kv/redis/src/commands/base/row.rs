@@ -1,0 +1,295 @@
+//! A row of the table of commands, and how a family writes one.
+
+use super::action::{Action, Control, InTransaction, Local, Parser, Remote};
+use super::arguments::{Call, Parsed};
+use super::op::Op;
+use super::operation::Level;
+use crate::{Reply, level};
+use bytes::Bytes;
+
+/// A command, or a subcommand.
+#[derive(Clone, Copy, Debug)]
+pub struct Command {
+    /// Its name; of a subcommand both words, as in `client|list`.
+    pub name: &'static str,
+    /// Number of arguments, the name included; negative: its absolute value is the least number.
+    pub arity: i32,
+    /// Flags, separated by spaces.
+    pub flags: &'static str,
+    /// Places of the first and the last key among the arguments, and the step between two; a
+    /// negative place counts from the end, 0: there are none.
+    pub keys: (i32, i32, i32),
+    /// What it does with its keys, as flags separated by spaces: one entry for all keys, or one for
+    /// the first key and one for the others.
+    pub uses: &'static [&'static str],
+    /// Hints for clients of a cluster, separated by spaces.
+    pub tips: &'static str,
+    /// Categories of access control, separated by spaces.
+    pub categories: &'static str,
+    /// The version of Redis that had it first; empty for commands that Redis does not have.
+    pub since: &'static str,
+    /// What it belongs to.
+    pub group: &'static str,
+    /// What it does.
+    pub summary: &'static str,
+    /// What is done with a request for it.
+    pub action: Action,
+    /// What becomes of it between `MULTI` and `EXEC`.
+    pub in_transaction: InTransaction,
+    subcommands: &'static [Subcommand],
+    /// Words of its name.
+    words: usize,
+    without: Option<Without>,
+}
+
+/// No two rows have the same name.
+impl PartialEq for Command {
+    fn eq(&self, other: &Command) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for Command {}
+
+/// A word behind a command's name that says what to do.
+pub type Subcommand = Command;
+
+/// Keys of a command with which it does the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeySpec {
+    /// What it does with them: flags, separated by spaces.
+    pub flags: &'static str,
+    /// The place of the first one among the arguments.
+    pub first: i32,
+    /// The place of the last one; a negative one counts from the end.
+    pub last: i32,
+    /// The step between two.
+    pub step: i32,
+}
+
+/// What a command does with its keys when it has none of some options.
+#[derive(Clone, Copy, Debug)]
+struct Without {
+    /// The place among the arguments where options begin.
+    from: usize,
+    options: &'static [&'static str],
+    flags: &'static str,
+}
+
+/// A row that does not say yet what is done with a request. It becomes a [`Command`] by saying so.
+pub(crate) struct Row(Command);
+
+/// Begins a row. The columns are the fields of [`Command`] with these names.
+#[expect(clippy::too_many_arguments, reason = "a row has as many columns")]
+pub(crate) const fn command(
+    name: &'static str,
+    arity: i32,
+    flags: &'static str,
+    keys: (i32, i32, i32),
+    categories: &'static str,
+    since: &'static str,
+    group: &'static str,
+    summary: &'static str,
+) -> Row {
+    let (mut words, mut at) = (1, 0);
+    while at < name.len() {
+        let byte = name.as_bytes()[at];
+        assert!(!byte.is_ascii_uppercase(), "a name is in lower case");
+        words += (byte == b'|') as usize;
+        at += 1;
+    }
+    Row(Command {
+        name,
+        arity,
+        flags,
+        keys,
+        uses: &[],
+        tips: "",
+        categories,
+        since,
+        group,
+        summary,
+        action: Action::Container,
+        in_transaction: InTransaction::Refused,
+        subcommands: &[],
+        words,
+        without: None,
+    })
+}
+
+impl Row {
+    /// See [`Command::uses`]. A command with keys must say it.
+    pub(crate) const fn using(self, uses: &'static [&'static str]) -> Row {
+        Row(Command { uses, ..self.0 })
+    }
+
+    /// It uses its keys with these `flags` if no argument from the place `from` on is one of the
+    /// `options`.
+    pub(crate) const fn without(
+        self,
+        from: usize,
+        options: &'static [&'static str],
+        flags: &'static str,
+    ) -> Row {
+        let without = Some(Without {
+            from,
+            options,
+            flags,
+        });
+        Row(Command { without, ..self.0 })
+    }
+
+    /// See [`Command::tips`].
+    pub(crate) const fn tips(self, tips: &'static str) -> Row {
+        Row(Command { tips, ..self.0 })
+    }
+
+    /// A request becomes an operation on keys, of at most this level.
+    pub(crate) const fn parsed(self, level: Level, parse: fn(Call) -> Parsed<Op>) -> Command {
+        assert!(level.0 <= level::NEWEST, "raise level::NEWEST");
+        let Command { name, words, .. } = self.0;
+        let parser = Parser {
+            name,
+            words,
+            level,
+            parse,
+        };
+        self.finish(Action::Parse(parser), InTransaction::Queued)
+    }
+
+    /// The reply follows from the arguments behind the name.
+    pub(crate) const fn answered(self, answer: fn(&[Bytes]) -> Reply) -> Command {
+        self.finish(Action::Answer(answer), InTransaction::Queued)
+    }
+
+    /// The server answers at once.
+    pub(crate) const fn local(self, local: Local) -> Command {
+        self.finish(Action::Local(local), InTransaction::Queued)
+    }
+
+    /// The server asks others.
+    pub(crate) const fn remote(self, remote: Remote) -> Command {
+        self.finish(Action::Remote(remote), InTransaction::Refused)
+    }
+
+    /// The server acts at once, also in a transaction.
+    pub(crate) const fn control(self, control: Control) -> Command {
+        self.finish(Action::Control(control), InTransaction::AtOnce)
+    }
+
+    /// Only its subcommands do something.
+    pub(crate) const fn container(self, subcommands: &'static [Subcommand]) -> Command {
+        assert!(self.0.arity <= -2, "a container needs a subcommand");
+        self.finish(Action::Container, InTransaction::Refused)
+            .with_subcommands(subcommands)
+    }
+
+    const fn finish(self, action: Action, in_transaction: InTransaction) -> Command {
+        let has_keys = self.0.keys.0 > 0;
+        assert!(
+            has_keys != self.0.uses.is_empty(),
+            "a row has `using` if it has keys"
+        );
+        Command {
+            action,
+            in_transaction,
+            ..self.0
+        }
+    }
+}
+
+impl Command {
+    /// These rows, in the order of their names, are its subcommands.
+    pub(crate) const fn with_subcommands(self, subcommands: &'static [Subcommand]) -> Command {
+        Command {
+            subcommands,
+            ..self
+        }
+    }
+
+    /// In a transaction it is not treated as others with its kind of action are.
+    pub(crate) const fn between_multi_and_exec(self, in_transaction: InTransaction) -> Command {
+        Command {
+            in_transaction,
+            ..self
+        }
+    }
+
+    /// Whether it may have this number of arguments, its name included.
+    pub fn takes(&self, arguments: usize) -> bool {
+        let least = self.arity.unsigned_abs() as usize;
+        if self.arity < 0 {
+            arguments >= least
+        } else {
+            arguments == least
+        }
+    }
+
+    /// The arguments of a request for it, without its name.
+    pub fn args<'a, A>(&self, request: &'a [A]) -> &'a [A] {
+        &request[self.words..]
+    }
+
+    /// The last word of its name.
+    pub fn word(&self) -> &'static str {
+        self.name.rsplit('|').next().unwrap_or(self.name)
+    }
+
+    /// Its subcommands. None: the first argument is no subcommand.
+    pub fn subcommands(&self) -> &'static [Subcommand] {
+        self.subcommands
+    }
+
+    /// Finds one of its subcommands by a word in any case.
+    pub fn subcommand(&self, word: &[u8]) -> Option<&'static Subcommand> {
+        let mut known = self.subcommands().iter();
+        known.find(|known| word.eq_ignore_ascii_case(known.word().as_bytes()))
+    }
+
+    /// Where its keys are, and what it does with them.
+    pub fn key_specs(&self) -> Vec<KeySpec> {
+        let (first, last, step) = self.keys;
+        let spec = |flags, first, last| KeySpec {
+            flags,
+            first,
+            last,
+            step,
+        };
+        match self.uses {
+            [all] => vec![spec(*all, first, last)],
+            [one, others] => vec![spec(*one, first, first), spec(*others, first + step, last)],
+            _ => Vec::new(),
+        }
+    }
+
+    /// The keys of a request, each with the flags that say what the request does with it.
+    pub fn keys_of<'a, A: AsRef<[u8]>>(&self, request: &'a [A]) -> Vec<(&'a A, &'static str)> {
+        let has = |from: usize, word: &[u8]| {
+            let mut options = request.iter().skip(from);
+            options.any(|option| option.as_ref().eq_ignore_ascii_case(word))
+        };
+        let mut keys = Vec::new();
+        for spec in self.key_specs() {
+            let flags = match self.without {
+                Some(Without {
+                    from,
+                    options,
+                    flags,
+                }) if !options.iter().any(|word| has(from, word.as_bytes())) => flags,
+                _ => spec.flags.trim_end_matches(" variable_flags"),
+            };
+            let last = match spec.last {
+                ..0 => request.len() as i32 + spec.last,
+                last => last,
+            };
+            let places = (spec.first..=last).step_by(spec.step as usize);
+            keys.extend(places.filter_map(|place| Some((request.get(place as usize)?, flags))));
+        }
+        keys
+    }
+
+    /// Whether it has a flag.
+    pub fn has(&self, flag: &str) -> bool {
+        self.flags.split(' ').any(|has| has == flag)
+    }
+}

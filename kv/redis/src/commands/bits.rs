@@ -1,0 +1,378 @@
+//! Commands on the bits of a value. The first bit is the highest one of the first byte; bits beyond
+//! the end are 0.
+
+use super::base::arguments::{Call, Parsed, if_present, integer, read, syntax};
+use super::base::op::{BitOperation, Op, Read, Span, Write};
+use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::row::{Command, command};
+use crate::limits::{clamped, range, too_long};
+use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, number};
+use bytes::Bytes;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("bitcount", -2, "readonly", (1, 1, 1), "read bitmap slow", "2.6.0", "bitmap", "Count set bits in a string")
+        .using(&["RO access"])
+        .parsed(Level(2), |call| bit_count(call).or_else(|error| Ok(if_present(call.args, Some(0), error)))),
+    command("bitop", -4, "write denyoom", (2, -1, 1), "write bitmap slow", "2.6.0", "bitmap", "Perform bitwise operations between strings")
+        .using(&["OW update", "RO access"])
+        .parsed(Level(2), bit_op),
+    command("bitpos", -3, "readonly", (1, 1, 1), "read bitmap slow", "2.8.7", "bitmap", "Find first bit set or clear in a string")
+        .using(&["RO access"])
+        .parsed(Level(2), bit_position),
+    command("getbit", 3, "readonly fast", (1, 1, 1), "read bitmap fast", "2.2.0", "bitmap", "Returns the bit value at offset in the string value stored at key")
+        .using(&["RO access"])
+        .parsed(Level(2), |call| read(Read::GetBit(call.key(), bit_offset(&call.args[1])?))),
+    command("setbit", 4, "write denyoom", (1, 1, 1), "write bitmap slow", "2.2.0", "bitmap", "Sets or clears the bit at offset in the string value stored at key")
+        .using(&["RW access update"])
+        .parsed(Level(2), set_bit),
+];
+
+operations! {
+    reads: [],
+    writes: [],
+}
+
+/// `GETBIT`.
+pub(crate) struct GetBit<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) offset: u64,
+}
+
+impl<'a> ReadOperation<'a> for GetBit<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, offset } = self;
+        let byte = window(db, key, (offset / 8) as usize, 1)?[0];
+        Ok(Reply::Integer(i64::from(byte >> (7 - offset % 8) & 1)))
+    }
+}
+
+fn set_bit(Call { args, .. }: Call) -> Parsed<Op> {
+    let offset = bit_offset(&args[1])?;
+    let bit = match &args[2][..] {
+        b"0" => false,
+        b"1" => true,
+        _ => return Err(Reply::error("bit is not an integer or out of range")),
+    };
+    Ok(Op::Write(Write::SetBit(args[0].clone(), offset, bit)))
+}
+
+/// `SETBIT`.
+pub(crate) struct SetBit<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) offset: u64,
+    pub(crate) bit: bool,
+}
+
+impl<'a> WriteOperation<'a> for SetBit<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: 0,
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, offset, bit } = self;
+        let at = (offset / 8) as usize;
+        if at >= MAX_VALUE {
+            return Ok(too_long());
+        }
+        let before = window(db, key, at, 1)?[0];
+        let mask = 0x80 >> (offset % 8);
+        let byte = if bit { before | mask } else { before & !mask };
+        db.write(key, at, &[byte])?;
+        Ok(Reply::Integer(i64::from(before & mask != 0)))
+    }
+}
+
+fn bit_count(Call { args, .. }: Call) -> Parsed<Op> {
+    let span = match args {
+        [_] => None,
+        [_, start, end] | [_, start, end, _] => {
+            let (start, end) = (integer(start)?, integer(end)?);
+            // Of an empty span the unit is not looked at.
+            let empty = start < 0 && end < 0 && start > end;
+            Some(Span {
+                start,
+                end: Some(end),
+                bits: !empty && in_bits(args.get(3))?,
+            })
+        }
+        _ => return syntax(),
+    };
+    Ok(Op::Read(Read::BitCount(args[0].clone(), span)))
+}
+
+/// `BITCOUNT`.
+pub(crate) struct BitCount<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) span: Option<Span>,
+}
+
+impl<'a> ReadOperation<'a> for BitCount<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, span } = self;
+        let len = db.stat(key)?.map_or(0, |stat| stat.len);
+        let Some((first, last)) = bits(span, len, range) else {
+            return Ok(Reply::Integer(0));
+        };
+        let bytes = masked(db, key, first, last)?;
+        let ones: u64 = bytes.iter().map(|byte| u64::from(byte.count_ones())).sum();
+        Ok(Reply::Integer(ones as i64))
+    }
+}
+
+fn bit_position(Call { args, .. }: Call) -> Parsed<Op> {
+    let bit = match integer(&args[1])? {
+        0 => false,
+        1 => true,
+        _ => return Err(Reply::error("The bit argument must be 1 or 0.")),
+    };
+    let span = |args: &[Bytes]| -> Parsed<Option<Span>> {
+        let Some(start) = args.first() else {
+            return Ok(None);
+        };
+        if args.len() > 3 {
+            return syntax();
+        }
+        Ok(Some(Span {
+            start: integer(start)?,
+            bits: in_bits(args.get(2))?,
+            end: args.get(1).map(|end| integer(end)).transpose()?,
+        }))
+    };
+    Ok(match span(&args[2..]) {
+        Ok(span) => Op::Read(Read::BitPosition(args[0].clone(), bit, span)),
+        Err(error) => if_present(args, Some(if bit { -1 } else { 0 }), error),
+    })
+}
+
+/// `BITPOS`.
+pub(crate) struct BitPosition<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) bit: bool,
+    pub(crate) span: Option<Span>,
+}
+
+impl<'a> ReadOperation<'a> for BitPosition<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, bit, span } = self;
+        let Some(stat) = db.stat(key)? else {
+            return Ok(Reply::Integer(if bit { -1 } else { 0 }));
+        };
+        let Some((first, last)) = bits(span, stat.len, clamped) else {
+            return Ok(Reply::Integer(-1));
+        };
+        let bytes = db.read(key, first / 8..last / 8 + 1)?;
+        let base = first / 8 * 8;
+        let wanted = |at: &usize| (bytes[(at - base) / 8] >> (7 - at % 8) & 1 == 1) == bit;
+        // Whole bytes without the bit are passed over.
+        let none = if bit { 0x00 } else { 0xff };
+        let mut at = first;
+        while at <= last {
+            if at.is_multiple_of(8) && bytes[(at - base) / 8] == none {
+                at += 8;
+                continue;
+            }
+            if wanted(&at) {
+                return Ok(Reply::count(at));
+            }
+            at += 1;
+        }
+        // Without an end the value counts as followed by zeros.
+        let open = span.is_none_or(|span| span.end.is_none());
+        Ok(match !bit && open {
+            true => Reply::count(last + 1),
+            false => Reply::Integer(-1),
+        })
+    }
+}
+
+fn bit_op(Call { args, .. }: Call) -> Parsed<Op> {
+    let operation = match &args[0].to_ascii_lowercase()[..] {
+        b"and" => BitOperation::And,
+        b"or" => BitOperation::Or,
+        b"xor" => BitOperation::Xor,
+        b"not" if args.len() != 3 => {
+            return Err(Reply::error(
+                "BITOP NOT must be called with a single source key.",
+            ));
+        }
+        b"not" => BitOperation::Not,
+        _ => return syntax(),
+    };
+    Ok(Op::Write(Write::BitOp(
+        operation,
+        args[1].clone(),
+        args[2..].to_vec(),
+    )))
+}
+
+/// `BITOP`.
+pub(crate) struct BitOp<'a> {
+    pub(crate) operation: BitOperation,
+    pub(crate) to: &'a Bytes,
+    pub(crate) from: &'a [Bytes],
+}
+
+impl<'a> WriteOperation<'a> for BitOp<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        std::iter::once(self.to).chain(self.from).collect()
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: 0,
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self {
+            operation,
+            to,
+            from,
+        } = self;
+        let mut longest = 0;
+        for key in from {
+            longest = longest.max(db.stat(key)?.map_or(0, |stat| stat.len));
+        }
+        if longest == 0 {
+            db.delete(to)?;
+            return Ok(Reply::Integer(0));
+        }
+        let mut result: Option<Vec<u8>> = None;
+        for key in from {
+            let operand = window(db, key, 0, longest)?;
+            result = Some(match result {
+                None if operation == BitOperation::Not => {
+                    operand.iter().map(|byte| !byte).collect()
+                }
+                None => operand,
+                Some(mut result) => {
+                    for (byte, other) in result.iter_mut().zip(operand) {
+                        match operation {
+                            BitOperation::And => *byte &= other,
+                            BitOperation::Or => *byte |= other,
+                            BitOperation::Xor | BitOperation::Not => *byte ^= other,
+                        }
+                    }
+                    result
+                }
+            });
+        }
+        db.set(to, result.unwrap_or_default().into(), None)?;
+        Ok(Reply::count(longest))
+    }
+}
+
+/// The place of a bit.
+fn bit_offset(text: &[u8]) -> Parsed<u64> {
+    offset_of(text, false, 1)
+}
+
+/// The same, where `#3` stands for the fourth number of `bits` bits if `hash` allows it.
+pub(super) fn offset_of(text: &[u8], hash: bool, bits: u8) -> Parsed<u64> {
+    let invalid = || Reply::error("bit offset is not an integer or out of range");
+    let (digits, unit) = match text {
+        [b'#', digits @ ..] if hash => (digits, i64::from(bits)),
+        digits => (digits, 1),
+    };
+    let offset = number::integer(digits).and_then(|offset| offset.checked_mul(unit));
+    let fits = |offset: &u64| *offset < 8 * MAX_VALUE as u64;
+    let offset = offset
+        .and_then(|offset| u64::try_from(offset).ok())
+        .filter(fits);
+    offset.ok_or_else(invalid)
+}
+
+/// Whether the last argument of a span says that it counts bits.
+fn in_bits(unit: Option<&Bytes>) -> Parsed<bool> {
+    match unit.map(|unit| unit.to_ascii_lowercase()).as_deref() {
+        None | Some(b"byte") => Ok(false),
+        Some(b"bit") => Ok(true),
+        Some(_) => syntax(),
+    }
+}
+
+/// Bytes from `start` on, with zeros where the value has ended.
+pub(super) fn window<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    start: usize,
+    count: usize,
+) -> Result<Vec<u8>, K::Error> {
+    let len = db.stat(key)?.map_or(0, |stat| stat.len);
+    let mut bytes = match start < len {
+        true => db.read(key, start..len.min(start + count))?.to_vec(),
+        false => Vec::new(),
+    };
+    bytes.resize(count, 0);
+    Ok(bytes)
+}
+
+/// What a pair of indices means in a value of some length.
+type Range = fn(i64, i64, usize) -> Option<(usize, usize)>;
+
+/// The first and the last bit of a span; `None`: none.
+fn bits(span: Option<Span>, len: usize, range: Range) -> Option<(usize, usize)> {
+    let Some(span) = span else {
+        return (len > 0).then(|| (0, 8 * len - 1));
+    };
+    let unit = if span.bits { 1 } else { 8 };
+    let (first, last) = range(span.start, span.end.unwrap_or(-1), 8 * len / unit)?;
+    Some((first * unit, last * unit + unit - 1))
+}
+
+/// Bytes that hold some bits, with the bits outside cleared.
+fn masked<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    first: usize,
+    last: usize,
+) -> Result<Vec<u8>, K::Error> {
+    let mut bytes = db.read(key, first / 8..last / 8 + 1)?.to_vec();
+    if let Some(byte) = bytes.first_mut() {
+        *byte &= 0xff >> (first % 8);
+    }
+    if let Some(byte) = bytes.last_mut() {
+        *byte &= 0xffu8 << (7 - last % 8);
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,129 @@
+//! Commands on values that are numbers.
+
+use super::base::arguments::{Call, Parsed, integer, not_an_integer, write};
+use super::base::op::{Op, Write};
+use super::base::operation::{Level, Properties, WriteOperation, operations};
+use super::base::row::{Command, command};
+use crate::number::Float;
+use crate::{KeyspaceMut, Reply, number};
+use bytes::Bytes;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("decr", 2, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Decrement the integer value of a key by one")
+        .using(&["RW access update"])
+        .parsed(Level(2), |call| write(Write::Increment(call.key(), -1))),
+    command("decrby", 3, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Decrement the integer value of a key by the given number")
+        .using(&["RW access update"])
+        .parsed(Level(2), decrement),
+    command("incr", 2, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Increment the integer value of a key by one")
+        .using(&["RW access update"])
+        .parsed(Level(2), |call| write(Write::Increment(call.key(), 1))),
+    command("incrby", 3, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Increment the integer value of a key by the given amount")
+        .using(&["RW access update"])
+        .parsed(Level(2), |call| write(Write::Increment(call.key(), integer(&call.args[1])?))),
+    command("incrbyfloat", 3, "write denyoom fast", (1, 1, 1), "write string fast", "2.6.0", "string", "Increment the float value of a key by the given amount")
+        .using(&["RW access update"])
+        .parsed(Level(2), |call| write(Write::IncrementFloat(call.key(), call.args[1].clone()))),
+];
+
+operations! {
+    reads: [],
+    writes: [],
+}
+
+fn decrement(call: Call) -> Parsed<Op> {
+    let by = integer(&call.args[1])?.checked_neg();
+    let by = by.ok_or_else(|| Reply::error("decrement would overflow"))?;
+    write(Write::Increment(call.key(), by))
+}
+
+/// `INCR`, `DECR`, `INCRBY`, `DECRBY`.
+pub(crate) struct Increment<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) by: i64,
+}
+
+impl<'a> WriteOperation<'a> for Increment<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: 0,
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, by } = self;
+        let stat = db.stat(key)?;
+        let before = match stat {
+            // The longest number has 20 characters.
+            Some(stat) if stat.len <= 20 => number::integer(&db.read(key, 0..stat.len)?),
+            Some(_) => None,
+            None => Some(0),
+        };
+        let Some(before) = before else {
+            return Ok(not_an_integer());
+        };
+        let Some(sum) = before.checked_add(by) else {
+            return Ok(Reply::error("increment or decrement would overflow"));
+        };
+        db.set(
+            key,
+            sum.to_string().into(),
+            stat.and_then(|stat| stat.deadline),
+        )?;
+        Ok(Reply::Integer(sum))
+    }
+}
+
+/// `INCRBYFLOAT`.
+pub(crate) struct IncrementFloat<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) by: &'a Bytes,
+}
+
+impl<'a> WriteOperation<'a> for IncrementFloat<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: self.by.len(),
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, by } = self;
+        let stat = db.stat(key)?;
+        let before = match stat {
+            Some(stat) => db.read(key, 0..stat.len)?,
+            None => Bytes::from_static(b"0"),
+        };
+        let (Some(before), Some(by)) = (number::float(&before), number::float(by)) else {
+            return Ok(Reply::error("value is not a valid float"));
+        };
+        let sum = match (before, by) {
+            (Float::Finite(before), Float::Finite(by)) => before.plus(&by),
+            _ => None,
+        };
+        let Some(sum) = sum else {
+            return Ok(Reply::error("increment would produce NaN or Infinity"));
+        };
+        let sum = Bytes::from(sum.to_string());
+        db.set(key, sum.clone(), stat.and_then(|stat| stat.deadline))?;
+        Ok(Reply::Bulk(sum))
+    }
+}

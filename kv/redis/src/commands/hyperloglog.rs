@@ -1,0 +1,142 @@
+//! Commands on sets that are counted and not kept. [`crate::hyperloglog`] has their format.
+
+use super::base::arguments::{read, write};
+use super::base::op::{Read, Write};
+use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::row::{Command, command};
+use crate::hyperloglog::Registers;
+use crate::{Keyspace, KeyspaceMut, Reply};
+use bytes::Bytes;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("pfadd", -2, "write denyoom fast", (1, 1, 1), "write hyperloglog fast", "2.8.9", "hyperloglog", "Adds the specified elements to the specified HyperLogLog")
+        .using(&["RW insert"])
+        .parsed(Level(2), |call| write(Write::PfAdd(call.key(), call.args[1..].to_vec()))),
+    command("pfcount", -2, "readonly", (1, -1, 1), "read hyperloglog slow", "2.8.9", "hyperloglog", "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s)")
+        .using(&["RW access"])
+        .parsed(Level(2), |call| read(Read::PfCount(call.args.to_vec()))),
+    command("pfmerge", -2, "write denyoom", (1, -1, 1), "write hyperloglog slow", "2.8.9", "hyperloglog", "Merge N different HyperLogLogs into a single one")
+        .using(&["RW access insert", "RO access"])
+        .parsed(Level(2), |call| write(Write::PfMerge(call.key(), call.args[1..].to_vec()))),
+];
+
+operations! {
+    reads: [],
+    writes: [],
+}
+
+/// `PFADD`.
+pub(crate) struct PfAdd<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) elements: &'a [Bytes],
+}
+
+impl<'a> WriteOperation<'a> for PfAdd<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: self.elements.iter().map(Bytes::len).sum(),
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, elements } = self;
+        let before = db.get(key)?;
+        let exists = before.is_some();
+        let mut registers = match Registers::at_level(before, db.level()) {
+            Ok(registers) => registers,
+            Err(error) => return Ok(error),
+        };
+        // Not `any`: every element counts.
+        let changed = elements
+            .iter()
+            .fold(!exists, |changed, e| registers.add(e) | changed);
+        if changed {
+            store(db, key, &registers)?;
+        }
+        Ok(Reply::Integer(i64::from(changed)))
+    }
+}
+
+/// `PFMERGE`.
+pub(crate) struct PfMerge<'a> {
+    pub(crate) to: &'a Bytes,
+    pub(crate) from: &'a [Bytes],
+}
+
+impl<'a> WriteOperation<'a> for PfMerge<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        std::iter::once(self.to).chain(self.from).collect()
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: 0,
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { to, from } = self;
+        match union(db, std::iter::once(to).chain(from))? {
+            Ok(registers) => store(db, to, &registers).map(|()| Reply::ok()),
+            Err(error) => Ok(error),
+        }
+    }
+}
+
+/// `PFCOUNT`.
+pub(crate) struct PfCount<'a> {
+    pub(crate) keys: &'a [Bytes],
+}
+
+impl<'a> ReadOperation<'a> for PfCount<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        self.keys.iter().collect()
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let count = |registers: Registers| Reply::Integer(registers.count() as i64);
+        Ok(union(db, self.keys.iter())?.map_or_else(|error| error, count))
+    }
+}
+
+/// The union of the sets under some keys, or the error if one of them holds something else.
+fn union<'a, K: Keyspace>(
+    db: &mut K,
+    keys: impl Iterator<Item = &'a Bytes>,
+) -> Result<Result<Registers, Reply>, K::Error> {
+    let mut union = Registers::default();
+    for key in keys {
+        match Registers::at_level(db.get(key)?, db.level()) {
+            Ok(registers) => union.merge(&registers),
+            Err(error) => return Ok(Err(error)),
+        }
+    }
+    Ok(Ok(union))
+}
+
+/// Replaces the value of a key, which keeps its deadline.
+fn store<K: KeyspaceMut>(db: &mut K, key: &Bytes, registers: &Registers) -> Result<(), K::Error> {
+    if db.level() < 3 {
+        return db.write(key, 0, &registers.to_bytes());
+    }
+    let deadline = db.stat(key)?.and_then(|stat| stat.deadline);
+    db.set(key, registers.to_bytes(), deadline)
+}

@@ -1,0 +1,145 @@
+//! `OBJECT` and `MEMORY`: how a key is kept.
+
+use super::base::action::{InTransaction, Local};
+use super::base::arguments::{Call, Parsed, integer, read, syntax};
+use super::base::op::{Op, Read};
+use super::base::operation::{Level, ReadOperation, operations};
+use super::base::row::{Command, command};
+use crate::{Keyspace, Reply, number};
+use bytes::Bytes;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("memory", -2, "", (0, 0, 0), "slow", "4.0.0", "server", "A container for memory diagnostics commands")
+        .container(MEMORY),
+    command("object", -2, "", (0, 0, 0), "slow", "2.2.3", "generic", "A container for object introspection commands")
+        .container(OBJECT),
+];
+
+#[rustfmt::skip]
+const OBJECT: &[Command] = &[
+    command("object|encoding", 3, "readonly", (2, 2, 1), "keyspace read slow", "2.2.3", "generic", "Name the encoding that Redis would use for a value")
+        .using(&["RO"]).tips("nondeterministic_output")
+        .parsed(Level(2), |call| read(Read::Encoding(call.key()))),
+    command("object|freq", 3, "readonly", (2, 2, 1), "keyspace read slow", "4.0.0", "generic", "Always 0: use of keys is not recorded")
+        .using(&["RO"]).tips("nondeterministic_output")
+        .parsed(Level(2), |call| read(Read::Constant(call.key(), 0))),
+    command("object|help", 2, "loading stale", (0, 0, 0), "keyspace slow", "6.2.0", "generic", "List the subcommands")
+        .local(Local::Help),
+    command("object|idletime", 3, "readonly", (2, 2, 1), "keyspace read slow", "2.2.3", "generic", "Always 0: use of keys is not recorded")
+        .using(&["RO"]).tips("nondeterministic_output")
+        .parsed(Level(2), |call| read(Read::Constant(call.key(), 0))),
+    command("object|refcount", 3, "readonly", (2, 2, 1), "keyspace read slow", "2.2.3", "generic", "Always 1")
+        .using(&["RO"]).tips("nondeterministic_output")
+        .parsed(Level(2), |call| read(Read::Constant(call.key(), 1))),
+];
+
+#[rustfmt::skip]
+const MEMORY: &[Command] = &[
+    command("memory|doctor", 2, "", (0, 0, 0), "slow", "4.0.0", "server", "Point to kvctl status")
+        .tips("nondeterministic_output request_policy:all_shards response_policy:special")
+        .answered(|_| Reply::Text("See 'kvctl status'.\n".into()))
+        .between_multi_and_exec(InTransaction::Fails),
+    command("memory|help", 2, "loading stale", (0, 0, 0), "slow", "4.0.0", "server", "List the subcommands")
+        .local(Local::Help),
+    command("memory|purge", 2, "", (0, 0, 0), "slow", "4.0.0", "server", "Accepted, without effect")
+        .tips("request_policy:all_shards response_policy:all_succeeded")
+        .answered(|_| Reply::ok())
+        .between_multi_and_exec(InTransaction::Fails),
+    command("memory|usage", -3, "readonly", (2, 2, 1), "read slow", "4.0.0", "server", "Estimate the bytes that a key takes")
+        .using(&["RO"])
+        .parsed(Level(2), usage),
+];
+
+operations! {
+    reads: [],
+    writes: [],
+}
+
+/// `OBJECT ENCODING`.
+pub(crate) struct Encoding<'a> {
+    pub(crate) key: &'a Bytes,
+}
+
+impl<'a> ReadOperation<'a> for Encoding<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key } = self;
+        Ok(match db.stat(key)? {
+            None => Reply::Null,
+            Some(stat)
+                if stat.len <= 20 && number::integer(&db.read(key, 0..stat.len)?).is_some() =>
+            {
+                Reply::bulk("int")
+            }
+            Some(stat) => Reply::bulk(if stat.len <= 44 { "embstr" } else { "raw" }),
+        })
+    }
+}
+
+/// `OBJECT REFCOUNT`, `IDLETIME`, `FREQ`.
+pub(crate) struct Constant<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) number: i64,
+}
+
+impl<'a> ReadOperation<'a> for Constant<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, number } = self;
+        Ok(match db.stat(key)? {
+            Some(_) => Reply::Integer(number),
+            None => Reply::Null,
+        })
+    }
+}
+
+fn usage(call: Call) -> Parsed<Op> {
+    match &call.args[1..] {
+        [] => {}
+        [option, count] if option.eq_ignore_ascii_case(b"samples") && integer(count)? >= 0 => {}
+        _ => return syntax(),
+    }
+    read(Read::Memory(call.key()))
+}
+
+/// Bytes that the store keeps of a key besides itself and its value, about.
+const KEY_BYTES: usize = 64;
+
+/// `MEMORY USAGE`.
+pub(crate) struct Memory<'a> {
+    pub(crate) key: &'a Bytes,
+}
+
+impl<'a> ReadOperation<'a> for Memory<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key } = self;
+        Ok(match db.stat(key)? {
+            Some(stat) => Reply::count(key.len() + stat.len + KEY_BYTES),
+            None => Reply::Null,
+        })
+    }
+}

@@ -1,0 +1,130 @@
+//! Commands about the server, and those that tools send although it has nothing for them.
+
+use super::base::action::{Local, Query, Remote};
+use super::base::operation::operations;
+use super::base::row::{Command, command};
+use crate::Reply;
+use bytes::Bytes;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("command", -1, "loading stale", (0, 0, 0), "slow connection", "2.8.13", "server", "Get array of Redis command details")
+        .tips("nondeterministic_output_order")
+        .local(Local::Command(Query::All)).with_subcommands(COMMAND),
+    command("config", -2, "", (0, 0, 0), "slow", "2.0.0", "server", "A container for server configuration commands")
+        .container(CONFIG),
+    command("debug", -2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "A container for debugging commands")
+        .answered(|_| Reply::error("DEBUG command not allowed")),
+    command("function", -2, "", (0, 0, 0), "slow", "7.0.0", "scripting", "A container for function commands")
+        .answered(function),
+    command("info", -1, "loading stale", (0, 0, 0), "slow dangerous", "1.0.0", "server", "Get information and statistics about the server")
+        .tips("nondeterministic_output request_policy:all_shards response_policy:special")
+        .remote(Remote::Info),
+    command("lastsave", 1, "loading stale fast", (0, 0, 0), "admin fast dangerous", "1.0.0", "server", "Get the UNIX time stamp of the last successful save to disk")
+        .tips("nondeterministic_output")
+        .local(Local::LastSave),
+    command("latency", -2, "", (0, 0, 0), "slow", "2.8.13", "server", "A container for latency diagnostics commands")
+        .container(LATENCY),
+    command("lolwut", -1, "readonly fast", (0, 0, 0), "read fast", "5.0.0", "server", "Display some computer art and the Redis version")
+        .answered(|_| Reply::Text(format!("Holdfast {}\n", env!("CARGO_PKG_VERSION")))),
+    command("role", 1, "noscript loading stale fast", (0, 0, 0), "admin fast dangerous", "2.8.12", "server", "Say whether this server leads its group")
+        .remote(Remote::Role),
+    command("script", -2, "", (0, 0, 0), "slow", "2.6.0", "scripting", "A container for Lua scripts management commands")
+        .answered(script),
+    command("slowlog", -2, "", (0, 0, 0), "slow", "2.2.12", "server", "A container for slow log commands")
+        .container(SLOWLOG),
+    command("time", 1, "loading stale fast", (0, 0, 0), "fast", "2.6.0", "server", "Return the current server time")
+        .tips("nondeterministic_output")
+        .local(Local::Time),
+];
+
+#[rustfmt::skip]
+const COMMAND: &[Command] = &[
+    command("command|count", 2, "loading stale", (0, 0, 0), "slow connection", "2.8.13", "server", "Count the commands")
+        .local(Local::Command(Query::Count)),
+    command("command|docs", -2, "loading stale", (0, 0, 0), "slow connection", "7.0.0", "server", "Say what commands do")
+        .tips("nondeterministic_output_order")
+        .local(Local::Command(Query::Docs)),
+    command("command|getkeys", -4, "loading stale", (0, 0, 0), "slow connection", "2.8.13", "server", "Find the keys among a command's arguments")
+        .local(Local::Command(Query::GetKeys)),
+    command("command|getkeysandflags", -4, "loading stale", (0, 0, 0), "slow connection", "7.0.0", "server", "Find the keys among a command's arguments, and what it does with each")
+        .local(Local::Command(Query::GetKeysAndFlags)),
+    command("command|help", 2, "loading stale", (0, 0, 0), "slow connection", "5.0.0", "server", "List the subcommands")
+        .local(Local::Help),
+    command("command|info", -2, "loading stale", (0, 0, 0), "slow connection", "2.8.13", "server", "Describe the arguments and flags of commands")
+        .tips("nondeterministic_output_order")
+        .local(Local::Command(Query::Info)),
+    command("command|list", -2, "loading stale", (0, 0, 0), "slow connection", "7.0.0", "server", "List the names of commands and subcommands")
+        .tips("nondeterministic_output_order")
+        .local(Local::Command(Query::List)),
+];
+
+#[rustfmt::skip]
+const CONFIG: &[Command] = &[
+    command("config|get", -3, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Get the settings that match")
+        .local(Local::ConfigGet),
+    command("config|help", 2, "loading stale", (0, 0, 0), "slow", "5.0.0", "server", "List the subcommands")
+        .local(Local::Help),
+    command("config|resetstat", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Accepted, without effect")
+        .answered(|_| Reply::ok()),
+    command("config|rewrite", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.0", "server", "Accepted, without effect")
+        .answered(|_| Reply::ok()),
+    command("config|set", -4, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Refused: settings are flags of the server")
+        .tips("request_policy:all_nodes response_policy:all_succeeded")
+        .answered(|_| Reply::error("the settings of a server are its flags: see 'kv --help'")),
+];
+
+#[rustfmt::skip]
+const LATENCY: &[Command] = &[
+    command("latency|doctor", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Say that nothing is recorded")
+        .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
+        .answered(|_| Reply::Text("No latency is recorded.\n".into())),
+    command("latency|help", 2, "loading stale", (0, 0, 0), "slow", "2.8.13", "server", "List the subcommands")
+        .local(Local::Help),
+    command("latency|history", 3, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Always empty")
+        .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
+        .answered(|_| Reply::Array(Vec::new())),
+    command("latency|latest", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Always empty")
+        .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
+        .answered(|_| Reply::Array(Vec::new())),
+    command("latency|reset", -2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Always 0")
+        .tips("request_policy:all_nodes response_policy:all_succeeded")
+        .answered(|_| Reply::Integer(0)),
+];
+
+#[rustfmt::skip]
+const SLOWLOG: &[Command] = &[
+    command("slowlog|get", -2, "admin loading stale", (0, 0, 0), "admin slow dangerous", "2.2.12", "server", "Always empty")
+        .tips("request_policy:all_nodes nondeterministic_output")
+        .answered(|_| Reply::Array(Vec::new())),
+    command("slowlog|help", 2, "loading stale", (0, 0, 0), "slow", "6.2.0", "server", "List the subcommands")
+        .local(Local::Help),
+    command("slowlog|len", 2, "admin loading stale", (0, 0, 0), "admin slow dangerous", "2.2.12", "server", "Always 0")
+        .tips("request_policy:all_nodes response_policy:agg_sum nondeterministic_output")
+        .answered(|_| Reply::Integer(0)),
+    command("slowlog|reset", 2, "admin loading stale", (0, 0, 0), "admin slow dangerous", "2.2.12", "server", "Accepted, without effect")
+        .tips("request_policy:all_nodes response_policy:all_succeeded")
+        .answered(|_| Reply::ok()),
+];
+
+operations! {
+    reads: [],
+    writes: [],
+}
+
+fn function(args: &[Bytes]) -> Reply {
+    if args[0].eq_ignore_ascii_case(b"list") {
+        Reply::Array(Vec::new())
+    } else {
+        script(args)
+    }
+}
+
+fn script(args: &[Bytes]) -> Reply {
+    if args[0].eq_ignore_ascii_case(b"flush") {
+        Reply::ok()
+    } else {
+        Reply::error("scripts and functions are not supported")
+    }
+}

@@ -1,0 +1,462 @@
+//! Commands that read, set or delete whole values.
+
+use super::base::arguments::{
+    Call, Options, Parsed, if_present, read, syntax, write, wrong_number,
+};
+use super::base::op::{Condition, Lifetime, Op, Read, SetReply, Write};
+use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::row::{Command, command};
+use super::expiry::{Over, Unit, deadline, store};
+use crate::{Keyspace, KeyspaceMut, Reply, Stat};
+use bytes::Bytes;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("delifeq", 3, "write fast", (1, 1, 1), "write string fast", "", "string", "Delete a key if it has this value")
+        .using(&["RW access delete"])
+        .parsed(Level(2), |call| write(Write::DeleteEqual(call.key(), call.args[1].clone()))),
+    command("get", 2, "readonly fast", (1, 1, 1), "read string fast", "1.0.0", "string", "Get the value of a key")
+        .using(&["RO access"])
+        .parsed(Level(2), |call| read(Read::Get(call.key()))),
+    command("getdel", 2, "write fast", (1, 1, 1), "write string fast", "6.2.0", "string", "Get the value of a key and delete the key")
+        .using(&["RW access delete"])
+        .parsed(Level(2), |call| write(Write::GetDelete(call.key()))),
+    command("getex", -2, "write fast", (1, 1, 1), "write string fast", "6.2.0", "string", "Get the value of a key and optionally set its expiration")
+        .using(&["RW access update"])
+        .parsed(Level(3), get_and_expire),
+    command("getset", 3, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Set the string value of a key and return its old value")
+        .using(&["RW access update"])
+        .parsed(Level(2), |call| plain_set(call, Condition::Always, SetReply::Before)),
+    command("getv", 2, "readonly fast", (1, 1, 1), "read string fast", "", "string", "Get the value of a key and the number of its last change")
+        .using(&["RO access"])
+        .parsed(Level(2), |call| read(Read::GetVersion(call.key()))),
+    command("mget", -2, "readonly fast", (1, -1, 1), "read string fast", "1.0.0", "string", "Get the values of all the given keys")
+        .using(&["RO access"]).tips("request_policy:multi_shard")
+        .parsed(Level(2), |call| read(Read::GetAll(call.args.to_vec()))),
+    command("mset", -3, "write denyoom", (1, -1, 2), "write string slow", "1.0.1", "string", "Set multiple keys to multiple values")
+        .using(&["OW update"]).tips("request_policy:multi_shard response_policy:all_succeeded")
+        .parsed(Level(2), |call| write(Write::SetAll(pairs(call)?))),
+    command("msetnx", -3, "write denyoom", (1, -1, 2), "write string slow", "1.0.1", "string", "Set multiple keys to multiple values, only if none of the keys exist")
+        .using(&["OW insert"]).tips("request_policy:multi_shard response_policy:agg_min")
+        .parsed(Level(2), |call| write(Write::SetAllAbsent(pairs(call)?))),
+    command("psetex", 4, "write denyoom", (1, 1, 1), "write string slow", "2.6.0", "string", "Set the value and expiration in milliseconds of a key")
+        .using(&["OW update"])
+        .parsed(Level(2), |call| set_with_lifetime(call, Unit::PX)),
+    command("set", -3, "write denyoom", (1, 1, 1), "write string slow", "1.0.0", "string", "Set the string value of a key")
+        .using(&["RW access update variable_flags"])
+        .without(3, &["get"], "OW update")
+        .parsed(Level(3), set),
+    command("setex", 4, "write denyoom", (1, 1, 1), "write string slow", "2.0.0", "string", "Set the value and expiration of a key")
+        .using(&["OW update"])
+        .parsed(Level(2), |call| set_with_lifetime(call, Unit::EX)),
+    command("setnx", 3, "write denyoom fast", (1, 1, 1), "write string fast", "1.0.0", "string", "Set the value of a key, only if the key does not exist")
+        .using(&["OW insert"])
+        .parsed(Level(2), |call| plain_set(call, Condition::Absent, SetReply::Number)),
+];
+
+operations! {
+    reads: [],
+    writes: [],
+}
+
+/// `GET`.
+pub(crate) struct Get<'a> {
+    pub(crate) key: &'a Bytes,
+}
+
+impl<'a> ReadOperation<'a> for Get<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        Ok(Reply::value(db.get(self.key)?))
+    }
+}
+
+/// `GETV`.
+pub(crate) struct GetVersion<'a> {
+    pub(crate) key: &'a Bytes,
+}
+
+impl<'a> ReadOperation<'a> for GetVersion<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key } = self;
+        Ok(match db.stat(key)? {
+            Some(stat) => Reply::Array(vec![
+                Reply::Bulk(db.read(key, 0..stat.len)?),
+                Reply::Integer(stat.version as i64),
+            ]),
+            None => Reply::Null,
+        })
+    }
+}
+
+/// `MGET`.
+pub(crate) struct GetAll<'a> {
+    pub(crate) keys: &'a [Bytes],
+}
+
+impl<'a> ReadOperation<'a> for GetAll<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        self.keys.iter().collect()
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let values = self.keys.iter().map(|key| db.get(key).map(Reply::value));
+        Ok(Reply::Array(values.collect::<Result<_, _>>()?))
+    }
+}
+
+fn set(Call { args, clock, .. }: Call) -> Parsed<Op> {
+    let mut options = Options { rest: &args[2..] };
+    let (mut condition, mut reply) = (Condition::Always, SetReply::Done);
+    let mut lifetime: Option<(Unit, &Bytes)> = None;
+    let mut keep = false;
+    while let Some(option) = options.next() {
+        let free = condition == Condition::Always;
+        match &option[..] {
+            b"nx" if free || condition == Condition::Absent => condition = Condition::Absent,
+            b"xx" if free || condition == Condition::Present => condition = Condition::Present,
+            b"ifeq" if free => condition = Condition::Equal(options.value()?.clone()),
+            b"ifne" if free => condition = Condition::Unequal(options.value()?.clone()),
+            b"get" => reply = SetReply::Before,
+            b"keepttl" if lifetime.is_none() => keep = true,
+            option => match Unit::of(option) {
+                Some(unit) if !keep && lifetime.is_none_or(|(before, _)| before == unit) => {
+                    lifetime = Some((unit, options.value()?));
+                }
+                _ => return syntax(),
+            },
+        }
+    }
+    Ok(Op::Write(Write::Set {
+        key: args[0].clone(),
+        value: args[1].clone(),
+        condition,
+        lifetime: match lifetime {
+            Some((unit, given)) => unit.lifetime(given, clock, "set")?,
+            None if keep => Lifetime::Keep,
+            None => Lifetime::Unlimited,
+        },
+        reply,
+    }))
+}
+
+fn plain_set(call: Call, condition: Condition, reply: SetReply) -> Parsed<Op> {
+    write(Write::Set {
+        key: call.key(),
+        value: call.args[1].clone(),
+        condition,
+        lifetime: Lifetime::Unlimited,
+        reply,
+    })
+}
+
+fn set_with_lifetime(call: Call, unit: Unit) -> Parsed<Op> {
+    write(Write::Set {
+        key: call.key(),
+        value: call.args[2].clone(),
+        condition: Condition::Always,
+        lifetime: unit.lifetime(&call.args[1], call.clock, call.name)?,
+        reply: SetReply::Done,
+    })
+}
+
+/// `SET`, `SETNX`, `SETEX`, `PSETEX`, `GETSET`.
+pub(crate) struct Set<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) value: &'a Bytes,
+    pub(crate) condition: &'a Condition,
+    pub(crate) lifetime: Lifetime,
+    pub(crate) reply: SetReply,
+}
+
+impl<'a> WriteOperation<'a> for Set<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn properties(self) -> Properties {
+        let compared = match self.condition {
+            Condition::Equal(value) | Condition::Unequal(value) => value.len(),
+            Condition::Always | Condition::Absent | Condition::Present => 0,
+        };
+        Properties {
+            level: self.lifetime.level(),
+            grows: true,
+            returns_value: self.reply == SetReply::Before,
+            names_time_of_day: self.lifetime.names_time_of_day(),
+            value_bytes: self.value.len() + compared,
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self {
+            key,
+            value,
+            condition,
+            lifetime,
+            reply,
+        } = self;
+        let needs_stat = reply == SetReply::Before
+            || lifetime == Lifetime::Keep
+            || *condition != Condition::Always;
+        let stat = if needs_stat { db.stat(key)? } else { None };
+        let holds = match condition {
+            Condition::Always => true,
+            Condition::Absent => stat.is_none(),
+            Condition::Present => stat.is_some(),
+            Condition::Equal(expected) => equals(db, key, stat, expected)?,
+            Condition::Unequal(unexpected) => !equals(db, key, stat, unexpected)?,
+        };
+        let before = match (reply, stat) {
+            (SetReply::Before, Some(stat)) => Some(db.read(key, 0..stat.len)?),
+            _ => None,
+        };
+        if holds {
+            store(db, key, value.clone(), lifetime, stat)?;
+        }
+        Ok(match reply {
+            SetReply::Before => Reply::value(before),
+            SetReply::Number => Reply::Integer(i64::from(holds)),
+            SetReply::Done if holds => Reply::ok(),
+            SetReply::Done => Reply::Null,
+        })
+    }
+}
+
+fn pairs(call: Call) -> Parsed<Vec<(Bytes, Bytes)>> {
+    let pairs = call.args.chunks_exact(2);
+    if !pairs.remainder().is_empty() {
+        return Err(wrong_number(call.name));
+    }
+    Ok(pairs
+        .map(|pair| (pair[0].clone(), pair[1].clone()))
+        .collect())
+}
+
+/// `MSET`.
+pub(crate) struct SetAll<'a> {
+    pub(crate) pairs: &'a [(Bytes, Bytes)],
+}
+
+impl<'a> WriteOperation<'a> for SetAll<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        self.pairs.iter().map(|(key, _)| key).collect()
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: self.pairs.iter().map(|(_, value)| value.len()).sum(),
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        for (key, value) in self.pairs {
+            db.set(key, value.clone(), None)?;
+        }
+        Ok(Reply::ok())
+    }
+}
+
+/// `MSETNX`.
+pub(crate) struct SetAllAbsent<'a> {
+    pub(crate) pairs: &'a [(Bytes, Bytes)],
+}
+
+impl<'a> WriteOperation<'a> for SetAllAbsent<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        self.pairs.iter().map(|(key, _)| key).collect()
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: self.pairs.iter().map(|(_, value)| value.len()).sum(),
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { pairs } = self;
+        for (key, _) in pairs {
+            if db.stat(key)?.is_some() {
+                return Ok(Reply::Integer(0));
+            }
+        }
+        for (key, value) in pairs {
+            db.set(key, value.clone(), None)?;
+        }
+        Ok(Reply::Integer(1))
+    }
+}
+
+/// `GETDEL`.
+pub(crate) struct GetDelete<'a> {
+    pub(crate) key: &'a Bytes,
+}
+
+impl<'a> WriteOperation<'a> for GetDelete<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: false,
+            returns_value: true,
+            names_time_of_day: false,
+            value_bytes: 0,
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key } = self;
+        let value = db.get(key)?;
+        db.delete(key)?;
+        Ok(Reply::value(value))
+    }
+}
+
+fn get_and_expire(Call { args, clock, .. }: Call) -> Parsed<Op> {
+    let key = args[0].clone();
+    let mut options = Options { rest: &args[1..] };
+    let mut lifetime: Option<(Unit, &Bytes)> = None;
+    let mut persist = false;
+    while let Some(option) = options.next() {
+        match Unit::of(&option) {
+            Some(unit) if !persist && lifetime.is_none_or(|(before, _)| before == unit) => {
+                lifetime = Some((unit, options.value()?));
+            }
+            None if option == b"persist" && lifetime.is_none() => persist = true,
+            _ => return syntax(),
+        }
+    }
+    Ok(match lifetime {
+        Some((unit, given)) => match unit.lifetime(given, clock, "getex") {
+            Ok(lifetime) => Op::Write(Write::GetExpire(key, lifetime)),
+            Err(error) => if_present(args, None, error),
+        },
+        None if persist => Op::Write(Write::GetExpire(key, Lifetime::Unlimited)),
+        None => Op::Read(Read::Get(key)),
+    })
+}
+
+/// `GETEX` with a lifetime.
+pub(crate) struct GetExpire<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) lifetime: Lifetime,
+}
+
+impl<'a> WriteOperation<'a> for GetExpire<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: self.lifetime.level(),
+            grows: false,
+            returns_value: true,
+            names_time_of_day: self.lifetime.names_time_of_day(),
+            value_bytes: 0,
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, lifetime } = self;
+        let Some(stat) = db.stat(key)? else {
+            return Ok(Reply::Null);
+        };
+        let value = db.read(key, 0..stat.len)?;
+        match deadline(db.now(), lifetime, Some(stat)) {
+            Ok(deadline) if deadline != stat.deadline => db.set_deadline(key, deadline)?,
+            Ok(_) => {}
+            Err(Over) => drop(db.delete(key)?),
+        }
+        Ok(Reply::Bulk(value))
+    }
+}
+
+/// `DELIFEQ`.
+pub(crate) struct DeleteEqual<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) value: &'a Bytes,
+}
+
+impl<'a> WriteOperation<'a> for DeleteEqual<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: false,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: self.value.len(),
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, value } = self;
+        let stat = db.stat(key)?;
+        let equal = equals(db, key, stat, value)?;
+        Ok(Reply::Integer(i64::from(equal && db.delete(key)?)))
+    }
+}
+
+/// Whether the value of a key is this one. A value of another length is not read.
+fn equals<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    stat: Option<Stat>,
+    value: &Bytes,
+) -> Result<bool, K::Error> {
+    match stat {
+        Some(stat) if stat.len == value.len() => Ok(db.read(key, 0..stat.len)? == *value),
+        _ => Ok(false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Reply;
+    use crate::memory::Memory;
+    use crate::testing::{encoded, run};
+
+    #[test]
+    fn getdel_returns_the_value_once() {
+        let db = &mut Memory::default();
+        assert_eq!(run(db, "set k v"), Reply::ok());
+        assert_eq!(run(db, "getdel k"), Reply::bulk("v"));
+        assert_eq!(run(db, "getdel k"), Reply::Null);
+        assert_eq!(encoded("getdel k"), "0107016b");
+    }
+}

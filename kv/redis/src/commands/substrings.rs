@@ -1,0 +1,217 @@
+//! Commands on the length and on parts of a value.
+
+use super::base::arguments::{Call, Options, Parsed, integer, read, syntax, write};
+use super::base::op::{Op, Read, Write};
+use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::row::{Command, command};
+use crate::limits::{range, too_long};
+use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, lcs};
+use bytes::Bytes;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("append", 3, "write denyoom fast", (1, 1, 1), "write string fast", "2.0.0", "string", "Append a value to a key")
+        .using(&["RW insert"])
+        .parsed(Level(2), |call| write(Write::Append(call.key(), call.args[1].clone()))),
+    command("getrange", 4, "readonly", (1, 1, 1), "read string slow", "2.4.0", "string", "Get a substring of the string stored at a key")
+        .using(&["RO access"])
+        .parsed(Level(2), get_range),
+    command("lcs", -3, "readonly", (1, 2, 1), "read string slow", "7.0.0", "string", "Find longest common substring")
+        .using(&["RO access"])
+        .parsed(Level(2), common_subsequence),
+    command("setrange", 4, "write denyoom", (1, 1, 1), "write string slow", "2.2.0", "string", "Overwrite part of a string at key starting at the specified offset")
+        .using(&["RW update"])
+        .parsed(Level(2), set_range),
+    command("strlen", 2, "readonly fast", (1, 1, 1), "read string fast", "2.2.0", "string", "Get the length of the value stored in a key")
+        .using(&["RO"])
+        .parsed(Level(2), |call| read(Read::Length(call.key()))),
+    command("substr", 4, "readonly", (1, 1, 1), "read string slow", "1.0.0", "string", "Get a substring of the string stored at a key")
+        .using(&["RO access"])
+        .parsed(Level(2), get_range),
+];
+
+operations! {
+    reads: [],
+    writes: [],
+}
+
+/// `STRLEN`.
+pub(crate) struct Length<'a> {
+    pub(crate) key: &'a Bytes,
+}
+
+impl<'a> ReadOperation<'a> for Length<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        Ok(Reply::count(db.stat(self.key)?.map_or(0, |stat| stat.len)))
+    }
+}
+
+/// `APPEND`.
+pub(crate) struct Append<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) value: &'a Bytes,
+}
+
+impl<'a> WriteOperation<'a> for Append<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: self.value.len(),
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, value } = self;
+        let len = db.stat(key)?.map_or(0, |stat| stat.len);
+        if len + value.len() > MAX_VALUE {
+            return Ok(too_long());
+        }
+        db.write(key, len, value)?;
+        Ok(Reply::count(len + value.len()))
+    }
+}
+
+fn get_range(Call { args, .. }: Call) -> Parsed<Op> {
+    let (start, end) = (integer(&args[1])?, integer(&args[2])?);
+    Ok(Op::Read(Read::GetRange(args[0].clone(), start, end)))
+}
+
+/// `GETRANGE`, `SUBSTR`.
+pub(crate) struct GetRange<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) start: i64,
+    pub(crate) end: i64,
+}
+
+impl<'a> ReadOperation<'a> for GetRange<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, start, end } = self;
+        let len = db.stat(key)?.map_or(0, |stat| stat.len);
+        Ok(match range(start, end, len) {
+            Some((first, last)) => Reply::Bulk(db.read(key, first..last + 1)?),
+            None => Reply::Bulk(Bytes::new()),
+        })
+    }
+}
+
+fn set_range(Call { args, .. }: Call) -> Parsed<Op> {
+    let offset =
+        u64::try_from(integer(&args[1])?).map_err(|_| Reply::error("offset is out of range"))?;
+    Ok(Op::Write(Write::SetRange(
+        args[0].clone(),
+        offset,
+        args[2].clone(),
+    )))
+}
+
+/// `SETRANGE`.
+pub(crate) struct SetRange<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) offset: u64,
+    pub(crate) bytes: &'a Bytes,
+}
+
+impl<'a> WriteOperation<'a> for SetRange<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![self.key]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(2),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: self.bytes.len(),
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { key, offset, bytes } = self;
+        let len = db.stat(key)?.map_or(0, |stat| stat.len);
+        if bytes.is_empty() {
+            return Ok(Reply::count(len));
+        }
+        let end = offset.saturating_add(bytes.len() as u64);
+        if end > MAX_VALUE as u64 {
+            return Ok(too_long());
+        }
+        db.write(key, offset as usize, bytes)?;
+        Ok(Reply::count(len.max(end as usize)))
+    }
+}
+
+fn common_subsequence(Call { args, .. }: Call) -> Parsed<Op> {
+    let mut options = Options { rest: &args[2..] };
+    let mut wanted = lcs::Options::default();
+    while let Some(option) = options.next() {
+        match &option[..] {
+            b"len" => wanted.length = true,
+            b"idx" => wanted.indices = true,
+            b"withmatchlen" => wanted.lengths = true,
+            b"minmatchlen" if !options.rest.is_empty() => {
+                wanted.least = integer(options.value()?)?.max(0) as u64;
+            }
+            _ => return syntax(),
+        }
+    }
+    if wanted.length && wanted.indices {
+        return Err(Reply::error(
+            "If you want both the length and indexes, please just use IDX.",
+        ));
+    }
+    Ok(Op::Read(Read::CommonSubsequence {
+        keys: (args[0].clone(), args[1].clone()),
+        options: wanted,
+    }))
+}
+
+/// `LCS`.
+pub(crate) struct CommonSubsequence<'a> {
+    pub(crate) keys: &'a (Bytes, Bytes),
+    pub(crate) options: &'a lcs::Options,
+}
+
+impl<'a> ReadOperation<'a> for CommonSubsequence<'a> {
+    fn keys(self) -> Vec<&'a Bytes> {
+        vec![&self.keys.0, &self.keys.1]
+    }
+
+    fn level(self) -> Level {
+        Level(2)
+    }
+
+    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Self { keys, options } = self;
+        let (one, other) = (db.get(&keys.0)?, db.get(&keys.1)?);
+        Ok(lcs::reply(
+            &one.unwrap_or_default(),
+            &other.unwrap_or_default(),
+            options,
+        ))
+    }
+}
