@@ -194,3 +194,15 @@ fn strings_of_newer_servers_are_restored() {
         }
     }
 }
+
+#[test]
+fn a_subcommand_without_arguments_is_answered_in_a_transaction() {
+    let _turn = crate::machine::turn();
+    let up = Up::start(1, 1, 1);
+    let mut redis = Redis::connect(proxy(&up, 1, 1));
+    let sent = b"multi\r\nmemory purge\r\nexec\r\nquit\r\n";
+    redis.0.get_mut().write_all(sent).expect("it is open");
+    let mut heard = String::new();
+    redis.0.read_to_string(&mut heard).expect("replies");
+    assert_eq!(heard, "+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n+OK\r\n");
+}

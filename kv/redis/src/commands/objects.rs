@@ -1,6 +1,6 @@
 //! `OBJECT` and `MEMORY`: how a key is kept.
 
-use super::base::action::{InTransaction, Local};
+use super::base::action::Local;
 use super::base::arguments::{Call, Parsed, integer, read, syntax};
 use super::base::op::{Op, Read};
 use super::base::operation::{Level, ReadOperation, operations};
@@ -39,14 +39,12 @@ const OBJECT: &[Command] = &[
 const MEMORY: &[Command] = &[
     command("memory|doctor", 2, "", (0, 0, 0), "slow", "4.0.0", "server", "Point to kvctl status")
         .tips("nondeterministic_output request_policy:all_shards response_policy:special")
-        .answered(|_| Reply::Text("See 'kvctl status'.\n".into()))
-        .between_multi_and_exec(InTransaction::Fails),
+        .answered(|_| Reply::Text("See 'kvctl status'.\n".into())),
     command("memory|help", 2, "loading stale", (0, 0, 0), "slow", "4.0.0", "server", "List the subcommands")
         .local(Local::Help),
     command("memory|purge", 2, "", (0, 0, 0), "slow", "4.0.0", "server", "Accepted, without effect")
         .tips("request_policy:all_shards response_policy:all_succeeded")
-        .answered(|_| Reply::ok())
-        .between_multi_and_exec(InTransaction::Fails),
+        .answered(|_| Reply::ok()),
     command("memory|usage", -3, "readonly", (2, 2, 1), "read slow", "4.0.0", "server", "Estimate the bytes that a key takes")
         .using(&["RO"])
         .parsed(Level(2), usage),

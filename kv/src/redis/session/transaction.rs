@@ -2,7 +2,6 @@
 //! changed.
 
 use super::{Begun, Done, Phase, Session};
-use crate::redis::errors::wrong_number;
 use crate::redis::store::{Store, Unread};
 use bytes::Bytes;
 use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome};
@@ -79,7 +78,6 @@ impl Session {
             .map(|a| Bytes::copy_from_slice(a))
             .collect();
         let step = match (command.in_transaction, command.action) {
-            (InTransaction::Fails, _) => Ok(Step::Reply(wrong_number(command.name))),
             (InTransaction::Refused | InTransaction::AtOnce, _)
             | (_, Action::Remote(_) | Action::Control(_) | Action::Container) => {
                 Err(Reply::error("Command not allowed inside a transaction"))

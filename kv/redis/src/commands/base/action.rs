@@ -64,8 +64,6 @@ pub enum InTransaction {
     AtOnce,
     /// It is refused, and so is `EXEC`.
     Refused,
-    /// It is queued, and `EXEC` says of it that the number of its arguments is wrong.
-    Fails,
 }
 
 /// Commands that need the state of the connection or of the server.
