@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use world::codec::{decode, encode};
-use world::{Site, observe};
+use world::{Event, Site, observe};
 
 /// A command in the log. Its first byte is the version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,8 +168,12 @@ impl Machine for Controller {
             return Ok(reply(&Response::Busy));
         }
         if let CommandV1::Write(Seq { session, seq, .. }, _) = command {
-            let fields = [("session", session), ("seq", seq), ("index", at.index)];
-            observe(self.site, "change-request", &fields);
+            let event = Event::ChangeRequest {
+                session,
+                seq,
+                index: at.index,
+            };
+            observe(self.site, event);
         }
         match command {
             CommandV1::Bootstrap(_) => unreachable!("handled above"),
@@ -283,7 +287,7 @@ impl Controller {
         let Some(Cluster { info, latest, .. }) = &self.cluster else {
             return Ok(Response::Busy);
         };
-        observe(self.site, "change", &[]);
+        observe(self.site, Event::Change);
         let (info, records) = (*info, &self.records);
         let effect = match change {
             Change::Join(groups) => change::join(latest, records, groups),

@@ -3,7 +3,7 @@
 
 use raft::identity::{self, IdentityError};
 use raft::store::{Opened, Store, StoreOptions};
-use world::disk::{Disk, DiskOp, Open, SimDisk, SimDiskOptions};
+use world::disk::{DiskOp, Open, SimDisk, SimDiskOptions};
 use world::testing::block_on_test;
 
 fn disk(seed: u64) -> SimDisk {
@@ -217,7 +217,7 @@ fn a_disk_that_cannot_be_written_is_named() {
 #[test]
 fn on_real_files() {
     let root = std::env::temp_dir().join(format!("holdfast-identity-{}", std::process::id()));
-    let disk = Disk::real(&root).expect("made");
+    let disk = world::disk::Disk::real(&root).expect("made");
     let (first, lock) = identity::open(&disk, 4, 1).expect("opens");
     let busy = identity::open(&disk, 4, 1).expect_err("locked");
     assert!(matches!(busy, IdentityError::InUse { .. }), "{busy}");

@@ -11,27 +11,27 @@ use kv_client::api::{Op, Outcome, Response, ShardState, check_write};
 use raft::LogPosition;
 use raft::session::{MAX_REPLY, Refusal, Seq, Table, Verdict};
 use raft::store::{Rows, StoreError};
-use world::{Site, observe};
+use world::{Event, Site, observe};
 
 /// A write drops expired sessions of its shard if its log index is a multiple of this.
 const EXPIRE_EVERY: u64 = 256;
 /// Most expired sessions that one command drops.
 const EXPIRE_MAX: usize = 8;
 
-/// Reports an event of a session to the simulation.
-fn observe_session(site: Site, kind: &'static str, at: LogPosition, shard: ShardId, session: u64) {
-    let fields = [
-        ("shard", u64::from(shard)),
-        ("session", session),
-        ("index", at.index),
-    ];
-    observe(site, kind, &fields);
+/// Reports to the simulation that a session has expired.
+fn observe_expired(site: Site, at: LogPosition, shard: ShardId, session: u64) {
+    let event = Event::Expired {
+        shard: shard.into(),
+        session,
+        index: at.index,
+    };
+    observe(site, event);
 }
 
 /// Reports the sessions that the last call to `table` dropped.
 fn observe_dropped(site: Site, at: LogPosition, shard: ShardId, table: &Table) {
     for session in table.dropped() {
-        observe_session(site, "expired", at, shard, *session);
+        observe_expired(site, at, shard, *session);
     }
 }
 
@@ -84,7 +84,12 @@ impl KvMachine {
         observe_dropped(self.site, at, shard, &here.table);
         Ok(match opened {
             Ok(session) => {
-                observe_session(self.site, "open", at, shard, session);
+                let event = Event::Open {
+                    shard: shard.into(),
+                    session,
+                    index: at.index,
+                };
+                observe(self.site, event);
                 Response::Session(session)
             }
             Err(refusal) => Response::Refused(refusal),
@@ -135,7 +140,7 @@ impl KvMachine {
             Verdict::Repeat(stored) => return Ok(stored),
             Verdict::Refused(refusal) => {
                 if refusal == Refusal::SessionExpired {
-                    observe_session(self.site, "expired", at, shard, seq.session);
+                    observe_expired(self.site, at, shard, seq.session);
                 }
                 return Ok(reply(&Response::Refused(refusal)));
             }
@@ -172,15 +177,12 @@ impl KvMachine {
             return Ok(Response::Busy);
         };
         let outcomes = self.run(rows, at, shard, ops)?;
-        observe(
-            self.site,
-            "execute",
-            &[
-                ("shard", u64::from(shard)),
-                ("incarnation", incarnation),
-                ("index", at.index),
-            ],
-        );
+        let event = Event::Execute {
+            shard: u64::from(shard),
+            incarnation,
+            index: at.index,
+        };
+        observe(self.site, event);
         Ok(Response::Written(outcomes))
     }
 
@@ -197,17 +199,14 @@ impl KvMachine {
     /// Reports an executed write to the simulation.
     fn observe_write(&self, at: LogPosition, shard: ShardId, seq: Seq) {
         let incarnation = self.shards.get(&shard).map_or(0, |s| s.row.incarnation);
-        observe(
-            self.site,
-            "serve",
-            &[
-                ("shard", u64::from(shard)),
-                ("config", self.meta.config),
-                ("incarnation", incarnation),
-                ("index", at.index),
-                ("session", seq.session),
-                ("seq", seq.seq),
-            ],
-        );
+        let event = Event::Serve {
+            shard: u64::from(shard),
+            config: self.meta.config,
+            incarnation,
+            index: at.index,
+            session: seq.session,
+            seq: seq.seq,
+        };
+        observe(self.site, event);
     }
 }

@@ -50,7 +50,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use wakeup::Wakeup;
 use world::codec::encode;
-use world::{Site, observe};
+use world::observe::Ownership;
+use world::{Event, Site, observe};
 
 /// Rows read at a time by [`KvMachine::load`].
 const LOAD_ROWS: usize = 512;
@@ -140,7 +141,12 @@ impl KvMachine {
             }
             None => self.layout.owners.get(shard as usize).copied().flatten(),
         };
-        observe(self.site, "wrong-group", &[("shard", shard.into())]);
+        observe(
+            self.site,
+            Event::WrongGroup {
+                shard: shard.into(),
+            },
+        );
         Some(Response::WrongGroup {
             config: self.meta.config,
             owner,
@@ -222,19 +228,16 @@ impl KvMachine {
         let here = self.shards.get(&shard);
         let row = here.map(|here| &here.row);
         self.moving.update(shard, row);
-        observe(
-            self.site,
-            "ownership",
-            &[
-                ("shard", u64::from(shard)),
-                ("state", row.map_or(ShardState::Absent, |r| r.state) as u64),
-                ("accepts", u64::from(row.is_some_and(ShardRow::accepts))),
-                ("incarnation", row.map_or(0, |r| r.incarnation)),
-                ("config", self.meta.config),
-                ("index", at.index),
-                ("bytes", here.map_or(0, |here| here.counters.bytes)),
-            ],
-        );
+        let event = Ownership {
+            shard: u64::from(shard),
+            state: row.map_or(ShardState::Absent, |r| r.state) as u64,
+            accepts: row.is_some_and(ShardRow::accepts),
+            incarnation: row.map_or(0, |r| r.incarnation),
+            config: self.meta.config,
+            index: at.index,
+            bytes: here.map_or(0, |here| here.counters.bytes),
+        };
+        observe(self.site, Event::Ownership(event));
         self.wakeup.changed();
     }
 }

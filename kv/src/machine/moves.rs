@@ -13,7 +13,7 @@ use kv_client::api::ShardState;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
-use world::observe;
+use world::{Event, observe};
 
 /// Most rows that one sweep deletes.
 pub const SWEEP_ROWS: usize = 1000;
@@ -83,8 +83,11 @@ impl KvMachine {
             .map(|(s, owner)| owner.or(old.get(s).copied().flatten()))
             .collect();
         self.put_config(rows, enter.num, Layout { owners, holders })?;
-        let fields = [("config", enter.num), ("index", at.index)];
-        observe(self.site, "enter", &fields);
+        let event = Event::Enter {
+            config: enter.num,
+            index: at.index,
+        };
+        observe(self.site, event);
         for (shard, change) in changes {
             self.change(rows, at, shard, change)?;
         }
@@ -135,12 +138,12 @@ impl KvMachine {
         }
         world::mark!("config: some that change nothing here are skipped");
         self.put_config(rows, skip.to, Layout { owners, holders })?;
-        let fields = [
-            ("config", skip.to),
-            ("index", at.index),
-            ("from", skip.from),
-        ];
-        observe(self.site, "skip", &fields);
+        let event = Event::Skip {
+            config: skip.to,
+            index: at.index,
+            from: skip.from,
+        };
+        observe(self.site, event);
         Ok(Ack::Done)
     }
 

@@ -14,7 +14,7 @@ use kv_client::slot;
 use kv_redis::Reply;
 use raft::store::{Rows, StoreError};
 use world::codec::encode;
-use world::observe;
+use world::{Event, observe};
 
 /// Most keys that one step of a scan reads, besides those that share the last place.
 const SCAN_KEYS: usize = 1000;
@@ -114,15 +114,12 @@ impl KvMachine {
             return Err(refusal);
         }
         let here = self.shards.get(&shard).ok_or(Response::Busy)?;
-        observe(
-            self.site,
-            "read",
-            &[
-                ("shard", u64::from(shard)),
-                ("config", self.meta.config),
-                ("incarnation", here.row.incarnation),
-            ],
-        );
+        let event = Event::Read {
+            shard: u64::from(shard),
+            config: self.meta.config,
+            incarnation: here.row.incarnation,
+        };
+        observe(self.site, event);
         Ok(here)
     }
 
@@ -158,8 +155,11 @@ impl KvMachine {
             }
         }
         if let Some(deadline) = view.deadline() {
-            let fields = [("at", deadline.log_ms), ("time", now_ms)];
-            observe(self.site, "deadline", &fields);
+            let event = Event::Deadline {
+                at: deadline.log_ms,
+                time: now_ms,
+            };
+            observe(self.site, event);
         }
         Ok(Timed::encode(view.deadline(), &respond(replies)))
     }

@@ -24,8 +24,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use world::clock::{Duration, Instant, now, sleep};
-use world::observe;
 use world::observe::LISTENING;
+use world::{Event, observe};
 
 /// Pauses for back-pressure are saved up until they are this long, because timers are coarse.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(4);
@@ -359,7 +359,7 @@ impl<M: Machine> Applier<M> {
         self.machine.load(self.store.rows())?;
         self.time_ms = self.store.stamp().time_ms;
         (self.unflushed, self.in_flush) = (0, 0);
-        observe(self.shared.site, "install", &[("index", meta.index)]);
+        observe(self.shared.site, Event::Install { index: meta.index });
         self.trace();
         self.publish();
         let _ = reply.send(());
@@ -381,8 +381,8 @@ impl<M: Machine> Applier<M> {
 
     /// Reports to the Raft task which part of the log the durable state covers.
     fn durable(&self) {
-        let durable = [("index", self.store.durable().meta().index)];
-        observe(self.shared.site, "durable", &durable);
+        let index = self.store.durable().meta().index;
+        observe(self.shared.site, Event::Durable { index });
         self.shared
             .raft
             .notify(Internal::Durable(self.store.durable().meta()));
@@ -394,15 +394,15 @@ impl<M: Machine> Applier<M> {
             return;
         }
         let stamp = self.store.stamp();
-        let fields = [
-            ("index", stamp.index),
-            ("term", stamp.term),
-            ("digest", stamp.digest),
-            ("durable", self.store.durable().index),
-            ("time", stamp.time_ms),
-            ("membership", trace::digest(&stamp.membership)),
-        ];
-        observe(self.shared.site, "apply", &fields);
+        let event = Event::Apply {
+            index: stamp.index,
+            term: stamp.term,
+            digest: stamp.digest,
+            durable: self.store.durable().index,
+            time: stamp.time_ms,
+            membership: trace::digest(&stamp.membership),
+        };
+        observe(self.shared.site, event);
     }
 
     /// Publishes what is applied to the handle and the other tasks.

@@ -237,7 +237,8 @@ async fn job(
         })
         .await?;
     if log.base_index() != base {
-        world::observe(shared.site, "purge", &[("index", log.base_index())]);
+        let index = log.base_index();
+        world::observe(shared.site, world::Event::Purge { index });
     }
     shared.log.publish(log.bytes());
     if let Some(free) = log.take_free() {

@@ -132,4 +132,4 @@ pub mod signal;
 pub mod sync;
 pub mod testing;
 
-pub use observe::{Site, observe};
+pub use observe::{Event, Site, observe};

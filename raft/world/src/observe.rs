@@ -2,6 +2,10 @@
 //!
 //! In production all of it compiles to nothing.
 
+mod event;
+
+pub use event::{Event, Members, Ownership, Size, Start, VoteRequest};
+
 /// The node on which an event happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Site {
@@ -11,32 +15,17 @@ pub struct Site {
     pub node: u64,
 }
 
-/// One event of the trace.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
-    /// Where it happened.
-    pub site: Site,
-    /// What happened: "sync", "send", "receive", "vote", "commit", "apply", "ownership", …
-    pub kind: &'static str,
-    /// Named numbers, in an order that is fixed per kind.
-    pub fields: Vec<(&'static str, u64)>,
-}
-
 /// Whether events can be received. Code that only prepares events should check this first, so that
 /// production skips it.
 pub const LISTENING: bool = cfg!(madsim);
 
 /// Reports an event to the harness.
 #[inline]
-pub fn observe(site: Site, kind: &'static str, fields: &[(&'static str, u64)]) {
+pub fn observe(site: Site, event: Event) {
     #[cfg(madsim)]
-    sink::emit(Event {
-        site,
-        kind,
-        fields: fields.to_vec(),
-    });
+    sink::emit(site, event);
     #[cfg(not(madsim))]
-    let _ = (site, kind, fields);
+    let _ = (site, event);
 }
 
 /// Counts that execution reached a rare situation: `world::mark!("text")`.
@@ -62,11 +51,11 @@ pub fn marked(name: &'static str) {
 /// The harness's end: receives events and counts marks.
 #[cfg(madsim)]
 pub mod sink {
-    use super::Event;
+    use super::{Event, Site};
     use std::cell::RefCell;
     use std::collections::BTreeMap;
 
-    type Listener = Box<dyn FnMut(Event)>;
+    type Listener = Box<dyn FnMut(Site, Event)>;
 
     thread_local! {
         static LISTENER: RefCell<Option<Listener>> = const { RefCell::new(None) };
@@ -92,10 +81,10 @@ pub mod sink {
         let _ = MARKS.try_with(|m| *m.borrow_mut().entry(name).or_default() += 1);
     }
 
-    pub(super) fn emit(event: Event) {
+    pub(super) fn emit(site: Site, event: Event) {
         LISTENER.with(|l| {
             if let Some(listen) = l.borrow_mut().as_mut() {
-                listen(event);
+                listen(site, event);
             }
         });
     }

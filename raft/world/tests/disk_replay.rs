@@ -60,13 +60,15 @@ fn the_clock_shows_virtual_time() {
 #[test]
 fn events_reach_the_listener_of_the_simulation() {
     use std::{cell::RefCell, rc::Rc};
+    use world::Event;
     let seen = Rc::new(RefCell::new(Vec::new()));
     let heard = seen.clone();
-    world::observe::sink::listen(Some(Box::new(move |event| heard.borrow_mut().push(event))));
+    world::observe::sink::listen(Some(Box::new(move |site, event| {
+        heard.borrow_mut().push((site, event))
+    })));
     let site = world::Site { group: 1, node: 2 };
-    block_on_test(async move { world::observe(site, "sync", &[("index", 7)]) });
+    block_on_test(async move { world::observe(site, Event::Synced { write: 7 }) });
     world::observe::sink::listen(None);
-    world::observe(site, "sync", &[]);
-    assert_eq!(seen.borrow().len(), 1);
-    assert_eq!(seen.borrow()[0].fields, [("index", 7)]);
+    world::observe(site, Event::Synced { write: 8 });
+    assert_eq!(*seen.borrow(), [(site, Event::Synced { write: 7 })]);
 }

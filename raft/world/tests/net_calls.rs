@@ -3,13 +3,14 @@
 use crate::net_common::*;
 use bytes::Bytes;
 use std::future::{Future, poll_fn};
-use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::time::timeout;
 use world::clock::now;
-use world::net::{CallError, Hello, Limits, Link};
+use world::net::{CallError, Limits};
 use world::testing::block_on_test;
+#[cfg(not(madsim))]
+use {std::sync::Arc, world::net::Hello, world::net::Link};
 
 #[test]
 fn concurrent_calls_get_their_own_answers() {

@@ -3,12 +3,13 @@
 
 use crate::net_common::*;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
-use world::clock::now;
-use world::net::{Kind, Limits};
+use world::net::Limits;
 use world::testing::block_on_test;
+#[cfg(not(madsim))]
+use {tokio::io::AsyncWriteExt, world::clock::now, world::net::Kind};
 
 /// The server's idle limit. Its timeout is twenty times this.
 const IDLE: Duration = Duration::from_millis(50);

@@ -1,8 +1,9 @@
 //! I20: what a server holds stays within its limits.
 
-use super::trace::{self, field};
+use super::trace;
 use std::collections::{BTreeMap, VecDeque};
 use world::Site;
+use world::observe::{Event, Size};
 
 /// Installs the checks.
 pub(super) fn install() {
@@ -10,20 +11,18 @@ pub(super) fn install() {
     unflushed_entries();
 }
 
-/// A server reports its sizes about once a second and at every flush, as pairs of fields: a size,
-/// then its limit.
+/// A server reports its sizes about once a second and at every flush.
 fn reported_sizes() {
-    trace::check(|_, event| {
-        if event.kind != "sizes" {
+    trace::check(|site, event| {
+        let Event::Sizes { sizes } = event else {
             return;
-        }
-        for pair in event.fields.chunks_exact(2) {
-            let ((name, size), (_, limit)) = (pair[0], pair[1]);
+        };
+        for Size { name, size, limit } in sizes {
             assert!(
                 size <= limit,
                 "I20: {}/{}: {name} is {size}, over its limit of {limit}",
-                event.site.group,
-                event.site.node
+                site.group,
+                site.node
             );
         }
     });
@@ -41,27 +40,27 @@ struct Unflushed {
 /// counted here, so a mistake in the member's own count shows.
 fn unflushed_entries() {
     let mut members: BTreeMap<Site, Unflushed> = BTreeMap::new();
-    trace::check(move |_, event| match event.kind {
-        "start" => drop(members.remove(&event.site)),
-        "apply" => {
-            let (member, durable) = (
-                members.entry(event.site).or_default(),
-                field(event, "durable"),
-            );
+    trace::check(move |site, event| match *event {
+        Event::Start(_) => drop(members.remove(&site)),
+        Event::Apply { durable, .. } => {
+            let member = members.entry(site).or_default();
             while let Some((_, bytes)) = member.entries.front().filter(|(i, _)| *i <= durable) {
                 member.bytes -= bytes;
                 member.entries.pop_front();
             }
         }
-        "applies" => {
-            let member = members.entry(event.site).or_default();
-            let [index, bytes, limit] = ["index", "bytes", "limit"].map(|name| field(event, name));
+        Event::Applies {
+            index,
+            bytes,
+            limit,
+        } => {
+            let member = members.entry(site).or_default();
             assert!(
                 member.bytes <= limit,
                 "I20: {}/{} applies entry {index} although {} bytes of entries are not flushed; \
                  the limit is {limit}",
-                event.site.group,
-                event.site.node,
+                site.group,
+                site.node,
                 member.bytes
             );
             member.entries.push_back((index, bytes));

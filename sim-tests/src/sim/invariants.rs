@@ -67,8 +67,9 @@
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 
-use super::trace::{self, field, leads};
+use super::trace::{self, leads};
 use std::collections::BTreeMap;
+use world::{Event, Site};
 
 /// How many applied indices, and how many terms, are remembered per group.
 const KEPT: usize = 16_384;
@@ -87,9 +88,8 @@ pub fn install() {
 /// I1, election safety (§5.2): at most one leader per group and term.
 fn one_leader_per_term() {
     let mut leaders: BTreeMap<u64, BTreeMap<u64, u64>> = BTreeMap::new();
-    trace::check(move |_, event| {
-        if leads(event) {
-            let (group, node, term) = (event.site.group, event.site.node, field(event, "term"));
+    trace::check(move |Site { group, node }, event| {
+        if let Some(term) = leads(event) {
             let terms = leaders.entry(group).or_default();
             let known = *terms.entry(term).or_insert(node);
             assert!(
@@ -107,10 +107,16 @@ fn one_leader_per_term() {
 fn same_state_at_same_index() {
     // Group -> index -> the state, and the first member to apply it.
     let mut states: BTreeMap<u64, BTreeMap<u64, ([u64; 3], u64)>> = BTreeMap::new();
-    trace::check(move |_, event| {
-        if event.kind == "apply" {
-            let (group, node, index) = (event.site.group, event.site.node, field(event, "index"));
-            let state = ["digest", "time", "membership"].map(|name| field(event, name));
+    trace::check(move |Site { group, node }, event| {
+        if let Event::Apply {
+            index,
+            digest,
+            time,
+            membership,
+            ..
+        } = *event
+        {
+            let state = [digest, time, membership];
             let indices = states.entry(group).or_default();
             let (known, first) = *indices.entry(index).or_insert((state, node));
             assert!(

@@ -35,13 +35,13 @@ mod members;
 mod promises;
 mod voting;
 
-use super::trace::{self, field, leads};
+use super::trace::{self, leads};
 use crate::log_model::LogModel;
 use duties::Duties;
 use members::Members;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use world::observe::Event;
+use world::{Event, Site};
 
 /// Checksums of entries remembered per group.
 const SUMS: usize = 4096;
@@ -210,72 +210,94 @@ pub(super) fn install() {
     TOUCHED.with(|t| t.borrow_mut().clear());
     STRICT.with(|s| *s.borrow_mut() = false);
     GROUPS.with_borrow_mut(BTreeMap::clear);
-    trace::check(|_, event| {
+    trace::check(|site, event| {
         GROUPS.with_borrow_mut(|groups| {
-            let group = groups.entry(event.site.group).or_default();
-            group.event(event.site.group, event.site.node, event);
+            let group = groups.entry(site.group).or_default();
+            group.event(site, event);
         });
     });
 }
 
 impl Group {
-    fn event(&mut self, group: u64, me: u64, event: &Event) {
-        let get = |name| field(event, name);
-        if matches!(event.kind, "stand" | "vote" | "deny" | "ack" | "say") {
-            self.said(group, me, get("term"));
+    fn event(&mut self, site: Site, event: &Event) {
+        let Site { group, node: me } = site;
+        if let Event::Stand { term, .. }
+        | Event::Vote { term, .. }
+        | Event::Deny { term, .. }
+        | Event::Ack { term, .. }
+        | Event::Say { term, .. } = *event
+        {
+            self.said(group, me, term);
             self.follows_its_log(group, me);
         }
-        match event.kind {
-            "refuse" => self.refused(group, me, get("previous"), get("hint")),
-            "start" => self.start(group, me, event),
-            "started" => self.recovered(group, me),
-            "append" | "reset" | "write" => self.write(group, me, event),
-            "sync" => self.sync(group, me, get("write")),
-            "logged" => self.logged(group, me, event),
-            "vote-request" => self.nodes[&me].decided(event),
-            "abstained" => self.abstained(group, me, get("term"), get("index")),
-            "membership" => self.membership(me, event),
-            "members" => self.in_force(group, me, event),
-            "to-non-voter" => self.sent_to_non_voter(group, me, get("to"), get("index")),
-            "admit" => self.admitted(group, me, get("node")),
-            "timeout-now" => self.believed(group, me, get("to"), self.nodes[&me].memory.last()),
-            "counted" => self.commit(group, me, get("commit")),
-            "stand" => {
-                let first = (get("term"), true);
-                let asked = self.asked.entry((me, get("to"))).or_insert(first);
-                asked.1 &= asked.0 == get("term");
-                self.promised(group, me, get("term"), me);
+        match *event {
+            Event::Refuse { previous, hint } => self.refused(group, me, previous, hint),
+            Event::Start(start) => self.start(group, me, start),
+            Event::Started => self.recovered(group, me),
+            Event::Append { .. } | Event::Reset { .. } | Event::Write { .. } => {
+                self.write(group, me, event)
             }
-            "deny" => {
-                self.revealed(group, me, get("term"));
-                self.denied(group, me, get("term"), get("to"));
+            Event::Synced { write } => self.sync(group, me, write),
+            Event::Logged {
+                write,
+                term,
+                vote,
+                last,
+                last_term,
+            } => self.logged(group, me, write, [term, vote, last, last_term]),
+            Event::VoteRequest(request) => self.nodes[&me].decided(group, me, request),
+            Event::Abstained { term, index } => self.abstained(group, me, term, index),
+            Event::Membership {
+                index,
+                term,
+                ref members,
+                ..
+            } => self.membership(me, (index, term), Members::of(members)),
+            Event::Members { ref members } => self.in_force(group, me, Members::of(members)),
+            Event::ToNonVoter { to, index } => self.sent_to_non_voter(group, me, to, index),
+            Event::Admit { node } => self.admitted(group, me, node),
+            Event::TimeoutNow { to, .. } => {
+                self.believed(group, me, to, self.nodes[&me].memory.last())
             }
-            "vote" => self.promised(group, me, get("term"), get("to")),
-            "ack" => self.acknowledged(group, me, get("term"), get("to"), get("index")),
-            "say" => self.revealed(group, me, get("term")),
-            "role" => {
+            Event::Counted { commit } => self.commit(group, me, commit),
+            Event::Stand { to, term, .. } => {
+                let asked = self.asked.entry((me, to)).or_insert((term, true));
+                asked.1 &= asked.0 == term;
+                self.promised(group, me, term, me);
+            }
+            Event::Deny { to, term, .. } => {
+                self.revealed(group, me, term);
+                self.denied(group, me, term, to);
+            }
+            Event::Vote { to, term, .. } => self.promised(group, me, term, to),
+            Event::Ack { to, term, index } => self.acknowledged(group, me, term, to, index),
+            Event::Say { term, .. } => self.revealed(group, me, term),
+            Event::Role { term, commit, .. } => {
                 // The commit index that it had before it led does not come from its own counting.
-                self.commit(group, me, get("commit"));
-                let leads = leads(event);
+                self.commit(group, me, commit);
+                let leads = leads(event).is_some();
                 if leads {
-                    self.led.insert(get("term"));
+                    self.led.insert(term);
                 }
-                self.role(group, me, get("term"), leads);
+                self.role(group, me, term, leads);
             }
-            "match" => self.believed(group, me, get("follower"), get("index")),
-            "remove" => self.removed(group, me, get("index")),
-            "compact" | "purge" => self.compacted(group, me, get("index")),
-            "durable" => {
+            Event::Match { follower, index } => self.believed(group, me, follower, index),
+            Event::Remove { index } => self.removed(group, me, index),
+            Event::Compact { index } | Event::Purge { index } => self.compacted(group, me, index),
+            Event::Durable { index } => {
                 let node = self.nodes.entry(me).or_default();
-                node.durable = node.durable.max(get("index"));
+                node.durable = node.durable.max(index);
             }
-            "commit" => {
-                self.handed(group, me, get("index"), get("term"));
-                self.commit(group, me, get("commit"));
+            Event::Commit {
+                index,
+                term,
+                commit,
+            } => {
+                self.handed(group, me, index, term);
+                self.commit(group, me, commit);
             }
-            "apply" => {
+            Event::Apply { index, durable, .. } => {
                 let node = self.nodes.entry(me).or_default();
-                let (index, durable) = (get("index"), get("durable"));
                 assert!(
                     durable >= node.durable && index >= node.applied,
                     "I6: {group}/{me}: applied and durable went from {} and {} back to {index} and \
@@ -288,7 +310,7 @@ impl Group {
             _ => {}
         }
         if let Some(node) = self.nodes.get_mut(&me) {
-            node.does_its_duties(event);
+            node.does_its_duties(group, me, event);
         }
     }
 }

@@ -10,11 +10,11 @@
 //!   have ever higher incarnations, whichever groups hold them.
 //! - I15: a group enters configuration n + 1 after n.
 
-use super::trace::{self, field};
+use super::trace;
 use kv_client::api::ShardState;
 use std::collections::BTreeMap;
 use world::Site;
-use world::observe::Event;
+use world::observe::{Event, Ownership};
 
 /// Changes remembered per shard and group.
 const KEPT: usize = 64;
@@ -47,29 +47,46 @@ struct Owners {
 /// shard after one member of the old owner has applied its freeze, while others may still lag.
 pub fn install() {
     let mut owners = Owners::default();
-    trace::check(move |_, event| {
-        let applied = || owners.applied.get(&event.site).copied().unwrap_or(0);
-        match event.kind {
-            "ownership" => owners.changed(event),
-            "serve" | "execute" => owners.served(event, field(event, "index"), "a write"),
-            "apply" => drop(owners.applied.insert(event.site, field(event, "index"))),
-            "read" => owners.served(event, applied(), "a read"),
-            "wrong-group" => owners.refused(event, applied()),
-            "enter" => owners.entered(event),
-            "skip" => owners.skipped(event),
+    trace::check(move |site, event| {
+        let applied = || owners.applied.get(&site).copied().unwrap_or(0);
+        let group = site.group;
+        match *event {
+            Event::Ownership(ownership) => owners.changed(group, ownership),
+            Event::Serve {
+                shard,
+                incarnation,
+                index,
+                ..
+            }
+            | Event::Execute {
+                shard,
+                incarnation,
+                index,
+            } => owners.served(group, shard, incarnation, index, "a write"),
+            Event::Apply { index, .. } => drop(owners.applied.insert(site, index)),
+            Event::Read {
+                shard, incarnation, ..
+            } => owners.served(group, shard, incarnation, applied(), "a read"),
+            Event::WrongGroup { shard } => owners.refused(group, shard, applied()),
+            Event::Enter { config, index } => owners.entered(group, config, index),
+            Event::Skip {
+                config,
+                index,
+                from,
+            } => owners.skipped(group, from, config, index),
             _ => {}
         }
     });
 }
 
 impl Owners {
-    fn changed(&mut self, event: &Event) {
-        let (shard, group) = (field(event, "shard"), event.site.group);
+    fn changed(&mut self, group: u64, now: Ownership) {
+        let shard = now.shard;
         let change = Change {
-            index: field(event, "index"),
-            accepts: field(event, "accepts") == 1,
-            incarnation: field(event, "incarnation"),
-            bytes: field(event, "bytes"),
+            index: now.index,
+            accepts: now.accepts,
+            incarnation: now.incarnation,
+            bytes: now.bytes,
         };
         let changes = self.changes.entry((shard, group)).or_default();
         if changes
@@ -82,11 +99,11 @@ impl Owners {
         let served = changes.last().is_some_and(|last| last.accepts);
         if served && !change.accepts && entered == Some(&change.index) {
             assert!(
-                field(event, "state") != ShardState::Leaving as u64,
+                now.state != ShardState::Leaving as u64,
                 "I11: group {group} stops serving shard {shard} before its new owner asks for it"
             );
         }
-        if field(event, "state") == ShardState::Absent as u64 {
+        if now.state == ShardState::Absent as u64 {
             let newest = self.newest.get(&shard).map(|(incarnation, _)| *incarnation);
             assert!(
                 newest > changes.last().map(|last| last.incarnation),
@@ -131,8 +148,7 @@ impl Owners {
     }
 
     /// Checks a request that was refused in the state at `index`.
-    fn refused(&self, event: &Event, index: u64) {
-        let (shard, group) = (field(event, "shard"), event.site.group);
+    fn refused(&self, group: u64, shard: u64, index: u64) {
         let mut changes = self.changes.get(&(shard, group)).into_iter().flatten();
         assert!(
             changes
@@ -143,8 +159,7 @@ impl Owners {
     }
 
     /// Checks a read or write that used the state at `index`.
-    fn served(&self, event: &Event, index: u64, what: &str) {
-        let (shard, group) = (field(event, "shard"), event.site.group);
+    fn served(&self, group: u64, shard: u64, incarnation: u64, index: u64, what: &str) {
         let changes = self.changes.get(&(shard, group));
         let changes = changes.map(Vec::as_slice).unwrap_or_default();
         let then = changes.partition_point(|c| c.index <= index);
@@ -162,7 +177,6 @@ impl Owners {
              since {}",
             change.index
         );
-        let incarnation = field(event, "incarnation");
         assert!(
             incarnation == change.incarnation,
             "I13: {what} of shard {shard} in group {group} at index {index} in another copy than the \
@@ -172,10 +186,8 @@ impl Owners {
 
     /// A skipped configuration changes nothing for the group. It counts as entered where it was
     /// skipped.
-    fn skipped(&mut self, event: &Event) {
-        let (from, to) = (field(event, "from"), field(event, "config"));
-        let index = field(event, "index");
-        let entered = self.entered.entry(event.site.group).or_default();
+    fn skipped(&mut self, group: u64, from: u64, to: u64, index: u64) {
+        let entered = self.entered.entry(group).or_default();
         if entered.len() as u64 == from && to > from {
             entered.resize(to as usize, index);
             return;
@@ -184,17 +196,12 @@ impl Owners {
         assert!(
             known.is_some_and(|known| known.iter().all(|at| *at == index)),
             "I15: group {} skips to configuration {to} at index {index} from {from}, after {}",
-            event.site.group,
+            group,
             entered.len()
         );
     }
 
-    fn entered(&mut self, event: &Event) {
-        let (group, config, index) = (
-            event.site.group,
-            field(event, "config"),
-            field(event, "index"),
-        );
+    fn entered(&mut self, group: u64, config: u64, index: u64) {
         let entered = self.entered.entry(group).or_default();
         let last = entered.len() as u64;
         if config == last + 1 {

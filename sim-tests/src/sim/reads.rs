@@ -4,8 +4,9 @@
 //!
 //! I30: a read finds no key whose deadline has come, by the log time of that state.
 
-use super::trace::{self, field};
+use super::trace;
 use std::collections::BTreeMap;
+use world::{Event, Site};
 
 /// Pending reads remembered per server.
 const PENDING: usize = 4096;
@@ -16,49 +17,43 @@ pub(super) fn install() {
     let mut committed: BTreeMap<u64, u64> = BTreeMap::new();
     // Server -> read -> what was known to be committed when it was requested.
     let mut asked: BTreeMap<(u64, u64), BTreeMap<u64, u64>> = BTreeMap::new();
-    trace::check(move |_, event| {
-        let (group, node) = (event.site.group, event.site.node);
-        match event.kind {
-            "commit" | "role" => {
-                let known = committed.entry(group).or_default();
-                *known = (*known).max(field(event, "commit"));
-            }
-            "start" => {
-                asked.remove(&(group, node));
-            }
-            "ask" => {
-                let known = committed.get(&group).copied().unwrap_or(0);
-                let reads = asked.entry((group, node)).or_default();
-                reads.insert(field(event, "read"), known);
-                if reads.len() > PENDING {
-                    reads.pop_first();
-                }
-            }
-            "read-index" => {
-                let reads = asked.entry((group, node)).or_default();
-                let known = reads.remove(&field(event, "read")).unwrap_or(0);
-                let index = field(event, "index");
-                assert!(
-                    index >= known,
-                    "I8: {group}/{node}: a read gets index {index}, but {known} was committed before \
-                     it was requested"
-                );
-            }
-            "answer" => {
-                let (index, applied) = (field(event, "index"), field(event, "applied"));
-                assert!(
-                    applied >= index,
-                    "I8: {group}/{node}: a read of index {index} is answered at {applied}"
-                );
-            }
-            "deadline" => {
-                let (deadline, time) = (field(event, "at"), field(event, "time"));
-                assert!(
-                    deadline > time,
-                    "I30: {group}/{node}: a read at {time} ms finds a key that expired at {deadline}"
-                );
-            }
-            _ => {}
+    trace::check(move |Site { group, node }, event| match *event {
+        Event::Commit { commit, .. } | Event::Role { commit, .. } => {
+            let known = committed.entry(group).or_default();
+            *known = (*known).max(commit);
         }
+        Event::Start(_) => {
+            asked.remove(&(group, node));
+        }
+        Event::Ask { read } => {
+            let known = committed.get(&group).copied().unwrap_or(0);
+            let reads = asked.entry((group, node)).or_default();
+            reads.insert(read, known);
+            if reads.len() > PENDING {
+                reads.pop_first();
+            }
+        }
+        Event::ReadIndex { read, index } => {
+            let reads = asked.entry((group, node)).or_default();
+            let known = reads.remove(&read).unwrap_or(0);
+            assert!(
+                index >= known,
+                "I8: {group}/{node}: a read gets index {index}, but {known} was committed before \
+                     it was requested"
+            );
+        }
+        Event::Answer { index, applied } => {
+            assert!(
+                applied >= index,
+                "I8: {group}/{node}: a read of index {index} is answered at {applied}"
+            );
+        }
+        Event::Deadline { at: deadline, time } => {
+            assert!(
+                deadline > time,
+                "I30: {group}/{node}: a read at {time} ms finds a key that expired at {deadline}"
+            );
+        }
+        _ => {}
     });
 }

@@ -1,8 +1,9 @@
 //! I9 and I10, judged at log positions: a client session moves with its shard, so its writes form
 //! one sequence over all groups.
 
-use super::trace::{self, field};
+use super::trace;
 use std::collections::BTreeMap;
+use world::{Event, Site};
 
 /// Group, and index in its log.
 type Place = (u64, u64);
@@ -27,29 +28,38 @@ struct Session {
 pub(super) fn install() {
     controllers();
     let mut sessions: BTreeMap<(u64, u64), Session> = BTreeMap::new();
-    trace::check(move |_, event| {
-        let group = event.site.group;
-        if !matches!(event.kind, "open" | "expired" | "serve") {
-            return;
+    trace::check(move |Site { group, .. }, event| match *event {
+        Event::Open {
+            shard,
+            session,
+            index,
+        } => {
+            let known = sessions.entry((shard, session)).or_default();
+            let first = *known.opened.get_or_insert((group, index));
+            assert!(
+                first == (group, index),
+                "I9: session {session} of shard {shard} is assigned twice"
+            );
         }
-        let name = (field(event, "shard"), field(event, "session"));
-        let place = (group, field(event, "index"));
-        let session = sessions.entry(name).or_default();
-        match event.kind {
-            "open" => {
-                let first = *session.opened.get_or_insert(place);
-                assert!(
-                    first == place,
-                    "I9: session {} of shard {} is assigned twice",
-                    name.1,
-                    name.0
-                );
-            }
-            "expired" => {
-                session.gone.get_or_insert(place);
-            }
-            _ => session.write(name, place, field(event, "seq")),
+        Event::Expired {
+            shard,
+            session,
+            index,
+        } => {
+            let known = sessions.entry((shard, session)).or_default();
+            known.gone.get_or_insert((group, index));
         }
+        Event::Serve {
+            shard,
+            session,
+            index,
+            seq,
+            ..
+        } => {
+            let known = sessions.entry((shard, session)).or_default();
+            known.write((shard, session), (group, index), seq);
+        }
+        _ => {}
     });
 }
 
@@ -58,9 +68,13 @@ fn controllers() {
     // Session, sequence number and index of the request that is being applied.
     let mut request = [0; 3];
     let mut done: BTreeMap<(u64, u64), u64> = BTreeMap::new();
-    trace::check(move |_, event| match event.kind {
-        "change-request" => request = ["session", "seq", "index"].map(|name| field(event, name)),
-        "change" => {
+    trace::check(move |_, event| match *event {
+        Event::ChangeRequest {
+            session,
+            seq,
+            index,
+        } => request = [session, seq, index],
+        Event::Change => {
             let [session, seq, index] = request;
             let first = *done.entry((session, seq)).or_insert(index);
             assert!(

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::rc::Rc;
 use std::sync::Once;
-use world::observe::{Event, sink};
+use world::observe::{Event, Site, sink};
 
 /// Events kept for the report of a failure. Older ones only enter the digest.
 const KEEP: usize = 4096;
@@ -14,15 +14,20 @@ const KEEP: usize = 4096;
 /// Events printed when a run fails.
 const SHOWN: usize = 80;
 
-/// Kinds of events that only the checks see. They come all the time, and would push the others out
-/// of a report.
-const PERIODIC: [&str; 4] = ["tick", "heartbeat", "reply", "applies"];
+/// Whether only the checks see this event. Such events come all the time, and would push the others
+/// out of a report.
+fn is_periodic(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::Tick { .. } | Event::Heartbeat { .. } | Event::Reply { .. } | Event::Applies { .. }
+    )
+}
 
 /// The events of one run.
 #[derive(Default)]
 struct Trace {
     shown: bool,
-    events: Vec<(u64, Event)>,
+    events: Vec<(u64, Site, Event)>,
     /// Time of the newest event, kept or not (µs).
     last_us: u64,
     count: u64,
@@ -30,7 +35,7 @@ struct Trace {
     whole: bool,
 }
 
-type Check = Box<dyn FnMut(u64, &Event)>;
+type Check = Box<dyn FnMut(Site, &Event)>;
 
 thread_local! {
     static TRACE: RefCell<Rc<RefCell<Trace>>> = RefCell::default();
@@ -53,8 +58,8 @@ fn show_on_panic() {
             };
             if !std::mem::replace(&mut trace.shown, true) {
                 let from = trace.events.len().saturating_sub(SHOWN);
-                for (at, event) in &trace.events[from..] {
-                    eprintln!("{}", line(*at, event));
+                for (at, site, event) in &trace.events[from..] {
+                    eprintln!("{}", line(*at, *site, event));
                 }
             }
         }));
@@ -74,18 +79,18 @@ pub fn start() {
     LEFT_BEHIND.with(|l| l.borrow_mut().clear());
     sink::clear_marks();
     world::clock::inject::clear();
-    sink::listen(Some(Box::new(move |event| {
+    sink::listen(Some(Box::new(move |site, event| {
         let at = now_us();
         trace.borrow_mut().last_us = at;
-        if !PERIODIC.contains(&event.kind) {
-            trace.borrow_mut().record(at, event.clone());
+        if !is_periodic(&event) {
+            trace.borrow_mut().record(at, site, event.clone());
         }
-        if LEFT_BEHIND.with(|l| l.borrow().contains(&(event.site.group, event.site.node))) {
+        if LEFT_BEHIND.with(|l| l.borrow().contains(&(site.group, site.node))) {
             return;
         }
         CHECKS.with(|checks| {
             for check in checks.borrow_mut().iter_mut() {
-                check(at, &event);
+                check(site, &event);
             }
         });
     })));
@@ -102,9 +107,9 @@ pub fn keep_whole() {
     TRACE.with(|t| t.borrow().borrow_mut().whole = true);
 }
 
-/// Adds a check that sees the time (µs) and content of every event as it happens, and panics when
-/// its invariant is violated. The next [`start`] removes it.
-pub fn check(check: impl FnMut(u64, &Event) + 'static) {
+/// Adds a check that sees every event as it happens, and where, and panics when its invariant is
+/// violated. The next [`start`] removes it.
+pub fn check(check: impl FnMut(Site, &Event) + 'static) {
     CHECKS.with(|checks| checks.borrow_mut().push(Box::new(check)));
 }
 
@@ -115,7 +120,7 @@ pub fn left_behind(group: u64, node: u64) {
 }
 
 impl Trace {
-    fn record(&mut self, at: u64, event: Event) {
+    fn record(&mut self, at: u64, site: Site, event: Event) {
         self.count += 1;
         // In the manner of FNV-1a, over everything that identifies the event.
         let mut mix = |n: u64| {
@@ -124,13 +129,13 @@ impl Trace {
                 .rotate_left(17);
         };
         mix(at);
-        mix(event.site.group << 32 | event.site.node);
-        event.kind.bytes().for_each(|b| mix(b.into()));
-        event.fields.iter().for_each(|(_, v)| mix(*v));
+        mix(site.group << 32 | site.node);
+        event.kind().bytes().for_each(|b| mix(b.into()));
+        event.fields().iter().for_each(|(_, v)| mix(*v));
         if !self.whole && self.events.len() >= 2 * KEEP {
             self.events.drain(..KEEP);
         }
-        self.events.push((at, event));
+        self.events.push((at, site, event));
     }
 }
 
@@ -149,7 +154,7 @@ pub fn digest() -> (u64, u64) {
 }
 
 /// The kept events, with their times in µs of simulated time.
-pub fn events() -> Vec<(u64, Event)> {
+pub fn events() -> Vec<(u64, Site, Event)> {
     TRACE.with(|t| t.borrow().borrow().events.clone())
 }
 
@@ -165,39 +170,30 @@ pub fn lines() -> Vec<String> {
             .borrow()
             .events
             .iter()
-            .map(|(at, e)| line(*at, e))
+            .map(|(at, site, event)| line(*at, *site, event))
             .collect()
     })
 }
 
-fn line(at: u64, event: &Event) -> String {
+fn line(at: u64, site: Site, event: &Event) -> String {
     let mut line = format!(
         "{:>10}.{:06} g{} n{} {}",
         at / 1_000_000,
         at % 1_000_000,
-        event.site.group,
-        event.site.node,
-        event.kind
+        site.group,
+        site.node,
+        event.kind()
     );
-    for (name, value) in &event.fields {
+    for (name, value) in event.fields() {
         let _ = write!(line, " {name}={value}");
     }
     line
 }
 
-/// The value of an event's field.
-///
-/// # Panics
-/// When the event has no such field.
-pub fn field(event: &Event, name: &str) -> u64 {
-    let found = event.fields.iter().find(|(n, _)| *n == name);
-    found.map_or_else(
-        || panic!("event {} has no field {name}", event.kind),
-        |(_, value)| *value,
-    )
-}
-
-/// True for the event of a server that leads: it was elected, or reports that it still leads.
-pub fn leads(event: &Event) -> bool {
-    event.kind == "role" && field(event, "role") == raft::protocol::Role::Leader as u64
+/// The term that a server leads, if this event says that it was elected or still leads.
+pub fn leads(event: &Event) -> Option<u64> {
+    match *event {
+        Event::Role { role, term, .. } if role == raft::protocol::Role::Leader as u64 => Some(term),
+        _ => None,
+    }
 }

@@ -3,33 +3,46 @@
 use crate::invariants::story::*;
 use sim_tests::sim::trace;
 use std::time::Duration;
+use world::observe::VoteRequest;
 
 const ELECTION: usize = 10;
 
 /// Ticks of node 1, which sends heartbeats at every one.
 fn ticks(count: usize) -> Vec<Reported> {
-    let fields = [("election", ELECTION as u64), ("heartbeat", 1)];
-    vec![event(1, "tick", &fields); count]
+    vec![
+        event(
+            1,
+            Event::Tick {
+                election: ELECTION as u64,
+                heartbeat: 1
+            }
+        );
+        count
+    ]
 }
 
 /// The same, and node 2 answers before each.
 fn answered_ticks(count: usize) -> Vec<Reported> {
-    let answered = |tick| [event(1, "reply", &[("from", 2)]), tick];
+    let answered = |tick| [event(1, Event::Reply { from: 2 }), tick];
     ticks(count).into_iter().flat_map(answered).collect()
 }
 
 /// Node 1 decides on a request of node 2 for term 2. `last`: term and index at the end of that
 /// node's log. `set`: the flags that are true.
 fn request(last: (u64, u64), set: &[&str]) -> [Reported; 1] {
-    let mut fields = vec![
-        ("from", 2),
-        ("term", 2),
-        ("last_term", last.0),
-        ("last", last.1),
-    ];
-    let flags = ["pre_vote", "transfer", "abstains", "granted", "replied"];
-    fields.extend(flags.map(|flag| (flag, set.contains(&flag).into())));
-    [event(1, "vote-request", &fields)]
+    let is = |flag| set.contains(&flag);
+    let request = VoteRequest {
+        from: 2,
+        term: 2,
+        last_term: last.0,
+        last: last.1,
+        pre_vote: is("pre_vote"),
+        transfer: is("transfer"),
+        abstains: is("abstains"),
+        granted: is("granted"),
+        replied: is("replied"),
+    };
+    [event(1, Event::VoteRequest(request))]
 }
 
 #[test]
@@ -41,7 +54,7 @@ fn i3_a_vote_is_for_a_log_that_is_up_to_date() {
 #[test]
 fn i29_nobody_helps_to_depose_a_live_leader() {
     let heard = |ago| {
-        let heartbeat = event(1, "heartbeat", &[("term", 1)]);
+        let heartbeat = event(1, Event::Heartbeat { term: 1 });
         with(with(group(&[1]), [heartbeat]), ticks(ago))
     };
     let granted = || request((1, 1), &["granted"]);
@@ -64,13 +77,13 @@ fn i29_a_refusal_has_a_reason_and_is_sent() {
 #[test]
 fn i29_a_pre_candidate_asks_again() {
     let stands = with(group(&[]), [role(1, PRE_CANDIDATE, 0, 0)]);
-    let asks = vec![event(1, "pre-vote", &[("to", 2)])];
+    let asks = vec![event(1, Event::PreVote { to: 2 })];
     breaks("I29", [stands, ticks(3), asks, ticks(4)].concat());
 }
 
 #[test]
 fn i29_a_leader_commits_what_a_quorum_has() {
-    let matched = |index| vec![event(1, "match", &[("follower", 2), ("index", index)])];
+    let matched = |index| vec![event(1, Event::Match { follower: 2, index })];
     breaks(
         "I29",
         [new_leader(), matched(0), ticks(1), matched(1), ticks(1)].concat(),
@@ -79,7 +92,7 @@ fn i29_a_leader_commits_what_a_quorum_has() {
 
 #[test]
 fn i29_a_transfer_is_short_and_the_log_rests() {
-    let transfer = |to| vec![event(1, "transfer", &[("to", to)])];
+    let transfer = |to| vec![event(1, Event::Transfer { to })];
     let entry = || vec![write(1, 99, 1, 1), append(1, 1, 2, 2, 8)];
     holds([new_leader(), transfer(2), transfer(0), entry()].concat());
     breaks("I29", [new_leader(), transfer(2), entry()].concat());

@@ -11,20 +11,23 @@ const NEW: Members = [&[1, 2], &[], &[]];
 
 /// Node 1 leads term 1, and has committed entry 1.
 fn led() -> Vec<Reported> {
-    with(new_leader(), [event(1, "counted", &[("commit", 1)])])
+    with(new_leader(), [event(1, Event::Counted { commit: 1 })])
 }
 
 /// A node writes a membership of term 1. With the last event it is in force there.
-fn change(node: u64, index: u64, members: Members) -> [Reported; 4] {
-    let mut fields = vec![("index", index), ("term", 1)];
-    for (name, nodes) in ["voter", "outgoing", "learner"].into_iter().zip(members) {
-        fields.extend(nodes.iter().map(|node| (name, *node)));
-    }
+fn change(node: u64, index: u64, nodes: Members) -> [Reported; 4] {
+    let members = members(nodes);
+    let entry = Event::Membership {
+        number: 100 + index,
+        index,
+        term: 1,
+        members: members.clone(),
+    };
     [
         write(node, 100 + index, 1, 1),
         append(node, 1, index, index, 2),
-        event(node, "membership", &fields),
-        event(node, "members", &fields),
+        event(node, entry),
+        event(node, Event::Members { members }),
     ]
 }
 
@@ -35,12 +38,12 @@ fn committed(members: Members) -> Vec<Reported> {
         story.extend(change(node, 2, members));
         story.push(sync(node, 102));
     }
-    with(story, [event(1, "counted", &[("commit", 2)])])
+    with(story, [event(1, Event::Counted { commit: 2 })])
 }
 
 #[test]
 fn i23_a_number_is_committed_before_it_is_told() {
-    let admit = || [event(1, "admit", &[("node", 4)])];
+    let admit = || [event(1, Event::Admit { node: 4 })];
     holds(with(committed(LEARNER), admit()));
     breaks("I23", with(with(led(), change(1, 2, LEARNER)), admit()));
 }
@@ -69,7 +72,7 @@ fn i24_a_node_acts_by_the_newest_members_in_its_log() {
 
 #[test]
 fn i25_only_voters_get_what_is_not_committed() {
-    let send = |to, index| [event(1, "to-non-voter", &[("to", to), ("index", index)])];
+    let send = |to, index| [event(1, Event::ToNonVoter { to, index })];
     holds(with(committed(LEARNER), send(4, 2)));
     breaks("I25", with(with(led(), change(1, 2, LEARNER)), send(4, 2)));
     breaks(
@@ -80,7 +83,16 @@ fn i25_only_voters_get_what_is_not_committed() {
 
 #[test]
 fn i5_a_follower_that_takes_over_has_the_whole_log() {
-    let take_over = || [event(1, "timeout-now", &[("to", 2)])];
+    let take_over = || {
+        [event(
+            1,
+            Event::TimeoutNow {
+                to: 2,
+                term: 0,
+                index: 0,
+            },
+        )]
+    };
     holds(with(committed(LEARNER), take_over()));
     breaks("I5", with(with(led(), change(1, 2, LEARNER)), take_over()));
 }

@@ -4,11 +4,12 @@
 
 mod duties;
 mod members;
+mod shards;
 mod story;
 
-use kv_client::api::ShardState;
 use sim_tests::sim::ledger;
 use story::*;
+use world::observe::Size;
 
 #[test]
 fn a_story_without_fault_is_believed() {
@@ -16,7 +17,13 @@ fn a_story_without_fault_is_believed() {
         with(group(&[1, 2]), elected(1, 1, 0)),
         [
             ack(2, 1, 1, 1),
-            event(1, "match", &[("follower", 2), ("index", 1)]),
+            event(
+                1,
+                Event::Match {
+                    follower: 2,
+                    index: 1,
+                },
+            ),
             commit(1, 1, 1, 1),
             apply(1, 1, [5, 5, 0]),
             apply(2, 1, [5, 5, 0]),
@@ -44,16 +51,46 @@ fn i1_one_leader_in_a_term() {
 #[test]
 fn i1_a_vote_is_given_again() {
     let asked = |terms: &[u64]| {
-        let stand = |term: &u64| event(1, "stand", &[("to", 2), ("term", *term)]);
+        let stand = |term: &u64| {
+            event(
+                1,
+                Event::Stand {
+                    to: 2,
+                    term: *term,
+                    index: 0,
+                },
+            )
+        };
         let on_disk = [write(1, 1, 2, 1), sync(1, 1), write(2, 1, 2, 1), sync(2, 1)];
-        let vote = event(2, "vote", &[("to", 1), ("term", 2)]);
-        let deny = event(2, "deny", &[("to", 1), ("term", 2)]);
+        let vote = event(
+            2,
+            Event::Vote {
+                to: 1,
+                term: 2,
+                index: 0,
+            },
+        );
+        let deny = event(
+            2,
+            Event::Deny {
+                to: 1,
+                term: 2,
+                index: 0,
+            },
+        );
         let stands = with(with(group(&[]), on_disk), terms.iter().map(stand));
         with(stands, [vote, deny])
     };
     breaks("I1", asked(&[2]));
     let led = elected(1, 2, 0);
-    let late = event(2, "deny", &[("to", 1), ("term", 2)]);
+    let late = event(
+        2,
+        Event::Deny {
+            to: 1,
+            term: 2,
+            index: 0,
+        },
+    );
     assert_eq!(refused(false, &with(with(group(&[]), led), [late])), None);
 }
 
@@ -130,7 +167,7 @@ fn i3_a_leader_holds_what_was_committed() {
 #[test]
 fn i3_a_follower_refuses_nothing_that_it_has_applied() {
     let applied = || with(group(&[1, 2]), [apply(2, 1, [5, 5, 0])]);
-    let refuse = |previous, hint| event(2, "refuse", &[("previous", previous), ("hint", hint)]);
+    let refuse = |previous, hint| event(2, Event::Refuse { previous, hint });
     assert_eq!(refused(false, &with(applied(), [refuse(5, 1)])), None);
     breaks("I3", with(applied(), [refuse(1, 0)]));
     breaks("I3", with(applied(), [refuse(5, 0)]));
@@ -151,7 +188,13 @@ fn i5_committed_is_synced_by_a_quorum() {
     // Figure 8: the leader commits an entry of an earlier term by counting.
     breaks("I5", with(led(&[1, 2], 2), [commit(1, 1, 1, 1)]));
     // The leader believes that a follower holds an entry that is not on its disk.
-    let believed = event(1, "match", &[("follower", 2), ("index", 1)]);
+    let believed = event(
+        1,
+        Event::Match {
+            follower: 2,
+            index: 1,
+        },
+    );
     breaks("I5", with(led(&[1], 1), [believed]));
 }
 
@@ -160,7 +203,7 @@ fn i5_committed_is_synced_by_a_quorum() {
 fn i5_a_state_is_removed_only_if_a_quorum_of_others_has_everything() {
     let committed = with(group(&[1, 2]), elected(1, 1, 0));
     let committed = with(committed, [commit(1, 1, 1, 1)]);
-    let remove = |node| event(node, "remove", &[("index", 1)]);
+    let remove = |node| event(node, Event::Remove { index: 1 });
     breaks("I5", with(committed, [remove(3), remove(2)]));
 }
 
@@ -174,9 +217,9 @@ fn a_member_awaits_a_snapshot_from_the_removal_until_the_install() {
         [1, 2, 3].map(|node| ledger::awaits_snapshot(1, node))
     };
     assert_eq!(waiting(&committed), [false; 3]);
-    let removed = with(committed, [event(3, "remove", &[("index", 1)])]);
+    let removed = with(committed, [event(3, Event::Remove { index: 1 })]);
     assert_eq!(waiting(&removed), [false, false, true]);
-    let reset = event(3, "reset", &[("index", 1), ("term", 1)]);
+    let reset = event(3, Event::Reset { index: 1, term: 1 });
     let installed = with(removed, [write(3, 1, 1, 0), reset, sync(3, 1)]);
     assert_eq!(waiting(&installed), [false; 3]);
 }
@@ -185,19 +228,14 @@ fn a_member_awaits_a_snapshot_from_the_removal_until_the_install() {
 #[test]
 fn i1_and_i5_count_both_halves_of_a_joint_membership() {
     let joint = |old: &[u64]| {
-        let old = old.iter().map(|node| ("outgoing", *node));
-        let new = [("voter", 1), ("voter", 2)];
-        event(
-            1,
-            "members",
-            &new.into_iter().chain(old).collect::<Vec<_>>(),
-        )
+        let members = story::members([&[1, 2], old, &[]]);
+        event(1, Event::Members { members })
     };
     let stand = |old: &[u64]| with(with(group(&[1, 2]), [joint(old)]), elected(1, 1, 0));
     assert_eq!(refused(false, &stand(&[1, 2, 3])), None);
     breaks("I1", stand(&[1, 3]));
     let led = || with(group(&[1, 2]), elected(1, 1, 0));
-    let counted = || event(1, "counted", &[("commit", 1)]);
+    let counted = || event(1, Event::Counted { commit: 1 });
     let both = with(led(), [joint(&[1, 2, 3]), counted()]);
     assert_eq!(refused(false, &both), None);
     breaks("I5", with(led(), [joint(&[1, 3]), counted()]));
@@ -208,7 +246,13 @@ fn i1_and_i5_count_both_halves_of_a_joint_membership() {
 #[test]
 fn i5_a_late_acknowledgement_is_believed_by_an_older_leader_only() {
     let replaced = |vote| [write(2, 90, 2, vote), append(2, 2, 1, 1, 8), sync(2, 90)];
-    let believed = event(1, "match", &[("follower", 2), ("index", 1)]);
+    let believed = event(
+        1,
+        Event::Match {
+            follower: 2,
+            index: 1,
+        },
+    );
     let led = |term| with(group(&[1, 2]), elected(1, term, 0));
     let late = with(with(led(1), replaced(0)), [believed.clone()]);
     assert_eq!(refused(false, &late), None);
@@ -238,7 +282,16 @@ fn i6_nothing_goes_back() {
         ),
     );
     // No member speaks of a term that it has left.
-    let say = |term| event(1, "say", &[("to", 2), ("term", term)]);
+    let say = |term| {
+        event(
+            1,
+            Event::Say {
+                to: 2,
+                term,
+                index: 0,
+            },
+        )
+    };
     let later = [say(1), write(1, 2, 2, 0), say(1)];
     breaks("I6", with(group(&[1]), later));
     // A vote that was on disk survives a restart.
@@ -254,27 +307,32 @@ fn i7_what_was_synced_is_there() {
     let empty = [start(1, 2, (1, 1), false)].into_iter().flatten();
     breaks("I7", with(group(&[1]), empty));
     // The log is compacted only behind the durable state.
-    let durable = event(1, "durable", &[("index", 1)]);
-    let cut = event(1, "compact", &[("index", 2)]);
+    let durable = event(1, Event::Durable { index: 1 });
+    let cut = event(1, Event::Compact { index: 2 });
     breaks("I7", with(group(&[1]), [durable, cut]));
     breaks(
         "I7",
-        with(group(&[1]), [event(1, "purge", &[("index", 1)])]),
+        with(group(&[1]), [event(1, Event::Purge { index: 1 })]),
     );
 }
 
 #[test]
 fn i7_a_shared_sync_has_all_its_writes() {
     let shared = |vote, last| {
-        let fields = [
-            ("write", 3),
-            ("term", 2),
-            ("vote", vote),
-            ("last", last),
-            ("last_term", 1),
-        ];
         let writes = [write(1, 2, 2, 0), append(1, 1, 2, 2, 8), write(1, 3, 2, 3)];
-        with(with(group(&[1]), writes), [event(1, "logged", &fields)])
+        with(
+            with(group(&[1]), writes),
+            [event(
+                1,
+                Event::Logged {
+                    write: 3,
+                    term: 2,
+                    vote,
+                    last,
+                    last_term: 1,
+                },
+            )],
+        )
     };
     holds(shared(3, 2));
     breaks("I7", shared(0, 2));
@@ -283,131 +341,52 @@ fn i7_a_shared_sync_has_all_its_writes() {
 
 #[test]
 fn i8_a_read_sees_what_was_committed_before_it() {
-    let ask = event(2, "ask", &[("read", 1)]);
-    let index = |index| event(2, "read-index", &[("read", 1), ("index", index)]);
+    let ask = event(2, Event::Ask { read: 1 });
+    let index = |index| event(2, Event::ReadIndex { read: 1, index });
     breaks(
         "I8",
         with(group(&[1, 2]), [commit(1, 1, 1, 1), ask, index(0)]),
     );
-    let answer = event(2, "answer", &[("index", 2), ("applied", 1)]);
+    let answer = event(
+        2,
+        Event::Answer {
+            index: 2,
+            applied: 1,
+        },
+    );
     breaks("I8", with(group(&[]), [answer]));
-}
-
-#[test]
-fn i9_once_and_in_order() {
-    let opened = || vec![enter(1, 1), owner(1, 1, true, 1), open(1, 1, 2)];
-    breaks("I9", with(opened(), [open(1, 1, 3)]));
-    breaks("I9", with(opened(), [serve(1, 3, 1, 2, 1)]));
-    let written = || with(opened(), [serve(1, 3, 1, 1, 1)]);
-    breaks("I9", with(written(), [serve(1, 4, 1, 1, 1)]));
-}
-
-#[test]
-fn i9_the_controllers_make_a_change_once() {
-    let change = |node, index| {
-        let fields = [("session", 1), ("seq", 1), ("index", index)];
-        [
-            event(node, "change-request", &fields),
-            event(node, "change", &[]),
-        ]
-    };
-    breaks("I9", [change(1, 5), change(2, 5), change(1, 6)].concat());
-}
-
-#[test]
-fn i10_never_in_a_session_that_is_gone() {
-    let served = vec![enter(1, 1), owner(1, 1, true, 1)];
-    breaks("I10", with(served.clone(), [serve(1, 3, 1, 1, 1)]));
-    let fields = [("shard", 0), ("session", 1), ("index", 3)];
-    let expired = event(1, "expired", &fields);
-    breaks(
-        "I10",
-        with(served, [open(1, 1, 2), expired, serve(1, 4, 1, 1, 1)]),
-    );
-}
-
-#[test]
-fn i11_one_owner() {
-    breaks("I11", vec![owner(1, 1, true, 1), owner(2, 1, true, 2)]);
-    let opened = || vec![owner(1, 1, true, 1), open(1, 1, 2)];
-    breaks("I11", with(opened(), [serve(2, 3, 1, 1, 1)]));
-    let given = [owner(1, 3, false, 1), serve(1, 4, 1, 1, 1)];
-    breaks("I11", with(opened(), given));
-    // The old owner stops serving as soon as it enters the configuration.
-    let leaves = owner(1, 3, false, 1);
-    breaks("I11", with(opened(), [enter(1, 3), leaves]));
-}
-
-/// A member that has not applied the arrival of a shard may still refuse it.
-#[test]
-fn i11_the_owner_serves() {
-    let refuses = |node| event(node, "wrong-group", &[("shard", 0)]);
-    breaks(
-        "I11",
-        vec![
-            owner(1, 1, true, 1),
-            apply(1, 1, [0; 3]),
-            refuses(2),
-            refuses(1),
-        ],
-    );
-}
-
-#[test]
-fn i12_the_only_whole_copy_is_kept() {
-    let released = |new_owner| {
-        let frozen = vec![owner(1, 1, true, 1), owner(1, 2, false, 1)];
-        with(
-            frozen,
-            [
-                shard(2, 1, new_owner, 2),
-                shard(1, 3, ShardState::Absent, 0),
-            ],
-        )
-    };
-    holds(released(ShardState::Serving));
-    breaks("I12", released(ShardState::Arriving));
-}
-
-#[test]
-fn i12_a_shard_arrives_with_its_size() {
-    let mut grown = owner(2, 1, true, 2);
-    *grown.3.last_mut().expect("its bytes") = ("bytes", 1);
-    breaks(
-        "I12",
-        vec![owner(1, 1, true, 1), owner(1, 2, false, 1), grown],
-    );
-}
-
-#[test]
-fn i13_what_was_given_away_is_not_seen_again() {
-    let given = vec![
-        owner(1, 1, true, 1),
-        owner(1, 2, false, 1),
-        owner(2, 1, true, 2),
-        owner(2, 2, false, 2),
-    ];
-    breaks("I13", with(given, [owner(1, 3, true, 1)]));
-    let other_copy = [owner(1, 1, true, 2), open(1, 1, 2), serve(1, 3, 1, 1, 1)];
-    breaks("I13", other_copy.into());
-}
-
-#[test]
-fn i15_no_configuration_is_skipped() {
-    breaks("I15", vec![enter(1, 1), enter(3, 2)]);
-    // Nor is one entered at two places.
-    breaks("I15", vec![enter(1, 1), enter(1, 2)]);
 }
 
 #[test]
 fn i16_no_promise_before_its_sync() {
     let unsynced = || with(group(&[]), [write(1, 1, 1, 2), append(1, 1, 1, 1, 7)]);
-    let vote = event(1, "vote", &[("to", 2), ("term", 1)]);
+    let vote = event(
+        1,
+        Event::Vote {
+            to: 2,
+            term: 1,
+            index: 0,
+        },
+    );
     breaks("I16", with(unsynced(), [vote]));
-    let stand = event(1, "stand", &[("to", 2), ("term", 1)]);
+    let stand = event(
+        1,
+        Event::Stand {
+            to: 2,
+            term: 1,
+            index: 0,
+        },
+    );
     breaks("I16", with(unsynced(), [stand]));
     breaks("I16", with(unsynced(), [ack(1, 2, 1, 1)]));
-    let say = event(1, "say", &[("to", 2), ("term", 1)]);
+    let say = event(
+        1,
+        Event::Say {
+            to: 2,
+            term: 1,
+            index: 0,
+        },
+    );
     breaks("I16", with(unsynced(), [say]));
     // Nor is an un-synced entry applied.
     breaks("I16", with(unsynced(), [commit(1, 1, 1, 1)]));
@@ -423,22 +402,31 @@ fn i19_nobody_votes_with_a_hole() {
     breaks_after_damage("I19", group(&[1, 2]), empty().collect());
     // It notices, but does not abstain.
     let [_, mut eager, _] = start(2, 2, (1, 1), true);
-    eager.3.retain(|(name, _)| *name != "abstains");
-    eager.3.push(("abstains", 0));
+    let Reported::Event(_, Event::Start(found)) = &mut eager else {
+        panic!("a start")
+    };
+    found.abstains = false;
     let acknowledged = with(with(group(&[1, 2]), elected(1, 1, 0)), [ack(2, 1, 1, 1)]);
     breaks_after_damage("I19", acknowledged, vec![eager]);
     // It abstains, but votes all the same.
     let led = with(group(&[1, 2]), elected(1, 1, 0));
     let committed = with(led, [ack(2, 1, 1, 1), commit(1, 1, 1, 1)]);
     let damaged = start(2, 2, (1, 1), true).into_iter();
-    let vote = event(2, "vote", &[("to", 3), ("term", 2)]);
+    let vote = event(
+        2,
+        Event::Vote {
+            to: 3,
+            term: 2,
+            index: 0,
+        },
+    );
     let votes = [write(2, 90, 2, 3), sync(2, 90), vote];
     breaks_after_damage("I19", committed, damaged.chain(votes).collect());
 }
 
 #[test]
 fn i19_abstention_lasts_until_the_hole_is_filled() {
-    let ends = |index| event(2, "abstained", &[("term", 1), ("index", index)]);
+    let ends = |index| event(2, Event::Abstained { term: 1, index });
     holds(with(group(&[2]), [ends(1)]));
     breaks("I19", with(group(&[2]), [ends(2)]));
     // Under a later leader only a synced entry of its term shows that.
@@ -449,10 +437,12 @@ fn i19_abstention_lasts_until_the_hole_is_filled() {
 
 #[test]
 fn i20_sizes_are_bounded() {
-    breaks(
-        "I20",
-        vec![event(1, "sizes", &[("mail", 11), ("limit", 10)])],
-    );
+    let sizes = vec![Size {
+        name: "messages",
+        size: 11,
+        limit: 10,
+    }];
+    breaks("I20", vec![event(1, Event::Sizes { sizes })]);
 }
 
 #[test]
@@ -460,8 +450,11 @@ fn i20_what_is_not_flushed_is_bounded() {
     let applies = |index| {
         event(
             1,
-            "applies",
-            &[("index", index), ("bytes", 6), ("limit", 10)],
+            Event::Applies {
+                index,
+                bytes: 6,
+                limit: 10,
+            },
         )
     };
     breaks("I20", vec![applies(1), applies(2), applies(3)]);
@@ -469,6 +462,6 @@ fn i20_what_is_not_flushed_is_bounded() {
 
 #[test]
 fn i30_a_key_is_gone_at_its_deadline() {
-    let found = |time| event(1, "deadline", &[("at", 100), ("time", time)]);
+    let found = |time| event(1, Event::Deadline { at: 100, time });
     breaks("I30", vec![found(99), found(100)]);
 }

@@ -5,76 +5,109 @@ use sim_tests::sim::{invariants, ledger, ownership, trace};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use world::Site;
 use world::observe;
+pub use world::observe::Event;
+use world::observe::{Members, Ownership, Start};
 
 pub const FOLLOWER: u64 = 0;
 pub const PRE_CANDIDATE: u64 = 1;
 pub const LEADER: u64 = 3;
 
-/// An invented event: group, node, kind, fields.
-pub type Reported = (u64, u64, &'static str, Vec<(&'static str, u64)>);
+/// A step of a story.
+#[derive(Clone)]
+pub enum Reported {
+    /// An invented event.
+    Event(Site, Event),
+    /// The harness damages the disk of this member.
+    Damage(Site),
+}
 
 /// An event of group 1.
-pub fn event(node: u64, kind: &'static str, fields: &[(&'static str, u64)]) -> Reported {
-    (1, node, kind, fields.to_vec())
+pub fn event(node: u64, event: Event) -> Reported {
+    Reported::Event(Site { group: 1, node }, event)
+}
+
+/// An event of node 1 of a group.
+fn in_group(group: u64, event: Event) -> Reported {
+    Reported::Event(Site { group, node: 1 }, event)
+}
+
+/// Voters, outgoing voters, learners.
+pub fn members([voters, outgoing, learners]: [&[u64]; 3]) -> Members {
+    Members {
+        voters: voters.into(),
+        outgoing: outgoing.into(),
+        learners: learners.into(),
+    }
 }
 
 /// A node whose log names three voters.
 pub fn voters(node: u64) -> Reported {
-    event(node, "members", &[("voter", 1), ("voter", 2), ("voter", 3)])
+    let members = members([&[1, 2, 3], &[], &[]]);
+    event(node, Event::Members { members })
 }
 
 /// A start whose recovery finds an empty log with this hard state.
 pub fn start(node: u64, boot: u64, (term, vote): (u64, u64), damaged: bool) -> [Reported; 3] {
-    let fields = [
-        ("boot", boot),
-        ("damaged", damaged.into()),
-        ("lost", 0),
-        ("abstains", damaged.into()),
-        ("last", 0),
-        ("term", term),
-        ("vote", vote),
-        ("base", 0),
-        ("base_term", 0),
-    ];
     [
         voters(node),
-        event(node, "start", &fields),
-        event(node, "started", &[]),
+        event(
+            node,
+            Event::Start(Start {
+                id: 0,
+                boot,
+                damaged,
+                lost: false,
+                abstains: damaged,
+                term,
+                vote,
+                base: 0,
+                base_term: 0,
+                last: 0,
+            }),
+        ),
+        event(node, Event::Started),
     ]
 }
 
 pub fn write(node: u64, number: u64, term: u64, vote: u64) -> Reported {
     event(
         node,
-        "write",
-        &[("number", number), ("term", term), ("vote", vote)],
+        Event::Write {
+            number,
+            term,
+            vote,
+            first: 0,
+            entries: 0,
+        },
     )
 }
 
 pub fn append(node: u64, term: u64, first: u64, last: u64, sum: u64) -> Reported {
-    let fields = [
-        ("term", term),
-        ("first", first),
-        ("last", last),
-        ("sum", sum),
-    ];
-    event(node, "append", &fields)
+    event(
+        node,
+        Event::Append {
+            number: 0,
+            term,
+            first,
+            last,
+            sum,
+        },
+    )
 }
 
 pub fn sync(node: u64, write: u64) -> Reported {
-    event(node, "sync", &[("write", write)])
+    event(node, Event::Synced { write })
 }
 
 pub fn role(node: u64, role: u64, term: u64, commit: u64) -> Reported {
     event(
         node,
-        "role",
-        &[
-            ("role", role),
-            ("term", term),
-            ("leader", if role == LEADER { node } else { 0 }),
-            ("commit", commit),
-        ],
+        Event::Role {
+            role,
+            term,
+            leader: if role == LEADER { node } else { 0 },
+            commit,
+        },
     )
 }
 
@@ -83,7 +116,14 @@ pub fn elected(node: u64, term: u64, commit: u64) -> Vec<Reported> {
     let mut story = Vec::new();
     for voter in [node, node % 3 + 1] {
         let number = 50 + term;
-        let vote = event(voter, "vote", &[("to", node), ("term", term)]);
+        let vote = event(
+            voter,
+            Event::Vote {
+                to: node,
+                term,
+                index: 0,
+            },
+        );
         story.extend([write(voter, number, term, node), sync(voter, number), vote]);
     }
     story.push(role(node, LEADER, term, commit));
@@ -91,24 +131,33 @@ pub fn elected(node: u64, term: u64, commit: u64) -> Vec<Reported> {
 }
 
 pub fn commit(node: u64, index: u64, term: u64, commit: u64) -> Reported {
-    let fields = [("index", index), ("term", term), ("commit", commit)];
-    event(node, "commit", &fields)
+    event(
+        node,
+        Event::Commit {
+            index,
+            term,
+            commit,
+        },
+    )
 }
 
 /// `state`: digest, log time, membership.
 pub fn apply(node: u64, index: u64, state: [u64; 3]) -> Reported {
-    let fields = [
-        ("index", index),
-        ("digest", state[0]),
-        ("time", state[1]),
-        ("membership", state[2]),
-        ("durable", 0),
-    ];
-    event(node, "apply", &fields)
+    event(
+        node,
+        Event::Apply {
+            index,
+            term: 0,
+            digest: state[0],
+            durable: 0,
+            time: state[1],
+            membership: state[2],
+        },
+    )
 }
 
 pub fn ack(node: u64, to: u64, term: u64, index: u64) -> Reported {
-    event(node, "ack", &[("to", to), ("term", term), ("index", index)])
+    event(node, Event::Ack { to, term, index })
 }
 
 /// Three members start with empty logs. Then these get entry 1 of term 1, synced.
@@ -130,19 +179,28 @@ pub fn new_leader() -> Vec<Reported> {
 }
 
 pub fn open(group: u64, session: u64, index: u64) -> Reported {
-    let fields = [("shard", 0), ("session", session), ("index", index)];
-    (group, 1, "open", fields.into())
+    in_group(
+        group,
+        Event::Open {
+            shard: 0,
+            session,
+            index,
+        },
+    )
 }
 
 pub fn serve(group: u64, index: u64, session: u64, seq: u64, incarnation: u64) -> Reported {
-    let fields = [
-        ("shard", 0),
-        ("index", index),
-        ("session", session),
-        ("seq", seq),
-        ("incarnation", incarnation),
-    ];
-    (group, 1, "serve", fields.into())
+    in_group(
+        group,
+        Event::Serve {
+            shard: 0,
+            config: 0,
+            incarnation,
+            index,
+            session,
+            seq,
+        },
+    )
 }
 
 pub fn owner(group: u64, index: u64, accepts: bool, incarnation: u64) -> Reported {
@@ -156,19 +214,22 @@ pub fn owner(group: u64, index: u64, accepts: bool, incarnation: u64) -> Reporte
 
 pub fn shard(group: u64, index: u64, state: ShardState, incarnation: u64) -> Reported {
     let accepts = state == ShardState::Serving;
-    let fields = [
-        ("state", state as u64),
-        ("shard", 0),
-        ("index", index),
-        ("accepts", accepts.into()),
-        ("incarnation", incarnation),
-        ("bytes", 0),
-    ];
-    (group, 1, "ownership", fields.into())
+    in_group(
+        group,
+        Event::Ownership(Ownership {
+            shard: 0,
+            state: state as u64,
+            accepts,
+            incarnation,
+            config: 0,
+            index,
+            bytes: 0,
+        }),
+    )
 }
 
 pub fn enter(config: u64, index: u64) -> Reported {
-    event(1, "enter", &[("config", config), ("index", index)])
+    event(1, Event::Enter { config, index })
 }
 
 /// Reports the events of a story. Returns where it was refused, and the message.
@@ -179,16 +240,15 @@ pub fn refused(strict: bool, story: &[Reported]) -> Option<(usize, String)> {
     if strict {
         ledger::strict();
     }
-    for (at, (group, node, kind, fields)) in story.iter().enumerate() {
-        if *kind == "damage 2" {
-            ledger::damaged(1, 2);
-            continue;
-        }
-        let site = Site {
-            group: *group,
-            node: *node,
+    for (at, step) in story.iter().enumerate() {
+        let (site, event) = match step {
+            Reported::Event(site, event) => (*site, event.clone()),
+            Reported::Damage(site) => {
+                ledger::damaged(site.group, site.node);
+                continue;
+            }
         };
-        let tell = AssertUnwindSafe(|| observe(site, kind, fields));
+        let tell = AssertUnwindSafe(|| observe(site, event));
         if let Err(panic) = catch_unwind(tell) {
             let words = panic.downcast_ref::<String>().cloned();
             return Some((at, words.expect("a formatted message")));
@@ -221,7 +281,7 @@ pub fn breaks_when(strict: bool, invariant: &str, story: Vec<Reported>) {
 /// The same, with the disk of member 2 damaged between the two parts.
 #[track_caller]
 pub fn breaks_after_damage(invariant: &str, before: Vec<Reported>, after: Vec<Reported>) {
-    let damaged = (0, 0, "damage 2", Vec::new());
+    let damaged = Reported::Damage(Site { group: 1, node: 2 });
     breaks_when(true, invariant, with(with(before, [damaged]), after));
 }
 

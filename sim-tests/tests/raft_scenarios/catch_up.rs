@@ -29,12 +29,12 @@ fn long_on_disk() -> RaftOptions {
     })
 }
 
-/// Counts the events of a kind from now on.
-fn count(kind: &'static str) -> Arc<AtomicU64> {
+/// Counts the snapshots that are installed from now on.
+fn count_installs() -> Arc<AtomicU64> {
     let seen = Arc::new(AtomicU64::new(0));
     let counter = seen.clone();
     trace::check(move |_, event| {
-        if event.kind == kind {
+        if matches!(event, world::Event::Install { .. }) {
             counter.fetch_add(1, Ordering::Relaxed);
         }
     });
@@ -67,7 +67,7 @@ async fn writes(c: &RaftCluster, leader: u64, name: &str, count: usize) {
 #[madsim::test]
 async fn who_was_away_is_fed_from_the_disk() {
     scenario(long_on_disk(), |c| async move {
-        let installs = count("install");
+        let installs = count_installs();
         let mut all = Vec::new();
         for round in 0..4 {
             let leader = c.wait_leader(&c.ids()).await;
@@ -108,7 +108,7 @@ async fn who_restarts_under_load_needs_no_snapshot() {
         replica.patience = Duration::from_secs(5);
     });
     scenario(options, |c| async move {
-        let installs = count("install");
+        let installs = count_installs();
         let leader = c.wait_leader(&c.ids()).await;
         let victim = c.others(&[leader])[0];
         for round in 0..3 {
@@ -182,7 +182,7 @@ async fn what_is_not_handed_over_stays_in_memory() {
 #[madsim::test]
 async fn what_has_rotted_is_not_sent_to_anybody() {
     scenario(long_on_disk(), |c| async move {
-        let installs = count("install");
+        let installs = count_installs();
         let leader = c.wait_leader(&c.ids()).await;
         let victim = c.others(&[leader])[0];
         writes(&c, leader, "before", 10).await;
@@ -277,7 +277,7 @@ async fn who_is_slower_than_the_clients_catches_up() {
         writes(&c, leader, "missed", 50).await;
 
         // It returns from far away, while sixteen clients write.
-        let (installs, done) = (count("install"), Arc::new(AtomicBool::new(false)));
+        let (installs, done) = (count_installs(), Arc::new(AtomicBool::new(false)));
         far_away(victim, 200);
         c.start(victim);
         let (written, writers) = write_all_the_time(&c, leader, 16, &done);

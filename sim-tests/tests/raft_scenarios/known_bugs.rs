@@ -24,13 +24,11 @@ async fn a_vote_is_synced_before_it_is_given() {
         let voting = Arc::new(Mutex::new(Vec::new()));
         let seen = voting.clone();
         let mut known = std::collections::BTreeMap::new();
-        trace::check(move |_, event| {
-            let get = |name| event.fields.iter().find(|f| f.0 == name).map(|f| f.1);
-            if event.kind == "write" {
-                let state = (get("term"), get("vote"));
-                let before = known.insert(event.site.node, state);
-                if before != Some(state) && get("vote") != Some(0) {
-                    seen.lock().expect("one thread").push(event.site.node);
+        trace::check(move |site, event| {
+            if let world::Event::Write { term, vote, .. } = *event {
+                let before = known.insert(site.node, (term, vote));
+                if before != Some((term, vote)) && vote != 0 {
+                    seen.lock().expect("one thread").push(site.node);
                 }
             }
         });
@@ -80,7 +78,7 @@ fn installs() -> Arc<AtomicU64> {
     let count = Arc::new(AtomicU64::new(0));
     let counter = count.clone();
     trace::check(move |_, event| {
-        if event.kind == "install" {
+        if matches!(event, world::Event::Install { .. }) {
             counter.fetch_add(1, Ordering::Relaxed);
         }
     });

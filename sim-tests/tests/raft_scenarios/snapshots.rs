@@ -29,7 +29,7 @@ fn count_installs() -> Arc<AtomicU64> {
     let installs = Arc::new(AtomicU64::new(0));
     let counter = installs.clone();
     trace::check(move |_, event| {
-        if event.kind == "install" {
+        if matches!(event, world::Event::Install { .. }) {
             counter.fetch_add(1, Ordering::Relaxed);
         }
     });

@@ -4,7 +4,7 @@ use super::{Applier, Query};
 use crate::machine::Machine;
 use crate::replica::error::{Fatal, ReadError};
 use raft_protocol::Index;
-use world::observe;
+use world::{Event, observe};
 
 /// Limit for the reads that wait for their index. Beyond it, reads are refused.
 pub(super) const MAX_WAITING_READS: usize = 16_384;
@@ -51,8 +51,7 @@ impl<M: Machine> Applier<M> {
     /// Reports to the simulation's checkers that the reads with this read index are answered next.
     pub(super) fn trace_answers(&self, index: Index) {
         let applied = self.store.applied_index();
-        let fields = [("index", index), ("applied", applied)];
-        observe(self.shared.site, "answer", &fields);
+        observe(self.shared.site, Event::Answer { index, applied });
     }
 
     pub(super) fn read(&mut self, query: Query) -> Result<(), Fatal> {

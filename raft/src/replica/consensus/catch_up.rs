@@ -13,7 +13,7 @@ use raft_protocol::{Entry, Fetch, Index, Input, NodeId, Role, SnapshotMeta};
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::now;
-use world::observe;
+use world::{Event, observe};
 
 impl Consensus {
     /// The durable state covers the log through `durable`. Removes the log up to there, except for
@@ -150,7 +150,7 @@ impl Consensus {
         if through > status.base_index {
             self.step(Input::Compact(through));
             let base = self.core.base().clone();
-            observe(self.shared.site, "compact", &[("index", base.index)]);
+            observe(self.shared.site, Event::Compact { index: base.index });
             let _ = self.log.send(LogOp::Purge(base));
         }
     }

@@ -224,7 +224,7 @@ impl Consensus {
     fn internal(&mut self, event: Internal) {
         match event {
             Internal::Persisted(number) => {
-                observe(self.shared.site, "sync", &[("write", number)]);
+                observe(self.shared.site, world::Event::Synced { write: number });
                 self.step(Input::Persisted(number));
             }
             Internal::Applied { bytes } => self.handed_bytes -= bytes,

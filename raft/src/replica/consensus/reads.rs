@@ -4,7 +4,7 @@ use super::Consensus;
 use crate::replica::apply::events::{Apply, Query};
 use crate::replica::error::ReadError;
 use raft_protocol::{Input, ReadOutcome, ReadRefusal};
-use world::observe;
+use world::{Event, observe};
 
 impl Consensus {
     /// Asks the core for one read index for all reads of this turn.
@@ -19,7 +19,7 @@ impl Consensus {
         let id = self.next_read;
         self.next_read += 1;
         self.reads.insert(id, std::mem::take(&mut self.queries));
-        observe(self.shared.site, "ask", &[("read", id)]);
+        observe(self.shared.site, Event::Ask { read: id });
         self.step(Input::Read(id));
     }
 
@@ -30,8 +30,11 @@ impl Consensus {
         };
         match outcome.result {
             Ok(index) => {
-                let fields = [("read", outcome.id), ("index", index)];
-                observe(self.shared.site, "read-index", &fields);
+                let event = Event::ReadIndex {
+                    read: outcome.id,
+                    index,
+                };
+                observe(self.shared.site, event);
                 self.shared.apply.send(Apply::Reads { index, queries });
             }
             Err(refusal @ (ReadRefusal::NoLeader | ReadRefusal::Deposed)) => {

@@ -235,7 +235,7 @@ pub(crate) async fn admit(shared: &Arc<Shared>, node: NodeId) {
         addresses,
         era: known.membership.era,
     };
-    world::observe(shared.site, "admit", &[("node", node)]);
+    world::observe(shared.site, world::Event::Admit { node });
     let link = link_to_disk(shared, &address, Some(*disk));
     let answer = link.call(CHANNEL, encode(&Call::Admit(admission)), ADMIT);
     match answer.await {

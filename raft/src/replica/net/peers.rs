@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::clock::now;
 use world::net::{Link, PROTOCOL, common_protocol};
-use world::observe;
+use world::{Event, observe};
 
 /// Messages to one peer are put into one batch, up to about this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -144,9 +144,10 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer) {
     let unix_ms = u64::try_from(world::clock::unix_ms()).ok();
     let batch = encode_messages(&messages, short, unix_ms, spoken);
     let queued = peer.consensus.mail(CHANNEL, batch);
-    observe(
-        shared.site,
-        "send",
-        &[("to", to), ("messages", count), ("queued", queued.into())],
-    );
+    let event = Event::Send {
+        to,
+        messages: count,
+        queued,
+    };
+    observe(shared.site, event);
 }

@@ -14,7 +14,7 @@ use crate::replica::shared::Shared;
 use crate::store::{self, StoreError};
 use raft_protocol::Index;
 use std::sync::Arc;
-use world::observe;
+use world::{Event, observe};
 
 /// Ends this replica if removing its old state makes space for a snapshot at `index` with `bytes`
 /// bytes.
@@ -48,7 +48,7 @@ pub(crate) async fn remove(shared: &Arc<Shared>, index: Index) -> Result<(), Sto
         return Ok(());
     }
     world::mark!("snapshot: the old state makes way for it");
-    observe(shared.site, "remove", &[("index", index)]);
+    observe(shared.site, Event::Remove { index });
     let disk = shared.disk.clone();
     shared.disk.job(move || store::remove_state(&disk)).await
 }

@@ -10,8 +10,8 @@ use raft_protocol::{
     AppendVerdict, Body, Core, Entry, HeartbeatVerdict, Index, Membership, Message, NodeId,
     RoleChange, Status, Term, Write,
 };
-use world::observe::LISTENING;
-use world::{Site, observe};
+use world::observe::{LISTENING, Members, Size, Start};
+use world::{Event, Site, observe};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A start, and what it has found on disk.
@@ -22,37 +22,40 @@ pub(crate) fn start(site: Site, core: &Core, id: u64, boot: u64, damaged: bool, 
         return;
     }
     let (status, base) = (core.status(), core.base());
-    let fields = [
-        ("id", id),
-        ("boot", boot),
-        ("damaged", damaged.into()),
-        ("lost", lost.into()),
-        ("abstains", status.abstain.is_some().into()),
-        ("term", status.term),
-        ("vote", status.vote.unwrap_or(0)),
-        ("base", base.index),
-        ("base_term", base.term),
-        ("last", status.last_index),
-    ];
-    observe(site, "start", &fields);
+    let event = Start {
+        id,
+        boot,
+        damaged,
+        lost,
+        abstains: status.abstain.is_some(),
+        term: status.term,
+        vote: status.vote.unwrap_or(0),
+        base: base.index,
+        base_term: base.term,
+        last: status.last_index,
+    };
+    observe(site, Event::Start(event));
     let entries = core.entries(base.index + 1, status.last_index, usize::MAX);
     runs(site, 0, entries);
-    observe(site, "started", &[]);
+    observe(site, Event::Started);
 }
 
 /// A numbered write, before it is sent to the log task.
 fn write(site: Site, write: &Write) {
-    let fields = [
-        ("number", write.number),
-        ("term", write.hard_state.term),
-        ("vote", write.hard_state.vote.unwrap_or(0)),
-        ("first", write.entries.first().map_or(0, |e| e.index)),
-        ("entries", write.entries.len() as u64),
-    ];
-    observe(site, "write", &fields);
+    let event = Event::Write {
+        number: write.number,
+        term: write.hard_state.term,
+        vote: write.hard_state.vote.unwrap_or(0),
+        first: write.entries.first().map_or(0, |e| e.index),
+        entries: write.entries.len() as u64,
+    };
+    observe(site, event);
     if let Some(meta) = &write.reset {
-        let fields = [("index", meta.index), ("term", meta.term)];
-        observe(site, "reset", &fields);
+        let event = Event::Reset {
+            index: meta.index,
+            term: meta.term,
+        };
+        observe(site, event);
     }
     runs(site, write.number, &write.entries);
 }
@@ -60,14 +63,14 @@ fn write(site: Site, write: &Write) {
 /// What the files of the log say once write `number` is in them.
 pub(crate) fn logged(site: Site, number: u64, log: &Log) {
     let (hard_state, (last, last_term)) = (log.hard_state(), log.last());
-    let fields = [
-        ("write", number),
-        ("term", hard_state.term),
-        ("vote", hard_state.vote.unwrap_or(0)),
-        ("last", last),
-        ("last_term", last_term),
-    ];
-    observe(site, "logged", &fields);
+    let event = Event::Logged {
+        write: number,
+        term: hard_state.term,
+        vote: hard_state.vote.unwrap_or(0),
+        last,
+        last_term,
+    };
+    observe(site, event);
 }
 
 /// Entries of a write: one event for each run of entries of the same term, and one for each change
@@ -76,25 +79,25 @@ fn runs(site: Site, number: u64, entries: &[Entry]) {
     for run in entries.chunk_by(|a, b| a.term == b.term) {
         if let [first, ..] = run {
             let last = first.index + run.len() as u64 - 1;
-            let fields = [
-                ("number", number),
-                ("term", first.term),
-                ("first", first.index),
-                ("last", last),
-                ("sum", run.last().map_or(0, sum)),
-            ];
-            observe(site, "append", &fields);
+            let event = Event::Append {
+                number,
+                term: first.term,
+                first: first.index,
+                last,
+                sum: run.last().map_or(0, sum),
+            };
+            observe(site, event);
         }
     }
     for entry in entries {
         if let Body::Members(membership) = &entry.body {
-            let mut fields = vec![
-                ("number", number),
-                ("index", entry.index),
-                ("term", entry.term),
-            ];
-            fields.extend(member_fields(membership));
-            observe(site, "membership", &fields);
+            let event = Event::Membership {
+                number,
+                index: entry.index,
+                term: entry.term,
+                members: members(membership),
+            };
+            observe(site, event);
         }
     }
 }
@@ -111,12 +114,12 @@ fn sum(entry: &Entry) -> u64 {
 /// An entry that is about to be applied, and the limit for those before it that are not flushed.
 pub(crate) fn applies(site: Site, entry: &Entry, options: &Options) {
     if LISTENING {
-        let fields = [
-            ("index", entry.index),
-            ("bytes", entry.size() as u64),
-            ("limit", options.max_unflushed_bytes as u64),
-        ];
-        observe(site, "applies", &fields);
+        let event = Event::Applies {
+            index: entry.index,
+            bytes: entry.size() as u64,
+            limit: options.max_unflushed_bytes as u64,
+        };
+        observe(site, event);
     }
 }
 
@@ -148,24 +151,26 @@ impl SizeTrace {
 /// Names, sizes and limits of what must not grow without bound.
 pub(crate) fn size(site: Site, sizes: &[(&'static str, usize, usize)]) {
     if LISTENING {
-        let pair = |(name, size, limit): &(&'static str, usize, usize)| {
-            [(*name, *size as u64), ("limit", *limit as u64)]
+        let size = |&(name, size, limit): &(&'static str, usize, usize)| Size {
+            name,
+            size: size as u64,
+            limit: limit as u64,
         };
-        let fields: Vec<(&'static str, u64)> = sizes.iter().flat_map(pair).collect();
-        observe(site, "sizes", &fields);
+        let sizes = sizes.iter().map(size).collect();
+        observe(site, Event::Sizes { sizes });
     }
 }
 
 /// A change of role, term or leader.
 pub(crate) fn role(site: Site, core: &Core, change: &RoleChange) {
     if LISTENING {
-        let fields = [
-            ("role", change.role as u64),
-            ("term", change.term),
-            ("leader", change.leader.unwrap_or(0)),
-            ("commit", core.facts().commit),
-        ];
-        observe(site, "role", &fields);
+        let event = Event::Role {
+            role: change.role as u64,
+            term: change.term,
+            leader: change.leader.unwrap_or(0),
+            commit: core.facts().commit,
+        };
+        observe(site, event);
     }
 }
 
@@ -178,19 +183,23 @@ pub(crate) fn digest(membership: &Membership) -> u64 {
     xxh3_64(&postcard::to_stdvec(membership).expect("plain data"))
 }
 
-/// A field for each member.
-fn member_fields(membership: &Membership) -> Vec<(&'static str, u64)> {
-    let voters = membership.voters.keys().map(|node| ("voter", *node));
-    let outgoing = membership.outgoing.keys().map(|node| ("outgoing", *node));
-    let learners = membership.learners.keys().map(|node| ("learner", *node));
-    voters.chain(outgoing).chain(learners).collect()
+/// The numbers of the members.
+fn members(membership: &Membership) -> Members {
+    Members {
+        voters: membership.voters.keys().copied().collect(),
+        outgoing: membership.outgoing.keys().copied().collect(),
+        learners: membership.learners.keys().copied().collect(),
+    }
 }
 
 /// The match index of each follower, if this node leads.
 fn matches(site: Site, status: &Status) {
     for (follower, matched) in &status.matched {
-        let fields = [("follower", *follower), ("index", *matched)];
-        observe(site, "match", &fields);
+        let event = Event::Match {
+            follower: *follower,
+            index: *matched,
+        };
+        observe(site, event);
     }
 }
 
@@ -201,11 +210,12 @@ pub(crate) fn commit(site: Site, core: &Core, index: Index, term: Term) {
         let status = core.status();
         matches(site, &status);
         let commit = status.commit;
-        observe(
-            site,
-            "commit",
-            &[("index", index), ("term", term), ("commit", commit)],
-        );
+        let event = Event::Commit {
+            index,
+            term,
+            commit,
+        };
+        observe(site, event);
     }
 }
 
@@ -214,25 +224,27 @@ pub(crate) fn promise(site: Site, to: NodeId, message: &Message) {
     if !LISTENING {
         return;
     }
-    let trace = |kind, term, index: Index| {
-        observe(site, kind, &[("to", to), ("term", term), ("index", index)]);
-    };
+    let (report, index) = (|event| observe(site, event), 0);
     mark_rare(message);
-    match message {
-        Message::Vote { term, .. } => trace("stand", *term, 0),
+    match *message {
+        Message::Vote { term, .. } => report(Event::Stand { to, term, index }),
         Message::VoteReply {
             term,
             granted: true,
-        } => trace("vote", *term, 0),
+        } => report(Event::Vote { to, term, index }),
         Message::AppendReply {
             term,
             verdict: AppendVerdict::Matched { index },
-        } => trace("ack", *term, *index),
+        } => report(Event::Ack { to, term, index }),
         Message::HeartbeatReply {
             term,
             verdict: HeartbeatVerdict::Matched { synced, .. },
             ..
-        } => trace("ack", *term, *synced),
+        } => report(Event::Ack {
+            to,
+            term,
+            index: synced,
+        }),
         Message::AppendReply {
             term,
             verdict:
@@ -242,12 +254,15 @@ pub(crate) fn promise(site: Site, to: NodeId, message: &Message) {
                     ..
                 },
         } => {
-            trace("say", *term, 0);
-            let fields = [("previous", *prev_index), ("hint", *hint_index)];
-            observe(site, "refuse", &fields);
+            report(Event::Say { to, term, index });
+            let event = Event::Refuse {
+                previous: prev_index,
+                hint: hint_index,
+            };
+            observe(site, event);
         }
         // These reveal a term, which must be on disk as well.
-        Message::VoteReply { term, .. } => trace("deny", *term, 0),
+        Message::VoteReply { term, .. } => report(Event::Deny { to, term, index }),
         Message::AppendReply { term, .. }
         | Message::HeartbeatReply { term, .. }
         | Message::PreVoteReply {
@@ -256,8 +271,8 @@ pub(crate) fn promise(site: Site, to: NodeId, message: &Message) {
         }
         | Message::ReadIndex { term, .. }
         | Message::ReadIndexReply { term, .. }
-        | Message::TimeoutRefused { term } => trace("say", *term, 0),
-        Message::TimeoutNow { term } => trace("timeout-now", *term, 0),
+        | Message::TimeoutRefused { term } => report(Event::Say { to, term, index }),
+        Message::TimeoutNow { term } => report(Event::TimeoutNow { to, term, index }),
         Message::PreVote { .. }
         | Message::PreVoteReply { .. }
         | Message::Append { .. }

@@ -1,12 +1,12 @@
 //! Reports the steps of the core: what goes in, and what it changes.
 
-use super::{matches, member_fields, write};
+use super::{matches, members, write};
 use crate::replica::Options;
 use raft_protocol::{
     Abstain, Core, Envelope, Index, Input, Membership, Message, NodeId, Output, Role, Term,
 };
-use world::observe::LISTENING;
-use world::{Site, observe};
+use world::observe::{LISTENING, VoteRequest};
+use world::{Event, Site, observe};
 
 /// A request for a vote or a pre-vote.
 struct Request {
@@ -60,20 +60,25 @@ impl StepTrace {
             request.report(site, core, output);
         }
         if std::mem::replace(&mut self.transfer, facts.transfer) != facts.transfer {
-            observe(site, "transfer", &[("to", facts.transfer.unwrap_or(0))]);
+            let to = facts.transfer.unwrap_or(0);
+            observe(site, Event::Transfer { to });
         }
         if let Some(written) = &output.write {
             write(site, written);
         }
         if let Some(abstain) = self.abstain.take_if(|_| !facts.abstains) {
             world::mark!("abstention: it ends");
-            let fields = [("term", abstain.term), ("index", abstain.index)];
-            observe(site, "abstained", &fields);
+            let event = Event::Abstained {
+                term: abstain.term,
+                index: abstain.index,
+            };
+            observe(site, event);
         }
         // Before the members: those that this step has put in force did not count yet.
         let before = std::mem::replace(&mut self.commit, facts.commit);
         if facts.role == Role::Leader && facts.commit > before {
-            observe(site, "counted", &[("commit", facts.commit)]);
+            let commit = facts.commit;
+            observe(site, Event::Counted { commit });
         }
         self.members(core);
         for envelope in &output.messages {
@@ -85,7 +90,8 @@ impl StepTrace {
     pub(crate) fn members(&mut self, core: &Core) {
         if LISTENING && self.members != *core.membership() {
             self.members.clone_from(core.membership());
-            observe(self.site, "members", &member_fields(&self.members));
+            let members = members(&self.members);
+            observe(self.site, Event::Members { members });
         }
     }
 
@@ -94,11 +100,11 @@ impl StepTrace {
         if facts.commit < facts.last {
             matches(self.site, &core.status());
         }
-        let fields = [
-            ("election", options.election_ticks.into()),
-            ("heartbeat", options.heartbeat_ticks.into()),
-        ];
-        observe(self.site, "tick", &fields);
+        let event = Event::Tick {
+            election: options.election_ticks.into(),
+            heartbeat: options.heartbeat_ticks.into(),
+        };
+        observe(self.site, event);
     }
 
     fn receives(&mut self, core: &Core, from: NodeId, message: &Message) {
@@ -107,9 +113,9 @@ impl StepTrace {
             world::mark!("append: begins below what is compacted");
         }
         match *message {
-            Message::Heartbeat { term, .. } => observe(self.site, "heartbeat", &[("term", term)]),
+            Message::Heartbeat { term, .. } => observe(self.site, Event::Heartbeat { term }),
             Message::AppendReply { .. } | Message::HeartbeatReply { .. } => {
-                observe(self.site, "reply", &[("from", from)]);
+                observe(self.site, Event::Reply { from });
             }
             Message::PreVote {
                 term,
@@ -136,11 +142,14 @@ impl StepTrace {
 
     fn sends(&self, core: &Core, Envelope { to, message }: &Envelope) {
         match message {
-            Message::PreVote { .. } => observe(self.site, "pre-vote", &[("to", *to)]),
+            Message::PreVote { .. } => observe(self.site, Event::PreVote { to: *to }),
             Message::Append { entries, .. } if !core.membership().is_voter(*to) => {
                 if let Some(last) = entries.last() {
-                    let fields = [("to", *to), ("index", last.index)];
-                    observe(self.site, "to-non-voter", &fields);
+                    let event = Event::ToNonVoter {
+                        to: *to,
+                        index: last.index,
+                    };
+                    observe(self.site, event);
                 }
             }
             _ => {}
@@ -157,17 +166,17 @@ impl Request {
             Some(Message::PreVoteReply { granted, .. }) => *granted,
             _ => !self.pre_vote && (facts.term, facts.vote) == (self.term, Some(self.from)),
         };
-        let fields = [
-            ("from", self.from),
-            ("term", self.term),
-            ("last_term", self.last.0),
-            ("last", self.last.1),
-            ("pre_vote", self.pre_vote.into()),
-            ("transfer", self.transfer.into()),
-            ("abstains", (facts.abstains || !facts.bootstrapped).into()),
-            ("granted", granted.into()),
-            ("replied", reply.is_some().into()),
-        ];
-        observe(site, "vote-request", &fields);
+        let event = VoteRequest {
+            from: self.from,
+            term: self.term,
+            last_term: self.last.0,
+            last: self.last.1,
+            pre_vote: self.pre_vote,
+            transfer: self.transfer,
+            abstains: facts.abstains || !facts.bootstrapped,
+            granted,
+            replied: reply.is_some(),
+        };
+        observe(site, Event::VoteRequest(event));
     }
 }

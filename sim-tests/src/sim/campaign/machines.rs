@@ -221,7 +221,7 @@ impl Machines {
     /// For the timeline: a server cannot report that it is gone.
     fn tell_down(&self, key: Key) {
         let (group, node) = self.site(key);
-        world::observe(world::Site { group, node }, "down", &[]);
+        world::observe(world::Site { group, node }, world::Event::Down);
     }
 
     /// Undoes one [`Machines::hold`], and starts the server when nothing else holds it down.

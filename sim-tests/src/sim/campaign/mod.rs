@@ -43,8 +43,8 @@ use std::time::Duration;
 use tokio::time::sleep;
 use traffic::Traffic;
 use work::Resting;
-use world::Site;
 use world::sync::lock;
+use world::{Event, Site};
 
 /// Limit for a question to the controllers after everything is healed.
 const LONG: Duration = Duration::from_secs(30);
@@ -132,10 +132,9 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     // A server that reports damage that the nemesis did not do has lost what it synced.
     crate::sim::ledger::strict();
     if options.no_snapshots {
-        trace::check(|_, event| {
-            let Site { group, node } = event.site;
+        trace::check(|Site { group, node }, event| {
             assert!(
-                event.kind != "install",
+                !matches!(event, Event::Install { .. }),
                 "I31: {group}/{node} needs a snapshot"
             );
         });

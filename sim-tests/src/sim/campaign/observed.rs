@@ -108,13 +108,13 @@ pub(super) fn violation(panic: &(dyn Any + Send)) -> Violation {
 
 /// The events that servers reported.
 fn points() -> Vec<Point> {
-    let point = |(at_us, event): (u64, world::observe::Event)| Point {
+    let point = |(at_us, site, event): (u64, world::Site, world::Event)| Point {
         at_us,
-        group: event.site.group,
-        node: view::place(event.site.group, event.site.node),
-        kind: event.kind.into(),
+        group: site.group,
+        node: view::place(site.group, site.node),
+        kind: event.kind().into(),
         fields: event
-            .fields
+            .fields()
             .iter()
             .map(|(n, v)| ((*n).to_owned(), *v))
             .collect(),

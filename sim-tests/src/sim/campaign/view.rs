@@ -2,11 +2,11 @@
 //! for. Both come from the events that servers report.
 
 use crate::campaign::fault::{Member, Moment, Target};
-use crate::sim::trace::{self, field, leads};
+use crate::sim::trace::{self, leads};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use tokio::sync::mpsc;
-use world::observe::Event;
+use world::{Event, Site};
 
 /// A fault that waits for a moment in a group.
 struct Waiting {
@@ -31,40 +31,40 @@ thread_local! {
 /// Follows the trace of this run, and forgets the previous one.
 pub fn install() {
     VIEW.with(|v| *v.borrow_mut() = View::default());
-    trace::check(|_, event| VIEW.with(|v| v.borrow_mut().event(event)));
+    trace::check(|site, event| VIEW.with(|v| v.borrow_mut().event(site, event)));
 }
 
 fn moment(event: &Event) -> Option<Moment> {
-    Some(match event.kind {
-        "role" if leads(event) => Moment::Leads,
-        "stand" => Moment::Stands,
-        "vote-request" if field(event, "granted") > field(event, "pre_vote") => Moment::Chooses,
-        "vote" => Moment::Votes,
-        "write" => Moment::Writes,
-        "sync" => Moment::Synced,
-        "ack" => Moment::Acknowledges,
-        "commit" => Moment::Commits,
-        "ownership" => Moment::Shard,
-        "install" => Moment::Installs,
-        "reset" => Moment::Resets,
-        "compact" => Moment::Compacts,
-        "start" => Moment::Starts,
-        "membership" if field(event, "number") > 0 => Moment::ChangesMembers,
+    Some(match *event {
+        Event::Role { .. } if leads(event).is_some() => Moment::Leads,
+        Event::Stand { .. } => Moment::Stands,
+        Event::VoteRequest(request) if request.granted && !request.pre_vote => Moment::Chooses,
+        Event::Vote { .. } => Moment::Votes,
+        Event::Write { .. } => Moment::Writes,
+        Event::Synced { .. } => Moment::Synced,
+        Event::Ack { .. } => Moment::Acknowledges,
+        Event::Commit { .. } => Moment::Commits,
+        Event::Ownership(_) => Moment::Shard,
+        Event::Install { .. } => Moment::Installs,
+        Event::Reset { .. } => Moment::Resets,
+        Event::Compact { .. } => Moment::Compacts,
+        Event::Start(_) => Moment::Starts,
+        Event::Membership { number, .. } if number > 0 => Moment::ChangesMembers,
         _ => return None,
     })
 }
 
 impl View {
-    fn event(&mut self, event: &Event) {
+    fn event(&mut self, site: Site, event: &Event) {
         let Some(moment) = moment(event) else { return };
-        let (group, number) = (event.site.group, event.site.node);
-        if moment == Moment::Starts {
-            self.places.insert((group, number), field(event, "id"));
+        let (group, number) = (site.group, site.node);
+        if let Event::Start(start) = event {
+            self.places.insert((group, number), start.id);
         }
         let node = self.places.get(&(group, number)).copied();
         let node = node.unwrap_or(number);
-        if moment == Moment::Leads {
-            let leader = (field(event, "term"), node);
+        if let Some(term) = leads(event) {
+            let leader = (term, node);
             let newest = self.leaders.entry(group).or_insert(leader);
             *newest = leader.max(*newest);
         }

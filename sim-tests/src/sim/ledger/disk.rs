@@ -2,21 +2,19 @@
 
 use super::{Excuse, Group, Node, REPLACED, STRICT, SUMS, TOUCHED, Write};
 use crate::log_model::LogModel;
-use crate::sim::trace::field;
 use std::collections::BTreeSet;
-use world::observe::Event;
+use world::observe::{Event, Start};
 
 impl Group {
     /// A server starts: decides how far the log that it will find may differ from what was synced.
-    pub(super) fn start(&mut self, group: u64, me: u64, event: &Event) {
-        let get = |name| field(event, name);
+    pub(super) fn start(&mut self, group: u64, me: u64, start: Start) {
         let node = self.nodes.entry(me).or_default();
         // The power may have failed before the state was gone.
-        node.stateless &= get("lost") == 1;
+        node.stateless &= start.lost;
         let replaced = REPLACED.with(|r| r.borrow_mut().remove(&(group, me)));
-        let says_so = get("damaged") == 1 || (get("lost") == 1 && !node.stateless);
+        let says_so = start.damaged || (start.lost && !node.stateless);
         // A directory that was emptied or restored from an older copy has an old boot number.
-        let unknown = get("boot") <= node.boot;
+        let unknown = start.boot <= node.boot;
         let first = node.boot == 0;
         let strict = STRICT.with(|s| *s.borrow());
         let touched = TOUCHED.with(|t| t.borrow().contains(&(group, me)));
@@ -24,22 +22,22 @@ impl Group {
             !strict || first || touched || !(says_so || unknown),
             "I6: {group}/{me} starts damaged ({}), without its state ({}) or with an old boot number \
              ({} after {}), but nothing touched its disk",
-            get("damaged"),
-            get("lost"),
-            get("boot"),
+            u64::from(start.damaged),
+            u64::from(start.lost),
+            start.boot,
             node.boot
         );
-        if replaced == Some(false) && get("damaged") == 1 {
-            let (last, counted) = (get("last"), node.counted.min(node.synced.last()));
+        if replaced == Some(false) && start.damaged {
+            let (last, counted) = (start.last, node.counted.min(node.synced.last()));
             assert!(
-                last >= counted || get("abstains") == 1,
+                last >= counted || start.abstains,
                 "I19: {group}/{me} may vote with a log that ends at {last}; it acknowledged {counted}"
             );
         }
         let excuse = match replaced {
             Some(true) => Excuse::Full,
             // An earlier start found the damage, but the power failed before it reported anything.
-            Some(false) if get("abstains") == 1 => Excuse::Full,
+            Some(false) if start.abstains => Excuse::Full,
             _ if first || says_so || unknown => Excuse::Full,
             Some(false) => Excuse::Unsaid,
             None => Excuse::None,
@@ -47,32 +45,43 @@ impl Group {
         if excuse != Excuse::None || node.stateless {
             node.durable = 0;
         }
-        let base = (get("base"), get("base_term"));
-        let found = LogModel::new(get("term"), get("vote"), base);
-        node.boot = get("boot");
+        let base = (start.base, start.base_term);
+        let found = LogModel::new(start.term, start.vote, base);
+        node.boot = start.boot;
         (node.commit, node.applied) = (0, 0);
         (node.term, node.leads) = (found.term, false);
         node.found = Some((found, excuse));
     }
 
     pub(super) fn write(&mut self, group: u64, me: u64, event: &Event) {
-        let run = |e| (field(e, "term"), field(e, "first"), field(e, "last"));
-        if event.kind == "append" {
-            let (term, _, last) = run(event);
-            self.says(group, me, (last, term), field(event, "sum"));
+        if let Event::Append {
+            term, last, sum, ..
+        } = *event
+        {
+            self.says(group, me, (last, term), sum);
         }
         let node = self.nodes.entry(me).or_default();
-        if let (Some((found, _)), "append") = (&mut node.found, event.kind) {
-            let (term, first, last) = run(event);
+        if let (
+            Some((found, _)),
+            &Event::Append {
+                term, first, last, ..
+            },
+        ) = (&mut node.found, event)
+        {
             found.append(term, first, last);
             return;
         }
-        match (event.kind, node.pending.last_mut()) {
-            ("write", _) => {
+        match (event, node.pending.last_mut()) {
+            (
+                &Event::Write {
+                    number, term, vote, ..
+                },
+                _,
+            ) => {
                 let write = Write {
-                    number: field(event, "number"),
-                    term: field(event, "term"),
-                    vote: field(event, "vote"),
+                    number,
+                    term,
+                    vote,
                     ..Write::default()
                 };
                 let before = (node.memory.term, node.memory.vote);
@@ -80,8 +89,8 @@ impl Group {
                 write.put(&mut node.memory);
                 node.pending.push(write);
             }
-            ("reset", Some(write)) => {
-                let base = (field(event, "index"), field(event, "term"));
+            (&Event::Reset { index, term }, Some(write)) => {
+                let base = (index, term);
                 assert!(
                     base.0 >= node.memory.base.0,
                     "I6: {group}/{me}: the snapshot index went from {} to {}",
@@ -91,8 +100,12 @@ impl Group {
                 write.reset = Some(base);
                 node.memory.reset(base);
             }
-            ("append", Some(write)) => {
-                let (term, first, last) = run(event);
+            (
+                &Event::Append {
+                    term, first, last, ..
+                },
+                Some(write),
+            ) => {
                 // §5.3: only a conflict removes entries. Those behind may be acknowledged.
                 assert!(
                     node.memory.term_at(first) != Some(term),
@@ -104,7 +117,7 @@ impl Group {
                 }
                 self.matching(group, me);
             }
-            _ => panic!("a {} outside a write", event.kind),
+            _ => panic!("a {} outside a write", event.kind()),
         }
     }
 
@@ -158,15 +171,15 @@ impl Group {
         }
     }
 
-    /// I7: writes that share a sync leave the log as they would one by one.
-    pub(super) fn logged(&self, group: u64, me: u64, event: &Event) {
-        let (node, through) = (&self.nodes[&me], field(event, "write"));
+    /// I7: writes that share a sync leave the log as they would one by one. `found`: term, vote,
+    /// last index and its term.
+    pub(super) fn logged(&self, group: u64, me: u64, through: u64, found: [u64; 4]) {
+        let node = &self.nodes[&me];
         let mut log = node.synced.clone();
         for write in node.pending.iter().filter(|w| w.number <= through) {
             write.put(&mut log);
         }
         let expected = [log.term, log.vote, log.last(), log.last_term()];
-        let found = ["term", "vote", "last", "last_term"].map(|name| field(event, name));
         assert!(
             found == expected,
             "I7: {group}/{me}: after write {through} its disk has (term, vote, last index, its term) \

@@ -11,11 +11,9 @@
 //! - A leader steps down when no quorum answers it (thesis §6.2), or its disk completes no write.
 
 use super::Node;
-use crate::sim::trace::field;
 use raft::protocol::Role;
 use std::collections::BTreeMap;
-use world::Site;
-use world::observe::Event;
+use world::Event;
 
 /// Election timeouts that a leader may lead with a disk that hangs: ten, counted from the first
 /// whole one.
@@ -60,38 +58,40 @@ impl Duties {
 
 impl Node {
     /// Judges an event that the rest of the ledger has taken in.
-    pub(super) fn does_its_duties(&mut self, event: &Event) {
-        let Site { group, node: me } = event.site;
-        let get = |name| field(event, name);
+    pub(super) fn does_its_duties(&mut self, group: u64, me: u64, event: &Event) {
         let (now, duties) = (self.duties.now, &mut self.duties);
-        match event.kind {
-            "start" => *duties = Duties::default(),
-            "role" => {
+        match *event {
+            Event::Start(_) => *duties = Duties::default(),
+            Event::Role { role, leader, .. } => {
                 duties.changed = now;
-                duties.knows_leader = get("leader") != 0;
-                duties.asked = (get("role") == Role::PreCandidate as u64).then_some(now);
+                duties.knows_leader = leader != 0;
+                duties.asked = (role == Role::PreCandidate as u64).then_some(now);
             }
-            "heartbeat" => duties.heartbeat = duties.heartbeat.max(Some((get("term"), now))),
-            "members" => duties.changed = now,
-            "reply" => drop(duties.replies.insert(get("from"), now)),
-            "pre-vote" => duties.asked = duties.asked.and(Some(now)),
-            "vote-request" if get("granted") == 1 => duties.asked = duties.asked.and(Some(now)),
-            "transfer" if get("to") == 0 => duties.transfer = None,
-            "transfer" => duties.transfer = duties.transfer.or(Some(now)),
-            "append" => assert!(
+            Event::Heartbeat { term } => duties.heartbeat = duties.heartbeat.max(Some((term, now))),
+            Event::Members { .. } => duties.changed = now,
+            Event::Reply { from } => drop(duties.replies.insert(from, now)),
+            Event::PreVote { .. } => duties.asked = duties.asked.and(Some(now)),
+            Event::VoteRequest(request) if request.granted => {
+                duties.asked = duties.asked.and(Some(now))
+            }
+            Event::Transfer { to: 0 } => duties.transfer = None,
+            Event::Transfer { .. } => duties.transfer = duties.transfer.or(Some(now)),
+            Event::Append { first, .. } => assert!(
                 duties.transfer.is_none(),
-                "I29: {group}/{me} appends entry {} while it hands over",
-                get("first")
+                "I29: {group}/{me} appends entry {first} while it hands over"
             ),
-            "membership" => duties.membership_index = get("index"),
-            "sync" => duties.hung = 0,
-            "match" => drop(duties.matched.insert(get("follower"), get("index"))),
-            "commit" => self.has_counted(group, me),
-            "tick" => {
-                duties.election = get("election");
+            Event::Membership { index, .. } => duties.membership_index = index,
+            Event::Synced { .. } => duties.hung = 0,
+            Event::Match { follower, index } => drop(duties.matched.insert(follower, index)),
+            Event::Commit { .. } => self.has_counted(group, me),
+            Event::Tick {
+                election,
+                heartbeat,
+            } => {
+                duties.election = election;
                 self.has_counted(group, me);
                 self.hears_quorum(group, me);
-                self.tick(group, me, get("heartbeat"));
+                self.tick(group, me, heartbeat);
             }
             _ => {}
         }

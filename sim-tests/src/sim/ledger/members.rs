@@ -1,9 +1,8 @@
 //! The memberships in each log, and the rules by which they change (§6; thesis §4.3).
 
 use super::Group;
-use crate::sim::trace::field;
 use std::collections::BTreeSet;
-use world::observe::Event;
+use world::observe;
 
 /// The members of a group, by number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,15 +14,12 @@ pub(super) struct Members {
 }
 
 impl Members {
-    fn of(event: &Event) -> Members {
-        let named = |name| {
-            let fields = event.fields.iter().filter(|(field, _)| *field == name);
-            fields.map(|(_, node)| *node).collect()
-        };
+    pub(super) fn of(members: &observe::Members) -> Members {
+        let set = |nodes: &[u64]| nodes.iter().copied().collect();
         Members {
-            voters: named("voter"),
-            outgoing: named("outgoing"),
-            learners: named("learner"),
+            voters: set(&members.voters),
+            outgoing: set(&members.outgoing),
+            learners: set(&members.learners),
         }
     }
 
@@ -55,10 +51,10 @@ impl Members {
 }
 
 impl Group {
-    /// Notes an entry that changes the members. The first node to write it is its author.
-    pub(super) fn membership(&mut self, me: u64, event: &Event) {
-        let entry = (field(event, "index"), field(event, "term"));
-        let is_new = self.memberships.insert(entry, Members::of(event)).is_none();
+    /// Notes an entry (index and term) that changes the members. The first node to write it is its
+    /// author.
+    pub(super) fn membership(&mut self, me: u64, entry: (u64, u64), members: Members) {
+        let is_new = self.memberships.insert(entry, members).is_none();
         let node = self.nodes.entry(me).or_default();
         // A start may find a new one too: an operator's recovery wrote it.
         if is_new && node.found.is_none() {
@@ -76,9 +72,9 @@ impl Group {
 
     /// Other members are in force at a node. I24, if it is their author: they are one step from
     /// those before, which are committed, and so is an entry of its own term.
-    pub(super) fn in_force(&mut self, group: u64, me: u64, event: &Event) {
+    pub(super) fn in_force(&mut self, group: u64, me: u64, members: Members) {
         let node = self.nodes.entry(me).or_default();
-        node.former_members = std::mem::replace(&mut node.members, Members::of(event));
+        node.former_members = std::mem::replace(&mut node.members, members);
         let Some((index, term)) = node.authored.take() else {
             return;
         };
