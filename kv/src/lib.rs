@@ -107,11 +107,11 @@
 //! ```
 //! use kv::machine::KvMachine;
 //! use kv::machine::command::{Command, Enter};
-//! use kv::machine::query::{Query, Timed};
+//! use kv::machine::query::{Answer, Query};
 //! use kv::machine::state::Run;
 //! use kv_client::api::{Op, Response};
 //! use raft::store::Rows;
-//! use raft::{LogPosition, Machine};
+//! use raft::{LogPosition, TypedMachine};
 //!
 //! let mut machine = KvMachine::new(1, Default::default());
 //! let mut rows = Rows::in_memory();
@@ -125,12 +125,13 @@
 //! ];
 //! for (index, command) in (1..).zip(log) {
 //!     let at = LogPosition { index, term: 1, time_ms: index };
-//!     machine.apply(&mut rows, at, &command.to_bytes())?;
+//!     machine.apply_typed(&mut rows, at, &command.to_bytes())?;
 //! }
 //!
 //! let get = Query::Get { shard: 0, key: "greeting".into() };
-//! let (_deadline, response) = Timed::split(machine.read(&rows, 3, &get.to_bytes())?);
-//! let response: Response = postcard::from_bytes(&response)?;
+//! let Answer::Timed(_deadline, response) = machine.read_typed(&rows, 3, &get)? else {
+//!     unreachable!("the answer to a Get");
+//! };
 //! assert_eq!(response, Response::Value(Some("hello".into())));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -133,6 +133,6 @@ pub mod replica;
 pub mod session;
 pub mod store;
 
-pub use machine::{LogPosition, Machine};
+pub use machine::{LogPosition, Machine, TypedMachine};
 pub use raft_protocol as protocol;
 pub use replica::{ProposeError, ReadError, Replica};

@@ -51,3 +51,39 @@ pub trait Machine: Send + 'static {
         Ok(0)
     }
 }
+
+/// A state machine that the process around it calls with values instead of bytes. Commands stay
+/// bytes, because they go through the log. Queries, answers and replies never leave the process.
+///
+/// Each method does what its namesake in [`Machine`] does. In particular both forms of `apply` must
+/// change the rows alike: only the member that proposed a command uses the typed one.
+pub trait TypedMachine: Machine {
+    /// The reply to a command.
+    type Reply: Send + 'static;
+    /// A query.
+    type Query: Send + Sync + 'static;
+    /// The answer to a query.
+    type Answer: Send + 'static;
+
+    /// See [`Machine::apply`].
+    fn apply_typed(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        command: &[u8],
+    ) -> Result<Self::Reply, StoreError>;
+
+    /// See [`Machine::read`].
+    fn read_typed(
+        &self,
+        rows: &Rows,
+        time_ms: u64,
+        query: &Self::Query,
+    ) -> Result<Self::Answer, StoreError>;
+
+    /// See [`Machine::least_answer`].
+    fn least_answer_typed(&self, rows: &Rows, query: &Self::Query) -> Result<usize, StoreError>;
+
+    /// The bytes with which an answer counts against the limit of unsent replies.
+    fn answer_bytes(answer: &Self::Answer) -> usize;
+}

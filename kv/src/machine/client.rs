@@ -2,15 +2,16 @@
 //!
 //! Each command first checks whether the shard is served here, at this position of the log.
 
+use super::reply::Reply;
 use super::state::Row;
 use super::write::{self, Executed};
-use super::{KvMachine, Shard, keys, reply};
-use bytes::Bytes;
+use super::{KvMachine, Shard, keys};
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, Response, ShardState, check_write};
 use raft::LogPosition;
 use raft::session::{MAX_REPLY, Refusal, Seq, Table, Verdict};
 use raft::store::{Rows, StoreError};
+use world::codec::encode;
 use world::{Event, Site, observe};
 
 /// A write drops expired sessions of its shard if its log index is a multiple of this.
@@ -120,15 +121,15 @@ impl KvMachine {
         shard: ShardId,
         seq: Seq,
         ops: &[Op],
-    ) -> Result<Bytes, StoreError> {
+    ) -> Result<Reply, StoreError> {
         if let Some(refusal) = self.refusal(shard) {
-            return Ok(reply(&refusal));
+            return Ok(refusal.into());
         }
         if let Err(reason) = self.check(shard, ops) {
-            return Ok(reply(&Response::Invalid(reason)));
+            return Ok(Response::Invalid(reason).into());
         }
         let Some(here) = self.shards.get_mut(&shard) else {
-            return Ok(reply(&Response::Busy));
+            return Ok(Response::Busy.into());
         };
         if at.index.is_multiple_of(EXPIRE_EVERY) {
             here.table.expire(rows, at, EXPIRE_MAX)?;
@@ -137,26 +138,27 @@ impl KvMachine {
         let verdict = here.table.judge(rows, at, seq)?;
         observe_dropped(self.site, at, shard, &here.table);
         match verdict {
-            Verdict::Repeat(stored) => return Ok(stored),
+            Verdict::Repeat(stored) => return Ok(Reply::Stored(stored)),
             Verdict::Refused(refusal) => {
                 if refusal == Refusal::SessionExpired {
                     observe_expired(self.site, at, shard, seq.session);
                 }
-                return Ok(reply(&Response::Refused(refusal)));
+                return Ok(Response::Refused(refusal).into());
             }
             Verdict::Execute => {}
         }
         let outcomes = self.run(rows, at, shard, ops)?;
         let here = self.served(shard);
-        let answer = reply(&Response::Written(outcomes));
+        let response = Response::Written(outcomes);
+        let answer = encode(&response);
         if answer.len() <= MAX_REPLY {
             here.table.store(rows, at, seq, &answer)?;
         } else {
             let forgotten = Response::Written(vec![Outcome::Forgotten; ops.len()]);
-            here.table.store(rows, at, seq, &reply(&forgotten))?;
+            here.table.store(rows, at, seq, &encode(&forgotten))?;
         }
         self.observe_write(at, shard, seq);
-        Ok(answer)
+        Ok(Reply::Written(response, answer))
     }
 
     /// Executes operations without a session, as often as the command is in the log.

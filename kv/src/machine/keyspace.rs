@@ -65,7 +65,17 @@ impl Budget {
     }
 }
 
-/// Joins the bytes of a range from pieces. A range within one piece is not copied.
+/// A part of a piece. A short one is copied: in a reply that waits, it would keep the whole piece
+/// in memory and count only with its own length.
+fn part(piece: &Bytes, range: Range<usize>) -> Bytes {
+    if range.len() < piece.len() / 2 {
+        Bytes::copy_from_slice(&piece[range])
+    } else {
+        piece.slice(range)
+    }
+}
+
+/// Joins the bytes of a range from pieces.
 fn join(
     range: Range<usize>,
     mut piece: impl FnMut(u32) -> Result<Bytes, StoreError>,
@@ -79,7 +89,7 @@ fn join(
         range.start.saturating_sub(start)..(range.end - start).min(PIECE_BYTES)
     };
     if first == last {
-        return Ok(piece(first as u32)?.slice(within(first)));
+        return Ok(part(&piece(first as u32)?, within(first)));
     }
     let mut whole = BytesMut::with_capacity(range.len());
     for number in first..=last {
@@ -192,7 +202,7 @@ impl Keyspace for View<'_> {
         self.budget.bytes(range.len())?;
         let (rows, target) = (self.rows, self.target);
         Ok(match self.head(key)?.map(|head| head.value.clone()) {
-            Some(Stored::Whole(value)) => value.slice(range),
+            Some(Stored::Whole(value)) => part(&value, range),
             Some(Stored::Pieces(len)) => {
                 join(range, |number| target.stored_piece(rows, key, number, len))?
             }

@@ -22,12 +22,14 @@ mod client;
 pub mod command;
 mod expiry;
 mod flush;
+pub(crate) mod inspect;
 pub mod keys;
 pub mod keyspace;
 mod moves;
 mod moving;
 pub mod query;
 mod read;
+pub mod reply;
 pub mod state;
 mod target;
 pub mod value;
@@ -41,15 +43,17 @@ use keyspace::Target;
 use kv_client::api::{Response, ShardState};
 use kv_redis::Now;
 use moving::Moving;
+use query::{Answer, Query};
 use raft::session::Table;
 use raft::store::{Rows, StoreError};
-use raft::{LogPosition, Machine};
+use raft::{LogPosition, Machine, TypedMachine};
+use reply::Reply;
 use state::{Counters, Layout, Meta, Row, ShardRow, Tombstone};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use wakeup::Wakeup;
-use world::codec::encode;
+use world::codec::{decode, encode};
 use world::observe::Ownership;
 use world::{Event, Site, observe};
 
@@ -95,11 +99,6 @@ impl Shard {
             may_expire: Cell::new(true),
         }
     }
-}
-
-/// Encodes a reply to a client.
-fn reply(response: &Response) -> Bytes {
-    encode(response)
 }
 
 impl KvMachine {
@@ -295,12 +294,36 @@ impl Machine for KvMachine {
         at: LogPosition,
         command: &[u8],
     ) -> Result<Bytes, StoreError> {
+        self.apply_typed(rows, at, command).map(Reply::into_bytes)
+    }
+
+    fn read(&self, rows: &Rows, time_ms: u64, query: &[u8]) -> Result<Bytes, StoreError> {
+        Ok(match decode(query) {
+            Some(query) => encode(&self.answer(rows, time_ms, &query)?),
+            None => encode(&Response::Malformed(
+                "not a query of this version".to_owned(),
+            )),
+        })
+    }
+
+    fn least_answer(&self, rows: &Rows, query: &[u8]) -> Result<usize, StoreError> {
+        decode(query).map_or(Ok(0), |query| self.value_bytes(rows, &query))
+    }
+}
+
+impl TypedMachine for KvMachine {
+    type Reply = Reply;
+    type Query = Query;
+    type Answer = Answer;
+
+    fn apply_typed(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        command: &[u8],
+    ) -> Result<Reply, StoreError> {
         // The answer of a build that does not know the command: one may apply the same entry.
-        let unknown = || {
-            Ok(reply(&Response::Malformed(
-                "not a command of this version".to_owned(),
-            )))
-        };
+        let unknown = || Ok(Response::Malformed("not a command of this version".to_owned()).into());
         // A group has no level until it is bootstrapped: that command sets it.
         let level = self.meta.level.max(LEAST_LEVEL);
         let command = match Command::from_bytes(command).filter(|c| c.level() <= level) {
@@ -315,12 +338,12 @@ impl Machine for KvMachine {
         };
         let ack = match command {
             Command::Write { shard, seq, ops } => return self.write(rows, at, shard, seq, &ops),
-            Command::Open { shard } => return Ok(reply(&self.open(rows, at, shard)?)),
+            Command::Open { shard } => return Ok(self.open(rows, at, shard)?.into()),
             Command::Close { shard, session } => {
-                return Ok(reply(&self.close(rows, shard, session)?));
+                return Ok(self.close(rows, shard, session)?.into());
             }
             Command::Execute { shard, ops } => {
-                return Ok(reply(&self.execute(rows, at, shard, &ops)?));
+                return Ok(self.execute(rows, at, shard, &ops)?.into());
             }
             Command::Bootstrap { id } => self.bootstrap(rows, id)?,
             Command::Level { level } => self.level(rows, level)?,
@@ -338,15 +361,21 @@ impl Machine for KvMachine {
             Command::Expire { shard } => self.expire(rows, at, shard)?,
             Command::Dated { .. } => return unknown(),
         };
-        Ok(ack.to_bytes())
+        Ok(Reply::Ack(ack))
     }
 
-    fn read(&self, rows: &Rows, time_ms: u64, query: &[u8]) -> Result<Bytes, StoreError> {
+    fn read_typed(&self, rows: &Rows, time_ms: u64, query: &Query) -> Result<Answer, StoreError> {
         self.answer(rows, time_ms, query)
     }
 
-    fn least_answer(&self, rows: &Rows, query: &[u8]) -> Result<usize, StoreError> {
+    fn least_answer_typed(&self, rows: &Rows, query: &Query) -> Result<usize, StoreError> {
         self.value_bytes(rows, query)
+    }
+
+    /// What it has when it is sent.
+    fn answer_bytes(answer: &Answer) -> usize {
+        let size = postcard::serialize_with_flavor(answer, postcard::ser_flavors::Size::default());
+        size.expect("plain data has a size")
     }
 }
 

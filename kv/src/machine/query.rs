@@ -5,7 +5,7 @@ use super::state::Cursor;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardStatus};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use world::codec::encode;
 
 /// Most entries per other group in each list of [`PendingWork`]. The rest follows when these are
@@ -15,7 +15,7 @@ pub const PENDING_WORK_ENTRIES: usize = 64;
 /// A query. The same process answers it: it is neither stored nor sent, so variants may change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Query {
-    /// The value of a key. Answered with a [`Timed`] response.
+    /// The value of a key. Answered with [`Answer::Timed`].
     Get {
         /// The shard.
         shard: ShardId,
@@ -61,7 +61,7 @@ pub enum Query {
         /// The shard.
         shard: ShardId,
     },
-    /// Redis commands that change nothing, all on one state. Answered with a [`Timed`] response.
+    /// Redis commands that change nothing, all on one state. Answered with [`Answer::Timed`].
     Read {
         /// The shard that all keys belong to.
         shard: ShardId,
@@ -91,12 +91,74 @@ pub enum Query {
     },
 }
 
+/// The answer to a [`Query`]. Its encoding is that of the content alone.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub enum Answer {
+    /// To `Get` and `Read`: the earliest deadline of the keys read, until which the response is
+    /// valid, and the response.
+    Timed(
+        #[serde(serialize_with = "times")] Option<kv_redis::Deadline>,
+        Response,
+    ),
+    /// To `Scan` and `Sizes`.
+    Response(Response),
+    /// To `Deadline` and `Date`.
+    Deadline(Option<Deadline>),
+    /// To `PendingWork`.
+    PendingWork(PendingWork),
+    /// To `Page`.
+    Page(Page),
+    /// To `Pull`.
+    Pull(PullReply),
+    /// To `Installed` and `Leaving`.
+    Shards(Vec<ShardId>),
+    /// To `Size`.
+    Size(u64),
+}
+
+/// Encodes a deadline in the fixed length that [`Timed`] reads.
+fn times<S: Serializer>(deadline: &Option<kv_redis::Deadline>, to: S) -> Result<S::Ok, S::Error> {
+    let times = [
+        deadline.map(|at| at.log_ms),
+        deadline.and_then(|at| at.unix_ms),
+    ];
+    times
+        .map(|ms| ms.unwrap_or(u64::MAX).to_le_bytes())
+        .serialize(to)
+}
+
+/// Lets a caller take the content that its query is answered with. The error is any other answer.
+macro_rules! contents {
+    ($($variant:ident($content:ty)),*) => {$(
+        impl TryFrom<Answer> for $content {
+            type Error = Answer;
+
+            fn try_from(answer: Answer) -> Result<$content, Answer> {
+                match answer {
+                    Answer::$variant(content) => Ok(content),
+                    other => Err(other),
+                }
+            }
+        }
+    )*};
+}
+
+contents!(
+    Response(Response),
+    Deadline(Option<Deadline>),
+    PendingWork(PendingWork),
+    Page(Page),
+    Pull(PullReply),
+    Shards(Vec<ShardId>),
+    Size(u64)
+);
+
 /// A shard, and the earliest deadline of its keys, milliseconds.
 pub type Deadline = (ShardId, u64);
 
-/// An answer with an end of its validity: the earliest deadline of the keys read, and a response to
-/// a client. The deadline comes first and has a fixed length, so the response is sent without a
-/// copy.
+/// The bytes of an [`Answer::Timed`], for callers of [`raft::Machine::read`]. The deadline comes
+/// first and has a fixed length.
 pub struct Timed;
 
 impl Timed {
@@ -105,14 +167,7 @@ impl Timed {
 
     /// Encodes both.
     pub fn encode(deadline: Option<kv_redis::Deadline>, response: &Response) -> Bytes {
-        let times = [
-            deadline.map(|at| at.log_ms),
-            deadline.and_then(|at| at.unix_ms),
-        ];
-        encode(&(
-            times.map(|ms| ms.unwrap_or(u64::MAX).to_le_bytes()),
-            response,
-        ))
+        encode(&Answer::Timed(deadline, response.clone()))
     }
 
     /// The deadline in log time, or `u64::MAX` if there is none, and the encoded response.
@@ -135,7 +190,7 @@ impl Timed {
 }
 
 impl Query {
-    /// Encodes the query for `Replica::read` and `Replica::inspect`.
+    /// Encodes the query for [`raft::Machine::read`].
     pub fn to_bytes(&self) -> Bytes {
         encode(self)
     }

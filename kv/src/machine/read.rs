@@ -3,17 +3,16 @@
 use super::keys::{DATES, DEADLINES, Place};
 use super::keyspace::{Failure, Target, View};
 use super::query::{
-    Arrival, Departure, PENDING_WORK_ENTRIES, Page, PendingWork, PullReply, Query, Timed,
+    Answer, Arrival, Departure, PENDING_WORK_ENTRIES, Page, PendingWork, PullReply, Query,
 };
 use super::state::{Cursor, ShardRow};
-use super::{KvMachine, Shard, chunk, keys, reply, value};
+use super::{KvMachine, Shard, chunk, keys, value};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardState, ShardStatus};
 use kv_client::slot;
 use kv_redis::Reply;
 use raft::store::{Rows, StoreError};
-use world::codec::encode;
 use world::{Event, observe};
 
 /// Most keys that one step of a scan reads, besides those that share the last place.
@@ -37,16 +36,11 @@ impl KvMachine {
         &self,
         rows: &Rows,
         now_ms: u64,
-        query: &[u8],
-    ) -> Result<Bytes, StoreError> {
-        let Ok(query) = postcard::from_bytes::<Query>(query) else {
-            return Ok(reply(&Response::Malformed(
-                "not a query of this version".to_owned(),
-            )));
-        };
-        Ok(match query {
-            Query::Get { shard, key } => {
-                let get = [kv_redis::Read::Get(key)];
+        query: &Query,
+    ) -> Result<Answer, StoreError> {
+        Ok(match *query {
+            Query::Get { shard, ref key } => {
+                let get = [kv_redis::Read::Get(key.clone())];
                 self.read_keys(rows, now_ms, shard, &get, |mut replies| {
                     match replies.pop() {
                         Some(Reply::Bulk(value)) => Response::Value(Some(value)),
@@ -56,54 +50,54 @@ impl KvMachine {
             }
             Query::Read {
                 shard,
-                reads,
+                ref reads,
                 limit,
-            } => self.read_keys(rows, now_ms, shard, &reads, |replies| {
-                within(replies, limit)
-            })?,
+            } => self.read_keys(rows, now_ms, shard, reads, |replies| within(replies, limit))?,
             Query::Scan { shard, from, count } => {
-                reply(&self.scan(rows, now_ms, shard, from, count)?)
+                Answer::Response(self.scan(rows, now_ms, shard, from, count)?)
             }
-            Query::Deadline => encode(&self.next_deadline(rows, DEADLINES)?),
-            Query::Date => encode(&self.next_deadline(rows, DATES)?),
-            Query::Sizes { shard } => reply(&self.sizes(rows, shard)?),
-            Query::PendingWork => encode(&self.pending_work()),
-            Query::Page => encode(&self.page()),
+            Query::Deadline => Answer::Deadline(self.next_deadline(rows, DEADLINES)?),
+            Query::Date => Answer::Deadline(self.next_deadline(rows, DATES)?),
+            Query::Sizes { shard } => Answer::Response(self.sizes(rows, shard)?),
+            Query::PendingWork => Answer::PendingWork(self.pending_work()),
+            Query::Page => Answer::Page(self.page()),
             Query::Pull {
                 shard,
                 num,
-                from,
+                ref from,
                 by,
                 level,
-            } => encode(&self.pull(rows, shard, num, &from, by, level)?),
-            Query::Installed { mut shards, num } => {
+            } => Answer::Pull(self.pull(rows, shard, num, from, by, level)?),
+            Query::Installed { ref shards, num } => {
+                let mut shards = shards.clone();
                 shards.retain(|shard| self.installed(*shard, num));
-                encode(&shards)
+                Answer::Shards(shards)
             }
             Query::Leaving {
-                mut shards,
+                ref shards,
                 num,
                 to,
             } => {
+                let mut shards = shards.clone();
                 shards.retain(|shard| self.leaving_to(*shard, num, to).is_some());
-                encode(&shards)
+                Answer::Shards(shards)
             }
             Query::Size { shard } => {
                 let here = self.shards.get(&shard);
-                encode(&here.map_or(0, |here| here.counters.bytes))
+                Answer::Size(here.map_or(0, |here| here.counters.bytes))
             }
         })
     }
 
     /// Length of the value that a query asks for, bytes. 0 for queries that do not ask for one.
-    pub(super) fn value_bytes(&self, rows: &Rows, query: &[u8]) -> Result<usize, StoreError> {
-        let Ok(Query::Get { shard, key }) = postcard::from_bytes(query) else {
+    pub(super) fn value_bytes(&self, rows: &Rows, query: &Query) -> Result<usize, StoreError> {
+        let Query::Get { shard, ref key } = *query else {
             return Ok(0);
         };
         let Some(here) = self.shards.get(&shard) else {
             return Ok(0);
         };
-        let row = rows.get(&keys::data(shard, here.row.generation(), &key))?;
+        let row = rows.get(&keys::data(shard, here.row.generation(), key))?;
         let head = row.map(|row| value::head(rows, &row)).transpose()?;
         Ok(head.map_or(0, |head| head.value.len()))
     }
@@ -131,8 +125,8 @@ impl KvMachine {
         shard: ShardId,
         reads: &[kv_redis::Read],
         respond: impl FnOnce(Vec<Reply>) -> Response,
-    ) -> Result<Bytes, StoreError> {
-        let refused = |response| Ok(Timed::encode(None, &response));
+    ) -> Result<Answer, StoreError> {
+        let refused = |response| Ok(Answer::Timed(None, response));
         let here = match self.served_for_read(shard) {
             Ok(here) => here,
             Err(refusal) => return refused(refusal),
@@ -161,7 +155,7 @@ impl KvMachine {
             };
             observe(self.site, event);
         }
-        Ok(Timed::encode(view.deadline(), &respond(replies)))
+        Ok(Answer::Timed(view.deadline(), respond(replies)))
     }
 
     /// One step of a scan. All keys that share a place are in the same step, so the next place is a

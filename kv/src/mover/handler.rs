@@ -4,13 +4,13 @@ use super::plan::{self, Step};
 use super::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use crate::machine::KvMachine;
 use crate::machine::command::Command;
-use crate::machine::query::{PendingWork, PullReply, Query};
+use crate::machine::inspect::inspect;
+use crate::machine::query::{Answer, PendingWork, PullReply, Query};
 use crate::machine::wakeup::Wakeup;
 use ctrler_client::config::{GroupId, ShardId};
 use raft::Replica;
 use raft::protocol::NodeId;
 use raft::replica::ProposeError;
-use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// Time limit for the command that a request may require.
@@ -56,13 +56,9 @@ impl MoveHandler<'_> {
         MoveReply::NotLeader(leader.and_then(|node| self.replica.address(node)))
     }
 
-    async fn query<T: DeserializeOwned>(&self, query: &Query) -> Result<T, MoveReply> {
-        let reply = self
-            .replica
-            .inspect(query.to_bytes())
-            .await
-            .map_err(|_| MoveReply::Busy)?;
-        postcard::from_bytes(&reply).map_err(|_| MoveReply::Busy)
+    async fn query<T: TryFrom<Answer>>(&self, query: &Query) -> Result<T, MoveReply> {
+        let answer = inspect(self.replica, query.clone()).await;
+        answer.ok_or(MoveReply::Busy)
     }
 
     /// `Err` is an answer, too: it ends the processing early.

@@ -25,12 +25,14 @@ pub use peers::Peers;
 
 use crate::machine::KvMachine;
 use crate::machine::command::{Ack, Command};
+use crate::machine::inspect::inspect;
 use crate::machine::query::{PendingWork, Query};
 use crate::machine::wakeup::Wakeup;
 use ctrler_client::Client;
 use ctrler_client::config::{Group, GroupId};
 use plan::MigrationTask;
 use raft::Replica;
+use raft::replica::Class;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -104,18 +106,17 @@ impl Mover {
 
     /// The pending work in the present state of this member.
     async fn pending_work(&self) -> Option<PendingWork> {
-        let reply = self
-            .replica
-            .inspect(Query::PendingWork.to_bytes())
-            .await
-            .ok()?;
-        postcard::from_bytes(&reply).ok()
+        inspect(&self.replica, Query::PendingWork).await
     }
 
     /// Replicates a command of this server. An error says why its outcome is unknown.
     async fn propose(&self, command: Command) -> Result<Ack, String> {
-        match self.replica.propose_own(command.to_bytes(), PROPOSE).await {
-            Ok(reply) => Ok(Ack::from_bytes(&reply)),
+        match self
+            .replica
+            .propose_typed(command.to_bytes(), Class::Own, PROPOSE)
+            .await
+        {
+            Ok(reply) => Ok(reply.into_ack()),
             Err(error) => Err(error.to_string()),
         }
     }

@@ -8,6 +8,7 @@
 
 use super::proposer::Proposer;
 use crate::machine::KvMachine;
+use crate::machine::inspect::inspect;
 use crate::machine::query::{Deadline, Query};
 use crate::machine::wakeup::Wakeup;
 use raft::Replica;
@@ -80,6 +81,5 @@ async fn step(replica: &Replica<KvMachine>, proposer: &Proposer, tick: Duration)
 
 /// The earliest deadline of the group's keys, and their shard.
 async fn next(replica: &Replica<KvMachine>, query: Query) -> Option<Deadline> {
-    let answer = replica.inspect(query.to_bytes()).await.ok()?;
-    postcard::from_bytes(&answer).ok()?
+    inspect(replica, query).await?
 }

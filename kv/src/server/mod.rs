@@ -4,10 +4,12 @@ mod expiry;
 mod forwarder;
 pub(crate) mod local;
 mod proposer;
+mod served;
 pub(crate) mod service;
 
 use crate::machine::KvMachine;
 use crate::machine::command::{LEAST_LEVEL, LEVEL};
+use crate::machine::inspect::inspect;
 use crate::machine::query::{Page, Query};
 use crate::machine::wakeup::Wakeup;
 use crate::mover::{Mover, Peers};
@@ -256,8 +258,7 @@ impl Member {
 async fn stamp(replica: Replica<KvMachine>, ctrlers: Client, group: GroupId) -> Result<(), String> {
     let mut warned = false;
     while replica.identity().cluster.is_none() {
-        let page = replica.inspect(Query::Page.to_bytes()).await.ok();
-        let page: Option<Page> = page.and_then(|reply| postcard::from_bytes(&reply).ok());
+        let page: Option<Page> = inspect(&replica, Query::Page).await;
         if let Some(uid) = page.and_then(|page| page.uid)
             && let Ok(Some(record)) = ctrlers.record(group, STAMP_DEADLINE).await
         {

@@ -5,9 +5,11 @@
 
 use super::forwarder::Forwarder;
 use super::proposer::{Proposer, Unfit};
+use super::served::Served;
 use crate::machine::KvMachine;
 use crate::machine::command::Command;
-use crate::machine::query::{Page, Query, Timed};
+use crate::machine::inspect::inspect;
+use crate::machine::query::{Answer, Page, Query};
 use crate::machine::wakeup::Wakeup;
 use crate::mover::handler::MoveHandler;
 use bytes::Bytes;
@@ -19,7 +21,7 @@ use kv_client::api::{
 };
 use raft::Replica;
 use raft::protocol::NodeId;
-use raft::replica::{ChangeError, FullDisk, ProposeError, ReadError, TransferError};
+use raft::replica::{ChangeError, Charge, Class, FullDisk, ProposeError, ReadError, TransferError};
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{now, sleep, unix_ms};
@@ -128,22 +130,21 @@ impl KvService {
         };
         // The body may be long. While the request waits, only the decoded copy is needed.
         drop(body);
-        self.serve(request, deadline).await
+        self.serve(request, deadline).await.into_bytes()
     }
 
-    async fn serve(&self, request: Request, deadline: Duration) -> Bytes {
+    async fn serve(&self, request: Request, deadline: Duration) -> Served {
         match request {
             Request::Get { shard, key } => match check_key(&key) {
                 Ok(()) => {
                     let query = Query::Get { shard, key };
                     self.read_keys(shard, query, deadline).await
                 }
-                Err(reason) => encode(&Response::Invalid(reason)),
+                Err(reason) => Response::Invalid(reason).into(),
             },
             Request::Read { shard, reads, .. } if reads == [kv_redis::Read::Sizes] => {
                 let query = Query::Sizes { shard: Some(shard) };
-                let answer = self.read(query.to_bytes(), deadline).await;
-                answer.unwrap_or_else(|refusal| encode(&refusal))
+                Served::of_read(self.read(query, deadline).await)
             }
             Request::Read {
                 shard,
@@ -158,12 +159,11 @@ impl KvService {
                     };
                     self.read_keys(shard, query, deadline).await
                 }
-                Err(reason) => encode(&Response::Invalid(reason)),
+                Err(reason) => Response::Invalid(reason).into(),
             },
             Request::Scan { shard, from, count } => {
                 let query = Query::Scan { shard, from, count };
-                let answer = self.read(query.to_bytes(), deadline).await;
-                answer.unwrap_or_else(|refusal| encode(&refusal))
+                Served::of_read(self.read(query, deadline).await)
             }
             Request::Write { shard, seq, ops } => match check_write(&ops) {
                 Ok(()) => {
@@ -171,7 +171,7 @@ impl KvService {
                     let command = Command::Write { shard, seq, ops };
                     self.write(command, grows, deadline).await
                 }
-                Err(reason) => encode(&Response::Invalid(reason)),
+                Err(reason) => Response::Invalid(reason).into(),
             },
             // A session takes little space, and clients need one to delete keys on a full disk.
             Request::Open { shard } => self.write(Command::Open { shard }, false, deadline).await,
@@ -179,19 +179,19 @@ impl KvService {
                 let command = Command::Close { shard, session };
                 self.write(command, false, deadline).await
             }
-            Request::Doors => encode(&self.doors().await),
-            Request::Identify => encode(&self.identify().await),
-            Request::Status => encode(&self.status().await),
-            Request::Transfer { to } => encode(&match self.replica.transfer(to).await {
+            Request::Doors => self.doors().await.into(),
+            Request::Identify => self.identify().await.into(),
+            Request::Status => self.status().await.into(),
+            Request::Transfer { to } => Served::from(match self.replica.transfer(to).await {
                 Ok(leader) => Response::Leader(leader),
                 Err(TransferError::NotLeader { leader }) => self.not_leader(leader),
                 Err(error @ TransferError::Nobody { .. }) => Response::Invalid(error.to_string()),
                 Err(TransferError::Stopped) => Response::Busy,
             }),
-            Request::Members => encode(&Response::Members(self.replica.members())),
+            Request::Members => Response::Members(self.replica.members()).into(),
             Request::ChangeMembers(change) => {
                 // Boxed, or the future of every request would be as large as this one.
-                encode(&match Box::pin(self.replica.change_members(change)).await {
+                Served::from(match Box::pin(self.replica.change_members(change)).await {
                     Ok(node) => Response::Member(node),
                     Err(ChangeError::NotLeader { leader }) => self.not_leader(leader),
                     Err(ChangeError::Refused(reason)) => Response::Invalid(reason),
@@ -205,36 +205,38 @@ impl KvService {
     /// Reads keys. If one of them has expired by the leader's clocks, but not yet by those of the
     /// state, this first advances them with a command and reads again. Otherwise the key could be
     /// absent here and come back under the next leader.
-    async fn read_keys(&self, shard: ShardId, query: Query, deadline: Duration) -> Bytes {
-        let (query, start) = (query.to_bytes(), now());
+    async fn read_keys(&self, shard: ShardId, query: Query, deadline: Duration) -> Served {
+        let start = now();
         loop {
             let left = (start + deadline).saturating_duration_since(now());
-            let (date, (expires, response)) = match self.read(query.clone(), left).await {
-                Ok(answer) => (Timed::date(&answer), Timed::split(answer)),
-                Err(refusal) => return encode(&refusal),
+            let (expires, served) = match self.read(query.clone(), left).await {
+                Ok((Answer::Timed(Some(expires), response), charge)) => {
+                    (expires, Served::Read(response, charge))
+                }
+                other => return Served::of_read(other),
             };
             let Some(log_ms) = self.replica.log_time() else {
-                let is_due = date < u64::MAX && date as i64 <= unix_ms();
+                let is_due = expires.unix_ms.is_some_and(|date| date as i64 <= unix_ms());
                 if !is_due || start.elapsed() >= EXPIRY_WAIT.0.min(deadline / 2) {
-                    return response;
+                    return served;
                 }
                 sleep(EXPIRY_WAIT.1).await;
                 continue;
             };
             let has_come = |date| self.replica.time_of_day().is_some_and(|now| date <= now);
-            if expires > log_ms && (date == u64::MAX || !has_come(date)) {
-                return response;
+            if expires.log_ms > log_ms && !expires.unix_ms.is_some_and(has_come) {
+                return served;
             }
             world::mark!("read: a key has expired since the last command");
             self.proposer.expire(shard, left).await;
         }
     }
 
-    async fn read(&self, query: Bytes, deadline: Duration) -> Result<Bytes, Response> {
+    async fn read(&self, query: Query, deadline: Duration) -> Result<(Answer, Charge), Response> {
         if self.replica.is_catching_up() {
             return Err(Response::Busy);
         }
-        let error = match self.replica.read(query, deadline).await {
+        let error = match self.replica.read_typed(query, deadline).await {
             Ok(reply) => return Ok(reply),
             Err(error) => error,
         };
@@ -250,26 +252,24 @@ impl KvService {
     }
 
     /// Proposes a client's command. `grows`: it may make the state grow, so a full disk refuses it.
-    async fn write(&self, command: Command, grows: bool, deadline: Duration) -> Bytes {
+    async fn write(&self, command: Command, grows: bool, deadline: Duration) -> Served {
         let bytes = match self.proposer.encode(command, deadline).await {
             Ok(bytes) => bytes,
-            Err(Unfit::NotLeader) if self.replica.is_elected() => return encode(&Response::Busy),
-            Err(Unfit::NotLeader) => return encode(&self.not_the_leader()),
+            Err(Unfit::NotLeader) if self.replica.is_elected() => return Response::Busy.into(),
+            Err(Unfit::NotLeader) => return self.not_the_leader().into(),
             // The answer of an older build. The caller sends the older form.
             Err(Unfit::TooNew) => {
                 let reason = "an operation above the feature level of the group";
-                return encode(&Response::Malformed(reason.to_owned()));
+                return Response::Malformed(reason.to_owned()).into();
             }
         };
         if self.replica.is_catching_up() {
-            return encode(&Response::Busy);
+            return Response::Busy.into();
         }
-        let proposed = match grows {
-            true => self.replica.propose_growing(bytes, deadline).await,
-            false => self.replica.propose(bytes, deadline).await,
-        };
-        encode(&match proposed {
-            Ok(reply) => return reply,
+        let class = if grows { Class::Growing } else { Class::Plain };
+        let proposed = self.replica.propose_typed(bytes, class, deadline).await;
+        Served::from(match proposed {
+            Ok(reply) => return Served::Reply(reply),
             Err(ProposeError::NotLeader { leader }) => self.not_leader(leader),
             Err(ProposeError::Busy) => Response::Busy,
             Err(ProposeError::Full(disk)) => self.full(disk),
@@ -299,8 +299,7 @@ impl KvService {
     }
 
     async fn page(&self) -> Option<Page> {
-        let reply = self.replica.inspect(Query::Page.to_bytes()).await.ok()?;
-        postcard::from_bytes(&reply).ok()
+        inspect(&self.replica, Query::Page).await
     }
 
     /// Executes a command of a client without a session. `grows`: it may make the state grow.
@@ -318,12 +317,12 @@ impl KvService {
         {
             *ops = older;
         }
-        parse(&self.write(command, grows, deadline).await)
+        self.write(command, grows, deadline).await.into_response()
     }
 
     /// Answers a client's request.
     pub(crate) async fn answer(&self, request: Request, deadline: Duration) -> Response {
-        parse(&self.serve(request, deadline).await)
+        self.serve(request, deadline).await.into_response()
     }
 
     /// The refusal of a server that does not lead.
@@ -349,8 +348,7 @@ impl KvService {
     /// The sizes of the shards that this group serves. A follower may be behind. `None`: this
     /// member cannot tell.
     pub(crate) async fn sizes(&self) -> Option<Vec<ShardSize>> {
-        let query = Query::Sizes { shard: None }.to_bytes();
-        match parse(&self.replica.inspect(query).await.ok()?) {
+        match inspect(&self.replica, Query::Sizes { shard: None }).await? {
             Response::Replies(replies) if !self.replica.is_catching_up() => {
                 ShardSize::from_reply(replies.first()?)
             }
@@ -403,9 +401,4 @@ impl KvService {
             redis_proxy: self.doors.proxy.clone(),
         }))
     }
-}
-
-/// Reads this server's own answer.
-fn parse(answer: &Bytes) -> Response {
-    postcard::from_bytes(answer).unwrap_or_else(|error| Response::Malformed(error.to_string()))
 }

@@ -7,6 +7,7 @@ pub(super) mod events;
 mod flushing;
 pub(super) mod handle;
 mod reads;
+pub(super) mod typed;
 
 use crate::machine::{LogPosition, Machine};
 use crate::replica::consensus::events::Internal;
@@ -206,7 +207,7 @@ impl<M: Machine> Applier<M> {
                 self.wait_for_flush().await?;
             }
             trace::applies(self.shared.site, &entry, &self.shared.options);
-            let reply = self.execute(&entry, &mut turn).await?;
+            let reply = self.execute(&entry, waiter.as_ref(), &mut turn).await?;
             self.store.applied(entry.index, entry.term, self.time_ms);
             self.unflushed += entry.size();
             self.trace();
@@ -239,7 +240,12 @@ impl<M: Machine> Applier<M> {
     }
 
     /// Applies an entry to the rows, and returns the reply to its client.
-    async fn execute(&mut self, entry: &Entry, turn: &mut Turn) -> Result<Bytes, Fatal> {
+    async fn execute(
+        &mut self,
+        entry: &Entry,
+        waiter: Option<&Waiter>,
+        turn: &mut Turn,
+    ) -> Result<Bytes, Fatal> {
         match &entry.body {
             Body::Noop => Ok(Bytes::new()),
             Body::Membership(membership) | Body::Members(membership) => {
@@ -261,7 +267,14 @@ impl<M: Machine> Applier<M> {
                     time_ms: self.time_ms,
                 };
                 turn.share().await;
-                Ok(self.machine.apply(self.store.rows_mut(), at, command)?)
+                let rows = self.store.rows_mut();
+                match waiter.and_then(|waiter| waiter.typed.as_ref()?.upgrade()) {
+                    Some(slot) => {
+                        slot.apply(&mut self.machine, rows, at, command)?;
+                        Ok(Bytes::new())
+                    }
+                    None => Ok(self.machine.apply(rows, at, command)?),
+                }
             }
         }
     }

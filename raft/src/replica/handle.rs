@@ -1,26 +1,39 @@
 //! The handle of a running replica: what the server and its clients call.
 
-use super::apply::events::{Apply, Query, Waiter};
+use super::apply::events::{Apply, Asked, Query, Waiter};
+use super::apply::typed::{QuerySlot, ReplySlot, TypedCommand};
 use super::consensus::events::Event;
 use super::error::{ChangeError, ProposeError, ReadError, TransferError};
 use super::flow::admission::{Admission, Admitted};
+use super::flow::reply_budget::Charge;
 use super::members::{self, handshake};
 use super::net::wire::wrap;
 use super::shared::Shared;
 use super::snapshot::receive::Receiver;
 use super::space::{FullDisk, Space};
 use crate::identity::Identity;
-use crate::machine::Machine;
+use crate::machine::{Machine, TypedMachine};
 use bytes::Bytes;
 use raft_api::{MemberChange, Members};
 use raft_protocol::{NodeId, Term};
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use world::clock::{now, timeout, unix_ms};
+
+/// Which limits a command is subject to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    /// Those of [`Replica::propose`].
+    Plain,
+    /// Those of [`Replica::propose_growing`].
+    Growing,
+    /// Those of [`Replica::propose_own`].
+    Own,
+}
 
 /// The handle of a running replica. Cheap to clone.
 pub struct Replica<M: Machine> {
@@ -60,8 +73,7 @@ impl<M: Machine> Replica<M> {
     /// fail with [`ProposeError::Busy`] if that lasts until the deadline. `deadline` counts from
     /// now. If the future is dropped, the command may or may not take effect.
     pub async fn propose(&self, command: Bytes, deadline: Duration) -> Result<Bytes, ProposeError> {
-        let admission = self.shared.flow.admission();
-        self.propose_in(admission, command, false, deadline).await
+        self.propose_in(command, Class::Plain, None, deadline).await
     }
 
     /// Like [`Replica::propose`], for the server's own commands. They have a limit of their own and
@@ -72,8 +84,7 @@ impl<M: Machine> Replica<M> {
         command: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, ProposeError> {
-        let admission = self.shared.flow.own_admission();
-        self.propose_in(admission, command, false, deadline).await
+        self.propose_in(command, Class::Own, None, deadline).await
     }
 
     /// Like [`Replica::propose`], for commands that may make the state grow. Fails with
@@ -84,18 +95,23 @@ impl<M: Machine> Replica<M> {
         command: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, ProposeError> {
-        let admission = self.shared.flow.admission();
-        self.propose_in(admission, command, true, deadline).await
+        self.propose_in(command, Class::Growing, None, deadline)
+            .await
     }
 
     async fn propose_in(
         &self,
-        admission: &Admission,
         command: Bytes,
-        grows: bool,
+        class: Class,
+        typed: Option<Weak<dyn TypedCommand>>,
         deadline: Duration,
     ) -> Result<Bytes, ProposeError> {
         let shared = &self.shared;
+        let admission = match class {
+            Class::Plain | Class::Growing => shared.flow.admission(),
+            Class::Own => shared.flow.own_admission(),
+        };
+        let grows = class == Class::Growing;
         let (size, limit) = (command.len(), shared.options.max_command());
         if size > limit {
             return Err(ProposeError::TooLarge { size, limit });
@@ -115,6 +131,7 @@ impl<M: Machine> Replica<M> {
             }
             let waiter = Waiter {
                 reply,
+                typed,
                 _admitted: admitted,
             };
             let command = wrapped;
@@ -179,6 +196,10 @@ impl<M: Machine> Replica<M> {
     /// The answer counts against [`Options::max_reply_bytes`](super::Options::max_reply_bytes)
     /// until it is dropped. Copy what you want to keep.
     pub async fn read(&self, query: Bytes, deadline: Duration) -> Result<Bytes, ReadError> {
+        self.read_asked(Asked::Bytes(query), deadline).await
+    }
+
+    async fn read_asked(&self, query: Asked, deadline: Duration) -> Result<Bytes, ReadError> {
         let (reply, answer) = oneshot::channel();
         let event = Event::Read(Query { query, reply });
         if !self.shared.raft.ask(event).await {
@@ -193,6 +214,10 @@ impl<M: Machine> Replica<M> {
     /// Reads the present state of this member, which may be stale. Its limit for unsent replies is
     /// twice that of [`Replica::read`].
     pub async fn inspect(&self, query: Bytes) -> Result<Bytes, ReadError> {
+        self.inspect_asked(Asked::Bytes(query)).await
+    }
+
+    async fn inspect_asked(&self, query: Asked) -> Result<Bytes, ReadError> {
         let (reply, answer) = oneshot::channel();
         let event = Apply::Inspect(Query { query, reply });
         self.shared.apply.send(event);
@@ -395,6 +420,43 @@ impl<M: Machine> Replica<M> {
     /// [`Replica::set_cluster`] and its like.
     pub fn stop(&self) {
         self.shared.lifecycle.stop();
+    }
+}
+
+impl<M: TypedMachine> Replica<M> {
+    /// Like [`Replica::propose`] and its like, with the reply as a value.
+    pub async fn propose_typed(
+        &self,
+        command: Bytes,
+        class: Class,
+        deadline: Duration,
+    ) -> Result<M::Reply, ProposeError> {
+        let slot = Arc::new(ReplySlot::<M>::new());
+        let typed = Arc::downgrade(&slot);
+        self.propose_in(command, class, Some(typed), deadline)
+            .await?;
+        slot.take().ok_or(ProposeError::Unknown("it has no reply"))
+    }
+
+    /// Like [`Replica::read`], with values. The answer counts against the limit of unsent replies
+    /// until its [`Charge`] is dropped.
+    pub async fn read_typed(
+        &self,
+        query: M::Query,
+        deadline: Duration,
+    ) -> Result<(M::Answer, Charge), ReadError> {
+        let slot = Arc::new(QuerySlot::<M>::new(query));
+        let typed = Arc::downgrade(&slot);
+        self.read_asked(Asked::Typed(typed), deadline).await?;
+        slot.take().ok_or(ReadError::Stopped)
+    }
+
+    /// Like [`Replica::inspect`], with values; see [`Replica::read_typed`].
+    pub async fn inspect_typed(&self, query: M::Query) -> Result<(M::Answer, Charge), ReadError> {
+        let slot = Arc::new(QuerySlot::<M>::new(query));
+        let typed = Arc::downgrade(&slot);
+        self.inspect_asked(Asked::Typed(typed)).await?;
+        slot.take().ok_or(ReadError::Stopped)
     }
 }
 

@@ -195,7 +195,9 @@ fn requests_enter_in_the_order_they_came() {
                             waiters.push(waiter.reply);
                         }
                         Ok(Event::Read(query)) => {
-                            came.push(query.query);
+                            if let Asked::Bytes(bytes) = query.query {
+                                came.push(bytes);
+                            }
                             std::mem::forget(query.reply);
                         }
                         _ => {}

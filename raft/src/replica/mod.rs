@@ -41,7 +41,8 @@ pub mod unsafe_recovery;
 mod version;
 
 pub use error::{ChangeError, Fatal, ProposeError, ReadError, TransferError};
-pub use handle::Replica;
+pub use flow::reply_budget::Charge;
+pub use handle::{Class, Replica};
 pub use options::Options;
 pub use raft_api::{MemberChange, Members, ReplicaStatus};
 pub use sizes::LEAST_MEMORY;

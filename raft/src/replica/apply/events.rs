@@ -1,10 +1,12 @@
 //! What the apply task is asked to do.
 
+use super::typed::{TypedCommand, TypedQuery};
 use crate::replica::error::{ProposeError, ReadError};
 use crate::replica::flow::admission::Admitted;
 use crate::store::{Install, Installed, Stamp, StoreError};
 use bytes::Bytes;
 use raft_protocol::{Entry, Index, Membership, SnapshotMeta};
+use std::sync::Weak;
 use tokio::sync::oneshot;
 
 /// Limit for the committed entries that the apply task has received and not applied yet, in bytes.
@@ -13,13 +15,22 @@ pub(crate) const APPLY_WINDOW_BYTES: usize = 1 << 20;
 /// A client that waits for the reply to a command.
 pub(crate) struct Waiter {
     pub(crate) reply: oneshot::Sender<Result<Bytes, ProposeError>>,
+    /// Takes the reply as a value. Then `reply` only says that it is there.
+    pub(crate) typed: Option<Weak<dyn TypedCommand>>,
     pub(crate) _admitted: Admitted,
 }
 
 /// A query, and the client that waits for its answer.
 pub(crate) struct Query {
-    pub(crate) query: Bytes,
+    pub(crate) query: Asked,
     pub(crate) reply: oneshot::Sender<Result<Bytes, ReadError>>,
+}
+
+/// The two forms of a query.
+pub(crate) enum Asked {
+    Bytes(Bytes),
+    /// It takes the answer as a value. The reply only says that this is there.
+    Typed(Weak<dyn TypedQuery>),
 }
 
 /// A committed entry, and the client that waits for its reply.

@@ -1,8 +1,11 @@
 //! Answers queries: linearizable reads once their index is applied, and inspections at once.
 
+use super::events::Asked;
 use super::{Applier, Query};
 use crate::machine::Machine;
 use crate::replica::error::{Fatal, ReadError};
+use crate::store::StoreError;
+use bytes::Bytes;
 use raft_protocol::Index;
 use world::{Event, observe};
 
@@ -79,7 +82,7 @@ impl<M: Machine> Applier<M> {
             0 => false,
             left if left > max_unsent / 2 => true,
             left => {
-                let answer = self.machine.least_answer(self.store.rows(), &query.query)?;
+                let answer = self.least_answer(&query.query)?;
                 let short = answer <= left / 4;
                 if short {
                     world::mark!("read: a short answer passes where long ones wait to be sent");
@@ -91,12 +94,27 @@ impl<M: Machine> Applier<M> {
             let _ = query.reply.send(Err(ReadError::Busy));
             return Ok(());
         }
-        let answer = self
-            .machine
-            .read(self.store.rows(), self.time_ms, &query.query)?;
-        let _ = query
-            .reply
-            .send(Ok(self.shared.flow.replies().count(answer)));
+        let (rows, budget) = (self.store.rows(), self.shared.flow.replies());
+        let answer = match &query.query {
+            Asked::Bytes(bytes) => budget.count(self.machine.read(rows, self.time_ms, bytes)?),
+            Asked::Typed(slot) => {
+                if let Some(slot) = slot.upgrade() {
+                    slot.read(&self.machine, rows, self.time_ms, budget)?;
+                }
+                Bytes::new()
+            }
+        };
+        let _ = query.reply.send(Ok(answer));
         Ok(())
+    }
+
+    fn least_answer(&self, query: &Asked) -> Result<usize, StoreError> {
+        let (machine, rows) = (&self.machine, self.store.rows());
+        match query {
+            Asked::Bytes(bytes) => machine.least_answer(rows, bytes),
+            Asked::Typed(slot) => slot
+                .upgrade()
+                .map_or(Ok(0), |slot| slot.least_answer(machine, rows)),
+        }
     }
 }

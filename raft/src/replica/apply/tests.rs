@@ -1,7 +1,9 @@
 //! The apply task without the rest of a replica: snapshots that arrive at the same time, flushes,
 //! reads that wait, and limits.
 
+use super::events::Asked;
 use super::reads::MAX_WAITING_READS;
+use super::typed::QuerySlot;
 use super::*;
 use crate::replica::options::Options;
 use crate::replica::shared::Receivers;
@@ -195,7 +197,7 @@ fn a_snapshot_that_the_state_has_passed_is_removed() {
         shared.apply.send(Apply::Switch { meta, reply });
         switched.await.unwrap();
         let (reply, answer) = oneshot::channel();
-        let query = Bytes::new();
+        let query = Asked::Bytes(Bytes::new());
         shared.apply.send(Apply::Inspect(Query { query, reply }));
         assert_eq!(answer.await.unwrap().unwrap(), "20");
 
@@ -277,7 +279,7 @@ fn reads_without_a_client_make_space_for_others() {
             let pairs = (0..n).map(|_| oneshot::channel());
             let (replies, answers): (Vec<_>, Vec<_>) = pairs.unzip();
             let query = |reply| Query {
-                query: Bytes::new(),
+                query: Asked::Bytes(Bytes::new()),
                 reply,
             };
             (replies.into_iter().map(query).collect::<Vec<_>>(), answers)
@@ -343,7 +345,7 @@ fn replies_that_wait_to_be_sent_are_bounded() {
         rows.put(b"short", &[8; 20]).unwrap();
         let ask_for = |applier: &mut Applier<NoopMachine>, query: &'static [u8], inspect: bool| {
             let (reply, mut answer) = oneshot::channel();
-            let query = Bytes::from_static(query);
+            let query = Asked::Bytes(Bytes::from_static(query));
             let query = Query { query, reply };
             match inspect {
                 true => applier.inspect(query).unwrap(),
@@ -500,5 +502,71 @@ fn short_commands_with_long_rows_wait_for_the_flush_within_a_batch() {
         let done = applier.store.done().await.unwrap();
         applier.done(done);
         assert!(budget() > limit / 2);
+    });
+}
+
+/// Its answers are the bytes of [`Machine::read`], as a value.
+impl crate::TypedMachine for NoopMachine {
+    type Reply = Bytes;
+    type Query = &'static [u8];
+    type Answer = Bytes;
+
+    fn apply_typed(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        command: &[u8],
+    ) -> Result<Bytes, StoreError> {
+        self.apply(rows, at, command)
+    }
+
+    fn read_typed(
+        &self,
+        rows: &Rows,
+        time_ms: u64,
+        query: &Self::Query,
+    ) -> Result<Bytes, StoreError> {
+        self.read(rows, time_ms, query)
+    }
+
+    fn least_answer_typed(&self, rows: &Rows, query: &Self::Query) -> Result<usize, StoreError> {
+        self.least_answer(rows, query)
+    }
+
+    fn answer_bytes(answer: &Bytes) -> usize {
+        answer.len()
+    }
+}
+
+#[test]
+fn typed_answers_count_until_their_encoding_is_sent() {
+    block_on_test(async {
+        let mut options = options(BTreeMap::new());
+        options.max_reply_bytes = 200;
+        let (shared, mut applier, _ends) = applier_with(&disk("a"), options).await;
+        let rows = applier.store.rows_mut();
+        rows.put(b"key", &[7; 60]).unwrap();
+        rows.put(b"short", &[8; 20]).unwrap();
+        let mut ask = |query: &'static [u8]| {
+            let slot = Arc::new(QuerySlot::<NoopMachine>::new(query));
+            let typed = Arc::downgrade(&slot);
+            let (reply, mut answer) = oneshot::channel();
+            let query = Asked::Typed(typed);
+            applier.read(Query { query, reply }).unwrap();
+            answer.try_recv().unwrap().map(|_| slot.take().unwrap())
+        };
+        let unsent = || shared.flow.replies().bytes();
+
+        let (first, second) = (ask(b"").unwrap(), ask(b"").unwrap());
+        assert_eq!(&first.0[..], [7; 60]);
+        assert_eq!(ask(b"").err(), Some(ReadError::Busy));
+        assert!(ask(b"short").is_ok());
+        assert_eq!(unsent(), 120);
+
+        let encoded = first.1.attach(first.0);
+        drop(second);
+        assert_eq!(unsent(), 60);
+        drop(encoded);
+        assert_eq!(unsent(), 0);
     });
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::log::{Log, LogOptions, LogOwner};
-use crate::replica::apply::events::{Apply, Query, Waiter};
+use crate::replica::apply::events::{Apply, Asked, Query, Waiter};
 use crate::replica::consensus::events::{Event, Internal};
 use crate::replica::log_task::LogOp;
 use crate::replica::net::peers::Peers;
@@ -54,6 +54,7 @@ impl Leader {
         let admitted = admission.pass(0, |admitted| async { admitted }).await;
         let waiter = Waiter {
             reply,
+            typed: None,
             _admitted: admitted.expect("there is space"),
         };
         let command = wrap(&vec![7; bytes]);
@@ -136,7 +137,7 @@ fn reads_do_not_wait_for_commands_that_cannot_be_applied() {
         leader.propose(1 << 20).await;
 
         let (reply, _answer) = oneshot::channel();
-        let query = Bytes::new();
+        let query = Asked::Bytes(Bytes::new());
         assert!(
             leader
                 .shared

@@ -10,9 +10,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 #[derive(Clone, Default)]
 pub(crate) struct ReplyBudget(Arc<AtomicUsize>);
 
+/// The share of an answer in the limit of unsent replies. It counts until this is dropped.
+#[derive(Debug)]
+pub struct Charge {
+    bytes: usize,
+    total: Arc<AtomicUsize>,
+}
+
 struct Counted {
     reply: Bytes,
-    reply_budget: ReplyBudget,
+    _charge: Charge,
 }
 
 impl ReplyBudget {
@@ -23,11 +30,24 @@ impl ReplyBudget {
 
     /// Counts `reply` for as long as the result, or a slice of it, exists.
     pub(crate) fn count(&self, reply: Bytes) -> Bytes {
-        self.0.fetch_add(reply.len(), Ordering::Relaxed);
-        let reply_budget = self.clone();
+        self.charge(reply.len()).attach(reply)
+    }
+
+    /// Counts `bytes` for as long as the result exists.
+    pub(crate) fn charge(&self, bytes: usize) -> Charge {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+        let total = self.0.clone();
+        Charge { bytes, total }
+    }
+}
+
+impl Charge {
+    /// Passes the charge on to the encoded answer: it counts for as long as the result, or a slice
+    /// of it, exists.
+    pub fn attach(self, reply: Bytes) -> Bytes {
         Bytes::from_owner(Counted {
             reply,
-            reply_budget,
+            _charge: self,
         })
     }
 }
@@ -38,9 +58,8 @@ impl AsRef<[u8]> for Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for Charge {
     fn drop(&mut self) {
-        let bytes = self.reply.len();
-        self.reply_budget.0.fetch_sub(bytes, Ordering::Relaxed);
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

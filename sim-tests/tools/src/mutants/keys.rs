@@ -22,7 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the time of day of a group advances only with commands that name one",
         seen: "an outage prolongs a token",
         edits: &[edit(
-            "kv::apply",
+            "kv::apply_typed",
             "if self.unix_ms > 0 || command.names_time_of_day() {",
             "if command.names_time_of_day() {",
         )],

@@ -121,9 +121,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the server's own commands wait for memory behind those of clients",
         seen: "a frozen shard waits for Install and Freeze behind eight writers",
         edits: &[edit(
-            "raft::propose_own",
-            "        let admission = self.shared.flow.own_admission();",
-            "        let admission = self.shared.flow.admission();",
+            "raft::propose_in",
+            "Class::Own => shared.flow.own_admission(),",
+            "Class::Own => shared.flow.admission(),",
         )],
         tests: &["raft/lib::replica::handle::tests::own_commands"],
     },

@@ -173,7 +173,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "async move { client.batch(ops).await };",
             "async move {
                 let first = client.batch(ops.clone());
-                match world::clock::timeout(Duration::from_millis(300), first).await {
+                let wait = std::time::Duration::from_millis(300);
+                match world::clock::timeout(wait, first).await {
                     Ok(written) => written,
                     Err(_) => client.batch(ops).await,
                 }

@@ -2,10 +2,10 @@
 
 use super::mutant::{Mutant, edit};
 
-const REPEAT: &str = "            Verdict::Repeat(stored) => return Ok(stored),";
+const REPEAT: &str = "            Verdict::Repeat(stored) => return Ok(Reply::Stored(stored)),";
 const AGAIN: &str = "            Verdict::Repeat(_) => {
                 let outcomes = self.run(rows, at, shard, ops)?;
-                return Ok(reply(&Response::Written(outcomes)));
+                return Ok(Response::Written(outcomes).into());
             }";
 
 pub(super) const MUTANTS: &[Mutant] = &[
@@ -32,20 +32,21 @@ pub(super) const MUTANTS: &[Mutant] = &[
             ),
             edit(
                 "kv::answer",
-                "            Query::PendingWork => encode(&self.pending_work()),",
+                "            Query::PendingWork => Answer::PendingWork(self.pending_work()),",
                 "            Query::Seen { shard, session, seq } => {
                 let mut key = match self.shards.get(&shard) {
                     Some(here) => super::keys::sessions(shard, here.row.incarnation),
-                    None => return Ok(Bytes::new()),
+                    None => return Ok(Answer::Response(Response::Busy)),
                 };
                 key.push(b'R');
                 key.extend_from_slice(&session.to_be_bytes());
                 key.extend_from_slice(&seq.to_be_bytes());
                 let row = rows.get(&key)?.unwrap_or_default();
                 let stored = postcard::from_bytes::<(u8, Bytes)>(&row);
-                stored.map_or(Bytes::new(), |(_, stored)| stored)
+                let stored = stored.ok().and_then(|(_, stored)| world::codec::decode(&stored));
+                Answer::Response(stored.unwrap_or(Response::Busy))
             }
-            Query::PendingWork => encode(&self.pending_work()),",
+            Query::PendingWork => Answer::PendingWork(self.pending_work()),",
             ),
             edit(
                 "kv::serve",
@@ -55,8 +56,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
                 Ok(()) => {
                     let (session, number) = (seq.session, seq.seq);
                     let seen = Query::Seen { shard, session, seq: number };
-                    match self.replica.inspect(seen.to_bytes()).await {
-                        Ok(stored) if !stored.is_empty() && self.replica.is_leader() => return stored,
+                    match inspect(&self.replica, seen).await {
+                        Some(Response::Busy) => {}
+                        Some(stored) if self.replica.is_leader() => return stored.into(),
                         _ => {}
                     }",
             ),
@@ -102,16 +104,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "kv::write",
             "        if let Some(refusal) = self.refusal(shard) {
-            return Ok(reply(&refusal));
+            return Ok(refusal.into());
         }",
             "        if let Some(refusal) = self.refusal(shard) {
-            let answer = reply(&refusal);
+            let answer = encode(&refusal);
             if let Some(here) = self.shards.get_mut(&shard)
                 && here.table.judge(rows, at, seq)? == Verdict::Execute
             {
                 here.table.store(rows, at, seq, &answer)?;
             }
-            return Ok(answer);
+            return Ok(refusal.into());
         }",
         )],
         tests: &["kv/shards::rules::a_frozen_shard", "kv/shards::walk"],

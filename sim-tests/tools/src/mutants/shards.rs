@@ -27,12 +27,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
             edit(
                 "kv::write",
                 "        if let Some(refusal) = self.refusal(shard) {
-            return Ok(reply(&refusal));
+            return Ok(refusal.into());
         }",
                 "        if let Some(refusal) = self.refusal(shard)
             && !self.shards.contains_key(&shard)
         {
-            return Ok(reply(&refusal));
+            return Ok(refusal.into());
         }",
             ),
             edit(
@@ -49,7 +49,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
                     });
                     if let Some(status) = refused {
                         let (config, owner) = (page.config, status.peer);
-                        return encode(&Response::WrongGroup { config, owner });
+                        return Response::WrongGroup { config, owner }.into();
                     }",
             ),
         ],

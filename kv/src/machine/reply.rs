@@ -1,0 +1,54 @@
+//! The reply to a command, as the member that proposed it gets it.
+
+use super::command::Ack;
+use bytes::Bytes;
+use kv_client::api::Response;
+use world::codec::{decode, encode};
+
+/// The reply to a command. It is encoded only if it is stored or sent.
+#[derive(Debug)]
+pub enum Reply {
+    /// To a client's command.
+    Client(Response),
+    /// To a write with a session, which needed the bytes to store them.
+    Written(Response, Bytes),
+    /// To a write that is repeated: what its session has stored.
+    Stored(Bytes),
+    /// To a command of the server itself.
+    Ack(Ack),
+}
+
+impl Reply {
+    /// The bytes that a client is sent.
+    pub fn into_bytes(self) -> Bytes {
+        match self {
+            Reply::Client(response) => encode(&response),
+            Reply::Written(_, bytes) | Reply::Stored(bytes) => bytes,
+            Reply::Ack(ack) => ack.to_bytes(),
+        }
+    }
+
+    /// The reply to a client's command.
+    pub fn into_response(self) -> Response {
+        let response = match self {
+            Reply::Client(response) | Reply::Written(response, _) => Some(response),
+            Reply::Stored(bytes) => decode(&bytes),
+            Reply::Ack(_) => None,
+        };
+        response.unwrap_or_else(|| Response::Malformed("not a reply to a client".to_owned()))
+    }
+
+    /// The reply to a command of the server itself.
+    pub fn into_ack(self) -> Ack {
+        match self {
+            Reply::Ack(ack) => ack,
+            _ => Ack::Refused("not a reply to such a command".to_owned()),
+        }
+    }
+}
+
+impl From<Response> for Reply {
+    fn from(response: Response) -> Reply {
+        Reply::Client(response)
+    }
+}
