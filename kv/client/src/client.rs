@@ -355,13 +355,13 @@ impl Client {
         writers.write(shard, ops, deadline, self.timeout).await
     }
 
-    /// Closes the sessions of this client and its clones, waiting at most `patience`. Optional:
+    /// Closes the sessions of this client and its clones, waiting at most `timeout`. Optional:
     /// servers drop an idle session after an hour.
     ///
     /// A session with a write in flight stays open. The client remains usable, and its next write
     /// opens a new session.
-    pub async fn close(&self, patience: Duration) {
-        let _ = world::clock::timeout(patience, self.inner.writers.close()).await;
+    pub async fn close(&self, timeout: Duration) {
+        let _ = world::clock::timeout(timeout, self.inner.writers.close()).await;
     }
 }
 

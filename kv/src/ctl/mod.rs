@@ -159,7 +159,7 @@ impl Io<'_> {
 }
 
 /// Time limit for closing the client's sessions. Servers drop those that stay open after an hour.
-const CLOSE_PATIENCE: Duration = Duration::from_millis(300);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The first lookup of a member's name may take this many times as long as a request to it.
 const LOOKUP_DEADLINES: u32 = 3;
 
@@ -209,7 +209,7 @@ pub async fn run(
         Command::Status(with) => status::status(&client, &common, &with.own, io).await,
         Command::Bench(with) => bench::bench(&client, &with.own, io).await,
     };
-    client.close(CLOSE_PATIENCE).await;
+    client.close(CLOSE_TIMEOUT).await;
     result
 }
 

@@ -1,8 +1,8 @@
 //! The commands CLUSTER and ROLE: who has which slots, and who leads.
 
 use super::all_keys;
-use super::door::Door;
 use super::errors::not_an_integer;
+use super::port::Port;
 use super::store::{Kind, Store};
 use super::topology::{Member, View};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// Answers a subcommand. `args`: those behind it.
 pub(super) async fn answer(
-    door: &Arc<Door>,
+    port: &Arc<Port>,
     store: &Store,
     asked: Cluster,
     args: &[Bytes],
@@ -25,11 +25,11 @@ pub(super) async fn answer(
     if asked == Cluster::KeySlot {
         return key_slot();
     }
-    if door.kind == Kind::Proxy {
+    if port.kind == Kind::Proxy {
         return Reply::error("This instance has cluster support disabled");
     }
-    let view = door.topology.view().await;
-    let own = (door.topology.group(), door.topology.node());
+    let view = port.topology.view().await;
+    let own = (port.topology.group(), port.topology.node());
     match asked {
         Cluster::KeySlot => key_slot(),
         Cluster::Slots => slots(&view, own),
@@ -46,7 +46,7 @@ pub(super) async fn answer(
             Reply::Array(lines.lines().map(Reply::bulk).collect())
         }
         Cluster::Info => {
-            let stranded = door.topology.stranded(&view).await;
+            let stranded = port.topology.stranded(&view).await;
             Reply::Text(info(&view, view.served_slots(&stranded)))
         }
         Cluster::MyId => Reply::bulk(id(own.0, own.1)),
@@ -67,24 +67,24 @@ pub(super) async fn answer(
 }
 
 /// ROLE. The proxy port takes all writes, so it is a master without replicas.
-pub(super) async fn role(door: &Door) -> Reply {
-    let status = door.store.status();
+pub(super) async fn role(port: &Port) -> Reply {
+    let status = port.store.status();
     let master = |replicas| {
         let offset = Reply::Integer(status.commit as i64);
         Reply::Array(vec![Reply::bulk("master"), offset, Reply::Array(replicas)])
     };
-    if door.kind == Kind::Proxy {
+    if port.kind == Kind::Proxy {
         return master(Vec::new());
     }
-    let view = door.topology.view().await;
+    let view = port.topology.view().await;
     let member = |node| {
         view.member(status.group, node)
             .filter(|m| m.answers && m.redis.is_some())
     };
     if status.leader == Some(status.node) {
         let replica = |(node, matched): &(u64, u64)| {
-            let (host, port) = address(member(*node)?);
-            let parts = [host, port.to_string(), matched.to_string()];
+            let (host, number) = address(member(*node)?);
+            let parts = [host, number.to_string(), matched.to_string()];
             Some(Reply::Array(parts.map(Reply::bulk).into()))
         };
         let followers = status
@@ -94,7 +94,7 @@ pub(super) async fn role(door: &Door) -> Reply {
         return master(followers.filter_map(replica).collect());
     }
     let leader = status.leader.and_then(member);
-    let (host, port) = leader.map(address).unwrap_or_default();
+    let (host, number) = leader.map(address).unwrap_or_default();
     let (state, offset) = match leader {
         Some(_) => ("connected", status.applied as i64),
         None => ("connect", -1),
@@ -102,7 +102,7 @@ pub(super) async fn role(door: &Door) -> Reply {
     Reply::Array(vec![
         Reply::bulk("slave"),
         Reply::bulk(host),
-        Reply::Integer(port),
+        Reply::Integer(number),
         Reply::bulk(state),
         Reply::Integer(offset),
     ])

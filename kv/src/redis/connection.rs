@@ -13,7 +13,7 @@ mod intake;
 mod outbox;
 mod watch;
 
-use super::door::Door;
+use super::port::Port;
 use super::session::{Begun, Done, LongRead, Phase, SHORT, Session, Shown};
 use super::stop::Running;
 use bytes::Bytes;
@@ -47,12 +47,12 @@ const TURN: usize = 512;
 const IDLE_ROOM: usize = 4;
 
 /// Serves one connection to its end.
-pub(super) async fn serve(door: Arc<Door>, mut connection: Connection, running: Running) {
+pub(super) async fn serve(port: Arc<Port>, mut connection: Connection, running: Running) {
     {
         let local = connection.stream.local_addr().ok();
-        let session = Session::new(door.clone(), connection.peer, local);
+        let session = Session::new(port.clone(), connection.peer, local);
         let killed = session.killed();
-        let mut served = Served::new(&door, session, &mut connection);
+        let mut served = Served::new(&port, session, &mut connection);
         tokio::select! {
             biased;
             () = killed.notified() => {}
@@ -67,7 +67,7 @@ pub(super) async fn serve(door: Arc<Door>, mut connection: Connection, running: 
 type Long = (Shown, Option<OwnedSemaphorePermit>);
 
 struct Served<'a> {
-    door: &'a Door,
+    port: &'a Port,
     session: Session,
     socket: &'a mut Socket,
     memory: &'a mut Memory,
@@ -105,9 +105,9 @@ struct Served<'a> {
 }
 
 impl<'a> Served<'a> {
-    fn new(door: &'a Door, session: Session, connection: &'a mut Connection) -> Served<'a> {
+    fn new(port: &'a Port, session: Session, connection: &'a mut Connection) -> Served<'a> {
         Served {
-            door,
+            port,
             session,
             socket: &mut connection.stream,
             memory: &mut connection.memory,
@@ -180,7 +180,7 @@ impl<'a> Served<'a> {
                 Verdict::Continue => {}
                 Verdict::Changed => again = true,
                 Verdict::Close(limited) => {
-                    self.door.pressure.note(limited);
+                    self.port.pressure.note(limited);
                     return Poll::Ready(Ok(None));
                 }
             }

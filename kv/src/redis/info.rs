@@ -1,7 +1,7 @@
 //! What a server says of itself: INFO and CONFIG GET.
 
 use super::all_keys;
-use super::door::Door;
+use super::port::Port;
 use super::store::Kind;
 use bytes::Bytes;
 use kv_client::api::MAX_VALUE;
@@ -28,11 +28,11 @@ const SETTINGS: &[(&str, &str)] = &[
 ];
 
 /// CONFIG GET pattern ….
-pub(super) fn config(door: &Door, patterns: &[Bytes]) -> Reply {
+pub(super) fn config(port: &Port, patterns: &[Bytes]) -> Reply {
     let longest = MAX_VALUE.to_string();
     let settings = SETTINGS.iter().copied();
     let settings = settings.chain([("proto-max-bulk-len", &longest[..])]);
-    let limits = door.settings();
+    let limits = port.settings();
     let settings = settings.chain(limits.iter().map(|(name, value)| (*name, &value[..])));
     let pairs = settings.filter_map(|(name, value)| {
         let mut patterns = patterns.iter();
@@ -60,7 +60,7 @@ fn resident() -> u64 {
 }
 
 /// INFO [section …].
-pub(super) async fn info(door: &Arc<Door>, args: &[Bytes]) -> Reply {
+pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
     let wanted: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_ascii_lowercase()).collect();
     let all = |word: &Vec<u8>| matches!(&word[..], b"all" | b"everything" | b"default");
     let wants = |section: &str| {
@@ -79,11 +79,11 @@ pub(super) async fn info(door: &Arc<Door>, args: &[Bytes]) -> Reply {
             }
         }
     };
-    let status = door.store.status();
-    let cluster = door.kind == Kind::Cluster;
+    let status = port.store.status();
+    let cluster = port.kind == Kind::Cluster;
     let mode = if cluster { "cluster" } else { "standalone" };
-    let leads = door.kind == Kind::Proxy || door.store.leads();
-    let followers = if leads { door.topology.followers() } else { 0 };
+    let leads = port.kind == Kind::Proxy || port.store.leads();
+    let followers = if leads { port.topology.followers() } else { 0 };
     section(
         "Server",
         vec![
@@ -93,15 +93,15 @@ pub(super) async fn info(door: &Arc<Door>, args: &[Bytes]) -> Reply {
             format!("holdfast_version:{}", env!("CARGO_PKG_VERSION")),
             format!("os:{}", std::env::consts::OS),
             format!("process_id:{}", std::process::id()),
-            format!("uptime_in_seconds:{}", door.started.elapsed().as_secs()),
+            format!("uptime_in_seconds:{}", port.started.elapsed().as_secs()),
         ],
     );
-    let clients = door.clients.count();
+    let clients = port.clients.count();
     section(
         "Clients",
         vec![
             format!("connected_clients:{clients}"),
-            format!("maxclients:{}", door.limits.max_connections),
+            format!("maxclients:{}", port.limits.max_connections),
             "blocked_clients:0".into(),
         ],
     );
@@ -116,14 +116,14 @@ pub(super) async fn info(door: &Arc<Door>, args: &[Bytes]) -> Reply {
     section(
         "Stats",
         vec![
-            format!("total_connections_received:{}", door.clients.accepted()),
+            format!("total_connections_received:{}", port.clients.accepted()),
             format!(
                 "total_commands_processed:{}",
-                door.commands.load(Ordering::Relaxed)
+                port.commands.load(Ordering::Relaxed)
             ),
         ]
         .into_iter()
-        .chain(door.limited())
+        .chain(port.limited())
         .collect(),
     );
     section(
@@ -153,7 +153,7 @@ pub(super) async fn info(door: &Arc<Door>, args: &[Bytes]) -> Reply {
     if wants("keyspace") {
         // Clients ask for this when they connect, so it does not wait long for a group. A part of
         // the keys is not shown.
-        let lines = match timeout(KEYSPACE_WAIT, all_keys::size(&door.store)).await {
+        let lines = match timeout(KEYSPACE_WAIT, all_keys::size(&port.store)).await {
             Ok(Ok((0, _))) => Vec::new(),
             Ok(Ok((keys, expires))) => vec![format!("db0:keys={keys},expires={expires},avg_ttl=0")],
             _ => vec!["keyspace_unavailable:1".to_owned()],

@@ -9,7 +9,7 @@
 //! Both ports are linearizable. On the cluster port a write is sent once, and an outcome that is
 //! not known is reported as an error that clients do not retry. On the proxy port the server's own
 //! client carries the command to the group that has the key, and repeats it under one number until
-//! its outcome is known or its time is over (`patience`). If this server leads that group, the
+//! its outcome is known or its time is over (`timeouts`). If this server leads that group, the
 //! client calls it without the network.
 
 mod all_keys;
@@ -17,19 +17,19 @@ mod clients;
 mod cluster;
 mod commands;
 mod connection;
-mod door;
 mod errors;
 mod info;
 mod keys;
+mod listeners;
 mod options;
-mod patience;
-mod ports;
+mod port;
 mod session;
 mod stop;
 mod store;
+mod timeouts;
 mod topology;
 
+pub(crate) use listeners::RedisPorts;
 pub use options::RedisOptions;
-pub(crate) use patience::parse_timeout;
-pub(crate) use ports::RedisPorts;
 pub(crate) use stop::Stop;
+pub(crate) use timeouts::parse_timeout;

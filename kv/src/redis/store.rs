@@ -11,7 +11,7 @@ pub(super) use flow::Flow;
 pub(super) use kind::Kind;
 pub(super) use refusal::in_part;
 
-use super::patience::{Allowed, CommandTime, Patience, Place};
+use super::timeouts::{Allowed, CommandTime, Place, Timeouts};
 use super::topology::Topology;
 use crate::server::service::KvService;
 use bytes::Bytes;
@@ -71,18 +71,18 @@ impl Store {
     }
 
     /// The time that the commands of a new connection have.
-    pub(super) fn patience(&self) -> Arc<Patience> {
-        Patience::new(self.timeout())
+    pub(super) fn timeouts(&self) -> Arc<Timeouts> {
+        Timeouts::new(self.timeout())
     }
 
     /// The same keys for a command that a connection begins now.
-    pub(super) fn within(&self, patience: &Arc<Patience>) -> Store {
+    pub(super) fn within(&self, timeouts: &Arc<Timeouts>) -> Store {
         Store {
             kind: self.kind,
             service: self.service.clone(),
             client: self.client.clone(),
             topology: self.topology.clone(),
-            time: CommandTime::Begun(patience.clone(), world::clock::now()),
+            time: CommandTime::Begun(timeouts.clone(), world::clock::now()),
         }
     }
 

@@ -3,7 +3,7 @@
 
 mod stranded;
 
-use crate::server::service::{Doors, KvService};
+use crate::server::service::{KvService, PortAddresses};
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
 use kv_client::api::{CHANNEL, Request, Response};
 use kv_client::slot;
@@ -135,7 +135,7 @@ impl View {
                 group,
                 server,
                 node: said.node,
-                redis: said.doors.redis,
+                redis: said.ports.redis,
                 // Its followers still name a leader that has stepped down.
                 leads: said.leader == Some(said.node)
                     && leaders.get(&group).is_some_and(|l| l.0 == said.term),
@@ -192,7 +192,7 @@ struct Said {
     node: NodeId,
     leader: Option<NodeId>,
     term: Term,
-    doors: Doors,
+    ports: PortAddresses,
 }
 
 impl Told {
@@ -326,7 +326,7 @@ impl Topology {
                 node,
                 leader,
                 term,
-                doors: Doors { redis, proxy },
+                ports: PortAddresses { redis, proxy },
             }),
             _ => None,
         }
@@ -342,7 +342,7 @@ mod tests {
             node,
             leader: Some(leader),
             term,
-            doors: Doors {
+            ports: PortAddresses {
                 redis: Some(format!("redis-{server}")),
                 proxy: None,
             },

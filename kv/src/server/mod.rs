@@ -228,7 +228,7 @@ impl Member {
             wakeup: self.wakeup.clone(),
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
             forwarder: Arc::new(forwarder),
-            doors: Arc::new(redis.doors()),
+            ports: Arc::new(redis.addresses()),
         }
     }
 

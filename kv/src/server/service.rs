@@ -36,7 +36,7 @@ const EXPIRY_WAIT: (Duration, Duration) = (Duration::from_millis(200), Duration:
 
 /// Where a server's Redis ports are, as its clients reach them: "host:port".
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Doors {
+pub(crate) struct PortAddresses {
     /// The port for clients that know where keys are.
     pub(crate) redis: Option<String>,
     /// The port for any client.
@@ -51,7 +51,7 @@ pub(crate) struct KvService {
     pub(super) wakeup: Arc<Wakeup>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) forwarder: Arc<Forwarder>,
-    pub(super) doors: Arc<Doors>,
+    pub(super) ports: Arc<PortAddresses>,
 }
 
 impl Service for KvService {
@@ -179,7 +179,7 @@ impl KvService {
                 let command = Command::Close { shard, session };
                 self.write(command, false, deadline).await
             }
-            Request::Doors => self.doors().await.into(),
+            Request::Doors => self.ports().await.into(),
             Request::Identify => self.identify().await.into(),
             Request::Status => self.status().await.into(),
             Request::Transfer { to } => Served::from(match self.replica.transfer(to).await {
@@ -363,15 +363,15 @@ impl KvService {
         Some(present.map(|shard| shard.shard).collect())
     }
 
-    async fn doors(&self) -> Response {
+    async fn ports(&self) -> Response {
         let (leader, term) = self.replica.leader();
         let served = self.served().await;
         Response::Doors {
             node: self.replica.identity().node,
             leader,
             term,
-            redis: self.doors.redis.clone(),
-            proxy: self.doors.proxy.clone(),
+            redis: self.ports.redis.clone(),
+            proxy: self.ports.proxy.clone(),
             keys: served.into_iter().map(|(_, keys)| keys).sum(),
         }
     }
@@ -397,8 +397,8 @@ impl KvService {
             shards: page.shards,
             sweeping: page.sweeping,
             dead: page.dead,
-            redis: self.doors.redis.clone(),
-            redis_proxy: self.doors.proxy.clone(),
+            redis: self.ports.redis.clone(),
+            redis_proxy: self.ports.proxy.clone(),
         }))
     }
 }

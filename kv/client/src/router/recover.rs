@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Longest wait for the controllers to name a shard's former owner.
-const LOOK_BACK_PATIENCE: Duration = Duration::from_millis(500);
+const LOOK_BACK_TIMEOUT: Duration = Duration::from_millis(500);
 /// While a shard moves or a group elects its leader, the pause stops growing after this number of
 /// failures (at 32 ms): either may end at any moment.
 const MOVING: u32 = 4;
@@ -22,7 +22,7 @@ const FORWARD_FAILURES: u32 = 8;
 const QUICK_FAILURES: u32 = 2;
 /// Each time this number of failures in a row is reached, the client leaves a busy server for
 /// another one, and looks for the shard's former owner when the group has no leader.
-const PATIENCE: u32 = 8;
+const BUSY_FAILURES: u32 = 8;
 /// Number of failures in a row after which the client looks for the shard's former owner, if no
 /// connection could be made.
 const UNREACHED: u32 = 4;
@@ -65,7 +65,7 @@ impl Router {
         let pause = pause(error, failures);
         match error {
             _ if next == Next::WhenFound => {
-                let _ = world::clock::timeout(pause.max(LOOK_BACK_PATIENCE), changed).await;
+                let _ = world::clock::timeout(pause.max(LOOK_BACK_TIMEOUT), changed).await;
             }
             // A newer configuration ends the wait early.
             RouteError::WrongGroup { .. } | RouteError::NoConfig | RouteError::NoOwner { .. } => {
@@ -87,7 +87,7 @@ impl Router {
             RouteError::NotLeader(Some((_, leader))) => self.follow_leader(at, leader, failures),
             RouteError::NotLeader(None) => {
                 self.try_another(at);
-                match failures.is_multiple_of(PATIENCE) && self.fall_back(shard, at.group) {
+                match failures.is_multiple_of(BUSY_FAILURES) && self.fall_back(shard, at.group) {
                     true => Next::WhenFound,
                     false => Next::Later,
                 }
@@ -104,7 +104,7 @@ impl Router {
             // A server that stays unable to serve, for example one cut off from its group, may
             // still answer.
             RouteError::Busy(_) | RouteError::Full(_) | RouteError::Unknown => {
-                if failures.is_multiple_of(PATIENCE) || at.forwarded {
+                if failures.is_multiple_of(BUSY_FAILURES) || at.forwarded {
                     self.try_another(at);
                 }
                 Next::Later
@@ -140,12 +140,12 @@ impl Router {
         }
     }
 
-    /// A server could not be reached, or did not answer in time. `patience`: the number of failures
+    /// A server could not be reached, or did not answer in time. `limit`: the number of failures
     /// in a row after which the group may be the wrong one.
-    fn avoid(self: &Arc<Self>, shard: ShardId, at: &Route, failures: u32, patience: u32) -> Next {
+    fn avoid(self: &Arc<Self>, shard: ShardId, at: &Route, failures: u32, limit: u32) -> Next {
         self.with_group(at.group, |group| group.avoid(at.link.target()));
         self.try_another(at);
-        if failures < patience {
+        if failures < limit {
             return match failures {
                 1 => Next::Now,
                 _ => Next::Later,

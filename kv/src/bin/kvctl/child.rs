@@ -26,7 +26,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::fro
 /// After a run of this length the pause is the first one again.
 const HEALTHY: Duration = Duration::from_secs(30);
 /// Time limit for a child to stop cleanly before it is killed.
-const STOP_PATIENCE: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a watcher reports. Texts are to be printed.
 pub enum News {
@@ -217,13 +217,13 @@ fn append(dir: &Disk, name: &str, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Waits until a child stops, which the end of its standard input has asked for; kills it after
-/// [`STOP_PATIENCE`].
+/// [`STOP_TIMEOUT`].
 async fn end(mut child: Child, name: &str, news: &mpsc::Sender<News>) {
-    if tokio::time::timeout(STOP_PATIENCE, child.wait())
+    if tokio::time::timeout(STOP_TIMEOUT, child.wait())
         .await
         .is_err()
     {
-        let seconds = STOP_PATIENCE.as_secs();
+        let seconds = STOP_TIMEOUT.as_secs();
         let _ = news
             .send(News::Said(format!(
                 "{name} did not stop within {seconds} s: killed"

@@ -25,7 +25,7 @@ const MAX_PLAN: usize = 4096;
 /// Time limit of one request while the cluster starts.
 const QUESTION: Duration = Duration::from_secs(5);
 /// A start that takes longer prints what it waits for.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SLOW_START: Duration = Duration::from_secs(10);
 /// Pause between two looks.
 const POLL: Duration = Duration::from_millis(100);
 
@@ -269,9 +269,9 @@ fn say_how(plan: &Plan) {
 /// Lets the groups join that never did, then waits until every member group serves.
 async fn join(plan: Plan) -> Result<(), Failure> {
     let client = Client::new(plan.ctrlers(), Arc::new(Hello::operator));
-    let patience = now() + PATIENCE;
+    let quiet_until = now() + SLOW_START;
     while let Err(why) = client.query(None, QUESTION).await {
-        if now() > patience {
+        if now() > quiet_until {
             say(format_args!("waiting for the controllers: {why}"));
         }
         tokio::time::sleep(POLL).await;
@@ -294,7 +294,7 @@ async fn new_groups(plan: &Plan, client: &Client) -> BTreeMap<GroupId, Group> {
             continue;
         }
         let uid = loop {
-            match find(&spec, None, PATIENCE).await {
+            match find(&spec, None, SLOW_START).await {
                 Ok(found) => break found.uid,
                 Err(failure) => say(format_args!("waiting: {}", failure.message)),
             }
@@ -317,14 +317,14 @@ async fn until_answered<T>(ask: impl AsyncFn() -> Result<T, ClientError>) -> T {
 
 /// Waits until a group has a leader and has entered configuration `num`.
 async fn serves(group: GroupId, servers: &[String], num: u64) {
-    let patience = now() + PATIENCE;
+    let quiet_until = now() + SLOW_START;
     let mut said = false;
     loop {
         let status = leader_status(servers, QUESTION).await;
         if status.is_some_and(|s| s.replica.leader.is_some() && s.config >= num) {
             return;
         }
-        if !said && now() > patience {
+        if !said && now() > quiet_until {
             said = true;
             say(format_args!("waiting for group {group} to take its shards"));
         }

@@ -139,8 +139,8 @@ impl Served<'_> {
             return Verdict::Changed;
         }
         if matches!(self.intake, Intake::Open) && self.has_overflowed() {
-            self.door.pressure.note(Limited::LongPipeline);
-            let most = self.door.limits.longest_backlog() >> 20;
+            self.port.pressure.note(Limited::LongPipeline);
+            let most = self.port.limits.longest_backlog() >> 20;
             self.refuse(format_args!(
                 "the pipeline is too long: a connection may send {most} MiB before it reads \
                  replies, and less while other clients take the memory"
@@ -150,7 +150,7 @@ impl Served<'_> {
         if self.is_stuck() {
             return Verdict::Close(Limited::Slow);
         }
-        let timeout = self.door.idle_timeout.filter(|_| self.is_idle());
+        let timeout = self.port.idle_timeout.filter(|_| self.is_idle());
         match timeout.is_some_and(|timeout| self.watch.active.elapsed() >= timeout) {
             true => Verdict::Close(Limited::Idle),
             false => Verdict::Continue,
@@ -176,7 +176,7 @@ impl Served<'_> {
     fn has_overflowed(&self) -> bool {
         // A client that cannot send gives up as one that gets no reply does, and sends everything
         // again. A quarter of the timeout is left for the next check.
-        let starved = longer(Some(self.watch.active), self.door.store.timeout() * 3 / 4);
+        let starved = longer(Some(self.watch.active), self.port.store.timeout() * 3 / 4);
         (self.backlog_full && longer(self.outbox.blocked(), STALL_FULL))
             || (self.backlog_starved && starved)
     }
@@ -185,12 +185,12 @@ impl Served<'_> {
     /// they take is needed by others.
     fn is_stuck(&self) -> bool {
         let contended = self.is_contended();
-        let patience = if contended { SLOW_CONTENDED } else { SLOW };
+        let limit = if contended { SLOW_CONTENDED } else { SLOW };
         let allowed = if contended { FLOOR } else { READ_BYTES };
-        let half = self.inbox.held() > allowed && longer(self.inbox.half(), patience);
+        let half = self.inbox.held() > allowed && longer(self.inbox.half(), limit);
         let hoards = contended && longer(self.watch.hoards, SLOW);
         let unfinished = (half || hoards) && self.watch.held_back.elapsed() >= GRACE;
-        unfinished || longer(self.outbox.unmoved(), patience)
+        unfinished || longer(self.outbox.unmoved(), limit)
     }
 
     /// Has the task woken when the clock may decide something. An idle connection is never woken,
@@ -206,7 +206,7 @@ impl Served<'_> {
             } else if !self.is_idle() || self.starved || self.held() > FLOOR {
                 at + CHECK
             } else {
-                let timeout = self.door.idle_timeout;
+                let timeout = self.port.idle_timeout;
                 let Some(due) = timeout.and_then(|time| self.watch.active.checked_add(time)) else {
                     return;
                 };

@@ -4,10 +4,10 @@ mod settings;
 mod transaction;
 
 use super::clients::Client;
-use super::door::Door;
 use super::errors::wrong_number;
-use super::patience::{Patience, Place};
+use super::port::Port;
 use super::store::{Flow, Store, Unread};
+use super::timeouts::{Place, Timeouts};
 use super::{all_keys, cluster, info, keys};
 use bytes::Bytes;
 use kv_redis::parse::Clock;
@@ -99,7 +99,7 @@ impl Done {
 
 /// The state of a connection.
 pub(super) struct Session {
-    door: Arc<Door>,
+    port: Arc<Port>,
     client: Arc<Client>,
     protocol: Protocol,
     /// CLIENT REPLY OFF was sent: the client wants no replies.
@@ -113,21 +113,21 @@ pub(super) struct Session {
     transaction: Option<Transaction>,
     watched: Watch,
     flow: Arc<Flow>,
-    patience: Arc<Patience>,
+    timeouts: Arc<Timeouts>,
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.door.clients.remove(self.client.id);
+        self.port.clients.remove(self.client.id);
     }
 }
 
 impl Session {
-    pub(super) fn new(door: Arc<Door>, peer: SocketAddr, local: Option<SocketAddr>) -> Session {
-        let client = door.clients.add(peer, local);
+    pub(super) fn new(port: Arc<Port>, peer: SocketAddr, local: Option<SocketAddr>) -> Session {
+        let client = port.clients.add(peer, local);
         Session {
-            patience: door.store.patience(),
-            door,
+            timeouts: port.store.timeouts(),
+            port,
             client,
             protocol: Protocol::V2,
             mute: false,
@@ -174,19 +174,19 @@ impl Session {
     /// All that has arrived is answered: the next command has the whole time, also when those
     /// before it have run out of theirs.
     pub(super) fn caught_up(&self) {
-        self.patience.caught_up();
+        self.timeouts.caught_up();
     }
 
     /// The keys, for a command that is begun now.
     fn store(&self) -> Store {
-        self.door.store.within(&self.patience)
+        self.port.store.within(&self.timeouts)
     }
 
     /// Takes in what a command did. Returns what is sent, unless the client wants no reply.
     pub(super) fn finish(&mut self, done: Done) -> Option<(Shown, Option<OwnedSemaphorePermit>)> {
         if done.counted {
             self.flow.end();
-            self.patience.replied();
+            self.timeouts.replied();
         }
         let shown = match done.reply {
             Shown::Reply(reply) => Shown::Reply(self.change(done.change, reply).at(unix_ms())),
@@ -208,7 +208,7 @@ impl Session {
 
     /// Whether others wait until a long value is sent.
     pub(super) fn is_contended(&self) -> bool {
-        self.door.values.available_permits() == 0
+        self.port.values.available_permits() == 0
     }
 
     /// Whether a request changes how replies are sent: those before it must have been.
@@ -229,7 +229,7 @@ impl Session {
     }
 
     fn take(&mut self, arguments: Vec<Bytes>) -> Begun {
-        self.door.count_command();
+        self.port.count_command();
         // A web page can make a browser send a form here. Its lines must not be taken for commands.
         if arguments[0].eq_ignore_ascii_case(b"post") || arguments[0].eq_ignore_ascii_case(b"host:")
         {
@@ -298,14 +298,14 @@ impl Session {
     }
 
     fn ask_others(&self, remote: Remote, command: &'static Command, request: Vec<Bytes>) -> Begun {
-        let (door, store) = (self.door.clone(), self.store());
+        let (port, store) = (self.port.clone(), self.store());
         self.later(Phase::Alone, async move {
             let args = command.args(&request);
             match remote {
                 Remote::AllKeys(asked) => all_keys::answer(&store, asked, args).await,
-                Remote::Cluster(asked) => cluster::answer(&door, &store, asked, args).await,
-                Remote::Info => info::info(&door, args).await,
-                Remote::Role => cluster::role(&door).await,
+                Remote::Cluster(asked) => cluster::answer(&port, &store, asked, args).await,
+                Remote::Info => info::info(&port, args).await,
+                Remote::Role => cluster::role(&port).await,
             }
         })
     }
@@ -328,9 +328,9 @@ impl Session {
     /// memory for the reply, so few of them are under way at once, on all connections together.
     fn later_with_value(&self, command: impl Future<Output = Reply> + Send + 'static) -> Begun {
         if self.is_contended() {
-            self.door.pressure.note(world::net::Limited::Value);
+            self.port.pressure.note(world::net::Limited::Value);
         }
-        let (values, store) = (self.door.values.clone(), self.store());
+        let (values, store) = (self.port.values.clone(), self.store());
         let permit = async move {
             let allowed = store.allow(Place::Memory)?;
             let permit = timeout(allowed.left(), values.acquire_owned()).await;

@@ -25,7 +25,7 @@ impl Session {
             Local::Select => match number::integer(&args[0]) {
                 None => not_an_integer(),
                 Some(0) => Reply::ok(),
-                _ if self.door.kind == Kind::Cluster => {
+                _ if self.port.kind == Kind::Cluster => {
                     Reply::error("SELECT is not allowed in cluster mode")
                 }
                 _ => Reply::error("DB index is out of range"),
@@ -40,13 +40,13 @@ impl Session {
             }
             Local::Client(asked) => self.client_command(asked, &request[1..]),
             Local::Command(query) => commands::answer(query, args),
-            Local::ConfigGet => info::config(&self.door, args),
+            Local::ConfigGet => info::config(&self.port, args),
             // What is acknowledged is on the disks of a majority, the leader's included.
             Local::Wait => match (number::integer(&args[0]), number::integer(&args[1])) {
                 (None, _) => not_an_integer(),
                 (_, None) => Reply::error("timeout is not an integer or out of range"),
                 (_, Some(..0)) => Reply::error("timeout is negative"),
-                _ => Reply::count(self.door.topology.followers().div_ceil(2)),
+                _ => Reply::count(self.port.topology.followers().div_ceil(2)),
             },
             Local::Time => {
                 let now = unix_ms();
@@ -109,11 +109,11 @@ impl Session {
         }
         self.set_protocol(protocol);
         let version = if protocol == Protocol::V3 { 3 } else { 2 };
-        let mode = match self.door.kind {
+        let mode = match self.port.kind {
             Kind::Cluster => "cluster",
             Kind::Proxy => "standalone",
         };
-        let role = match self.door.kind == Kind::Proxy || self.door.store.leads() {
+        let role = match self.port.kind == Kind::Proxy || self.port.store.leads() {
             true => "master",
             false => "replica",
         };
@@ -179,10 +179,10 @@ impl Session {
             }
             Client::Info => Reply::Text(self.client.line(Some(args))),
             Client::List => {
-                let listed = self.door.clients.list(rest, (self.client.id, args));
+                let listed = self.port.clients.list(rest, (self.client.id, args));
                 listed.unwrap_or_else(|error| error)
             }
-            Client::Kill => match self.door.clients.kill(rest, self.client.id) {
+            Client::Kill => match self.port.clients.kill(rest, self.client.id) {
                 Ok((reply, itself)) => {
                     self.closing |= itself;
                     reply

@@ -4,7 +4,7 @@
 use super::flow::Flow;
 use super::refusal::Refusal;
 use crate::machine::command::Command;
-use crate::redis::patience::Allowed;
+use crate::redis::timeouts::Allowed;
 use crate::redis::topology::Topology;
 use crate::server::service::KvService;
 use bytes::Bytes;

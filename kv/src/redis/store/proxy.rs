@@ -2,7 +2,7 @@
 //! exactly once. Both ports also ask this client about the cluster as a whole.
 
 use super::refusal::Refusal;
-use crate::redis::patience::{Allowed, CommandTime, Place};
+use crate::redis::timeouts::{Allowed, CommandTime, Place};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
 use kv_client::api::{Op, Outcome};

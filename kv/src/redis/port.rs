@@ -2,8 +2,8 @@
 
 use super::clients::Clients;
 use super::options::RedisOptions;
-use super::patience::TIMEOUT;
 use super::store::{Kind, Store};
+use super::timeouts::TIMEOUT;
 use super::topology::Topology;
 use crate::server::service::KvService;
 use kv_client::Client;
@@ -18,7 +18,7 @@ use world::net::{Limited, Limits, Pressure, StreamPort};
 /// value (up to 8 MiB).
 const VALUES: usize = 16;
 /// What the connections of a port share.
-pub(super) struct Door {
+pub(super) struct Port {
     pub(super) kind: Kind,
     pub(super) store: Store,
     pub(super) topology: Arc<Topology>,
@@ -34,17 +34,17 @@ pub(super) struct Door {
     pub(super) commands: AtomicU64,
 }
 
-impl Door {
+impl Port {
     /// A port of the server that `service` belongs to. `client` reaches all groups.
     pub(super) fn new(
         kind: Kind,
         service: KvService,
         client: Client,
         topology: Arc<Topology>,
-        port: &StreamPort,
+        listener: &StreamPort,
         options: &RedisOptions,
-    ) -> Arc<Door> {
-        Arc::new(Door {
+    ) -> Arc<Port> {
+        Arc::new(Port {
             kind,
             store: Store::new(
                 kind,
@@ -56,9 +56,9 @@ impl Door {
             topology,
             clients: Clients::default(),
             values: Arc::new(Semaphore::new(VALUES)),
-            limits: port.limits().clone(),
+            limits: listener.limits().clone(),
             idle_timeout: options.idle_timeout.filter(|time| !time.is_zero()),
-            pressure: port.pressure(),
+            pressure: listener.pressure(),
             started: now(),
             commands: AtomicU64::new(0),
         })

@@ -1,13 +1,13 @@
 //! The ports of a server, from its flags to their end.
 
 use super::connection::serve;
-use super::door::Door;
 use super::options::RedisOptions;
+use super::port::Port;
 use super::stop::Running;
 use super::store::Kind;
 use super::topology::Topology;
 use crate::server::local::Local;
-use crate::server::service::{Doors, KvService};
+use crate::server::service::{KvService, PortAddresses};
 use kv_client::Client;
 use std::future::pending;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const REFUSAL: &[u8] = b"-ERR max number of clients reached\r\n";
 pub(crate) struct RedisPorts {
     cluster: Option<StreamPort>,
     proxy: Option<StreamPort>,
-    doors: Doors,
+    addresses: PortAddresses,
     options: RedisOptions,
     running: Running,
 }
@@ -50,7 +50,7 @@ impl RedisPorts {
             let port = port.as_ref()?.local_addr().port();
             Some(format!("{host}:{port}"))
         };
-        let doors = Doors {
+        let addresses = PortAddresses {
             redis: match (&options.announce, &cluster) {
                 (Some(announced), Some(_)) => Some(announced.clone()),
                 _ => at(&cluster),
@@ -60,15 +60,15 @@ impl RedisPorts {
         Ok(RedisPorts {
             cluster,
             proxy,
-            doors,
+            addresses,
             options: options.clone(),
             running,
         })
     }
 
     /// Where clients reach them.
-    pub(crate) fn doors(&self) -> Doors {
-        self.doors.clone()
+    pub(crate) fn addresses(&self) -> PortAddresses {
+        self.addresses.clone()
     }
 
     /// Serves until the future is dropped. When the server stops, it accepts no more.
@@ -77,7 +77,7 @@ impl RedisPorts {
             drop(self.running);
             return pending().await;
         }
-        let Doors { redis, proxy } = &self.doors;
+        let PortAddresses { redis, proxy } = &self.addresses;
         info!(redis, proxy, "Redis ports");
         let local = Arc::new(Local::new(service.clone()));
         let inside = Arc::downgrade(&local);
@@ -91,18 +91,18 @@ impl RedisPorts {
         let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::server));
         let topology = Topology::new(service.clone(), asking, limits);
         let running = self.running;
-        let run = async |kind, port: Option<StreamPort>| match port {
-            Some(port) => {
-                let door = Door::new(
+        let run = async |kind, listener: Option<StreamPort>| match listener {
+            Some(listener) => {
+                let port = Port::new(
                     kind,
                     service.clone(),
                     client.clone(),
                     topology.clone(),
-                    &port,
+                    &listener,
                     &self.options,
                 );
-                let start = |connection| serve(door.clone(), connection, running.clone());
-                port.serve(REFUSAL, start).await;
+                let start = |connection| serve(port.clone(), connection, running.clone());
+                listener.serve(REFUSAL, start).await;
             }
             None => pending().await,
         };

@@ -47,7 +47,7 @@ pub(super) enum Place {
 }
 
 /// The time that the commands of one connection have.
-pub(super) struct Patience {
+pub(super) struct Timeouts {
     timeout: Duration,
     state: Mutex<State>,
 }
@@ -73,12 +73,12 @@ pub(super) struct Allowed {
     until: Instant,
     place: Place,
     spare: bool,
-    patience: Arc<Patience>,
+    timeouts: Arc<Timeouts>,
 }
 
-impl Patience {
-    pub(super) fn new(timeout: Duration) -> Arc<Patience> {
-        Arc::new(Patience {
+impl Timeouts {
+    pub(super) fn new(timeout: Duration) -> Arc<Timeouts> {
+        Arc::new(Timeouts {
             timeout,
             state: Mutex::default(),
         })
@@ -115,7 +115,7 @@ impl Patience {
             until,
             place,
             spare,
-            patience: self.clone(),
+            timeouts: self.clone(),
         })
     }
 }
@@ -123,7 +123,7 @@ impl Patience {
 /// The time that one command has.
 pub(super) enum CommandTime {
     /// That of its connection. It was begun at this moment.
-    Begun(Arc<Patience>, Instant),
+    Begun(Arc<Timeouts>, Instant),
     /// It belongs to no connection: each step has this timeout.
     PerStep(Duration),
 }
@@ -132,7 +132,7 @@ impl CommandTime {
     /// How long a command may wait for other servers.
     pub(super) fn timeout(&self) -> Duration {
         match self {
-            CommandTime::Begun(patience, _) => patience.timeout,
+            CommandTime::Begun(timeouts, _) => timeouts.timeout,
             CommandTime::PerStep(timeout) => *timeout,
         }
     }
@@ -140,8 +140,8 @@ impl CommandTime {
     /// The time that the next step may wait for a place. `None`: it has none.
     pub(super) fn allow(&self, place: Place) -> Option<Allowed> {
         match self {
-            CommandTime::Begun(patience, begun) => patience.allow(*begun, place),
-            CommandTime::PerStep(timeout) => Patience::new(*timeout).allow(now(), place),
+            CommandTime::Begun(timeouts, begun) => timeouts.allow(*begun, place),
+            CommandTime::PerStep(timeout) => Timeouts::new(*timeout).allow(now(), place),
         }
     }
 }
@@ -153,7 +153,7 @@ impl Allowed {
 
     /// The step has waited without success.
     pub(super) fn ran_out(&self) {
-        let mut state = lock(&self.patience.state);
+        let mut state = lock(&self.timeouts.state);
         let overdue = state.overdue.get_or_insert_with(|| Overdue {
             since: now(),
             places: BTreeSet::new(),
