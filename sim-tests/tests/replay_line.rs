@@ -21,7 +21,7 @@ fn a_plan_is_found_from_wherever_the_line_is_typed() {
     fs::write(&plan, "{}").expect("a file");
     let find = |path: &str, shell: Option<&Path>| resolve(path.as_ref(), true, shell, &root);
     let package = root.join("sim-tests");
-    // Typed in the workspace, as the README has it; in the package, where the test runs; and
+    // Typed in the workspace, as the manual has it; in the package, where the test runs; and
     // elsewhere.
     for (path, shell) in [
         ("sim-tests/regressions/a.json", Some(root.as_path())),
