@@ -72,6 +72,7 @@ fn accepted_and_dialled_sockets_are_kept_alive() {
     for client in &mut clients {
         assert_eq!(client.ask("set k v"), "OK");
     }
+    let _native = std::net::TcpStream::connect(("127.0.0.1", native)).expect("it listens");
     // The column with the port: 1 is a socket's own address, 2 its peer's.
     for (column, port) in [
         (1, native),
@@ -89,9 +90,7 @@ fn accepted_and_dialled_sockets_are_kept_alive() {
     }
 }
 
-#[test]
-fn thousands_of_idle_connections_take_little_memory_and_keep_nobody_waiting() {
-    let _turn = crate::machine::alone();
+pub fn thousands_of_idle_connections_take_little_memory_and_keep_nobody_waiting() {
     let files = world::files::allow_open_files().unwrap_or(u64::MAX);
     let number = files.saturating_sub(files / 16 + 300).min(5000);
     let up = Up::start(1, 1, 1);

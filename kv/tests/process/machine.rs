@@ -16,7 +16,7 @@ pub fn turn() -> RwLockReadGuard<'static, ()> {
     MACHINE.read().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Waits until no other test runs: for one that loads the processors, or that they could make late.
+/// Waits until no other test runs.
 pub fn alone() -> RwLockWriteGuard<'static, ()> {
     MACHINE.write().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,5 @@
 //! Tests of the programs themselves: real processes on this machine's loopback interface.
-//! Each begins with [`machine::turn`] or [`machine::alone`].
+//! Each begins with [`machine::turn`], or is listed in [`alone`].
 #![allow(
     clippy::disallowed_methods,
     reason = "real processes need the real clock, files and threads"
@@ -11,6 +11,7 @@ mod machine;
 mod program;
 
 mod addresses;
+mod alone;
 mod bad_input;
 mod connections;
 mod damage;

@@ -57,9 +57,7 @@ fn write(ctrlers: &str, bytes: usize, count: usize, at_once: usize) {
 }
 
 /// One member is down for the first half: it needs a snapshot, and the others send one.
-#[test]
-fn servers_stay_within_the_least_memory_under_writes_of_every_size() {
-    let _turn = crate::machine::alone();
+pub fn servers_stay_within_the_least_memory_under_writes_of_every_size() {
     if !cfg!(target_os = "linux") {
         return;
     }

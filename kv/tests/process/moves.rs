@@ -108,9 +108,7 @@ fn under_load(up: &Up, command: &[&str]) -> (Done, BTreeSet<u32>) {
     (done, moved)
 }
 
-#[test]
-fn groups_join_and_leave_under_load() {
-    let _turn = crate::machine::alone();
+pub fn groups_join_and_leave_under_load() {
     let up = Up::start(2, 3, 3);
     bulk(&up);
     let mut third = Members::new(up.dir.path(), 3, up.ports.base + 40, &up.ctrlers);

@@ -30,9 +30,7 @@ pub fn echo(bytes: usize) -> String {
     format!("*2\r\n$4\r\nECHO\r\n${bytes}\r\n{}\r\n", "e".repeat(bytes))
 }
 
-#[test]
-fn several_clients_send_64_mib_each_before_they_read() {
-    let _turn = crate::machine::alone();
+pub fn several_clients_send_64_mib_each_before_they_read() {
     let Lone { server, port, .. } =
         &Lone::start(&["--connection-memory=128", "--redis-timeout=5m"]);
     std::thread::scope(|scope| {
@@ -76,9 +74,7 @@ fn writes_keep_their_order_in_a_pipeline_that_keeps_the_server_busy() {
 }
 
 /// Behind replies that fill the sockets come tiny commands, transactions, and one that is too long.
-#[test]
-fn tiny_commands_and_transactions_wait_behind_replies_that_are_not_read() {
-    let _turn = crate::machine::alone();
+pub fn tiny_commands_and_transactions_wait_behind_replies_that_are_not_read() {
     let up = Up::start(1, 1, 1);
     for port in [proxy(&up, 1, 1), proxy(&up, 1, 1) - 1000] {
         let mut redis = connect(port);
@@ -106,9 +102,7 @@ fn tiny_commands_and_transactions_wait_behind_replies_that_are_not_read() {
 }
 
 /// Every command gets a reply, so no client sends the pipeline again.
-#[test]
-fn beyond_the_limit_each_command_is_refused_and_none_is_executed() {
-    let _turn = crate::machine::alone();
+pub fn beyond_the_limit_each_command_is_refused_and_none_is_executed() {
     let Lone { server, port, .. } = &Lone::start(&["--connection-memory=64"]);
     let mut redis = connect(*port);
     let round = format!("{}multi\r\nincr n\r\nincr n\r\nexec\r\n", echo(MIB));
@@ -135,9 +129,7 @@ fn beyond_the_limit_each_command_is_refused_and_none_is_executed() {
 }
 
 /// A client that cannot send for long gives up, and sends again what was executed.
-#[test]
-fn a_pipeline_that_waits_for_another_is_refused_within_the_timeout() {
-    let _turn = crate::machine::alone();
+pub fn a_pipeline_that_waits_for_another_is_refused_within_the_timeout() {
     let lone = Lone::start(&["--connection-memory=128", "--redis-timeout=1s"]);
     let [mut first, mut second] = [(); 2].map(|()| connect(lone.port));
     let round = echo(MIB);

@@ -108,9 +108,7 @@ fn a_key_is_gone_when_its_time_is_over() {
 
 /// Long values pass through a connection that may hold little at a time, and a client that has
 /// closed its own direction still gets all replies.
-#[test]
-fn long_pipelines_are_answered_to_the_last_reply() {
-    let _turn = crate::machine::alone();
+pub fn long_pipelines_are_answered_to_the_last_reply() {
     let up = Up::start(1, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     let value = "v".repeat(5 << 20);
@@ -186,9 +184,7 @@ fn a_malformed_request_is_refused_and_the_connection_closed() {
 }
 
 /// Clients that ask for long values and leave them cost the server little memory, and delay nobody.
-#[test]
-fn replies_that_nobody_reads_take_little_memory() {
-    let _turn = crate::machine::alone();
+pub fn replies_that_nobody_reads_take_little_memory() {
     let up = Up::start(1, 1, 1);
     let port = proxy(&up, 1, 1);
     let mut redis = Redis::connect(port);

@@ -45,9 +45,7 @@ fn in_a_stream(mut redis: Redis, counted: &AtomicU64) {
     });
 }
 
-#[test]
-fn a_server_that_stops_executes_exactly_what_it_answers() {
-    let _turn = crate::machine::alone();
+pub fn a_server_that_stops_executes_exactly_what_it_answers() {
     let up = Up::start(1, 3, 1);
     let counted = &AtomicU64::new(0);
     for leads in [true, false] {

@@ -54,9 +54,7 @@ fn kill_under_load(up: &Up, names: &[String]) -> Done {
     done
 }
 
-#[test]
-fn killed_members_cost_neither_data_nor_much_time() {
-    let _turn = crate::machine::alone();
+pub fn killed_members_cost_neither_data_nor_much_time() {
     let up = Up::start(2, 3, 3);
     // The worst case first: all leaders at once.
     let leaders: Vec<String> = [0, 1, 2].map(|group| up.leader(group)).to_vec();
@@ -282,9 +280,7 @@ fn a_start_that_fails_is_tried_again_unless_it_is_the_first() {
     first.fails(1, "cannot start ctrler-1: ");
 }
 
-#[test]
-fn a_server_stops_promptly_at_sigterm_under_load() {
-    let _turn = crate::machine::alone();
+pub fn a_server_stops_promptly_at_sigterm_under_load() {
     let up = Up::start(1, 3, 1);
     let load = Load::start(&up.ctrlers, SHARDS, 2, PATIENT);
     for name in [up.leader(1), up.follower(1), "ctrler-1".to_string()] {
