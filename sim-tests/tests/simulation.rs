@@ -25,7 +25,7 @@ const AT_LEAST: [(&str, usize); 10] = [
     ("campaign::", 4),
     ("invariants::", 45),
     ("kv_scenarios::", 71),
-    ("raft_scenarios::", 80),
+    ("raft_scenarios::", 81),
     ("redis::", 25),
     ("net_", 50),
     ("log_", 32),

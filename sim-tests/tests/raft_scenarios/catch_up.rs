@@ -47,6 +47,7 @@ fn hits(mark: &str) -> u64 {
 }
 
 const FED: &str = "log: a follower is fed from the disk";
+const GIVEN_UP: &str = "compaction: the log is too long to be kept for anybody";
 const THROTTLED: &str = "throttle: proposals wait for a member that catches up";
 
 /// Writes `count` long commands through the leader, ten at a time.
@@ -335,7 +336,8 @@ async fn who_is_slower_than_the_clients_catches_up() {
 #[madsim::test]
 async fn who_dies_while_it_is_sent_a_snapshot_slows_nobody_down_for_long() {
     let options = RaftOptions::small_log(3).and(|replica| {
-        replica.max_kept_log_bytes = 1 << 20;
+        // When the member goes down, clients have filled more than half of it, and not all.
+        replica.max_kept_log_bytes = 3 << 20;
     });
     scenario(options, |c| async move {
         let leader = c.wait_leader(&c.ids()).await;
@@ -367,6 +369,41 @@ async fn who_dies_while_it_is_sent_a_snapshot_slows_nobody_down_for_long() {
             after > usual / 2,
             "{usual} writes in a second, then {after}"
         );
+        assert_eq!(c.status(leader).expect("up").writes_limited, None);
+
+        done.store(true, Ordering::Relaxed);
+        for writer in writers {
+            writer.await.expect("not cancelled");
+        }
+        set_judge(None);
+        c.settle(&c.others(&[victim]), 0).await;
+    })
+    .await;
+}
+
+/// The log outgrows its limit while a snapshot is on its way. The member will need another one, so
+/// clients gain nothing by waiting.
+#[madsim::test]
+async fn a_snapshot_whose_log_is_gone_slows_nobody_down() {
+    let options = RaftOptions::small_log(3).and(|replica| {
+        replica.max_kept_log_bytes = 1 << 20;
+    });
+    scenario(options, |c| async move {
+        let leader = c.wait_leader(&c.ids()).await;
+        let victim = c.others(&[leader])[0];
+        writes(&c, leader, "before", 10).await;
+        c.settle(&c.ids(), 0).await;
+        c.kill(victim);
+        writes(&c, leader, "missed", 200).await;
+
+        let installs = count_installs();
+        far_away(victim, 100);
+        c.start(victim);
+        let done = Arc::new(AtomicBool::new(false));
+        let (_, writers) = write_all_the_time(&c, leader, 8, &done);
+        millis(10_000).await;
+        assert!(hits(THROTTLED) > 0 && hits(GIVEN_UP) > 0);
+        assert_eq!(installs.load(Ordering::Relaxed), 0, "it is still sent");
         assert_eq!(c.status(leader).expect("up").writes_limited, None);
 
         done.store(true, Ordering::Relaxed);

@@ -92,7 +92,7 @@ pub const MUTANTS: &[Mutant] = &[
             "self.taken.as_ref().is_some_and(|s| s.stamp.index >= base)",
             "self.taken.is_some()",
         )],
-        tests: &["sim-tests/campaign::kept_plans"],
+        tests: &["sim-tests/raft_scenarios::catch_up::a_snapshot_whose_log_is_gone"],
     },
     Mutant {
         id: "X89",
