@@ -3,7 +3,7 @@
 //! snapshots. Every step checks safety. At the end everything heals, and the group must make
 //! progress.
 //!
-//! - `RAFT_WALK_SEEDS=10000 cargo test -p raft-protocol --test walk` walks more seeds than 300.
+//! - `RAFT_WALK_SEEDS=10000 cargo test -p raft-protocol walk::` walks more seeds than 300.
 //! - `RAFT_WALK_SEED=17` walks one seed and prints its transcript.
 
 #![allow(clippy::disallowed_methods)] // reads the environment

@@ -1,5 +1,5 @@
-//! Every state of the consensus core within small bounds, in about a dozen seconds. For deeper
-//! bounds: `cargo explore raft --help`.
+//! Every state of the consensus core within small bounds. For deeper ones:
+//! `cargo explore raft --help`.
 
 use explore::raft::{Bound, Raft};
 use explore::search::{Limits, Model, Report, Spent, breadth_first};
