@@ -113,6 +113,9 @@ pub fn kill(
     Ok((None, spent.cpu.as_secs_f64()))
 }
 
+/// An executable, and the name of a test in it.
+type Chosen = (Subject, String);
+
 /// The name of a test as mutants give it.
 fn full_name(target: Target, test: &str) -> String {
     match target.program {
@@ -126,8 +129,8 @@ fn full_name(target: Target, test: &str) -> String {
 fn chosen(
     stage: &Stage,
     build: impl Fn(Target) -> Result<Subject, String>,
-) -> Result<Vec<(Subject, String)>, String> {
-    let mut tests: Vec<(Subject, String)> = Vec::new();
+) -> Result<Vec<Chosen>, String> {
+    let mut tests: Vec<Chosen> = Vec::new();
     for target in &stage.targets {
         let subject = build(*target)?;
         for test in runner::list(&subject.executable)? {
@@ -148,10 +151,10 @@ fn chosen(
 
 fn try_stage<'a>(
     stage: &Stage,
-    tests: &'a [(Subject, String)],
+    tests: &'a [Chosen],
     limit: Duration,
     spent: &mut Spent,
-) -> Result<Option<(&'a (Subject, String), Kill)>, String> {
+) -> Result<Option<(&'a Chosen, Kill)>, String> {
     let share = limit.mul_f64(stage.share);
     for seed in stage.seeds.clone() {
         for killer @ (subject, test) in tests {
