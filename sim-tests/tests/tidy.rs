@@ -42,12 +42,10 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
     if lines.len() > FILE {
         complain(FILE, format!("{} lines: split it by subject", lines.len()));
     }
-    let simulation = name.starts_with("raft/world/")
-        || name.starts_with("sim-tests/")
-        || name.contains("/tests/");
+    let simulation = name.starts_with("raft/world/") || name.starts_with("sim-tests/");
     // `.ci/long` runs the ignored tests of this package, and no others.
     let is_long_tier = name.starts_with("sim-tests/explore/");
-    let gates = ["cfg(madsim", "cfg(not(madsim", "cfg_attr(madsim"];
+    let gates = ["(madsim)", "(madsim,"];
     let choice = "select".to_owned() + "! {";
     // Drawings and commands may be wider.
     let mut fence = false;
@@ -59,14 +57,10 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
         if trimmed.starts_with("//") && !fence && line.chars().count() > COMMENT {
             complain(number, format!("a comment of more than {COMMENT} columns"));
         }
-        if !simulation
-            && gates
-                .iter()
-                .any(|gate| trimmed.starts_with(&format!("#[{gate}")))
-        {
+        if !simulation && !trimmed.starts_with("//") && gates.iter().any(|g| line.contains(g)) {
             complain(
                 number,
-                "only raft/world and tests know the simulation".into(),
+                "only raft/world and sim-tests know the simulation".into(),
             );
         }
         let next = lines.get(number).map_or("", |next| next.trim());

@@ -1,9 +1,5 @@
-//! The tests of the client.
-//! Asynchronous ones run on real tokio, and again in the simulation.
+//! The tests of the client on real tokio.
 
 mod fake;
-
-#[cfg(not(madsim))]
 mod slot;
-#[cfg(not(madsim))]
 mod stream;

@@ -47,18 +47,6 @@ pub(super) fn config(port: &Port, patterns: &[Bytes]) -> Reply {
     Reply::Map(pairs.collect())
 }
 
-/// Memory of the process, bytes. 0 where the system does not say it.
-fn resident() -> u64 {
-    if cfg!(madsim) {
-        // A run must not depend on it.
-        return 0;
-    }
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    kib.unwrap_or(0) << 10
-}
-
 /// INFO [section …].
 pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
     let wanted: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_ascii_lowercase()).collect();
@@ -107,7 +95,10 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
     );
     section(
         "Memory",
-        vec![format!("used_memory:{}", resident()), "maxmemory:0".into()],
+        vec![
+            format!("used_memory:{}", world::memory::resident().unwrap_or(0)),
+            "maxmemory:0".into(),
+        ],
     );
     section(
         "Persistence",

@@ -110,11 +110,7 @@ mod tests {
         }
     }
 
-    const LISTEN: &str = if cfg!(madsim) {
-        "127.0.0.1:7000"
-    } else {
-        "127.0.0.1:0"
-    };
+    const LISTEN: &str = "127.0.0.1:0";
     const WAIT: Duration = Duration::from_millis(300);
 
     fn forwarder() -> Forwarder {

@@ -1,9 +1,23 @@
-//! The amount of memory that this process may use.
+//! The memory that this process uses, and may use.
 
 /// Memory of the machine in bytes, or the container's limit when that is lower. `None` when it
 /// cannot be known (in simulation, and on systems other than Linux).
 pub fn available() -> Option<u64> {
     read()
+}
+
+/// Resident memory of this process in bytes. `None` where [`available`] is.
+pub fn resident() -> Option<u64> {
+    // A simulated run must not depend on it.
+    if cfg!(madsim) {
+        return None;
+    }
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(kib << 10)
 }
 
 #[cfg(all(target_os = "linux", not(madsim)))]

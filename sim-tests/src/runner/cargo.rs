@@ -19,12 +19,14 @@ pub struct Build {
     /// Packages to select. Cargo unifies features over the selection, so a different selection
     /// rebuilds everything.
     pub packages: Vec<String>,
-    /// The programs to build of each: [`TESTS`], [`LIB`], or the name of another test target.
+    /// The programs to build of each: [`TESTS`], [`SIM`], [`LIB`], or another test target.
     pub programs: Vec<String>,
 }
 
 /// The program with the integration tests of a package.
 pub const TESTS: &str = "tests";
+/// The program with the tests of a package that run in the simulation.
+pub const SIM: &str = "sim";
 /// The program with the unit tests of a library.
 pub const LIB: &str = "lib";
 
@@ -37,7 +39,7 @@ impl Build {
             simulated: true,
             release,
             packages: packages::SIMULATED.iter().map(|p| p.to_string()).collect(),
-            programs: vec![TESTS.into()],
+            programs: vec![SIM.into()],
         }
     }
 }

@@ -8,7 +8,7 @@
 mod cargo;
 mod process;
 
-pub use cargo::{Build, Executable, LIB, TESTS, build, check};
+pub use cargo::{Build, Executable, LIB, SIM, TESTS, build, check};
 pub use process::{KEEP_OUTPUT, Outcome, Run, Test, Verdict, list, run};
 
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use super::tree::Target;
 use crate::mutants::Mutant;
 use sim_tests::packages;
-use sim_tests::runner::{CAMPAIGN, LIB, TESTS};
+use sim_tests::runner::{CAMPAIGN, LIB, SIM, TESTS};
 
 /// Seeds under which a named scenario runs before the next stage.
 const NAMED_SEEDS: u64 = 3;
@@ -59,6 +59,7 @@ fn real(package: &'static str, program: &'static str) -> Target {
 fn integration(package: &'static str) -> Vec<Target> {
     let real = real(package, TESTS);
     let simulated = Target {
+        program: SIM,
         simulated: true,
         ..real
     };

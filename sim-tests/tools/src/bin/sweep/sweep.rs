@@ -144,7 +144,7 @@ fn executable(arguments: &Arguments, target: &Path) -> Result<Executable, String
         let path = path.canonicalize();
         return Ok(Executable {
             package: PACKAGE.into(),
-            program: runner::TESTS.into(),
+            program: runner::SIM.into(),
             path: path.map_err(|e| format!("--executable: {e}"))?,
             directory: root.join(PACKAGE),
         });

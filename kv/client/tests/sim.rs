@@ -1,0 +1,3 @@
+//! The asynchronous tests of the client, run again in the simulation.
+
+mod fake;

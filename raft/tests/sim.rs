@@ -1,0 +1,18 @@
+//! The tests of the log, the store and identities in the simulation, where a seed repeats them:
+//! `cargo sim -- log_`.
+
+mod identity;
+mod log_damage;
+mod log_kept;
+mod log_overwrite;
+mod log_read;
+mod log_room;
+mod log_support;
+mod log_walk;
+mod store;
+mod store_common;
+mod store_direct;
+mod store_install;
+mod store_lost;
+mod store_rewrite;
+mod store_walk;

@@ -1,0 +1,10 @@
+//! The simulated clusters.
+
+mod campaign;
+mod clocks;
+mod invariants;
+mod kv_scenarios;
+mod raft_scenarios;
+mod redis;
+mod replay;
+mod rows;
