@@ -134,8 +134,8 @@ fn chosen(
     for target in &stage.targets {
         let subject = build(*target)?;
         for test in runner::list(&subject.executable)? {
-            let is_new = tests.iter().all(|(_, name)| *name != test.name);
-            if is_new && !test.ignored && stage.has(&test.name) {
+            // Also if the simulation has it too: some bugs show only on real sockets.
+            if !test.ignored && stage.has(&test.name) {
                 tests.push((subject.clone(), test.name));
             }
         }

@@ -78,7 +78,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "kv::answer",
             "        let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);",
             "        let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);
-        if let (MoveReply::Rows(chunk), MoveRequest::Pull { shard, .. }) = (&answer, &ask.request)
+        if let MoveRequest::Pull { shard, .. } | MoveRequest::PullAt { shard, .. } = &ask.request
+            && let MoveReply::Rows(chunk) = &answer
             && chunk.next.is_none()
         {
             let (shard, num) = (*shard, ask.num);
