@@ -155,7 +155,7 @@ impl Machine for Controller {
         command: &[u8],
     ) -> Result<Bytes, StoreError> {
         let Some(Command::V1(command)) = decode(command) else {
-            return Ok(reply(&malformed("a command")));
+            return Err(StoreError::Unreadable { index: at.index });
         };
         if command.level() > self.level {
             // The answer of a build that does not know the command: one may apply the same entry.

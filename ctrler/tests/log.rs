@@ -179,24 +179,20 @@ fn a_command_above_the_level_is_answered_as_an_unknown_one() {
     assert_eq!(state.apply(report), Response::Done(1));
 }
 
+/// Controllers of a newer build may carry such a command out.
 #[test]
-fn garbage_is_answered_as_malformed() {
+fn an_entry_that_does_not_decode_stops_the_controller() {
     let mut state = StateMachine::new(10);
-    for garbage in [&[][..], &[0], &[1], &[0, 9], &[255; 40], &[0, 0, 1]] {
-        let reply = decode(&state.apply_raw(garbage));
+    let before = state.all_rows();
+    let long = [&Command::encode(CommandV1::Open)[..], &[0]].concat();
+    for unknown in [&[][..], &[0], &[1], &[0, 99], &[255; 40], &[0, 0, 1], &long] {
+        let stopped = state.machine.apply(&mut state.rows, state.at, unknown);
         assert!(
-            matches!(reply, Response::Malformed(_)),
-            "{garbage:?}: {reply:?}"
+            matches!(stopped, Err(StoreError::Unreadable { index }) if index == state.at.index),
+            "{unknown:?}: {stopped:?}"
         );
     }
-
-    // A command with extra bytes belongs to another version.
-    let mut long = Command::encode(CommandV1::Open).to_vec();
-    long.push(0);
-    assert!(matches!(
-        decode(&state.apply_raw(&long)),
-        Response::Malformed(_)
-    ));
+    assert_eq!(state.all_rows(), before);
 }
 
 /// An old build in a newer cluster stops, and leaves its state unchanged.

@@ -31,8 +31,8 @@ pub trait Machine: Send + 'static {
     /// Applies one committed command and returns the reply. The reply reaches a client only on the
     /// member that proposed the command.
     ///
-    /// A malformed or refused command gets a reply, not an error. Return only errors of the store
-    /// (a failed or corrupt disk): they end the replica.
+    /// A refused command gets a reply. An error ends the replica: the disk has failed or is corrupt,
+    /// or this build cannot read the command ([`StoreError::Unreadable`]).
     fn apply(
         &mut self,
         rows: &mut Rows,

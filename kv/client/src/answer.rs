@@ -1,6 +1,7 @@
 //! Classifies the result of one attempt by what it means for the caller.
 
 use crate::api::{Outcome, Response};
+use crate::older;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use raft_api::Refusal;
@@ -30,7 +31,7 @@ pub enum Answer {
     },
     /// The session refused the write. Its number was not used.
     Refused(Refusal),
-    /// The request itself is invalid. Nothing happened.
+    /// The request itself is invalid, or above the feature level. This attempt had no effect.
     Invalid(String),
     /// The server refused the write because a disk is nearly full. Its number was not used.
     Full(String),
@@ -153,11 +154,7 @@ impl From<Response> for Answer {
             Response::NotLeader(hint) => RouteError::NotLeader(hint),
             Response::Busy => RouteError::Busy("the server is busy"),
             Response::Unknown => RouteError::Unknown,
-            // The server did nothing, but an earlier attempt at a newer server may have had an
-            // effect. So this counts as unknown.
-            Response::Malformed(reason) => {
-                RouteError::Unreadable(format!("the server could not read the request: {reason}"))
-            }
+            Response::Malformed(reason) => return Answer::Invalid(older::refusal(&reason)),
             other @ (Response::Identity { .. }
             | Response::Status(_)
             | Response::Doors { .. }

@@ -1,21 +1,33 @@
 //! Requests for groups of feature level 2, and for servers whose build knows no higher one.
 //!
 //! Such a server answers a newer request with `Malformed`, and does nothing. It is then sent the
-//! older form. Both forms of a write have the same number, so at most one of them takes effect.
+//! older form. Both forms of a write have the same number, so at most one of them takes effect. A
+//! request that has no older form is refused.
 
 use crate::api::{Op, Request};
-use kv_redis::Read;
+use kv_redis::{Read, Write};
 use world::clock::unix_ms;
+
+/// What a caller is told when a server answers `Malformed` with this reason.
+pub fn refusal(reason: &str) -> String {
+    format!(
+        "the cluster does not have this feature yet ({reason}): upgrade all servers, then run \
+         `kvctl upgrade finish`"
+    )
+}
 
 /// The older form of a write, if it has another one. That of a flush has no operations.
 pub fn ops(ops: &[Op]) -> Option<Vec<Op>> {
+    if ops == [Op::Redis(kv_redis::Op::Write(Write::Flush))] {
+        return Some(Vec::new());
+    }
     let is_newer = |op: &Op| matches!(op, Op::Redis(op) if op.level() > 2);
     let older = |op: &Op| match op {
         Op::Redis(op) => op.older(unix_ms()).map(Op::Redis),
         other => Some(other.clone()),
     };
-    let all = || ops.iter().map(older).collect::<Option<_>>();
-    ops.iter().any(is_newer).then(|| all().unwrap_or_default())
+    let all = || ops.iter().map(older).collect();
+    ops.iter().any(is_newer).then(all)?
 }
 
 /// The older form of a request, if it has another one.

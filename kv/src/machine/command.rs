@@ -3,8 +3,8 @@
 //! Logs contain their bytes, so variants are only appended (`kv/tests/machine/golden.rs`). A new
 //! kind of command belongs to a new feature level. [`Command::Level`] raises the level of a group,
 //! and must not be proposed before all members know it. A build that does not know the level stops
-//! at that entry, and does not start from a state of that level. So no member passes an entry that
-//! it cannot read.
+//! at that entry, and does not start from a state of that level. An entry that does not decode
+//! stops a member too.
 
 use super::chunk::Chunk;
 use super::state::{Cursor, Run};
@@ -13,7 +13,7 @@ use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use kv_client::api::Op;
 use raft::session::Seq;
 use serde::{Deserialize, Serialize};
-use world::codec::encode;
+use world::codec::{encode, try_decode};
 
 /// The highest feature level that this build can read.
 pub const LEVEL: u32 = kv_redis::level::NEWEST;
@@ -169,12 +169,23 @@ impl Enter {
 impl Command {
     /// The lowest feature level of a group in which the command may be proposed.
     pub fn level(&self) -> u32 {
+        // No wildcard here or in `op_level`: a new variant has to name its level.
         match self {
-            Command::Dated { .. } => 3,
-            _ => self
-                .redis()
-                .map(kv_redis::Op::level)
-                .fold(LEAST_LEVEL, u32::max),
+            Command::Write { ops, .. } | Command::Execute { ops, .. } => {
+                ops.iter().map(op_level).fold(LEAST_LEVEL, u32::max)
+            }
+            Command::Bootstrap { .. }
+            | Command::Level { .. }
+            | Command::Open { .. }
+            | Command::Close { .. }
+            | Command::Enter(_)
+            | Command::Freeze { .. }
+            | Command::Install { .. }
+            | Command::Release { .. }
+            | Command::Sweep { .. }
+            | Command::Skip(_)
+            | Command::Expire { .. } => LEAST_LEVEL,
+            Command::Dated { command, .. } => command.level().max(3),
         }
     }
 
@@ -203,10 +214,19 @@ impl Command {
 
     /// Decodes a command. `None`: this build does not know it, or other bytes follow it.
     pub fn from_bytes(bytes: &[u8]) -> Option<Command> {
-        match postcard::take_from_bytes(bytes) {
-            Ok((command, [])) => Some(command),
-            _ => None,
-        }
+        try_decode(bytes).ok()
+    }
+}
+
+/// The lowest feature level of a group whose log may have the operation.
+fn op_level(op: &Op) -> u32 {
+    match op {
+        Op::Put { .. }
+        | Op::Append { .. }
+        | Op::Delete { .. }
+        | Op::CompareAndSet { .. }
+        | Op::Expect { .. } => LEAST_LEVEL,
+        Op::Redis(op) => op.level(),
     }
 }
 
@@ -228,7 +248,7 @@ impl Ack {
 
     /// Decodes a reply.
     pub fn from_bytes(bytes: &[u8]) -> Ack {
-        postcard::from_bytes(bytes)
+        try_decode(bytes)
             .unwrap_or_else(|_| Ack::Refused("not a reply to such a command".to_owned()))
     }
 }

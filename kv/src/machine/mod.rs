@@ -322,12 +322,15 @@ impl TypedMachine for KvMachine {
         at: LogPosition,
         command: &[u8],
     ) -> Result<Reply, StoreError> {
-        // The answer of a build that does not know the command: one may apply the same entry.
-        let unknown = || Ok(Response::Malformed("not a command of this version".to_owned()).into());
+        let unreadable = || StoreError::Unreadable { index: at.index };
         // A group has no level until it is bootstrapped: that command sets it.
         let level = self.meta.level.max(LEAST_LEVEL);
-        let command = match Command::from_bytes(command).filter(|c| c.level() <= level) {
-            None => return unknown(),
+        let command = match Command::from_bytes(command) {
+            None => return Err(unreadable()),
+            // No leader proposes one. Released builds answer it in this way, and go on.
+            Some(command) if command.level() > level => {
+                return Ok(Response::Malformed("not a command of this version".to_owned()).into());
+            }
             Some(Command::Dated { unix_ms, command }) => {
                 if self.unix_ms > 0 || command.names_time_of_day() {
                     self.advance(rows, unix_ms)?;
@@ -359,7 +362,7 @@ impl TypedMachine for KvMachine {
             Command::Release { shard, num } => self.release(rows, at, shard, num)?,
             Command::Sweep { shard, incarnation } => self.sweep(rows, shard, incarnation)?,
             Command::Expire { shard } => self.expire(rows, at, shard)?,
-            Command::Dated { .. } => return unknown(),
+            Command::Dated { .. } => return Err(unreadable()),
         };
         Ok(Reply::Ack(ack))
     }

@@ -8,6 +8,7 @@ use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::path::PathBuf;
+use world::codec::try_decode;
 
 /// What is true of the whole group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -249,7 +250,7 @@ fn decode<T: DeserializeOwned, More: DeserializeOwned>(
     bytes: &[u8],
     name: &str,
 ) -> Result<(T, Option<More>), StoreError> {
-    match postcard::from_bytes(bytes) {
+    match try_decode(bytes) {
         Ok(Versioned::V1(value)) => Ok((value, None)),
         Ok(Versioned::V2(value, more)) => Ok((value, Some(more))),
         Err(error) => Err(StoreError::Damaged {

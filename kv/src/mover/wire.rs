@@ -6,7 +6,7 @@ use crate::machine::state::Cursor;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use serde::{Deserialize, Serialize};
-use world::codec::encode;
+use world::codec::{encode, try_decode};
 
 /// Most shards in one request.
 pub const MAX_SHARDS: usize = 64;
@@ -103,7 +103,7 @@ impl MoveCall {
 
     /// Decodes a request. `None`: it is damaged, or this build does not know it.
     pub fn from_bytes(bytes: &[u8]) -> Option<MoveCall> {
-        postcard::from_bytes(bytes).ok()
+        try_decode(bytes).ok()
     }
 }
 
@@ -115,6 +115,6 @@ impl MoveReply {
 
     /// Decodes an answer. One that this build does not know becomes [`MoveReply::Malformed`].
     pub fn from_bytes(bytes: &[u8]) -> MoveReply {
-        postcard::from_bytes(bytes).unwrap_or(MoveReply::Malformed)
+        try_decode(bytes).unwrap_or(MoveReply::Malformed)
     }
 }

@@ -16,8 +16,8 @@ use world::fair_gate::FairGate;
 pub(super) enum Unfit {
     /// This member does not lead, or does not know the group's level or time of day yet.
     NotLeader,
-    /// The command needs a higher level. Its older form fits.
-    TooNew,
+    /// The command needs a higher level than the group has.
+    TooNew { needs: u32, level: u32 },
 }
 
 /// Encodes the commands of one member.
@@ -47,7 +47,8 @@ impl Proposer {
         if command.level() > level {
             let is_sure = self.replica.is_leader();
             return Err(if is_sure {
-                Unfit::TooNew
+                let needs = command.level();
+                Unfit::TooNew { needs, level }
             } else {
                 Unfit::NotLeader
             });

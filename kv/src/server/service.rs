@@ -25,7 +25,7 @@ use raft::replica::{ChangeError, Charge, Class, FullDisk, ProposeError, ReadErro
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{now, sleep, unix_ms};
-use world::codec::encode;
+use world::codec::{decode, encode};
 use world::net::{BoxFuture, Hello, Service};
 
 /// Longest deadline of a request. A later one is cut to this.
@@ -96,8 +96,8 @@ impl KvService {
     /// answered here.
     async fn forwarded(&self, body: Bytes, deadline: Duration) -> Bytes {
         let is_write = matches!(
-            postcard::from_bytes::<Request>(&body),
-            Ok(Request::Write { .. } | Request::Open { .. } | Request::Close { .. })
+            decode(&body),
+            Some(Request::Write { .. } | Request::Open { .. } | Request::Close { .. })
         );
         let own = self.replica.identity().node;
         match self.replica.leader() {
@@ -123,7 +123,7 @@ impl KvService {
     }
 
     async fn client(&self, body: Bytes, deadline: Duration) -> Bytes {
-        let Ok(request) = postcard::from_bytes::<Request>(&body) else {
+        let Some(request) = decode(&body) else {
             return encode(&Response::Malformed(
                 "a request that this version does not know".to_owned(),
             ));
@@ -257,10 +257,12 @@ impl KvService {
             Ok(bytes) => bytes,
             Err(Unfit::NotLeader) if self.replica.is_elected() => return Response::Busy.into(),
             Err(Unfit::NotLeader) => return self.not_the_leader().into(),
-            // The answer of an older build. The caller sends the older form.
-            Err(Unfit::TooNew) => {
-                let reason = "an operation above the feature level of the group";
-                return Response::Malformed(reason.to_owned()).into();
+            // The answer of an older build. The caller sends the older form, if there is one.
+            Err(Unfit::TooNew { needs, level }) => {
+                let group = self.group;
+                let reason =
+                    format!("it needs feature level {needs}, and group {group} has {level}");
+                return Response::Malformed(reason).into();
             }
         };
         if self.replica.is_catching_up() {

@@ -8,7 +8,7 @@ use kv::machine::state::Run;
 use kv::machine::wakeup::Wakeup;
 use kv_client::api::{Op, Response};
 use raft::session::Seq;
-use raft::store::Rows;
+use raft::store::{Rows, StoreError};
 use raft::{LogPosition, Machine};
 use std::sync::Arc;
 
@@ -65,15 +65,18 @@ impl One {
     }
 
     pub fn apply(&mut self, command: &[u8]) -> Bytes {
+        self.try_apply(command)
+            .expect("a command, and rows in memory")
+    }
+
+    pub fn try_apply(&mut self, command: &[u8]) -> Result<Bytes, StoreError> {
         self.index += 1;
         let at = LogPosition {
             index: self.index,
             term: 1,
             time_ms: self.time(),
         };
-        self.machine
-            .apply(&mut self.rows, at, command)
-            .expect("rows in memory")
+        self.machine.apply(&mut self.rows, at, command)
     }
 
     /// Applies a command of a client.

@@ -296,15 +296,20 @@ fn a_level_above_this_builds_ends_it_and_is_refused_at_the_next_start() {
     assert!(matches!(refused, StoreError::Newer { .. }), "{refused}");
 }
 
-/// A newer build may have added a field to a command. Then it must not be read without it.
+/// A newer build may have added a variant, or a field. Its members carry the command out.
 #[test]
-fn a_command_with_more_bytes_is_not_known() {
+fn an_entry_that_does_not_decode_stops_the_member() {
     let open = Command::Open { shard: 0 }.to_bytes();
-    let longer = [&open[..], &[0]].concat();
-    assert_eq!(Command::from_bytes(&longer), None);
-    let mut one = One::new();
-    let refused: Response = postcard::from_bytes(&one.apply(&longer)).expect("a response");
-    assert!(matches!(refused, Response::Malformed(_)), "{refused:?}");
+    for unknown in [[&open[..], &[0]].concat(), vec![100]] {
+        let mut one = One::new();
+        let before = one.rows.digest();
+        let stopped = one.try_apply(&unknown);
+        assert!(
+            matches!(stopped, Err(StoreError::Unreadable { index: 3 })),
+            "{stopped:?}"
+        );
+        assert_eq!(one.rows.digest(), before);
+    }
 }
 
 #[test]
@@ -352,17 +357,16 @@ fn keys_of_other_shards_are_refused() {
 }
 
 proptest! {
-    /// Applying any bytes ends with a reply. The exception is a level that this build does not
-    /// know.
+    /// Applying any bytes ends with a reply if they are a command, and otherwise stops the member.
+    /// So does a level that this build does not know.
     #[test]
-    fn any_bytes_are_a_command_or_malformed(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn any_bytes_are_a_command_or_unreadable(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         let command = Command::from_bytes(&bytes);
         prop_assume!(!matches!(command, Some(Command::Level { level }) if level > LEVEL));
-        let mut one = One::new();
-        one.apply(&bytes);
-        let _ = one.machine.read(&one.rows, 0, &bytes).expect("rows in memory");
-        let mut not_bootstrapped = One::not_bootstrapped();
-        not_bootstrapped.apply(&bytes);
+        for mut one in [One::new(), One::not_bootstrapped()] {
+            prop_assert_eq!(one.try_apply(&bytes).is_ok(), command.is_some());
+            let _ = one.machine.read(&one.rows, 0, &bytes).expect("rows in memory");
+        }
     }
 }
 

@@ -23,6 +23,7 @@ use super::LogOwner;
 use crc32fast::Hasher;
 use raft_protocol::{Abstain, Entry, HardState, Index, Membership, SnapshotMeta, Term};
 use serde::{Deserialize, Serialize};
+use world::codec::{DecodeError, try_decode};
 
 /// Records start at multiples of this, so that no append touches a sector that holds synced bytes.
 /// Only recovery rewrites such a sector, and it keeps a copy meanwhile (`last_record.rs`).
@@ -148,7 +149,7 @@ pub(super) fn decode_segment(copy: &[u8]) -> HeaderCopy {
     if version != FORMAT_VERSION {
         return HeaderCopy::UnknownVersion(version);
     }
-    match postcard::from_bytes(body) {
+    match try_decode(body) {
         Ok(VersionedHeader::V1(header)) => HeaderCopy::Valid(id, Box::new(header)),
         Ok(VersionedHeader::V2(mut header, membership)) => {
             header.base.membership = membership;
@@ -308,8 +309,8 @@ pub(super) fn body_is_valid(id: u128, header: &RecordHeader, body: &[u8]) -> boo
 }
 
 /// Decodes a body whose checksum was verified.
-pub(super) fn decode_body(body: &[u8]) -> Result<Contents, postcard::Error> {
-    Ok(match postcard::from_bytes(body)? {
+pub(super) fn decode_body(body: &[u8]) -> Result<Contents, DecodeError> {
+    Ok(match try_decode(body)? {
         Body::V1 { base, runs } => Contents { base, runs },
         Body::V2 { base, runs } => {
             let (base, membership) = base;

@@ -13,7 +13,7 @@ use super::Refusal;
 use crate::store::{Rows, StoreError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use world::codec::encode;
+use world::codec::{encode, try_decode};
 
 pub(super) const TABLE: u8 = b'M';
 pub(super) const SESSION: u8 = b'S';
@@ -77,8 +77,7 @@ pub(super) fn decode<'a, T: Deserialize<'a>>(
     key: &[u8],
     value: &'a [u8],
 ) -> Result<T, StoreError> {
-    postcard::from_bytes(value)
-        .map_err(|e| rows.damaged(format_args!("session row {key:02x?}: {e}")))
+    try_decode(value).map_err(|e| rows.damaged(format_args!("session row {key:02x?}: {e}")))
 }
 
 /// Converts a row that is sent to another group. The log times of two groups are unrelated, so the
@@ -104,8 +103,7 @@ fn shift(suffix: &[u8], value: &[u8], by: impl Fn(i64) -> i64) -> Result<Bytes, 
     if suffix.first() != Some(&SESSION) {
         return Ok(Bytes::copy_from_slice(value));
     }
-    let SessionRow::V1(mut session) =
-        postcard::from_bytes(value).map_err(|_| Refusal::Malformed)?;
+    let SessionRow::V1(mut session) = try_decode(value).map_err(|_| Refusal::Malformed)?;
     session.active_ms = by(session.active_ms);
     Ok(encode(&SessionRow::V1(session)))
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase};
 use std::path::PathBuf;
 use std::sync::Arc;
+use world::codec::try_decode;
 
 /// A view of what was committed when it was created: one read transaction, kept from one flush to
 /// the next. A transaction per read would double the cost of a read, and one held longer would keep
@@ -78,7 +79,7 @@ impl Base {
         if let Some(&variant @ Meta::VARIANTS..0x80) = bytes.first() {
             return Err(StoreError::unknown_format(&place.path(), variant + 1));
         }
-        let meta: Meta = postcard::from_bytes(&bytes)
+        let meta: Meta = try_decode(&bytes)
             .map_err(|e| place.damaged(format_args!("its stamp does not decode: {e}")))?;
         Ok(meta.split())
     }

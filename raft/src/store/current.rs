@@ -4,6 +4,7 @@
 use super::StoreError;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
+use world::codec::try_decode;
 use world::disk::Disk;
 
 pub(super) const CURRENT: &str = "CURRENT";
@@ -32,7 +33,7 @@ impl Current {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Current> {
-        postcard::from_bytes(intact(bytes)?).ok()
+        try_decode(intact(bytes)?).ok()
     }
 
     /// Reads `CURRENT`. `Ok(None)` when it is absent; an inner error when it is damaged.

@@ -47,6 +47,16 @@ pub enum StoreError {
         /// The lowest level that this build knows.
         least: u32,
     },
+    /// The log has a command that this build cannot read. Other members may carry it out, so this
+    /// one must not pass it.
+    #[error(
+        "entry {index} of the log has a command that this build does not know: expected the build \
+         of the other members, or a newer one"
+    )]
+    Unreadable {
+        /// Index of the entry.
+        index: u64,
+    },
 }
 
 impl StoreError {

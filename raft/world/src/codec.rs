@@ -1,8 +1,8 @@
 //! Plain data to bytes and back, in the postcard format.
 
 use bytes::Bytes;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// Encodes a value.
 ///
@@ -25,10 +25,42 @@ pub fn with_encoded<T: Serialize + ?Sized, R>(value: &T, with: impl FnOnce(&[u8]
     }
 }
 
-/// Decodes a value. `None` when the bytes do not encode a `T`, or when bytes remain after it.
+/// Decodes a value. Bytes that remain after it are an error: they may be fields of a later build,
+/// without which the value means something else.
+pub fn try_decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
+    match postcard::take_from_bytes(bytes)? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(DecodeError::Trailing(rest.len())),
+    }
+}
+
+/// Why bytes do not encode a value.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DecodeError {
+    /// They do not begin with one.
+    #[error(transparent)]
+    Invalid(#[from] postcard::Error),
+    /// So many bytes follow it.
+    #[error("{0} bytes follow what this build knows")]
+    Trailing(usize),
+}
+
+/// [`try_decode`] without the reason.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Some(value),
-        _ => None,
+    try_decode(bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_after_a_value_are_refused() {
+        assert_eq!(decode::<(u8, u8)>(&[1, 2]), Some((1, 2)));
+        let longer = try_decode::<(u8, u8)>(&[1, 2, 3]);
+        assert!(matches!(longer, Err(DecodeError::Trailing(1))));
+        let shorter = try_decode::<(u8, u8)>(&[1]);
+        assert!(matches!(shorter, Err(DecodeError::Invalid(_))));
     }
 }

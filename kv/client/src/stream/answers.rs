@@ -54,6 +54,8 @@ impl<T: WriteHandle> Stream<T> {
                 None
             }
             Answer::Refused(refusal) => self.refused(at, refusal, current),
+            // This answers an earlier attempt, when the number had other operations.
+            Answer::Invalid(_) if !current && write.ops.is_empty() => None,
             Answer::Invalid(reason) => self.invalid(at, reason),
             // A write that stores nothing is never refused for a full disk. This answers an earlier
             // attempt, when the number had other operations.
@@ -90,11 +92,13 @@ impl<T: WriteHandle> Stream<T> {
             world::mark!("client: a late answer to an earlier attempt settles a number");
         }
         let write = &mut self.writes[at];
-        let result = match write.full.take() {
+        let result = match write.given_up.take() {
             // The filler was executed, so no copy of the write was or will be.
-            Some(reason) if outcomes.is_empty() => {
-                world::mark!("client: a write is given up, the disk is nearly full");
-                Err(WriteError::Full(reason))
+            Some(refusal) if outcomes.is_empty() => {
+                if matches!(refusal, WriteError::Full(_)) {
+                    world::mark!("client: a write is given up, the disk is nearly full");
+                }
+                Err(refusal)
             }
             _ => Ok(outcomes),
         };
@@ -174,13 +178,13 @@ impl<T: WriteHandle> Stream<T> {
             self.expire(&reason);
             return None;
         }
-        // An earlier attempt may have been executed, before the server found the request invalid.
-        let error = match write.in_doubt {
-            true => WriteError::Unknown(reason),
-            false => WriteError::Invalid(reason),
-        };
-        write.finish(Err(error));
-        write.make_filler();
+        // Another attempt may be executed: at a newer server, or after the level has risen.
+        if write.in_doubt || write.in_flight > 0 {
+            write.give_up(WriteError::Invalid(reason));
+        } else {
+            write.finish(Err(WriteError::Invalid(reason)));
+            write.make_filler();
+        }
         // Writes sent after it meet a gap. When no caller waits, the next write sends the filler
         // along.
         self.new_epoch();
@@ -188,14 +192,10 @@ impl<T: WriteHandle> Stream<T> {
     }
 
     /// The disk is nearly full. Gives up this write and every later one that stores something.
-    /// Another copy of each may still be executed, so a filler uses the number, and the answer to
-    /// it says which of the two was.
     fn give_up(&mut self, at: usize, reason: &str) {
         for write in self.writes.range_mut(at..) {
             if !write.answered && write.stores() {
-                write.full = Some(reason.to_owned());
-                write.in_doubt = true;
-                write.make_filler();
+                write.give_up(WriteError::Full(reason.to_owned()));
             }
         }
         // Writes sent after it meet a gap.

@@ -1,6 +1,7 @@
 //! A write that has a number in the session, and the attempts to send it.
 
 use crate::api::Op;
+use crate::error::WriteError;
 use crate::write_handle::{WriteHandle, WriteResult};
 use std::sync::Arc;
 
@@ -40,8 +41,8 @@ pub struct Numbered<T> {
     pub in_flight: u32,
     /// An attempt may have had an effect.
     pub in_doubt: bool,
-    /// Why it was given up: the refusal for a full disk.
-    pub full: Option<String>,
+    /// The refusal for which it was given up while another attempt could have an effect.
+    pub given_up: Option<WriteError>,
     /// It has its final answer, and waits for those before it.
     pub answered: bool,
 }
@@ -56,7 +57,7 @@ impl<T: WriteHandle> Numbered<T> {
             epoch,
             in_flight: 1,
             in_doubt: false,
-            full: None,
+            given_up: None,
             answered: false,
         }
     }
@@ -92,6 +93,14 @@ impl<T: WriteHandle> Numbered<T> {
     /// True when it may make the stored data grow.
     pub fn stores(&self) -> bool {
         self.ops.iter().any(Op::stores)
+    }
+
+    /// Gives the write up after a refusal. Another copy of it may still be executed, so a filler
+    /// uses the number, and the answer to that says which of the two was.
+    pub fn give_up(&mut self, refusal: WriteError) {
+        self.given_up = Some(refusal);
+        self.in_doubt = true;
+        self.make_filler();
     }
 
     /// Leaves the number to a write that does nothing, which must be sent yet.

@@ -53,7 +53,6 @@ fn an_append_is_executed_once_whatever_happens_to_its_first_attempts() {
             vec![Twist::Answer(Response::Refused(Refusal::Window))],
             vec![Twist::Answer(Response::Refused(Refusal::Gap(0)))],
             vec![Twist::Answer(moved)],
-            vec![Twist::Answer(Response::Malformed("?".into()))],
             vec![unknown, Twist::LoseAnswer, Twist::Answer(Response::Busy)],
         ] {
             let world = start(LONG).await;
@@ -63,6 +62,31 @@ fn an_append_is_executed_once_whatever_happens_to_its_first_attempts() {
             assert_eq!(world.client.append(b"a", b"y").await, Ok(2), "{twists:?}");
             assert_eq!(world.row("a"), "xy", "{twists:?}");
             assert_eq!(world.group(1).opened, 1, "the same session: {twists:?}");
+        }
+    });
+}
+
+#[test]
+fn a_write_above_the_level_is_refused_for_certain_or_was_executed() {
+    block_on_test(async {
+        let too_new = || Twist::Answer(Response::Malformed("?".into()));
+        for (twists, executed) in [
+            (vec![too_new()], false),
+            (vec![Twist::LoseRequest, too_new()], false),
+            (vec![Twist::LoseAnswer, too_new()], true),
+        ] {
+            let world = start(LONG).await;
+            world.open_session(b"other", b"").await;
+            world.twist(twists.clone());
+            match world.client.append(b"a", b"x").await {
+                Ok(1) if executed => {}
+                Err(WriteError::Invalid(reason)) if !executed => {
+                    assert!(reason.contains("`kvctl upgrade finish`"), "{reason}");
+                }
+                other => panic!("{twists:?}: {other:?}"),
+            }
+            let len = world.client.append(b"a", b"y").await;
+            assert_eq!(len, Ok(1 + u64::from(executed)), "{twists:?}");
         }
     });
 }

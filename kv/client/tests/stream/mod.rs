@@ -8,7 +8,7 @@ use bytes::Bytes;
 use caller::{Caller, State, numbers, put, sends, sent, written};
 use kv_client::WriteError;
 use kv_client::answer::{Answer, RouteError};
-use kv_client::api::Op;
+use kv_client::api::{Op, Outcome};
 use kv_client::stream::{Attempt, Step, Stream, WINDOW};
 use raft_api::{Refusal, WINDOW_REPLIES};
 
@@ -244,6 +244,20 @@ fn an_invalid_write_does_not_stop_those_behind_it() {
     // If the server refuses even the filler, the session ends, and nothing is sent twice.
     stream.answer(again[0].attempt, Answer::Invalid("empty".into()));
     assert!(callers[1].got_unknown());
+}
+
+/// The level may rise between two attempts, and the earlier one may arrive later.
+#[test]
+fn a_refusal_does_not_settle_a_write_that_has_another_attempt_in_flight() {
+    let (mut stream, callers, out) = sent(1);
+    stream.halt();
+    stream.resume();
+    let second = sends(&mut stream);
+    stream.answer(second[0].attempt, Answer::Invalid("level".into()));
+    assert_eq!(callers[0].result(), None);
+    let outcomes = vec![Outcome::Written { len: 1 }];
+    stream.answer(out[0].attempt, Answer::Written(outcomes.clone()));
+    assert_eq!(callers[0].result(), Some(Ok(outcomes)));
 }
 
 #[test]

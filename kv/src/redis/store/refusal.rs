@@ -72,6 +72,7 @@ impl From<Response> for Refusal {
             Response::Busy => Refusal::Busy,
             Response::Full(reason) => Refusal::Full(reason),
             Response::Invalid(reason) => Refusal::Invalid(reason),
+            Response::Malformed(reason) => Refusal::Invalid(kv_client::older::refusal(&reason)),
             Response::Unknown => {
                 Refusal::Unknown("the leader changed, or did not commit it in time".into())
             }

@@ -10,6 +10,7 @@ use raft_protocol::{DiskId, Index, Membership, Message, NodeId, Payload, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use world::codec::try_decode;
 
 /// First byte of a batch: its form.
 ///
@@ -231,7 +232,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
 
 /// Decodes a call, an answer or a message. The error says why it is unreadable.
 pub(crate) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
-    postcard::from_bytes(bytes).map_err(|e| e.to_string())
+    try_decode(bytes).map_err(|e| e.to_string())
 }
 
 /// First byte of the envelope around a command in the log: its format.
