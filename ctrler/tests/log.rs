@@ -1,6 +1,6 @@
 //! The log of commands: repeated commands, replicas that agree, and bytes that must not change.
 
-use crate::common::{StateMachine, addresses, decode, join, leave, settled};
+use crate::common::{StateMachine, addresses, join, leave, settled};
 use ctrler::machine::{ClusterInfo, Command, CommandV1, Controller, LEVEL};
 use ctrler_client::api::{Change, Request, Response};
 use ctrler_client::config::MembershipIndex;

@@ -62,6 +62,9 @@ pub struct Identity {
     /// What matters only once members change.
     #[serde(skip)]
     pub later: Later,
+    /// The first release began the group's log: see [`Machine::first_release`](crate::Machine).
+    #[serde(skip)]
+    pub first_release: bool,
 }
 
 /// The part of an [`Identity`] that matters only once the members of a group change.
@@ -86,6 +89,8 @@ enum Versioned {
     V1(First),
     V2(Identity),
     V3(Identity, Later),
+    /// With [`Identity::first_release`]. Builds that would misread such a log cannot read this.
+    V4(Identity, Later),
 }
 
 /// The first version of [`Identity`], without `before`.
@@ -118,6 +123,7 @@ impl From<First> for Identity {
             boots: first.boots,
             before: Vec::new(),
             later: Later::default(),
+            first_release: false,
         }
     }
 }
@@ -336,6 +342,7 @@ fn make(disk: &Disk, group: u64, node: u64) -> Result<Identity, IdentityError> {
         boots: BTreeMap::new(),
         before: Vec::new(),
         later: Later::default(),
+        first_release: false,
     })
 }
 
@@ -363,6 +370,7 @@ fn checksum(prefix: &[u8], body: &[u8]) -> [u8; 4] {
 fn encode(identity: &Identity) -> Result<Vec<u8>, postcard::Error> {
     let later = identity.later.clone();
     let body = postcard::to_stdvec(&match later == Later::default() {
+        _ if identity.first_release => Versioned::V4(identity.clone(), later),
         true => Versioned::V2(identity.clone()),
         false => Versioned::V3(identity.clone(), later),
     })?;
@@ -395,6 +403,11 @@ fn decode(bytes: &[u8]) -> Result<Identity, String> {
         Ok((Versioned::V1(first), [])) => Ok(first.into()),
         Ok((Versioned::V2(identity), [])) => Ok(identity),
         Ok((Versioned::V3(identity, later), [])) => Ok(Identity { later, ..identity }),
+        Ok((Versioned::V4(identity, later), [])) => Ok(Identity {
+            later,
+            first_release: true,
+            ..identity
+        }),
         Ok(_) => Err("there are bytes after its contents".into()),
         Err(error) => Err(error.to_string()),
     }

@@ -18,6 +18,7 @@ fn golden_bytes() {
         boots: BTreeMap::from([(5, (4, 6))]),
         before: vec![8, 300],
         later: Later::default(),
+        first_release: false,
     };
     let bytes = encode(&identity).expect("encodes");
     let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
@@ -55,7 +56,16 @@ fn golden_bytes() {
         third[third.len() - 15..],
         *b"\x01\x03\x01\x06\x01\x01\x03a:1\x01\x03c:2"
     );
-    assert_eq!(decode(&third), Ok(changed));
+    assert_eq!(decode(&third), Ok(changed.clone()));
+
+    // Version 4 has the same fields, in a group that the first release began.
+    let marked = Identity {
+        first_release: true,
+        ..changed
+    };
+    let fourth = encode(&marked).expect("encodes");
+    assert_eq!(fourth[PREFIX..], [&[3], &third[PREFIX + 1..]].concat());
+    assert_eq!(decode(&fourth), Ok(marked));
 }
 
 #[test]
@@ -85,6 +95,7 @@ fn sample() -> Identity {
         boots: BTreeMap::new(),
         before: Vec::new(),
         later: Later::default(),
+        first_release: false,
     }
 }
 

@@ -28,6 +28,19 @@ pub trait Machine: Send + 'static {
     /// Rebuilds the caches from the rows. Called at start, and after a snapshot was installed.
     fn load(&mut self, rows: &Rows) -> Result<(), StoreError>;
 
+    /// Whether the first release began the group's log, if [`Machine::first_release`] matters to
+    /// this machine. Called at start, after `load`. `commands` are those of the log if that release
+    /// has written all of it, and otherwise none.
+    fn is_of_first_release(&self, commands: &[Bytes]) -> bool {
+        let _ = commands;
+        false
+    }
+
+    /// Tells a machine without rows that the first release began the group's log, before it applies
+    /// a command. The first two releases begin a log with the same bytes and mean different things
+    /// by them, so a member that applies the log from its beginning has to know.
+    fn first_release(&mut self) {}
+
     /// Applies one committed command and returns the reply. The reply reaches a client only on the
     /// member that proposed the command.
     ///

@@ -5,7 +5,7 @@
 use super::reply::Reply;
 use super::state::Row;
 use super::write::{self, Executed};
-use super::{KvMachine, Shard, keys};
+use super::{KvMachine, Shard, keys, level_1};
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, Response, ShardState, check_write};
 use raft::LogPosition;
@@ -45,6 +45,9 @@ impl KvMachine {
         shard: ShardId,
         ops: &[Op],
     ) -> Result<Vec<Outcome>, StoreError> {
+        if self.is_at_level_1() {
+            return level_1::execute(rows, shard, self.served(shard), ops);
+        }
         let here = &self.shards[&shard];
         if here.row.state == ShardState::Leaving {
             world::mark!("shard: written while it leaves, before the freeze");

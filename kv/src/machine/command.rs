@@ -17,8 +17,7 @@ use world::codec::{encode, try_decode};
 
 /// The highest feature level that this build can read.
 pub const LEVEL: u32 = kv_redis::level::NEWEST;
-/// The lowest feature level that this build can read. In level 1 the rows of keys had no hash slot;
-/// no release wrote such rows.
+/// The lowest feature level at which a group serves. One of level 1 is converted first.
 pub const LEAST_LEVEL: u32 = 2;
 
 /// A command.
@@ -29,7 +28,8 @@ pub enum Command {
         /// The bootstrap id: a random number that identifies the group's data.
         id: u128,
     },
-    /// Raises the feature level. To be proposed only when every member knows it.
+    /// Raises the feature level. To be proposed only when every member knows it. From level 1 to 2
+    /// it takes one step of the conversion, and is repeated.
     Level {
         /// The new level.
         level: u32,

@@ -19,6 +19,9 @@
 //!  ┌────┐
 //!  │ 05 │                                the group's time of day (level 3)
 //!  └────┘
+//!  ┌────┐
+//!  │ 06 │                                progress of the conversion from level 1
+//!  └────┘
 //!  ┌────┬───────────┬─────────────────┐
 //!  │ 10 │ shard u32 │ incarnation u64 │  prefix of all rows of one copy of a shard
 //!  └────┴───────────┴─────────────────┘
@@ -71,6 +74,8 @@ pub const META: &[u8] = &[0x00];
 pub const LAYOUT: &[u8] = &[0x01];
 /// Key of the row with the group's time of day.
 pub const TIME_OF_DAY: &[u8] = &[0x05];
+/// Key of the row with the progress of the conversion from level 1, while that runs.
+pub(super) const CONVERSION: &[u8] = &[0x06];
 const SHARD: u8 = 0x02;
 const COUNTERS: u8 = 0x03;
 const DEAD: u8 = 0x04;
@@ -128,6 +133,11 @@ pub fn dead(shard: ShardId, incarnation: ConfigNum) -> [u8; COPY_LEN] {
 /// The range of all tombstones: first key, and end (exclusive).
 pub fn all_dead() -> ([u8; 1], [u8; 1]) {
     ([DEAD], [DEAD + 1])
+}
+
+/// The range of the rows of all copies: first key, and end (exclusive).
+pub(super) fn all_copies() -> ([u8; 1], [u8; 1]) {
+    ([COPY], [COPY + 1])
 }
 
 /// Prefix of all rows of a copy.

@@ -25,6 +25,7 @@ mod flush;
 pub(crate) mod inspect;
 pub mod keys;
 pub mod keyspace;
+pub(crate) mod level_1;
 mod moves;
 mod moving;
 pub mod query;
@@ -42,6 +43,7 @@ use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use keyspace::Target;
 use kv_client::api::{Response, ShardState};
 use kv_redis::Now;
+use level_1::LEVEL_1;
 use moving::Moving;
 use query::{Answer, Query};
 use raft::session::Table;
@@ -67,6 +69,9 @@ pub struct KvMachine {
     wakeup: Arc<Wakeup>,
     /// Limit for the chunks that this member sends. Members may have different ones.
     chunk_bytes: usize,
+    /// The level at which the log begins. It is that of the release that began it, and not of this
+    /// build: all members must store the same.
+    first_level: u32,
     meta: Meta,
     layout: Layout,
     /// The time of day, milliseconds since 1970. It is kept from the first command on that names
@@ -109,6 +114,7 @@ impl KvMachine {
             site: Site { group, node: 0 },
             wakeup,
             chunk_bytes: chunk::CHUNK_BYTES,
+            first_level: LEAST_LEVEL,
             meta: Meta::default(),
             layout: Layout::default(),
             unix_ms: 0,
@@ -169,15 +175,48 @@ impl KvMachine {
         self.layout.owners.len() as u32
     }
 
+    /// Applies a command that the group's level allows.
+    fn carry_out(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        command: Command,
+    ) -> Result<Reply, StoreError> {
+        let ack = match command {
+            Command::Write { shard, seq, ops } => return self.write(rows, at, shard, seq, &ops),
+            Command::Open { shard } => return Ok(self.open(rows, at, shard)?.into()),
+            Command::Close { shard, session } => {
+                return Ok(self.close(rows, shard, session)?.into());
+            }
+            Command::Execute { shard, ops } => {
+                return Ok(self.execute(rows, at, shard, &ops)?.into());
+            }
+            Command::Bootstrap { id } => self.bootstrap(rows, id)?,
+            Command::Level { level } => self.level(rows, level)?,
+            Command::Enter(enter) => self.enter(rows, at, &enter)?,
+            Command::Skip(skip) => self.skip(rows, at, &skip)?,
+            Command::Freeze { shard, num } => self.freeze(rows, at, shard, num)?,
+            Command::Install {
+                shard,
+                num,
+                from,
+                chunk,
+            } => self.install(rows, at, shard, num, &from, &chunk)?,
+            Command::Release { shard, num } => self.release(rows, at, shard, num)?,
+            Command::Sweep { shard, incarnation } => self.sweep(rows, shard, incarnation)?,
+            Command::Expire { shard } => self.expire(rows, at, shard)?,
+            Command::Dated { .. } => return Err(StoreError::Unreadable { index: at.index }),
+        };
+        Ok(Reply::Ack(ack))
+    }
+
     fn bootstrap(&mut self, rows: &mut Rows, id: u128) -> Result<Ack, StoreError> {
         if self.meta.uid.is_some() {
             return Ok(Ack::Refused("already bootstrapped".to_owned()));
         }
         self.meta = Meta {
             uid: Some(id),
-            // The level of the command, not of this build: all members must store the same, and
-            // another one may apply this entry with a newer build.
-            level: Command::Bootstrap { id }.level(),
+            level: self.first_level,
             config: 0,
         };
         self.put_meta(rows)?;
@@ -211,7 +250,7 @@ impl KvMachine {
         shard: ShardId,
     ) -> Result<(), StoreError> {
         if let Some(here) = self.shards.get(&shard) {
-            rows.put(&keys::shard(shard), &here.row.to_row())?;
+            rows.put(&keys::shard(shard), &self.encode_shard(&here.row))?;
             // The row of a frozen copy is stored once.
             if here.row.frozen && self.unix_ms > 0 {
                 let frozen_at = keys::frozen_at(shard, here.row.incarnation);
@@ -253,7 +292,7 @@ impl Machine for KvMachine {
         };
         // Before any other row is read: their formats depend on the level.
         if self.meta.uid.is_some() {
-            StoreError::check_level(self.meta.level, LEAST_LEVEL..=LEVEL)?;
+            StoreError::check_level(self.meta.level, LEVEL_1..=LEVEL)?;
         }
         self.layout = match rows.get(keys::LAYOUT)? {
             Some(row) => Layout::from_row(&row)?,
@@ -273,7 +312,7 @@ impl Machine for KvMachine {
                 Some(row) => Counters::from_row(&row)?,
                 None => Counters::default(),
             };
-            let row = ShardRow::from_row(&value)?;
+            let row = self.decode_shard(rows, &value)?;
             self.moving.update(shard, Some(&row));
             self.shards.insert(shard, Shard::new(shard, row, counters));
         }
@@ -286,6 +325,17 @@ impl Machine for KvMachine {
         }
         self.wakeup.changed();
         Ok(())
+    }
+
+    fn is_of_first_release(&self, commands: &[Bytes]) -> bool {
+        // Only a leader whose first entry is committed proposes this command.
+        let begins =
+            |bytes: &Bytes| matches!(Command::from_bytes(bytes), Some(Command::Bootstrap { .. }));
+        self.is_at_level_1() || self.meta.uid.is_none() && commands.iter().any(begins)
+    }
+
+    fn first_release(&mut self) {
+        self.first_level = LEVEL_1;
     }
 
     fn apply(
@@ -322,11 +372,13 @@ impl TypedMachine for KvMachine {
         at: LogPosition,
         command: &[u8],
     ) -> Result<Reply, StoreError> {
-        let unreadable = || StoreError::Unreadable { index: at.index };
+        if self.is_at_level_1() {
+            return self.apply_at_level_1(rows, at, command);
+        }
         // A group has no level until it is bootstrapped: that command sets it.
         let level = self.meta.level.max(LEAST_LEVEL);
         let command = match Command::from_bytes(command) {
-            None => return Err(unreadable()),
+            None => return Err(StoreError::Unreadable { index: at.index }),
             // No leader proposes one. Released builds answer it in this way, and go on.
             Some(command) if command.level() > level => {
                 return Ok(Response::Malformed("not a command of this version".to_owned()).into());
@@ -339,32 +391,7 @@ impl TypedMachine for KvMachine {
             }
             Some(command) => command,
         };
-        let ack = match command {
-            Command::Write { shard, seq, ops } => return self.write(rows, at, shard, seq, &ops),
-            Command::Open { shard } => return Ok(self.open(rows, at, shard)?.into()),
-            Command::Close { shard, session } => {
-                return Ok(self.close(rows, shard, session)?.into());
-            }
-            Command::Execute { shard, ops } => {
-                return Ok(self.execute(rows, at, shard, &ops)?.into());
-            }
-            Command::Bootstrap { id } => self.bootstrap(rows, id)?,
-            Command::Level { level } => self.level(rows, level)?,
-            Command::Enter(enter) => self.enter(rows, at, &enter)?,
-            Command::Skip(skip) => self.skip(rows, at, &skip)?,
-            Command::Freeze { shard, num } => self.freeze(rows, at, shard, num)?,
-            Command::Install {
-                shard,
-                num,
-                from,
-                chunk,
-            } => self.install(rows, at, shard, num, &from, &chunk)?,
-            Command::Release { shard, num } => self.release(rows, at, shard, num)?,
-            Command::Sweep { shard, incarnation } => self.sweep(rows, shard, incarnation)?,
-            Command::Expire { shard } => self.expire(rows, at, shard)?,
-            Command::Dated { .. } => return Err(unreadable()),
-        };
-        Ok(Reply::Ack(ack))
+        self.carry_out(rows, at, command)
     }
 
     fn read_typed(&self, rows: &Rows, time_ms: u64, query: &Query) -> Result<Answer, StoreError> {

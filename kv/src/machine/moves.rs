@@ -265,7 +265,12 @@ impl KvMachine {
     }
 
     /// The shard, if it is in this state and the group is in exactly this configuration.
-    fn fenced(&mut self, shard: ShardId, num: ConfigNum, state: ShardState) -> Option<&mut Shard> {
+    pub(super) fn fenced(
+        &mut self,
+        shard: ShardId,
+        num: ConfigNum,
+        state: ShardState,
+    ) -> Option<&mut Shard> {
         if self.meta.config != num {
             return None;
         }
@@ -390,6 +395,17 @@ impl KvMachine {
         shard: ShardId,
         incarnation: ConfigNum,
     ) -> Result<Ack, StoreError> {
+        self.sweep_counting(rows, shard, incarnation, chunk::counted)
+    }
+
+    /// The same, where `counted` is [`chunk::counted`] for the format of the rows.
+    pub(super) fn sweep_counting(
+        &mut self,
+        rows: &mut Rows,
+        shard: ShardId,
+        incarnation: ConfigNum,
+        counted: fn(&[u8], &Bytes) -> u64,
+    ) -> Result<Ack, StoreError> {
         let Some(dead) = self.dead.get_mut(&(shard, incarnation)) else {
             return refused("nothing to sweep");
         };
@@ -403,7 +419,7 @@ impl KvMachine {
         let found = rows.range(&start, &end, SWEEP_ROWS, SWEEP_BYTES)?;
         for (row, value) in &found {
             rows.delete(row)?;
-            let bytes = chunk::counted(&row[keys::COPY_LEN..], value);
+            let bytes = counted(&row[keys::COPY_LEN..], value);
             dead.bytes = dead.bytes.saturating_sub(bytes);
         }
         match found.last() {

@@ -89,6 +89,8 @@ pub enum Query {
         /// A shard that must be among them, or the answer is a refusal.
         shard: Option<ShardId>,
     },
+    /// How many keys are converted from level 1, while that runs. Answered with a `u64`.
+    Converted,
 }
 
 /// The answer to a [`Query`]. Its encoding is that of the content alone.
@@ -113,7 +115,7 @@ pub enum Answer {
     Pull(PullReply),
     /// To `Installed` and `Leaving`.
     Shards(Vec<ShardId>),
-    /// To `Size`.
+    /// To `Size` and `Converted`.
     Size(u64),
 }
 

@@ -6,7 +6,7 @@ use super::query::{
     Answer, Arrival, Departure, PENDING_WORK_ENTRIES, Page, PendingWork, PullReply, Query,
 };
 use super::state::{Cursor, ShardRow};
-use super::{KvMachine, Shard, chunk, keys, value};
+use super::{KvMachine, Shard, chunk, keys, level_1, value};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardState, ShardStatus};
@@ -38,7 +38,13 @@ impl KvMachine {
         now_ms: u64,
         query: &Query,
     ) -> Result<Answer, StoreError> {
+        if self.is_at_level_1()
+            && let Some(refusal) = level_1::refusal(query)
+        {
+            return Ok(refusal);
+        }
         Ok(match *query {
+            Query::Converted => Answer::Size(level_1::converted(rows)?),
             Query::Get { shard, ref key } => {
                 let get = [kv_redis::Read::Get(key.clone())];
                 self.read_keys(rows, now_ms, shard, &get, |mut replies| {
@@ -94,7 +100,7 @@ impl KvMachine {
         let Query::Get { shard, ref key } = *query else {
             return Ok(0);
         };
-        let Some(here) = self.shards.get(&shard) else {
+        let Some(here) = self.shards.get(&shard).filter(|_| !self.is_at_level_1()) else {
             return Ok(0);
         };
         let row = rows.get(&keys::data(shard, here.row.generation(), key))?;

@@ -26,6 +26,7 @@ pub use peers::Peers;
 use crate::machine::KvMachine;
 use crate::machine::command::{Ack, Command};
 use crate::machine::inspect::inspect;
+use crate::machine::level_1::LEVEL_1;
 use crate::machine::query::{PendingWork, Query};
 use crate::machine::wakeup::Wakeup;
 use ctrler_client::Client;
@@ -125,7 +126,8 @@ impl Mover {
     pub async fn run(self: Arc<Mover>) {
         let mut running = Running::default();
         loop {
-            let pending_work = match self.replica.is_leader() {
+            // A group of level 1 is converted before it does anything else.
+            let pending_work = match self.replica.is_leader() && self.wakeup.level() != LEVEL_1 {
                 true => self.pending_work().await,
                 false => None,
             };

@@ -7,11 +7,11 @@ mod proposer;
 mod served;
 pub(crate) mod service;
 
-use crate::machine::KvMachine;
 use crate::machine::command::{LEAST_LEVEL, LEVEL};
 use crate::machine::inspect::inspect;
 use crate::machine::query::{Page, Query};
 use crate::machine::wakeup::Wakeup;
+use crate::machine::{KvMachine, level_1};
 use crate::mover::{Mover, Peers};
 use crate::redis::{RedisOptions, RedisPorts, Stop};
 use ctrler_client::Client;
@@ -175,6 +175,12 @@ impl Member {
         let mut identifying = Box::pin(self.identify_cluster(ctrlers.clone(), anonymous));
         let mut caught_up = false;
         let mut catching_up = Box::pin(mover.catch_up());
+        let mut converted = false;
+        let mut converting = Box::pin(level_1::upgrade(
+            self.group,
+            self.replica.clone(),
+            self.wakeup.clone(),
+        ));
         let mut moving = Box::pin(mover.clone().run());
         let mut reporting = Box::pin(mover.report_addresses());
         let mut following = Box::pin(mover.follow_era());
@@ -194,6 +200,7 @@ impl Member {
                     Err(reason) => return reason,
                 },
                 () = &mut catching_up, if !caught_up => caught_up = true,
+                () = &mut converting, if !converted => converted = true,
                 () = &mut moving => return "the mover ended".to_owned(),
                 () = &mut reporting => return "the report of addresses ended".to_owned(),
                 () = &mut following => return "the look-up of the era ended".to_owned(),

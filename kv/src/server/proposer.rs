@@ -3,6 +3,7 @@
 
 use crate::machine::KvMachine;
 use crate::machine::command::{Command, LEAST_LEVEL, LEVEL};
+use crate::machine::level_1::LEVEL_1;
 use crate::machine::wakeup::Wakeup;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -14,7 +15,8 @@ use world::fair_gate::FairGate;
 
 /// Why a command is not proposed.
 pub(super) enum Unfit {
-    /// This member does not lead, or does not know the group's level or time of day yet.
+    /// This member does not lead, or does not know the group's level or time of day yet. Or the
+    /// group is being converted from level 1.
     NotLeader,
     /// The command needs a higher level than the group has.
     TooNew { needs: u32, level: u32 },
@@ -70,7 +72,10 @@ impl Proposer {
             let learning = Box::pin(timeout(deadline, self.gate.pass(self.learn_level())));
             learning.await.map_err(|_| Unfit::NotLeader)?;
         }
-        Ok(self.wakeup.level().max(LEAST_LEVEL))
+        match self.wakeup.level() {
+            LEVEL_1 => Err(Unfit::NotLeader),
+            level => Ok(level.max(LEAST_LEVEL)),
+        }
     }
 
     /// Commits a command that advances the group's time and deletes expired keys of a shard. After

@@ -4,6 +4,8 @@ mod golden;
 mod golden_redis;
 mod harness;
 mod level;
+mod level_1;
+mod level_1_log;
 mod level_3;
 mod long_values;
 mod operations;

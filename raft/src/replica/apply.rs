@@ -268,6 +268,9 @@ impl<M: Machine> Applier<M> {
                 };
                 turn.share().await;
                 let rows = self.store.rows_mut();
+                if rows.is_empty() && self.shared.identity.read().first_release {
+                    self.machine.first_release();
+                }
                 match waiter.and_then(|waiter| waiter.typed.as_ref()?.upgrade()) {
                     Some(slot) => {
                         slot.apply(&mut self.machine, rows, at, command)?;

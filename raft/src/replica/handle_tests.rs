@@ -33,6 +33,7 @@ fn peer() -> Hello {
         era: 0,
         next: 0,
         registered: false,
+        first_release: false,
     }
 }
 

@@ -7,7 +7,7 @@ use super::consensus::Consensus;
 use super::error::Fatal;
 use super::handle::Replica;
 use super::log_task;
-use super::members::bootstrap;
+use super::members::{bootstrap, first_release};
 use super::net::peers::Peers;
 use super::options::Options;
 use super::shared::{Receivers, Shared};
@@ -18,6 +18,7 @@ use crate::identity::{self, Identity};
 use crate::log::{Log, LogError, LogOwner, Recovered};
 use crate::machine::Machine;
 use crate::store::{Opened, Stamp, Store};
+use bytes::Bytes;
 use raft_protocol::{Core, Membership, Start};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -37,9 +38,11 @@ impl<M: Machine> Replica<M> {
         disk: Disk,
         mut machine: M,
     ) -> Result<(Replica<M>, BoxFuture<Result<(), Fatal>>), Fatal> {
-        let found = recover(&mut options, &disk).await?;
+        let mut found = recover(&mut options, &disk).await?;
         machine.start(options.node);
         machine.load(found.store.rows())?;
+        let commands = std::mem::take(&mut found.of_first_release);
+        first_release::detect(&mut found.identity, &disk, &mut machine, commands).await?;
         let (identity, stamp) = (found.identity.clone(), found.store.stamp());
         let (shared, ends) = Shared::new(options, disk, identity, &found.core, &stamp);
         trace::start(
@@ -67,6 +70,8 @@ pub(super) struct Found {
     log_damaged: bool,
     /// The state was lost, and will be rebuilt.
     state_lost: bool,
+    /// See [`first_release::commands`].
+    of_first_release: Vec<Bytes>,
 }
 
 pub(super) async fn recover(options: &mut Options, disk: &Disk) -> Result<Found, Fatal> {
@@ -94,6 +99,7 @@ pub(super) async fn recover(options: &mut Options, disk: &Disk) -> Result<Found,
     }
 
     let log_damaged = recovered.damage.is_some();
+    let of_first_release = first_release::commands(&recovered);
     let core = core(options, &identity, &stamp, recovered, state_lost)?;
     if stamp.membership.voters.is_empty() {
         store.set_configuration(bootstrap::initial_membership(&identity));
@@ -106,6 +112,7 @@ pub(super) async fn recover(options: &mut Options, disk: &Disk) -> Result<Found,
         core,
         log_damaged,
         state_lost: lost.is_some(),
+        of_first_release,
     })
 }
 

@@ -75,6 +75,7 @@ pub(super) fn shared(disk: &SimDisk, options: Options, stamp: &Stamp) -> (Arc<Sh
         boots: other.then_some((2, (1, 1))).into_iter().collect(),
         before: Vec::new(),
         later: Default::default(),
+        first_release: false,
     };
     Shared::new(options, disk.disk(), identity, &core, stamp)
 }

@@ -46,6 +46,7 @@ fn golden_hello() {
         era: 2,
         next: 5,
         registered: true,
+        first_release: true,
     };
     // Variant 0, then the fields in order, encoded as postcard's variable-length numbers.
     let first = [
@@ -53,14 +54,20 @@ fn golden_hello() {
     ];
     let second = [&first[..], &[0xac, 2]].concat();
     let third = [&second[..], &[3, b'a', b':', b'1', 2, 5]].concat();
-    let golden = [&third[..], &[1]].concat();
+    let fourth = [&third[..], &[1]].concat();
+    let golden = [&fourth[..], &[1]].concat();
     assert_eq!(full.to_bytes()[..], golden);
     // Fields appended by a newer build are ignored.
     let newer = [&golden[..], &[1, 2, 3]].concat();
     assert_eq!(Hello::from_bytes(&newer).as_ref(), Ok(&full));
     for cut in 0..golden.len() {
+        let fourth = (cut == fourth.len()).then(|| Hello {
+            first_release: false,
+            ..full.clone()
+        });
         let third = (cut == third.len()).then(|| Hello {
             registered: false,
+            first_release: false,
             ..full.clone()
         });
         // The second form had no address. The original hello had no level either.
@@ -69,6 +76,7 @@ fn golden_hello() {
             era: 0,
             next: 0,
             registered: false,
+            first_release: false,
             ..full.clone()
         });
         let first = (cut == first.len()).then(|| Hello {
@@ -77,9 +85,10 @@ fn golden_hello() {
             era: 0,
             next: 0,
             registered: false,
+            first_release: false,
             ..full.clone()
         });
-        let expected = first.or(second).or(third);
+        let expected = first.or(second).or(third).or(fourth);
         assert_eq!(Hello::from_bytes(&golden[..cut]).ok(), expected, "{cut}");
     }
     let client = Hello {
@@ -93,7 +102,7 @@ fn golden_hello() {
     };
     assert_eq!(
         client.to_bytes()[..],
-        [0, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0]
+        [0, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0]
     );
 }
 

@@ -489,5 +489,6 @@ pub(super) fn hello() -> Hello {
         era: 0,
         next: 0,
         registered: false,
+        first_release: false,
     }
 }

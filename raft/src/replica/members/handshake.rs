@@ -5,6 +5,7 @@
 //! acknowledgements, so it is refused. For that, each member records the starts of the others
 //! durably, and ignores a peer until then.
 
+use super::first_release;
 use crate::advice;
 use crate::identity::{self, Identity, PeerCheck};
 use crate::replica::error::Fatal;
@@ -47,6 +48,7 @@ pub(crate) fn hello(shared: &Shared, to: Option<(u64, u64)>) -> Hello {
         era,
         next,
         registered,
+        first_release: identity.first_release,
     }
 }
 
@@ -90,7 +92,7 @@ pub(crate) fn check(shared: &Shared, node: NodeId, peer: &Hello) -> Result<(), S
     if peer.group == Some(shared.options.group) {
         continued_in(shared, peer.era)?;
     }
-    let own = shared.identity.read();
+    let mut own = shared.identity.read().clone();
     if (peer.group, peer.node) != (Some(own.group), node) {
         return Err(format!(
             "expected node {node} of group {}, found {} there",
@@ -98,14 +100,11 @@ pub(crate) fn check(shared: &Shared, node: NodeId, peer: &Hello) -> Result<(), S
             name(peer)
         ));
     }
-    let judged = own
-        .clone()
-        .check_peer(node, peer.disk, peer.boot, peer.nonce, &peer.before);
-    match judged {
+    match own.check_peer(node, peer.disk, peer.boot, peer.nonce, &peer.before) {
         PeerCheck::Refused(reason) => Err(reason),
         PeerCheck::Known | PeerCheck::Updated => {
             shared.members.note_level(node, peer.level);
-            Ok(())
+            first_release::check(shared, peer)
         }
     }
 }
@@ -146,6 +145,8 @@ pub(crate) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, Strin
             PeerCheck::Refused(reason) => return Err(reason),
             PeerCheck::Updated => record(shared, peer),
         }
+        first_release::learn(shared, peer);
+        first_release::check(shared, peer)?;
         shared.members.note_address(peer);
     }
     Ok(hello(shared, None))

@@ -2,10 +2,12 @@
 //!
 //! [`roster`] knows who they are and where, [`identity_file`] what this member has recorded
 //! durably, and [`standing`] why it may not count. [`handshake`] checks a peer when it connects,
-//! [`bootstrap`] forms a new group, and [`change`] adds and removes members.
+//! [`bootstrap`] forms a new group, and [`change`] adds and removes members. [`first_release`]
+//! tells them which release began their log.
 
 pub(super) mod bootstrap;
 pub(super) mod change;
+pub(super) mod first_release;
 pub(super) mod handshake;
 pub(super) mod identity_file;
 pub(super) mod roster;

@@ -71,6 +71,9 @@ pub struct Hello {
     /// from a copy of its directory that somebody has started elsewhere.
     #[serde(skip)]
     pub registered: bool,
+    /// The first release began the log of the sender's group.
+    #[serde(skip)]
+    pub first_release: bool,
 }
 
 /// The encoded form of a hello. Every build, however old, must be able to read it, if only to
@@ -89,6 +92,7 @@ struct Added {
     era: u64,
     next: u64,
     registered: bool,
+    first_release: bool,
 }
 
 impl Default for Added {
@@ -99,6 +103,7 @@ impl Default for Added {
             era: 0,
             next: 0,
             registered: false,
+            first_release: false,
         }
     }
 }
@@ -117,7 +122,10 @@ impl Added {
         }
         ((added.address, added.era, added.next), rest) = postcard::take_from_bytes(rest)?;
         if !rest.is_empty() {
-            (added.registered, _) = postcard::take_from_bytes(rest)?;
+            (added.registered, rest) = postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            (added.first_release, _) = postcard::take_from_bytes(rest)?;
         }
         Ok(added)
     }
@@ -141,6 +149,7 @@ impl Hello {
             era: 0,
             next: 0,
             registered: false,
+            first_release: false,
         }
     }
 
@@ -171,6 +180,7 @@ impl Hello {
             self.era,
             self.next,
             self.registered,
+            self.first_release,
         );
         let bytes = postcard::to_extend(&added, first).expect("numbers and a text are plain data");
         Bytes::from(bytes)
@@ -190,12 +200,14 @@ impl Hello {
                     era,
                     next,
                     registered,
+                    first_release,
                 }) => Ok(Hello {
                     level,
                     address,
                     era,
                     next,
                     registered,
+                    first_release,
                     ..hello
                 }),
                 Err(_) => Err(error),
