@@ -49,11 +49,21 @@ pub enum CommandV1 {
     /// controller whose build does not know the level stops here, and refuses to start with a state
     /// of that level.
     Level(u32),
+    /// Like [`CommandV1::Bootstrap`], and the cluster begins at this level. Proposed only when the
+    /// builds of all controllers read level 3.
+    BootstrapAt(ClusterInfo, u32),
 }
 
 /// The highest feature level that this build can read. New kinds of commands and new versions of
 /// rows belong to a higher level, and are proposed only after the cluster has reached it.
-pub const LEVEL: u32 = 2;
+///
+/// The level of the controllers is that of the cluster, so it also rises when only groups gain
+/// something, as with level 3.
+pub const LEVEL: u32 = 3;
+
+/// The query for the level. The reply is an `Option<u32>`, `None` before the bootstrap. No
+/// [`Request`] has these bytes.
+pub(crate) const LEVEL_QUERY: &[u8] = b"\xfflevel";
 
 impl CommandV1 {
     /// The feature level to which the command belongs.
@@ -161,8 +171,10 @@ impl Machine for Controller {
             // The answer of a build that does not know the command: one may apply the same entry.
             return Ok(reply(&malformed("a command")));
         }
-        if let CommandV1::Bootstrap(info) = command {
-            return self.bootstrap(rows, info);
+        match command {
+            CommandV1::Bootstrap(info) => return self.bootstrap(rows, info, 1),
+            CommandV1::BootstrapAt(info, level) => return self.bootstrap(rows, info, level),
+            _ => {}
         }
         if self.cluster.is_none() {
             return Ok(reply(&Response::Busy));
@@ -176,7 +188,7 @@ impl Machine for Controller {
             observe(self.site, event);
         }
         match command {
-            CommandV1::Bootstrap(_) => unreachable!("handled above"),
+            CommandV1::Bootstrap(_) | CommandV1::BootstrapAt(..) => unreachable!("handled above"),
             CommandV1::Level(to) => {
                 StoreError::check_level(to, 0..=LEVEL)?;
                 if to <= self.level {
@@ -211,6 +223,9 @@ impl Machine for Controller {
     }
 
     fn read(&self, rows: &Rows, _: u64, query: &[u8]) -> Result<Bytes, StoreError> {
+        if query == LEVEL_QUERY {
+            return Ok(encode(&self.cluster.as_ref().map(|_| self.level)));
+        }
         let Some(request) = decode::<Request>(query) else {
             return Ok(reply(&malformed("a query")));
         };
@@ -261,7 +276,12 @@ impl Controller {
         self.cluster.as_ref().map_or(0, |b| b.latest.num)
     }
 
-    fn bootstrap(&mut self, rows: &mut Rows, info: ClusterInfo) -> Result<Bytes, StoreError> {
+    fn bootstrap(
+        &mut self,
+        rows: &mut Rows,
+        info: ClusterInfo,
+        level: u32,
+    ) -> Result<Bytes, StoreError> {
         if self.cluster.is_some() {
             return Ok(reply(&Response::Invalid(
                 "the cluster is bootstrapped already".into(),
@@ -274,6 +294,11 @@ impl Controller {
                 SHARDS.start(),
                 SHARDS.end()
             ))));
+        }
+        StoreError::check_level(level, 0..=LEVEL)?;
+        if level > self.level {
+            rows.put(LEVEL_ROW, &encode_row(&level))?;
+            self.level = level;
         }
         let first = Version::first(info.shards);
         history::put(rows, None, &first)?;

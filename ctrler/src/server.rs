@@ -1,6 +1,9 @@
 //! A controller server: bootstraps the cluster, and answers requests from its replica.
 
-use crate::machine::{ClusterInfo, Command, CommandV1, Controller, LEVEL};
+mod bootstrap;
+mod level;
+
+use crate::machine::{Command, CommandV1, Controller, LEVEL};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Request, Response};
 use raft::replica::{
@@ -9,22 +12,19 @@ use raft::replica::{
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-use tracing::{info, warn};
+use tracing::info;
 use world::codec::{decode, encode};
 use world::disk::Disk;
 use world::net::{BoxFuture, Hello, Server, Service};
 
 /// Longest deadline of a request. A later one is cut to this.
 const MAX_DEADLINE: Duration = Duration::from_secs(60);
-/// Pause between two attempts to bootstrap the cluster, or to learn that it has been.
-const BOOTSTRAP_PAUSE: Duration = Duration::from_millis(100);
-/// Time for one attempt to bootstrap the cluster.
-const BOOTSTRAP_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Options of a controller.
 #[derive(Clone)]
 pub struct ServerOptions {
-    /// Options of its replica. The group must be 0.
+    /// Options of its replica. The group must be 0. With the level of an older build, from 2 on,
+    /// the controller tells the others that it knows no higher one.
     pub replica: Options,
     /// The address to listen on.
     pub listen: String,
@@ -65,8 +65,12 @@ async fn start(
     let server = Server::bind(&options.listen, options.replica.limits.clone())
         .await
         .map_err(|error| Fatal::Other(error.to_string()))?;
+    let reads = match options.replica.level {
+        older @ 2..LEVEL => older,
+        _ => LEVEL,
+    };
     let own = Options {
-        level: LEVEL,
+        level: reads,
         ..options.replica
     };
     let (replica, mut running) = Replica::start(own, disk, Controller::default()).await?;
@@ -79,12 +83,11 @@ async fn start(
 
     let service = Arc::new(CtrlerService {
         replica: replica.clone(),
+        reads,
     });
     let mut serving = Box::pin(server.serve(service));
-    let mut bootstrap = Box::pin(bootstrap(replica.clone(), options.shards));
+    let mut bootstrap = Box::pin(bootstrap::run(replica.clone(), options.shards));
     let mut bootstrapped = false;
-    let mut raising = Box::pin(raise_level(replica.clone()));
-    let mut raised = false;
     let ended = loop {
         tokio::select! {
             biased;
@@ -103,7 +106,6 @@ async fn start(
                 Ok(()) => bootstrapped = true,
                 Err(error) => break Err(error),
             },
-            () = &mut raising, if !raised => raised = true,
             () = &mut serving => break Err(Fatal::Other("the port was closed".into())),
         }
     };
@@ -125,73 +127,11 @@ fn stopped(end: Result<(), Fatal>) -> Result<(), Fatal> {
     }
 }
 
-/// Waits until the cluster is bootstrapped, and stores its id on this server's disk. The leader
-/// proposes the first command.
-async fn bootstrap(replica: Replica<Controller>, shards: u32) -> Result<(), Fatal> {
-    let cluster = encode(&Request::Cluster);
-    loop {
-        let known = match replica.inspect(cluster.clone()).await {
-            Ok(reply) => decode::<Response>(&reply),
-            Err(ReadError::Busy) => {
-                world::clock::sleep(BOOTSTRAP_PAUSE).await;
-                continue;
-            }
-            // The replica is stopping, and `run` returns its reason.
-            Err(_) => return std::future::pending().await,
-        };
-        if let Some(Response::Cluster {
-            cluster,
-            shards: fixed,
-            ..
-        }) = known
-        {
-            if fixed != shards {
-                warn!(
-                    fixed,
-                    given = shards,
-                    "the cluster has another number of shards; the flag is ignored"
-                );
-            }
-            info!(cluster = %format_args!("{cluster:032x}"), shards = fixed, "cluster known");
-            return replica.set_cluster(cluster).await.map_err(Fatal::Other);
-        }
-        if replica.is_leader() {
-            let info = ClusterInfo {
-                cluster: world::random::random_u128(),
-                shards,
-            };
-            let command = Command::encode(CommandV1::Bootstrap(info));
-            match replica.propose(command, BOOTSTRAP_DEADLINE).await {
-                Ok(reply) => match decode(&reply) {
-                    Some(Response::Invalid(reason)) => warn!(reason, "bootstrap refused"),
-                    _ => continue,
-                },
-                Err(error) => info!(%error, "bootstrap not proposed"),
-            }
-        }
-        // Without a pause, a log that refuses proposals at once would make this a busy loop.
-        world::clock::sleep(BOOTSTRAP_PAUSE).await;
-    }
-}
-
-/// Raises the feature level once the builds of all controllers know the new one.
-async fn raise_level(replica: Replica<Controller>) {
-    loop {
-        if replica.is_leader() && replica.common_level() >= LEVEL {
-            let command = Command::encode(CommandV1::Level(LEVEL));
-            let reply = replica.propose(command, BOOTSTRAP_DEADLINE).await;
-            // It is raised, or was before.
-            if let Ok(Some(Response::Done(_) | Response::Invalid(_))) = reply.map(|r| decode(&r)) {
-                return;
-            }
-        }
-        world::clock::sleep(BOOTSTRAP_PAUSE).await;
-    }
-}
-
 #[derive(Clone)]
 struct CtrlerService {
     replica: Replica<Controller>,
+    /// The highest level that this controller reads.
+    reads: u32,
 }
 
 impl Service for CtrlerService {
@@ -211,6 +151,11 @@ impl Service for CtrlerService {
         }
         let service = self.clone();
         Box::pin(async move {
+            if channel == ctrler_client::level::CHANNEL {
+                let deadline = deadline.min(MAX_DEADLINE);
+                let answer = level::answer(&service.replica, service.reads, &body, deadline);
+                return answer.await.to_bytes();
+            }
             if channel != CHANNEL {
                 return response(&Response::Malformed(format!(
                     "channel {channel}: a controller serves {CHANNEL}"

@@ -4,6 +4,7 @@ use crate::api::{Change, Request, Response};
 use crate::config::{Config, ConfigNum, Group, GroupId, MembershipIndex, Record, ShardId};
 use crate::connection::{ControllerConn, Failure};
 use crate::error::{ClientError, unexpected};
+use crate::level;
 use crate::session::Session;
 use raft_api::{MemberChange, Members, ReplicaStatus};
 use std::collections::BTreeMap;
@@ -79,6 +80,27 @@ impl Client {
             } => Ok((cluster, shards, latest)),
             other => Err(unexpected(other)),
         }
+    }
+
+    /// The feature level of the cluster, read linearizably. `None` when only controllers answer
+    /// whose release cannot say it; those know no level above 2.
+    pub async fn level(&self, deadline: Duration) -> Result<Option<u32>, ClientError> {
+        self.conn.level(&level::Request::Level, deadline).await
+    }
+
+    /// Raises the level of the cluster to at least `to`, for good, and returns the level. The
+    /// controllers check their own builds, but not those of the groups: `kvctl upgrade finish`
+    /// does. To repeat it is safe.
+    pub async fn raise_level(&self, to: u32, deadline: Duration) -> Result<u32, ClientError> {
+        let level = self
+            .conn
+            .level(&level::Request::Raise(to), deadline)
+            .await?;
+        level.ok_or_else(|| {
+            ClientError::Invalid(format!(
+                "a controller runs an older build: expected builds that read level {to}"
+            ))
+        })
     }
 
     /// Adds groups. Returns the number of the new configuration.

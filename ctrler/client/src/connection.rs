@@ -1,6 +1,8 @@
 //! Sends one request to the controllers until one of them answers it. Tries them in turn, follows
 //! hints to the leader, and records whether an attempt may have been executed without an answer.
 
+mod level;
+
 use crate::api::{CHANNEL, Request, Response};
 use bytes::Bytes;
 use raft_api::Members;

@@ -10,6 +10,7 @@ mod client;
 pub mod config;
 mod connection;
 mod error;
+pub mod level;
 mod session;
 
 pub use client::{Client, MAX_WAITING};

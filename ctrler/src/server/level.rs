@@ -1,0 +1,78 @@
+//! Answers requests about this controller's build and the level of the cluster.
+
+use crate::machine::{Command, CommandV1, Controller, LEVEL_QUERY};
+use bytes::Bytes;
+use ctrler_client::api;
+use ctrler_client::level::{Build, Request, Response};
+use raft::replica::{ProposeError, Replica};
+use std::time::Duration;
+use tracing::info;
+use world::codec::decode;
+
+/// Answers a call. `reads`: the highest level that this controller reads.
+pub(super) async fn answer(
+    replica: &Replica<Controller>,
+    reads: u32,
+    body: &[u8],
+    deadline: Duration,
+) -> Response {
+    match Request::from_bytes(body) {
+        Some(Request::Build) => Response::Build(Build::own(reads, applied(replica).await)),
+        Some(Request::Level) => {
+            let reply = replica.read(Bytes::from_static(LEVEL_QUERY), deadline);
+            let level = reply.await.ok().and_then(|reply| level_in(&reply));
+            level.map_or(Response::Busy, Response::Level)
+        }
+        Some(Request::Raise(to)) => raise(replica, to, deadline).await,
+        _ => Response::Invalid("a request that this version does not know".into()),
+    }
+}
+
+/// The level, as far as this controller has applied the log. `None` before the bootstrap.
+pub(super) async fn applied(replica: &Replica<Controller>) -> Option<u32> {
+    let reply = replica.inspect(Bytes::from_static(LEVEL_QUERY)).await;
+    level_in(&reply.ok()?)
+}
+
+fn level_in(reply: &[u8]) -> Option<u32> {
+    decode::<Option<u32>>(reply)?
+}
+
+async fn raise(replica: &Replica<Controller>, to: u32, deadline: Duration) -> Response {
+    let Some(level) = applied(replica).await else {
+        return Response::Busy;
+    };
+    if level >= to {
+        return Response::Level(level);
+    }
+    if !replica.is_leader() {
+        return not_leader(replica);
+    }
+    match replica.common_level() {
+        0 => return Response::Invalid("a controller was not reached: start all of them".into()),
+        common if common < to => {
+            return Response::Invalid(format!(
+                "a controller reads levels up to {common}: expected builds that read level {to}"
+            ));
+        }
+        _ => {}
+    }
+    let command = Command::encode(CommandV1::Level(to));
+    match replica.propose(command, deadline).await.map(|r| decode(&r)) {
+        Ok(Some(api::Response::Done(_))) => {
+            info!(from = level, to, "the level of the cluster is raised");
+            Response::Level(to)
+        }
+        // Another request has raised it, and the next attempt says how far.
+        Ok(_) => Response::Busy,
+        Err(ProposeError::NotLeader { .. }) => not_leader(replica),
+        Err(ProposeError::Unknown(_) | ProposeError::Stopped) => Response::Unknown,
+        Err(_) => Response::Busy,
+    }
+}
+
+fn not_leader(replica: &Replica<Controller>) -> Response {
+    let own = replica.identity().node;
+    let leader = replica.leader().0.filter(|leader| *leader != own);
+    Response::NotLeader(leader.and_then(|leader| replica.address(leader)))
+}
