@@ -143,6 +143,7 @@
 //! | [`machine`] | the states of a shard; [`machine::keys`] for the layout of the rows |
 //! | [`mover`] | [`mover::plan`], the decisions as pure functions |
 //! | [`server`] | [`server::run`], which starts everything |
+//! | [`upgrade`] | [`upgrade::finish`], which raises the level of a cluster |
 //! | [`redis`], [`ctl`], [`command`] | the Redis ports, `kvctl`, the flags of `kv` |
 //!
 //! The client is the crate [`kv_client`]. The manual is in `kv/docs`.
@@ -153,3 +154,4 @@ pub mod machine;
 pub mod mover;
 pub mod redis;
 pub mod server;
+pub mod upgrade;

@@ -16,6 +16,7 @@
 mod addresses;
 mod catch_up;
 pub mod handler;
+mod level;
 mod peers;
 pub mod plan;
 pub mod wire;

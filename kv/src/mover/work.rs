@@ -103,15 +103,7 @@ impl Work {
         }
     }
 
-    /// Raises the level of a group that has not entered a configuration yet, as far as the builds
-    /// of its members know it. Returns false if that has to be repeated.
-    async fn begin_at_newest_level(&self) -> bool {
-        let level = self.mover.replica.reached_level();
-        level <= self.mover.wakeup.level()
-            || self.mover.propose(Command::Level { level }).await.is_ok()
-    }
-
-    /// Waits for the next configuration, and enters it.
+    /// Waits for the next configuration, and enters it; the first one at the level of the cluster.
     async fn next(&self, after: ConfigNum) {
         loop {
             if self.recorded().await {
@@ -119,7 +111,7 @@ impl Work {
                 // The usual error is that there is no next configuration yet.
                 if let Ok(config) = self.mover.ctrlers.next(group, after, CONTROL).await
                     && let Some(command) = plan::entering(after, &config)
-                    && (after > 0 || self.begin_at_newest_level().await)
+                    && (after > 0 || self.mover.take_cluster_level().await)
                 {
                     match self.mover.propose(command).await {
                         Ok(Ack::Done) => {

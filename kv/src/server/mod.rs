@@ -7,7 +7,7 @@ mod proposer;
 mod served;
 pub(crate) mod service;
 
-use crate::machine::command::{LEAST_LEVEL, LEVEL};
+use crate::machine::command::LEVEL;
 use crate::machine::inspect::inspect;
 use crate::machine::query::{Page, Query};
 use crate::machine::wakeup::Wakeup;
@@ -91,11 +91,12 @@ async fn start(
     let wakeup = Arc::new(Wakeup::default());
     let machine =
         KvMachine::new(group, wakeup.clone()).with_chunk_bytes(options.replica.store.chunk_bytes);
+    let reads = match options.replica.level {
+        older @ 2..LEVEL => older,
+        _ => LEVEL,
+    };
     let own = Options {
-        level: match options.replica.level {
-            older @ LEAST_LEVEL..LEVEL => older,
-            _ => LEVEL,
-        },
+        level: reads,
         ..options.replica
     };
     let (replica, mut running) = Replica::start(own, disk, machine).await?;
@@ -107,6 +108,7 @@ async fn start(
         replica: replica.clone(),
         wakeup,
         limits,
+        reads,
     };
     let mut tasks = Box::pin(member.run_tasks(server, redis, options.ctrlers));
     let ended = tokio::select! {
@@ -148,6 +150,8 @@ struct Member {
     replica: Replica<KvMachine>,
     wakeup: Arc<Wakeup>,
     limits: Limits,
+    /// The highest level that this member reads.
+    reads: u32,
 }
 
 impl Member {
@@ -184,6 +188,7 @@ impl Member {
         let mut moving = Box::pin(mover.clone().run());
         let mut reporting = Box::pin(mover.report_addresses());
         let mut following = Box::pin(mover.follow_era());
+        let mut rising = Box::pin(mover.follow_level(self.reads));
         let mut learning = Box::pin(remember_controllers(replica, ctrlers, flags));
         let mut expiring = Box::pin(expiry::run(
             self.replica.clone(),
@@ -204,6 +209,7 @@ impl Member {
                 () = &mut moving => return "the mover ended".to_owned(),
                 () = &mut reporting => return "the report of addresses ended".to_owned(),
                 () = &mut following => return "the look-up of the era ended".to_owned(),
+                () = &mut rising => return "the look-up of the level ended".to_owned(),
                 () = &mut serving => return "the port was closed".to_owned(),
                 () = &mut redis => return "a Redis port was closed".to_owned(),
                 () = &mut learning => return "the look-up of controllers ended".to_owned(),
@@ -236,6 +242,7 @@ impl Member {
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
             forwarder: Arc::new(forwarder),
             ports: Arc::new(redis.addresses()),
+            reads: self.reads,
         }
     }
 

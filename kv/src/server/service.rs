@@ -14,6 +14,7 @@ use crate::machine::wakeup::Wakeup;
 use crate::mover::handler::MoveHandler;
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
+use ctrler_client::level::{self, Build};
 use kv_client::ShardSize;
 use kv_client::api::{
     CHANNEL, FORWARD_CHANNEL, GROUP_CHANNEL, KvStatus, Op, Request, Response, ShardState,
@@ -52,6 +53,8 @@ pub(crate) struct KvService {
     pub(super) proposer: Arc<Proposer>,
     pub(super) forwarder: Arc<Forwarder>,
     pub(super) ports: Arc<PortAddresses>,
+    /// The highest level that this member reads.
+    pub(super) reads: u32,
 }
 
 impl Service for KvService {
@@ -82,6 +85,7 @@ impl Service for KvService {
                 };
                 asked.answer(&body).await.to_bytes()
             }),
+            level::CHANNEL => Box::pin(async move { service.build(&body).to_bytes() }),
             other => Box::pin(async move {
                 encode(&Response::Malformed(format!(
                     "channel {other}: a kv server serves {CHANNEL} and {FORWARD_CHANNEL} to clients"
@@ -363,6 +367,15 @@ impl KvService {
         let shards = self.page().await?.shards.into_iter();
         let present = shards.filter(|shard| shard.state != ShardState::Held);
         Some(present.map(|shard| shard.shard).collect())
+    }
+
+    /// Answers a call about builds and levels.
+    fn build(&self, body: &[u8]) -> level::Response {
+        if level::Request::from_bytes(body) != Some(level::Request::Build) {
+            return level::Response::Invalid("a kv server answers only for its build".to_owned());
+        }
+        let level = Some(self.wakeup.level()).filter(|level| *level > 0);
+        level::Response::Build(Build::own(self.reads, level))
     }
 
     async fn ports(&self) -> Response {

@@ -403,12 +403,6 @@ impl<M: Machine> Replica<M> {
         self.shared.members.common_level()
     }
 
-    /// The same for the members that were reached since this one started. For a leader those are a
-    /// majority.
-    pub fn reached_level(&self) -> u32 {
-        self.shared.members.reached_level()
-    }
-
     /// Where a member is reached, if this one knows it.
     pub fn address(&self, node: NodeId) -> Option<String> {
         self.shared.members.address(node)

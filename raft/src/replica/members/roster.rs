@@ -163,14 +163,6 @@ impl Roster {
         members.iter().map(level).min().unwrap_or(0)
     }
 
-    /// The same for the members that were reached since this one started.
-    pub(crate) fn reached_level(&self) -> u32 {
-        let members = lock(&self.known).membership.members();
-        let levels = lock(&self.levels);
-        let reached = members.iter().filter_map(|node| levels.get(node).copied());
-        reached.fold(self.options.level, u32::min)
-    }
-
     /// Takes in the highest feature level that a member's build can read.
     pub(super) fn note_level(&self, node: NodeId, level: u32) {
         lock(&self.levels).insert(node, level);
