@@ -49,8 +49,8 @@ pub enum CommandV1 {
     /// controller whose build does not know the level stops here, and refuses to start with a state
     /// of that level.
     Level(u32),
-    /// Like [`CommandV1::Bootstrap`], and the cluster begins at this level. Proposed only when the
-    /// builds of all controllers read level 3.
+    /// Like [`CommandV1::Bootstrap`], and the cluster begins at this level. The first two
+    /// releases do not read it.
     BootstrapAt(ClusterInfo, u32),
 }
 
@@ -195,8 +195,7 @@ impl Machine for Controller {
                     let refusal = format!("the level is {}", self.level);
                     return Ok(reply(&Response::Invalid(refusal)));
                 }
-                rows.put(LEVEL_ROW, &encode_row(&to))?;
-                self.level = to;
+                self.put_level(rows, to)?;
                 Ok(reply(&Response::Done(self.latest())))
             }
             CommandV1::Open => {
@@ -276,6 +275,16 @@ impl Controller {
         self.cluster.as_ref().map_or(0, |b| b.latest.num)
     }
 
+    fn put_level(&mut self, rows: &mut Rows, level: u32) -> Result<(), StoreError> {
+        self.level = level;
+        let event = Event::Level {
+            level: level.into(),
+            first: self.cluster.is_none(),
+        };
+        observe(self.site, event);
+        rows.put(LEVEL_ROW, &encode_row(&level))
+    }
+
     fn bootstrap(
         &mut self,
         rows: &mut Rows,
@@ -297,8 +306,7 @@ impl Controller {
         }
         StoreError::check_level(level, 0..=LEVEL)?;
         if level > self.level {
-            rows.put(LEVEL_ROW, &encode_row(&level))?;
-            self.level = level;
+            self.put_level(rows, level)?;
         }
         let first = Version::first(info.shards);
         history::put(rows, None, &first)?;

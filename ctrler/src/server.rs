@@ -86,7 +86,7 @@ async fn start(
         reads,
     });
     let mut serving = Box::pin(server.serve(service));
-    let mut bootstrap = Box::pin(bootstrap::run(replica.clone(), options.shards));
+    let mut bootstrap = Box::pin(bootstrap::run(replica.clone(), options.shards, reads));
     let mut bootstrapped = false;
     let ended = loop {
         tokio::select! {

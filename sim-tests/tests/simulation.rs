@@ -23,8 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// The least number of tests of each suite: one that a wrong `cfg` has emptied must not pass.
 const AT_LEAST: [(&str, usize); 10] = [
     ("campaign::", 4),
-    ("invariants::", 45),
-    ("kv_scenarios::", 71),
+    ("invariants::", 46),
+    ("kv_scenarios::", 76),
     ("raft_scenarios::", 81),
     ("redis::", 25),
     ("net_", 50),

@@ -14,31 +14,25 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Time for one attempt to bootstrap the cluster.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// The lower half of the id of a cluster that begins at level 2. A build of that level reads no
-/// command that both bootstraps and sets a level, so it takes two. The id tells every later leader
-/// that the second is due, which it never is in a cluster that began at level 1.
-const BEGINS_AT_2: u64 = u64::from_be_bytes(*b"level 2.");
-
-/// The command that bootstraps a cluster whose controllers all read `level`. `None`: that level is
-/// not known yet.
-fn first_command(level: u32, random: u128, shards: u32) -> Option<CommandV1> {
-    let info = |cluster| ClusterInfo { cluster, shards };
-    Some(match level {
-        0 => return None,
-        1 => CommandV1::Bootstrap(info(random)),
-        2 => CommandV1::Bootstrap(info(random << 64 | u128::from(BEGINS_AT_2))),
-        _ => CommandV1::BootstrapAt(info(random), level),
-    })
-}
-
-fn begins_at_2(cluster: u128) -> bool {
-    cluster as u64 == BEGINS_AT_2
+/// The command that bootstraps a cluster whose controllers all read the level `common`, where this
+/// one `reads` more or the same. `None`: that level is not known yet.
+fn first_command(common: u32, reads: u32, info: ClusterInfo) -> Option<CommandV1> {
+    match common {
+        0 => None,
+        // The first two releases read no command that names the first level.
+        _ if common < reads.min(3) => Some(CommandV1::Bootstrap(info)),
+        _ => Some(CommandV1::BootstrapAt(info, common)),
+    }
 }
 
 /// Waits until the cluster is bootstrapped, and stores its id on this server's disk. The leader
 /// proposes the first command.
-pub(super) async fn run(replica: Replica<Controller>, shards: u32) -> Result<(), Fatal> {
-    let (cluster, fixed) = until_known(&replica, shards).await;
+pub(super) async fn run(
+    replica: Replica<Controller>,
+    shards: u32,
+    reads: u32,
+) -> Result<(), Fatal> {
+    let (cluster, fixed) = until_known(&replica, shards, reads).await;
     if fixed != shards {
         warn!(
             fixed,
@@ -47,18 +41,11 @@ pub(super) async fn run(replica: Replica<Controller>, shards: u32) -> Result<(),
         );
     }
     info!(cluster = %format_args!("{cluster:032x}"), shards = fixed, "cluster known");
-    replica.set_cluster(cluster).await.map_err(Fatal::Other)?;
-    while begins_at_2(cluster) && super::level::applied(&replica).await < Some(2) {
-        let command = Command::encode(CommandV1::Level(2));
-        if !replica.is_leader() || replica.propose(command, DEADLINE).await.is_err() {
-            sleep(PAUSE).await;
-        }
-    }
-    Ok(())
+    replica.set_cluster(cluster).await.map_err(Fatal::Other)
 }
 
 /// The cluster's id and number of shards, once it has them.
-async fn until_known(replica: &Replica<Controller>, shards: u32) -> (u128, u32) {
+async fn until_known(replica: &Replica<Controller>, shards: u32, reads: u32) -> (u128, u32) {
     let query = encode(&Request::Cluster);
     let mut waits = LogBackoff::default();
     loop {
@@ -80,8 +67,9 @@ async fn until_known(replica: &Replica<Controller>, shards: u32) -> (u128, u32) 
             return (cluster, shards);
         }
         if leads {
-            let random = world::random::random_u128();
-            match first_command(replica.common_level(), random, shards) {
+            let cluster = world::random::random_u128();
+            let info = ClusterInfo { cluster, shards };
+            match first_command(replica.common_level(), reads, info) {
                 Some(command) => match replica.propose(Command::encode(command), DEADLINE).await {
                     Ok(reply) => match decode(&reply) {
                         Some(Response::Invalid(reason)) => warn!(reason, "bootstrap refused"),
@@ -106,14 +94,12 @@ mod tests {
 
     #[test]
     fn the_first_command_is_one_that_all_controllers_read() {
-        let first = |level| first_command(level, u128::MAX, 10);
+        let (cluster, shards) = (7, 10);
+        let info = ClusterInfo { cluster, shards };
+        let first = |common| first_command(common, 3, info);
         assert_eq!(first(0), None);
-        for level in [1, 2] {
-            let Some(CommandV1::Bootstrap(info)) = first(level) else {
-                panic!("level {level}: {:?}", first(level));
-            };
-            assert_eq!(begins_at_2(info.cluster), level == 2);
-        }
-        assert!(matches!(first(3), Some(CommandV1::BootstrapAt(_, 3))));
+        assert_eq!(first(1), Some(CommandV1::Bootstrap(info)));
+        assert_eq!(first(2), Some(CommandV1::Bootstrap(info)));
+        assert_eq!(first(3), Some(CommandV1::BootstrapAt(info, 3)));
     }
 }

@@ -232,6 +232,8 @@ impl KvMachine {
         }
         self.meta.level = level;
         self.put_meta(rows)?;
+        let (level, first) = (level.into(), false);
+        observe(self.site, Event::Level { level, first });
         Ok(Ack::Done)
     }
 

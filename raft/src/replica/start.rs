@@ -53,6 +53,8 @@ impl<M: Machine> Replica<M> {
             found.log_damaged,
             found.state_lost,
         );
+        let reads = shared.options.level.into();
+        world::observe(shared.site, world::Event::Build { reads });
         let tasks = Tasks::spawn(&shared, ends, found, machine);
         let end = Box::pin(supervise(shared.clone(), tasks));
         Ok((Replica::new(shared), end))

@@ -3,8 +3,8 @@
 //! Seeds 1, 4, 7, … draw a *mixed* plan, by swarm testing (Groce et al., ISSTA 2012): it turns each
 //! family of faults on or off and draws its rates, because faults that are all on at once hide each
 //! other. Beside these independent faults (`families`) there are schedules that chance rarely
-//! produces (`templates`, `steer`, `sequences`). `steer`, `sequences` and `operators` draw from
-//! generators of their own: the faults drawn before them do not depend on what they draw.
+//! produces (`templates`, `steer`, `sequences`). `steer`, `sequences`, `operators` and `upgrades`
+//! draw from generators of their own: the faults drawn before them do not depend on what they draw.
 //!
 //! Every other seed draws a *focused* plan (`focus`): a small cluster, and one kind of trouble many
 //! times over.
@@ -16,6 +16,7 @@ mod options;
 mod sequences;
 mod steer;
 mod templates;
+mod upgrades;
 
 use super::fault::{Fault, Member};
 use super::plan::{Event, Options, Plan};
@@ -72,6 +73,8 @@ impl Drawing {
         self.options.redis = self.draw.pick(&[0, 1, 2, 2, 3]);
         self.draw = generator(0x4d45_4d42);
         self.operators();
+        self.draw = generator(0x5550_4752);
+        self.upgrades();
         let spared = self.options.spared;
         self.events
             .retain(|e| spared == 0 || !e.fault.touches(spared));

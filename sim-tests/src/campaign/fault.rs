@@ -15,6 +15,7 @@ pub const FAMILIES: &[&str] = &[
     "clock",
     "shards",
     "members",
+    "upgrade",
 ];
 
 /// Something that happens to the cluster while its event in the plan lasts.
@@ -186,6 +187,14 @@ pub enum Fault {
     /// An operator asks the leader of a group to hand over.
     HandOver { group: u64 },
 
+    // Upgrades, in a cluster that begins with the previous release.
+    /// A server goes down, and comes back with this build when the event ends.
+    Upgrade { who: Target, how: Down },
+    /// The same with the previous release, unless the upgrade may be finished.
+    Downgrade { who: Target, how: Down },
+    /// An operator tries to finish the upgrade, over and over until it is or the event ends.
+    Finish,
+
     // Configurations.
     /// A shard is pinned to a group.
     Move { shard: u32, group: u64 },
@@ -260,6 +269,7 @@ impl Fault {
             DiskError { .. } | DiskFull { .. } | DiskStall { .. } | DiskHang { .. } => "disk",
             ClockRate { .. } | ClockJump { .. } => "clock",
             Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } => "members",
+            Upgrade { .. } | Downgrade { .. } | Finish => "upgrade",
             Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } | FalseArrival { .. } => {
                 "shards"
             }
@@ -294,6 +304,8 @@ impl Fault {
             | DiskHang { who, .. }
             | ClockRate { who, .. }
             | ClockJump { who, .. }
+            | Upgrade { who, .. }
+            | Downgrade { who, .. }
             | Replace(who)
             | Remove(who)
             | Readdress(who) => Aim::Server(*who),
@@ -309,7 +321,7 @@ impl Fault {
             | HandOver { group }
             | LeaderChain { group, .. } => Aim::Group(*group),
             SplitAll { .. } | PowerCut => Aim::Everybody,
-            Messages { .. } | Latency { .. } => Aim::Nobody,
+            Messages { .. } | Latency { .. } | Finish => Aim::Nobody,
             Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } | FalseArrival { .. } => {
                 Aim::Nobody
             }

@@ -17,6 +17,8 @@ pub const EXPECTED: &[&str] = &[
     "apply: the overlay is at its hard limit",
     "birth: it waits for a member",
     "campaign: a caller gave up",
+    "campaign: an upgrade cannot be finished yet",
+    "campaign: an upgrade is finished among faults",
     "campaign: the disks were filled",
     "client: a follower is asked to carry writes",
     "client: a gap is repaired at once",
@@ -210,6 +212,14 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
         "store: a switch is refused, the state is past it",
         "raft/tests/store_install.rs::current_never_moves_to_a_lower_stamp",
     ),
+    (
+        "upgrade: a member learns that the first release began its log",
+        "sim-tests/tests/kv_scenarios/first_release.rs::a_new_member_applies_the_log_of_the_first_release",
+    ),
+    (
+        "upgrade: a step of the conversion is not the last",
+        "sim-tests/tests/kv_scenarios/first_release.rs::a_group_is_converted_through_power_failures",
+    ),
 ];
 
 /// Marks that a small ensemble may miss, since fewer than a quarter of the seeds hit them. A sweep
@@ -220,6 +230,8 @@ pub const RARE: &[&str] = &[
     "append: dropped unread, the log in memory is full",
     "append: need-snapshot is answered",
     "apply: the overlay is at its hard limit",
+    "campaign: an upgrade cannot be finished yet",
+    "campaign: an upgrade is finished among faults",
     "campaign: the disks were filled",
     "client: a gap is repaired at once",
     "client: a late answer to an earlier attempt settles a number",

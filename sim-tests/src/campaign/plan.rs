@@ -51,6 +51,8 @@ pub struct Options {
     pub chunk_bytes: usize,
     /// The first member of each group speaks only the oldest protocol, as during an upgrade.
     pub old_member: bool,
+    /// All servers begin with the previous release. The liveness phase finishes the upgrade.
+    pub previous_release: bool,
     /// Number of clients.
     pub clients: u64,
     /// Operations that each client has under way at a time, all in one session per shard.
@@ -173,6 +175,7 @@ impl Default for Options {
             append_bytes: 1 << 20,
             chunk_bytes: 0,
             old_member: false,
+            previous_release: false,
             clients: 5,
             depth: 1,
             keys: 12,

@@ -64,6 +64,9 @@
 //! - I31: mild faults are hardly felt. A plan that has no others promises that every operation is
 //!   answered in time, or that no member needs a snapshot. Checked by the campaign, during the
 //!   faults.
+//! - I32: the level of the cluster rises only when an operator asks and no server is older, that of
+//!   a group follows it, and no member comes to a level that its build does not read. Checked by
+//!   `levels`, whenever a level rises.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 
@@ -83,6 +86,7 @@ pub fn install() {
     super::reads::install();
     super::sessions::install();
     super::bounds::install();
+    super::levels::install();
 }
 
 /// I1, election safety (§5.2): at most one leader per group and term.

@@ -2,6 +2,7 @@
 //! points as the binaries.
 
 use super::nodes::{Key, Nodes, Program, eventually};
+use super::upgrades::PREVIOUS;
 use ctrler_client::config::{Config, ConfigNum, Group, GroupId, ShardId};
 use kv::redis::RedisOptions;
 use kv_client::Client;
@@ -13,7 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use world::disk::SimDiskOptions;
-use world::net::{Hello, Limits, Link, PROTOCOL};
+use world::net::{Hello, Limits, Link};
 use world::sync::lock;
 
 /// The port of every server.
@@ -44,6 +45,8 @@ pub struct KvOptions {
     pub deadline: Duration,
     /// Timeout of a command on the Redis ports; `None`: the servers' default.
     pub redis_timeout: Option<Duration>,
+    /// All servers begin with the previous release: see [`KvCluster::install`].
+    pub previous_release: bool,
 }
 
 impl Default for KvOptions {
@@ -57,6 +60,7 @@ impl Default for KvOptions {
             adjust: Arc::new(|_| {}),
             deadline: Duration::from_secs(60),
             redis_timeout: None,
+            previous_release: false,
         }
     }
 }
@@ -71,28 +75,33 @@ impl KvOptions {
     }
 
     /// The program of a server: the same entry point that its binary calls.
-    fn program(&self, ports: &Ports, group: GroupId, node: u64) -> Program {
+    fn program(&self, setup: &Setup, group: GroupId, node: u64) -> Program {
         let replica = Options::new(group, node, members(group, self.members(group)));
-        self.program_of(ports, node, replica)
+        self.program_of(setup, node, replica)
     }
 
     /// The program of a server that waits to join a group.
-    fn joining(&self, ports: &Ports, group: GroupId, place: u64) -> Program {
-        self.program_of(ports, place, Options::new(group, 0, BTreeMap::new()))
+    fn joining(&self, setup: &Setup, group: GroupId, place: u64) -> Program {
+        self.program_of(setup, place, Options::new(group, 0, BTreeMap::new()))
     }
 
     /// Each start gets the present addresses of the server and of the controllers, and the first
     /// ones of its peers.
-    fn program_of(&self, ports: &Ports, place: u64, mut replica: Options) -> Program {
+    fn program_of(&self, setup: &Setup, place: u64, mut replica: Options) -> Program {
         let group = replica.group;
+        if self.previous_release {
+            replica.level = PREVIOUS;
+        }
         (self.adjust)(&mut replica);
-        let (shards, ctrlers, ports) = (self.shards, self.ctrlers, ports.clone());
+        let (shards, ctrlers, setup) = (self.shards, self.ctrlers, setup.clone());
         let timeout = self.redis_timeout;
         Arc::new(move |disk, shutdown| {
             let mut replica = replica.clone();
-            let own = ports.address(group, place);
+            let installed = lock(&setup.builds).get(&(group, place)).copied();
+            replica.level = installed.unwrap_or(replica.level);
+            let own = setup.address(group, place);
             replica.peers.insert(replica.node, own);
-            let listen = format!("0.0.0.0:{}", ports.of(group, place));
+            let listen = format!("0.0.0.0:{}", setup.port(group, place));
             if group == 0 {
                 let options = ctrler::server::ServerOptions {
                     replica,
@@ -104,7 +113,7 @@ impl KvOptions {
                 let options = kv::server::ServerOptions {
                     replica,
                     listen,
-                    ctrlers: (1..=ctrlers).map(|n| ports.address(0, n)).collect(),
+                    ctrlers: (1..=ctrlers).map(|n| setup.address(0, n)).collect(),
                     redis: RedisOptions {
                         cluster: Some(format!("0.0.0.0:{REDIS_PORT}")),
                         proxy: Some(format!("0.0.0.0:{REDIS_PROXY_PORT}")),
@@ -139,17 +148,25 @@ pub fn small(options: &mut Options) {
     options.max_unapplied_bytes = 64 << 10;
 }
 
-/// The ports of the servers that moved to another address. All others have [`PORT`].
+/// What an operator has changed about machines, by group and place. It counts from their next start.
 #[derive(Clone, Default)]
-struct Ports(Arc<Mutex<BTreeMap<(GroupId, u64), u16>>>);
+struct Setup {
+    /// The ports of the servers that moved to another address. All others have [`PORT`].
+    ports: Arc<Mutex<BTreeMap<(GroupId, u64), u16>>>,
+    /// The highest level that the installed build reads.
+    builds: Arc<Mutex<BTreeMap<(GroupId, u64), u32>>>,
+}
 
-impl Ports {
-    fn of(&self, group: GroupId, place: u64) -> u16 {
-        lock(&self.0).get(&(group, place)).copied().unwrap_or(PORT)
+impl Setup {
+    fn port(&self, group: GroupId, place: u64) -> u16 {
+        lock(&self.ports)
+            .get(&(group, place))
+            .copied()
+            .unwrap_or(PORT)
     }
 
     fn address(&self, group: GroupId, place: u64) -> String {
-        format!("{}:{}", ip(group, place), self.of(group, place))
+        format!("{}:{}", ip(group, place), self.port(group, place))
     }
 }
 
@@ -160,7 +177,7 @@ pub struct KvCluster {
     pub nodes: Nodes,
     options: KvOptions,
     keys: Arc<Mutex<BTreeMap<(GroupId, u64), Key>>>,
-    ports: Ports,
+    setup: Setup,
 }
 
 fn ip(group: GroupId, place: u64) -> Ipv4Addr {
@@ -197,14 +214,14 @@ impl KvCluster {
         let nodes = Nodes::new();
         super::invariants::install();
         super::ownership::install();
-        let (mut keys, ports) = (BTreeMap::new(), Ports::default());
+        let (mut keys, setup) = (BTreeMap::new(), Setup::default());
         for group in 0..=options.groups {
             for node in 1..=options.members(group) {
                 let name = match group {
                     0 => format!("ctrler-{node}"),
                     _ => format!("kv-{group}-{node}"),
                 };
-                let program = options.program(&ports, group, node);
+                let program = options.program(&setup, group, node);
                 let key = nodes.add(&name, ip(group, node), options.disk.clone(), program);
                 keys.insert((group, node), key);
                 nodes.start(key);
@@ -214,7 +231,7 @@ impl KvCluster {
             nodes,
             options,
             keys: Arc::new(Mutex::new(keys)),
-            ports,
+            setup,
         }
     }
 
@@ -229,7 +246,7 @@ impl KvCluster {
     /// machine of the group has: it stands for the machine from now on, like the id of an initial
     /// member. Its number in the group is another one.
     pub fn start_joining(&self, group: GroupId, place: u64) {
-        let program = self.options.joining(&self.ports, group, place);
+        let program = self.options.joining(&self.setup, group, place);
         let name = format!("joins-{group}-{place}");
         let disk = self.options.disk.clone();
         let key = self.nodes.add(&name, ip(group, place), disk, program);
@@ -280,13 +297,18 @@ impl KvCluster {
 
     /// Where a server is reached, or was when it ran last.
     pub fn address(&self, group: GroupId, place: u64) -> String {
-        self.ports.address(group, place)
+        self.setup.address(group, place)
     }
 
     /// Gives a server that is down another address, from its next start on.
     pub fn readdress(&self, group: GroupId, place: u64) {
-        let port = self.ports.of(group, place) + 1;
-        lock(&self.ports.0).insert((group, place), port);
+        let port = self.setup.port(group, place) + 1;
+        lock(&self.setup.ports).insert((group, place), port);
+    }
+
+    /// Gives a server the build that reads this level, from its next start on.
+    pub fn install(&self, group: GroupId, place: u64, reads: u32) {
+        lock(&self.setup.builds).insert((group, place), reads);
     }
 
     /// Number of kv groups: 1, 2, …
@@ -474,21 +496,5 @@ impl KvCluster {
 
 /// The greeting of a program that belongs to no group.
 pub(super) fn hello() -> Hello {
-    Hello {
-        protocol: PROTOCOL,
-        cluster: None,
-        group: None,
-        node: 0,
-        disk: 0,
-        boot: 0,
-        nonce: 0,
-        to: None,
-        before: Vec::new(),
-        level: 1,
-        address: String::new(),
-        era: 0,
-        next: 0,
-        registered: false,
-        first_release: false,
-    }
+    Hello::client()
 }

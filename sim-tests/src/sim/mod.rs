@@ -10,6 +10,7 @@ pub mod faults;
 pub mod invariants;
 pub mod kv_cluster;
 pub mod ledger;
+mod levels;
 mod members;
 pub mod nodes;
 pub mod ownership;
@@ -20,6 +21,7 @@ pub mod recorder;
 pub mod redis;
 mod sessions;
 pub mod trace;
+pub mod upgrades;
 pub mod wire;
 pub mod workload;
 

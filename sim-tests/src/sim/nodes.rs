@@ -219,6 +219,11 @@ impl Nodes {
         machine.disk = SimDisk::new(&machine.name, world::random::random_u64(), options);
     }
 
+    /// Gives a machine another program, from its next start on. Returns the one that it had.
+    pub fn replace_program(&self, key: Key, program: Program) -> Program {
+        std::mem::replace(&mut lock(&self.machines)[key.0].program, program)
+    }
+
     /// The machine's disk, to inspect it or to make it fail.
     pub fn disk(&self, key: Key) -> SimDisk {
         lock(&self.machines)[key.0].disk.clone()

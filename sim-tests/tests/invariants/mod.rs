@@ -3,6 +3,7 @@
 //! before.
 
 mod duties;
+mod levels;
 mod members;
 mod shards;
 mod story;

@@ -4,8 +4,10 @@
 mod challenges;
 mod controllers;
 mod disks;
+mod first_release;
 mod many_groups;
 mod members;
 mod moves;
 mod one_group;
 mod power;
+mod upgrades;

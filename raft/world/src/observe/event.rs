@@ -208,6 +208,15 @@ events! {
     /// A session is dropped, or a client is told so.
     "expired" => Expired { shard: u64, session: u64, index: u64 },
 
+    // Upgrades.
+
+    /// The server that has just started reads feature levels up to this one.
+    "build" => Build { reads: u64 },
+    /// The state has come to this feature level. With `first`, the cluster begins there.
+    "level" => Level { level: u64, first: bool },
+    /// An operator begins to finish an upgrade. The harness reports it.
+    "finish" => Finish,
+
     // The controllers.
 
     /// A request to change the configuration is applied. It may be a repetition.

@@ -20,6 +20,7 @@ pub(super) fn options(plan: &Plan) -> KvOptions {
         disk: disk_options(plan),
         // Where every outcome must be learned (I31), the servers wait longer than the faults last.
         redis_timeout: (options.answered_ms > 0).then_some(Duration::from_secs(30)),
+        previous_release: options.previous_release,
         adjust: Arc::new(move |replica| adjust(&options, replica)),
         deadline: Duration::from_secs(60),
     }

@@ -23,6 +23,7 @@ mod redis;
 pub mod rows;
 mod synced;
 mod traffic;
+mod upgrade;
 pub mod view;
 pub mod work;
 
@@ -212,6 +213,10 @@ async fn converge(
         task.abort();
     }
     liveness::quiet(&machines, &plan.options, &recorder).await;
+    if plan.options.previous_release && !plan.options.core_only {
+        upgrade::finishes(&machines).await;
+        liveness::quiet(&machines, &plan.options, &recorder).await;
+    }
     resting.write_once_more(id).await;
     configurations(&machines.cluster, &orders).await;
     if plan.options.redis > 0 {

@@ -8,6 +8,7 @@ mod members;
 mod moments;
 mod processes;
 mod shards;
+mod upgrades;
 
 use super::machines::Machines;
 use super::newest::Newest;
@@ -20,6 +21,7 @@ use crate::sim::nodes::Key;
 use crate::sim::trace::now_us;
 use ctrler_client::config::{GroupId, ShardId};
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -39,6 +41,8 @@ pub struct Nemesis {
     newest: Newest,
     /// The orders that the controllers were given.
     pub(super) orders: Orders,
+    /// Attempts to finish the upgrade that were not refused. After one, no server goes back.
+    finishing: Arc<AtomicU32>,
 }
 
 /// A fault while it is carried out.
@@ -76,6 +80,7 @@ impl Nemesis {
             plan,
             bands,
             shut: Arc::default(),
+            finishing: Arc::default(),
         }
     }
 
@@ -101,6 +106,7 @@ impl Nemesis {
             "disk" => self.disk(&running).await,
             "clock" => self.clock(&running).await,
             "members" => self.membership(&running).await,
+            "upgrade" => self.upgrade(&running).await,
             _ => self.configuration(&running).await,
         }
         lock(&self.bands)[running.band].to_us = now_us();

@@ -112,7 +112,8 @@ async fn run(mut redis: RecordingRedis, options: Options, number: u64, stop: Arc
         let at = key(&options, n, false);
         if redis.unknown() >= MOST_UNKNOWN {
             let _ = redis.perform(&at, Call::Get).await;
-        } else if count % 250 == 0 {
+        } else if count % 250 == 0 && !options.previous_release {
+            // A group of level 2 misses this.
             redis.come_and_go().await;
         } else if random_u64().is_multiple_of(20) {
             redis

@@ -58,7 +58,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the sessions of a shard are deleted with its flushed keys",
         seen: "a flush drops only keys",
         edits: &[edit(
-            "kv::sweep",
+            "kv::sweep_counting",
             "Some(here) if here.row.incarnation == incarnation =>",
             "Some(here) if here.row.generation() == incarnation =>",
         )],

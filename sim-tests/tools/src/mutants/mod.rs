@@ -9,9 +9,9 @@
 //!   R replication, Q reads, L log, S snapshots, C sessions, H shards, B controllers.
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
-//!   leadership) and X: bugs that this code base had, and shortcuts that would lose data or
-//!   availability in this design. Instead of a reference they name the consequence or the broken
-//!   rule.
+//!   leadership), U (upgrades) and X: bugs that this code base had, and shortcuts that would lose
+//!   data or availability in this design. Instead of a reference they name the consequence or the
+//!   broken rule.
 
 mod controller;
 mod election;
@@ -33,6 +33,7 @@ mod sessions;
 mod shards;
 mod sources;
 mod state;
+mod upgrades;
 mod values;
 
 pub use mutant::{Edit, Mutant, edit};
@@ -48,8 +49,12 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "all servers run the same build and belong to the same cluster",
-        &["X28", "X56", "X60", "V06"],
+        "all servers run the same code and belong to the same cluster",
+        &["X28", "X56", "X60", "V06", "U06", "U07"],
+    ),
+    (
+        "the campaign has no group of level 1, and none joins during an upgrade",
+        &["U05", "U08", "U09", "U10", "U11", "U12", "U13"],
     ),
     (
         "the campaign never continues a group without its majority, which may lose writes",
@@ -82,6 +87,7 @@ const FAMILIES: &[&[Mutant]] = &[
     keys::MUTANTS,
     leadership::MUTANTS,
     membership::MUTANTS,
+    upgrades::MUTANTS,
 ];
 
 /// All known bugs, in the order of the table.

@@ -1,0 +1,53 @@
+//! An upgrade from the previous release, among the other faults of a mixed plan.
+
+use super::Drawing;
+use crate::campaign::fault::{Down, Fault, Member, Target};
+
+impl Drawing {
+    /// Adds one, in most of the seeds whose operator does not change members.
+    pub(super) fn upgrades(&mut self) {
+        let options = &self.options;
+        let is_busy = options.over_budget || options.families.iter().any(|f| f == "members");
+        if is_busy || options.spared != 0 || !self.draw.percent(60) {
+            return;
+        }
+        self.options.families.push("upgrade".to_owned());
+        self.options.previous_release = true;
+        // Nobody checks the builds of a group that is outside the cluster when its level rises.
+        self.options.joined = self.options.groups;
+        self.events
+            .retain(|e| !matches!(e.fault, Fault::Leave { .. }));
+
+        let groups = 0..=self.options.groups;
+        let servers: Vec<(u64, u64)> = groups
+            .flat_map(|group| (1..=self.members(group)).map(move |node| (group, node)))
+            .collect();
+        let load_ms = self.options.load_ms;
+        let mut last_ms = 0;
+        for (group, node) in servers {
+            let member = Member::Node(node);
+            let who = Target { group, member };
+            let how = self
+                .draw
+                .pick(&[Down::Graceful, Down::Process, Down::Power]);
+            let mut faults = vec![Fault::Upgrade { who, how }];
+            if self.draw.percent(25) {
+                faults.extend([Fault::Downgrade { who, how }, Fault::Upgrade { who, how }]);
+            }
+            let mut at_ms = self.draw.between(0, load_ms / 3);
+            for fault in faults {
+                let for_ms = self.draw.between(10, 1000);
+                self.add(at_ms, for_ms, fault);
+                at_ms += for_ms + self.draw.between(0, load_ms / 8);
+                last_ms = last_ms.max(at_ms);
+            }
+        }
+        // Too early, mostly, and then when all servers should be ready.
+        for _ in 0..self.draw.between(0, 3) {
+            let at_ms = self.draw.between(0, last_ms);
+            self.add(at_ms, 0, Fault::Finish);
+        }
+        let at_ms = last_ms + self.draw.between(0, 3000);
+        self.add(at_ms, load_ms, Fault::Finish);
+    }
+}

@@ -1,0 +1,31 @@
+//! The end of an upgrade in a healed cluster.
+
+use super::machines::Machines;
+use crate::campaign::fault::Down;
+use kv::machine::command::LEVEL;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Limit for it.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Starts all servers with this build, and waits until the cluster and its groups are at its level.
+///
+/// # Panics
+/// When they are not in time (I17).
+pub(super) async fn finishes(machines: &Machines) {
+    for key in machines.all() {
+        let (group, place) = machines.site(key);
+        machines.hold(key, Down::Process).await;
+        machines.cluster.install(group, place, LEVEL);
+        machines.release(key);
+    }
+    let since = world::clock::now();
+    while let Err(error) = machines.cluster.finish_upgrade().await {
+        assert!(
+            since.elapsed() < LIMIT,
+            "I17: the upgrade is not finished within {LIMIT:?}: {error}"
+        );
+        sleep(Duration::from_millis(500)).await;
+    }
+}

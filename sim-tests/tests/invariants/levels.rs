@@ -1,0 +1,46 @@
+//! Stories about feature levels.
+
+use crate::invariants::story::*;
+use world::Site;
+
+fn at(group: u64, node: u64, event: Event) -> Reported {
+    Reported::Event(Site { group, node }, event)
+}
+
+fn level(group: u64, level: u64) -> Reported {
+    at(
+        group,
+        1,
+        Event::Level {
+            level,
+            first: false,
+        },
+    )
+}
+
+/// A cluster of level 2, with a group whose second member reads this level.
+fn cluster(reads: u64) -> Vec<Reported> {
+    vec![
+        at(
+            0,
+            1,
+            Event::Level {
+                level: 2,
+                first: true,
+            },
+        ),
+        at(1, 2, Event::Build { reads }),
+        enter(1, 1),
+    ]
+}
+
+#[test]
+fn i32_a_level_rises_on_request_and_leaves_nobody_behind() {
+    let finish = || [at(0, 0, Event::Finish), level(0, 3)];
+    holds(with(with(cluster(3), finish()), [level(1, 3)]));
+    breaks("I32", with(cluster(3), [level(0, 3)]));
+    breaks("I32", with(cluster(3), [level(1, 3)]));
+    breaks("I32", with(cluster(2), finish()));
+    let goes_back = [at(1, 1, Event::Build { reads: 2 }), level(1, 3)];
+    breaks("I32", with(with(cluster(3), finish()), goes_back));
+}

@@ -1,0 +1,135 @@
+//! Upgrades from the previous release: forward, back, and forward for good.
+
+use kv::machine::command::LEVEL;
+use kv::upgrade::{Finished, UpgradeError};
+use sim_tests::sim::faults::between;
+use sim_tests::sim::kv_cluster::small;
+use sim_tests::sim::nodes::eventually;
+use sim_tests::sim::upgrades::PREVIOUS;
+use sim_tests::sim::{KvCluster, KvOptions, Load, Mix};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const LONG: Duration = Duration::from_secs(30);
+
+/// Four groups of the previous release, of which two have joined.
+async fn cluster() -> KvCluster {
+    let options = KvOptions {
+        groups: 4,
+        previous_release: true,
+        adjust: Arc::new(small),
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.settled().await;
+    cluster
+}
+
+async fn restart(cluster: &KvCluster, (group, node): (u64, u64), reads: u32) {
+    let key = cluster.key(group, node);
+    cluster.nodes.stop(key).await;
+    cluster.install(group, node, reads);
+    cluster.nodes.start(key);
+    sleep(between(100, 600)).await;
+}
+
+async fn roll(cluster: &KvCluster, groups: &[u64], reads: u32) {
+    for group in groups {
+        for node in 1..=3 {
+            restart(cluster, (*group, node), reads).await;
+        }
+    }
+}
+
+async fn finish(cluster: &KvCluster) -> Result<Finished, UpgradeError> {
+    for group in 0..=2 {
+        cluster.leader(group).await;
+    }
+    let at = cluster.clone();
+    cluster
+        .nodes
+        .run(async move { at.finish_upgrade().await })
+        .await
+}
+
+async fn are_at(cluster: &KvCluster, groups: &[u64], level: u32) {
+    for (group, node) in groups.iter().flat_map(|g| [(*g, 1), (*g, 2), (*g, 3)]) {
+        let is_there = || async { cluster.level(group, node).await == Some(level) };
+        eventually(&format!("{group}/{node} at level {level}"), LONG, is_there).await;
+    }
+}
+
+#[madsim::test]
+async fn every_server_can_go_back_until_the_upgrade_is_finished() {
+    let cluster = cluster().await;
+    let load = Load::start(&cluster, Mix::default());
+    for (shard, reads) in [(0, LEVEL), (9, PREVIOUS), (1, LEVEL)] {
+        roll(&cluster, &[0, 1], reads).await;
+        // Between groups of different builds.
+        cluster.move_shard(shard, 2 - u64::from(shard) / 5).await;
+        cluster.settled().await;
+        roll(&cluster, &[2], reads).await;
+        sleep(Duration::from_secs(3)).await;
+        are_at(&cluster, &[0, 1, 2], PREVIOUS).await;
+    }
+    let finished = finish(&cluster).await.expect("all servers are new");
+    assert_eq!((finished.from, finished.to), (PREVIOUS, LEVEL));
+    are_at(&cluster, &[0, 1, 2], LEVEL).await;
+    load.recorder().progress(50).await;
+    let recorder = load.finish().await;
+    assert!(recorder.errors().is_empty(), "{:#?}", recorder.errors());
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn one_old_or_silent_server_keeps_the_level_and_is_named() {
+    let cluster = cluster().await;
+    roll(&cluster, &[0, 1, 2], LEVEL).await;
+    for (server, name) in [((2, 3), "node 3 of group 2"), ((0, 2), "controller 2")] {
+        restart(&cluster, server, PREVIOUS).await;
+        for is_silent in [false, true] {
+            if is_silent {
+                cluster.nodes.kill(cluster.key(server.0, server.1));
+                sleep(Duration::from_secs(3)).await;
+            }
+            match finish(&cluster).await {
+                Err(UpgradeError::Refused { obstacles, .. }) => {
+                    assert!(
+                        obstacles.iter().any(|o| o.starts_with(name)),
+                        "{obstacles:?}"
+                    );
+                }
+                other => panic!("{name}: {other:?}"),
+            }
+        }
+        restart(&cluster, server, LEVEL).await;
+    }
+    are_at(&cluster, &[0, 1, 2], PREVIOUS).await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_group_that_joins_takes_the_level_of_the_cluster_as_far_as_its_members_read_it() {
+    let cluster = cluster().await;
+    roll(&cluster, &[0, 1, 2, 3], LEVEL).await;
+    cluster.join(&[3]).await;
+    cluster.settled().await;
+    are_at(&cluster, &[3], PREVIOUS).await;
+    finish(&cluster).await.expect("group 4 has not joined");
+    are_at(&cluster, &[3], LEVEL).await;
+
+    // Its leader is new, and has not met the member that is old.
+    cluster.nodes.kill(cluster.key(4, 3));
+    restart(&cluster, (4, 1), LEVEL).await;
+    restart(&cluster, (4, 2), LEVEL).await;
+    cluster.join(&[4]).await;
+    cluster.settled().await;
+    sleep(Duration::from_secs(3)).await;
+    cluster.nodes.start(cluster.key(4, 3));
+    sleep(Duration::from_secs(3)).await;
+    are_at(&cluster, &[4], PREVIOUS).await;
+    restart(&cluster, (4, 3), LEVEL).await;
+    are_at(&cluster, &[4], LEVEL).await;
+    cluster.nodes.finish().await;
+}
