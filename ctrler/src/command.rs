@@ -83,10 +83,11 @@ async fn start(args: Args) -> Result<(), String> {
     let (id, peers) = startup::place(args.id, args.peers, args.join)?;
     let listen = peers.listen(id, args.listen.as_deref())?;
     if args.health || args.ready {
-        let answer = startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
-        return match postcard::from_bytes(&answer) {
+        let (answer, protocol) =
+            startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
+        return match ctrler_client::status_wire::from_bytes(&answer, protocol) {
             _ if !args.ready => Ok(()),
-            Ok(Response::Status(page)) => startup::ready(&page),
+            Some(Response::Status(page)) => startup::ready(&page),
             _ => Err(format!(
                 "{listen} answers, but not as a controller of this version"
             )),

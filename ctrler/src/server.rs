@@ -6,6 +6,7 @@ mod level;
 use crate::machine::{Command, CommandV1, Controller, LEVEL};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Request, Response};
+use ctrler_client::status_wire;
 use raft::replica::{
     ChangeError, Fatal, FullDisk, Options, ProposeError, ReadError, Replica, TransferError,
 };
@@ -149,7 +150,7 @@ impl Service for CtrlerService {
         if channel == raft::replica::CHANNEL {
             return self.replica.call(peer, deadline, body);
         }
-        let service = self.clone();
+        let (service, protocol) = (self.clone(), peer.protocol);
         Box::pin(async move {
             if channel == ctrler_client::level::CHANNEL {
                 let deadline = deadline.min(MAX_DEADLINE);
@@ -164,7 +165,7 @@ impl Service for CtrlerService {
             match decode::<Request>(&body) {
                 Some(request) => {
                     service
-                        .serve(request, body, deadline.min(MAX_DEADLINE))
+                        .serve(request, body, protocol, deadline.min(MAX_DEADLINE))
                         .await
                 }
                 None => response(&Response::Malformed(
@@ -176,9 +177,16 @@ impl Service for CtrlerService {
 }
 
 impl CtrlerService {
-    async fn serve(&self, request: Request, body: Bytes, deadline: Duration) -> Bytes {
+    /// `protocol`: the versions that the caller speaks.
+    async fn serve(
+        &self,
+        request: Request,
+        body: Bytes,
+        protocol: (u16, u16),
+        deadline: Duration,
+    ) -> Bytes {
         match request {
-            Request::Status => response(&Response::Status(self.replica.status())),
+            Request::Status => status_wire::to_bytes(self.replica.status(), protocol),
             Request::Query(Some(_)) | Request::Next { .. } => {
                 // A configuration never changes, so any controller that has it may answer.
                 match self.replica.inspect(body.clone()).await {

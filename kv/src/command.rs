@@ -108,10 +108,11 @@ async fn start(args: Args) -> Result<(), String> {
     let (id, peers) = startup::place(args.id, args.peers, args.join)?;
     let listen = peers.listen(id, args.listen.as_deref())?;
     if args.health || args.ready {
-        let answer = startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
-        return match postcard::from_bytes(&answer) {
+        let (answer, protocol) =
+            startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
+        return match kv_client::status_wire::from_bytes(&answer, protocol) {
             _ if !args.ready => Ok(()),
-            Ok(Response::Status(page)) => ready(args.group, &page, args.ctrlers.0).await,
+            Some(Response::Status(page)) => ready(args.group, &page, args.ctrlers.0).await,
             _ => Err(format!(
                 "{listen} answers, but not as a kv server of this version"
             )),

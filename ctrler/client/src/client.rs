@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
-use world::codec::{decode, encode};
+use world::codec::encode;
 use world::net::{CallError, Hello};
 
 /// Most changes of one client in progress. Above it, a change fails with
@@ -262,9 +262,8 @@ impl Client {
             pages.push((
                 server,
                 tokio::spawn(async move {
-                    let body = encode(&Request::Status);
-                    match conn.ask(&asked, body, deadline).await {
-                        Ok(reply) => match decode(&reply) {
+                    match conn.status(&asked, deadline).await {
+                        Ok(reply) => match reply {
                             Some(Response::Status(status)) => Ok(status),
                             Some(other) => Err(unexpected(other).to_string()),
                             None => Err("an answer that this version does not know".into()),

@@ -167,6 +167,19 @@ impl ControllerConn {
         link.call(CHANNEL, body, deadline).await
     }
 
+    /// Asks one server for its status, once. `None`: the answer cannot be read.
+    pub async fn status(
+        &self,
+        server: &str,
+        deadline: Duration,
+    ) -> Result<Option<Response>, CallError> {
+        let link = self.link(server);
+        let reply = link
+            .call(CHANNEL, encode(&Request::Status), deadline)
+            .await?;
+        Ok(crate::status_wire::from_bytes(&reply, link.peer_protocol()))
+    }
+
     /// Sends a request until a server answers it, or the deadline passes. Other servers are asked
     /// after "not the leader", "busy" and "unknown". The answer "malformed" is returned only if the
     /// request has an older form that the caller can use instead.

@@ -12,6 +12,8 @@ mod connection;
 mod error;
 pub mod level;
 mod session;
+#[doc(hidden)]
+pub mod status_wire;
 
 pub use client::{Client, MAX_WAITING};
 pub use error::ClientError;

@@ -130,6 +130,8 @@ pub mod older;
 mod router;
 pub mod slot;
 #[doc(hidden)]
+pub mod status_wire;
+#[doc(hidden)]
 pub mod stream;
 #[doc(hidden)]
 pub mod write_handle;

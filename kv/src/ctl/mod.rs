@@ -251,5 +251,6 @@ pub async fn ask(
         .call(CHANNEL, encode(request), deadline)
         .await
         .map_err(|e| e.to_string())?;
-    postcard::from_bytes(&body).map_err(|error| format!("{server}: unreadable answer: {error}"))
+    let answer = kv_client::status_wire::from_bytes(&body, link.peer_protocol());
+    answer.ok_or_else(|| format!("{server}: unreadable answer"))
 }

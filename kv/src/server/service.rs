@@ -72,11 +72,13 @@ impl Service for KvService {
         if channel == raft::replica::CHANNEL {
             return self.replica.call(peer, deadline, body);
         }
-        let service = self.clone();
+        let (service, protocol) = (self.clone(), peer.protocol);
         let deadline = deadline.min(MAX_DEADLINE);
         match channel {
-            CHANNEL => Box::pin(async move { service.client(body, deadline).await }),
-            FORWARD_CHANNEL => Box::pin(async move { service.forwarded(body, deadline).await }),
+            CHANNEL => Box::pin(async move { service.client(body, protocol, deadline).await }),
+            FORWARD_CHANNEL => {
+                Box::pin(async move { service.forwarded(body, protocol, deadline).await })
+            }
             GROUP_CHANNEL => Box::pin(async move {
                 let asked = MoveHandler {
                     group: service.group,
@@ -98,7 +100,7 @@ impl Service for KvService {
 impl KvService {
     /// Answers a client that cannot reach the leader: a write goes there, and anything else is
     /// answered here.
-    async fn forwarded(&self, body: Bytes, deadline: Duration) -> Bytes {
+    async fn forwarded(&self, body: Bytes, protocol: (u16, u16), deadline: Duration) -> Bytes {
         let is_write = matches!(
             decode(&body),
             Some(Request::Write { .. } | Request::Open { .. } | Request::Close { .. })
@@ -122,11 +124,12 @@ impl KvService {
                     Err(response) => encode(&response),
                 }
             }
-            _ => self.client(body, deadline).await,
+            _ => self.client(body, protocol, deadline).await,
         }
     }
 
-    async fn client(&self, body: Bytes, deadline: Duration) -> Bytes {
+    /// Answers a client that speaks these versions of the protocol.
+    async fn client(&self, body: Bytes, protocol: (u16, u16), deadline: Duration) -> Bytes {
         let Some(request) = decode(&body) else {
             return encode(&Response::Malformed(
                 "a request that this version does not know".to_owned(),
@@ -134,6 +137,12 @@ impl KvService {
         };
         // The body may be long. While the request waits, only the decoded copy is needed.
         drop(body);
+        if matches!(request, Request::Status) {
+            return match self.status().await {
+                Response::Status(page) => kv_client::status_wire::to_bytes(page, protocol),
+                other => encode(&other),
+            };
+        }
         self.serve(request, deadline).await.into_bytes()
     }
 

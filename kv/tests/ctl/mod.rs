@@ -4,4 +4,5 @@ mod arguments;
 mod join;
 mod manual;
 mod plan;
+mod status_wire;
 mod transfer;
