@@ -367,6 +367,13 @@ fn checksum(prefix: &[u8], body: &[u8]) -> [u8; 4] {
     hasher.finalize().to_le_bytes()
 }
 
+/// Whether the file's checksum is right. If it cannot be read all the same, it is of another build.
+pub(crate) fn is_intact(disk: &Disk) -> bool {
+    let bytes = disk.read(FILE, MAX_FILE_BYTES).unwrap_or_default();
+    let parts = bytes.split_at_checked(PREFIX);
+    parts.is_some_and(|(prefix, body)| checksum(&prefix[..16], body) == prefix[16..])
+}
+
 fn encode(identity: &Identity) -> Result<Vec<u8>, postcard::Error> {
     let later = identity.later.clone();
     let body = postcard::to_stdvec(&match later == Later::default() {

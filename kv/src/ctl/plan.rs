@@ -80,6 +80,8 @@ pub struct Server {
     pub name: String,
     /// Its replica group; 0 for controllers.
     pub group: u64,
+    /// Its number in the group.
+    pub node: u64,
     /// Its address, "HOST:PORT".
     pub address: String,
     /// Its addresses for clients of Redis: for those that know where keys are, and for any.
@@ -248,8 +250,8 @@ impl Plan {
     pub fn servers(&self) -> Vec<Server> {
         let ctrlers = self.ctrler_addresses();
         let mut servers = Vec::new();
-        for (address, id) in ctrlers.iter().zip(1u64..) {
-            let (id, shards) = (id.to_string(), self.shards.to_string());
+        for (address, node) in ctrlers.iter().zip(1u64..) {
+            let (id, shards) = (node.to_string(), self.shards.to_string());
             let args = [
                 "serve-ctrler",
                 "--id",
@@ -259,12 +261,12 @@ impl Plan {
                 "--shards",
                 &shards,
             ];
-            servers.push(server(format!("ctrler-{id}"), 0, address, &args));
+            servers.push(server(format!("ctrler-{id}"), 0, node, address, &args));
         }
         for number in 1..=self.groups {
             let members = self.group_addresses(number);
-            for (address, id) in members.iter().zip(1u64..) {
-                let (group, id) = (number.to_string(), id.to_string());
+            for (address, node) in members.iter().zip(1u64..) {
+                let (group, id) = (number.to_string(), node.to_string());
                 let (peers, ctrlers) = (peers(&members), ctrlers.join(","));
                 let port = self.port + 10 * number + id.parse::<u16>().unwrap_or(0);
                 let redis = [REDIS, REDIS_PROXY].map(|more| format!("127.0.0.1:{}", port + more));
@@ -284,7 +286,7 @@ impl Plan {
                     &redis[1],
                 ];
                 let name = format!("kv-{group}-{id}");
-                let mut server = server(name, u64::from(number), address, &args);
+                let mut server = server(name, u64::from(number), node, address, &args);
                 server.redis = Some(redis);
                 servers.push(server);
             }
@@ -302,7 +304,7 @@ fn peers(addresses: &[String]) -> String {
     entries.join(",")
 }
 
-fn server(name: String, group: u64, address: &str, args: &[&str]) -> Server {
+fn server(name: String, group: u64, node: u64, address: &str, args: &[&str]) -> Server {
     let mut args: Vec<String> = args.iter().map(|arg| arg.to_string()).collect();
     // Listens on loopback only. Ends with its parent, which holds the other end of its standard
     // input.
@@ -314,6 +316,7 @@ fn server(name: String, group: u64, address: &str, args: &[&str]) -> Server {
     Server {
         name,
         group,
+        node,
         address: address.into(),
         redis: None,
         args,

@@ -1,7 +1,12 @@
-//! Finishes an upgrade: checks the builds of all servers, raises the level of the cluster, and waits
-//! until the groups have followed. `kvctl upgrade finish`, `kvctl up` and the simulation call it.
+//! Finishes an upgrade: checks the builds of all servers, raises the level of the cluster, and
+//! waits until the groups have followed. `kvctl upgrade finish`, `kvctl up` and the simulation call
+//! it.
 
+mod directories;
 mod survey;
+
+#[doc(hidden)]
+pub use directories::check_directories;
 
 use crate::machine::command::LEVEL;
 use ctrler_client::{Client, ClientError};
@@ -36,6 +41,8 @@ pub enum UpgradeError {
         to: u32,
         /// A line for each server or group, with its name.
         obstacles: Vec<String>,
+        /// A group of level 1 is converting its data, which ends by itself.
+        converts: bool,
     },
     /// The cluster is at the new level, and groups have not followed in time. They do so by
     /// themselves.
@@ -67,7 +74,12 @@ pub async fn finish(ctrlers: &Client, deadline: Duration) -> Result<Finished, Up
         false => survey.older(to),
     };
     if !obstacles.is_empty() {
-        return Err(UpgradeError::Refused { to, obstacles });
+        let converts = survey.converts();
+        return Err(UpgradeError::Refused {
+            to,
+            obstacles,
+            converts,
+        });
     }
     if from < to {
         ctrlers.raise_level(to, deadline).await?;

@@ -76,14 +76,24 @@ impl Survey {
         self.groups.iter().flat_map(of_group).collect()
     }
 
+    /// Whether a group is at level 1, and has a leader and the builds to convert its data.
+    pub(super) fn converts(&self) -> bool {
+        let converts = |group: &Group| {
+            let is_new = |server: &Server| server.build.as_ref().is_ok_and(|b| b.version.is_some());
+            let is_at_1 = group.builds().any(|build| build.level == Some(1));
+            is_at_1 && group.is_complete && group.servers.iter().all(is_new)
+        };
+        self.groups.iter().skip(1).any(converts)
+    }
+
     /// The servers whose build does not read level `to`, a line each.
     pub(super) fn older(&self, to: u32) -> Vec<String> {
         let of_group = |group: &Group| group.lines(|build| too_old(build.as_ref().ok()?, to));
         self.groups.iter().flat_map(of_group).collect()
     }
 
-    /// The groups that are not known to be at level `to`, a line for each or for its servers. One
-    /// member at that level proves that it is committed; the leader and a majority have it then.
+    /// The groups that are not known to be at level `to`, a line for each or for its servers. A group
+    /// is there when all members that answer are, and at least one does.
     pub(super) fn behind(&self, to: u32) -> Vec<String> {
         let of_group = |group: &Group| {
             let is_below = |build: &Build| build.level.is_some_and(|level| level < to);

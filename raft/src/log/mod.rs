@@ -182,6 +182,16 @@ pub enum LogError {
     Io(#[from] std::io::Error),
 }
 
+/// How the reason ends for which an intact segment of another build is refused.
+const UNKNOWN_FORMAT: &str = "is not known to this program";
+
+impl LogError {
+    /// Whether the log is intact, and of a format that another build reads.
+    pub(crate) fn is_unknown_format(&self) -> bool {
+        matches!(self, LogError::Damaged { reason, .. } if reason.ends_with(UNKNOWN_FORMAT))
+    }
+}
+
 /// The error for a write that the caller should not have asked for.
 fn refuse(why: String) -> LogError {
     std::io::Error::new(std::io::ErrorKind::InvalidInput, why).into()

@@ -282,7 +282,7 @@ fn read_header(reader: &Reader, number: u64, path: &Path) -> Result<HeaderCopies
             HeaderCopy::UnknownVersion(version) => {
                 return Err(LogError::Damaged {
                     path: path.to_path_buf(),
-                    reason: format!("log format {version} is not known to this program"),
+                    reason: format!("log format {version} {}", super::UNKNOWN_FORMAT),
                 });
             }
             HeaderCopy::Valid(..) | HeaderCopy::Bad => bad = Some(at),

@@ -28,6 +28,7 @@ mod log_task;
 mod members;
 mod net;
 mod options;
+mod rehearsal;
 mod shared;
 mod sizes;
 mod snapshot;
@@ -45,6 +46,8 @@ pub use flow::reply_budget::Charge;
 pub use handle::{Class, Replica};
 pub use options::Options;
 pub use raft_api::{MemberChange, Members, ReplicaStatus};
+#[doc(hidden)]
+pub use rehearsal::rehearse;
 pub use sizes::LEAST_MEMORY;
 pub use space::FullDisk;
 

@@ -118,7 +118,10 @@ pub(super) async fn recover(options: &mut Options, disk: &Disk) -> Result<Found,
     })
 }
 
-async fn open_identity(options: &Options, disk: &Disk) -> Result<(Identity, DirLock), Fatal> {
+pub(super) async fn open_identity(
+    options: &Options,
+    disk: &Disk,
+) -> Result<(Identity, DirLock), Fatal> {
     let (group, node) = (options.group, options.node);
     let members = options.peers.keys().copied().collect();
     let opened = disk.clone();
@@ -130,7 +133,7 @@ async fn open_identity(options: &Options, disk: &Disk) -> Result<(Identity, DirL
     Ok(disk.job(open).await?)
 }
 
-async fn open_log(
+pub(super) async fn open_log(
     options: &Options,
     disk: &Disk,
     identity: &Identity,

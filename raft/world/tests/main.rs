@@ -1,6 +1,7 @@
 //! The tests of `world` on real tokio.
 
 mod disk_faults;
+mod disk_overlay;
 mod disk_real;
 mod disk_replay;
 mod disk_sim;

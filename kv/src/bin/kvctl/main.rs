@@ -2,6 +2,7 @@
 
 mod child;
 mod up;
+mod upgrade;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};

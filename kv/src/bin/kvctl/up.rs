@@ -1,6 +1,7 @@
 //! `up`: a whole cluster on this machine, one child process per server.
 
 use crate::child::{News, watch};
+use crate::upgrade;
 use ctrler_client::config::{Group, GroupId};
 use ctrler_client::{Client, ClientError};
 use kv::ctl::Failure;
@@ -31,7 +32,7 @@ const POLL: Duration = Duration::from_millis(100);
 
 /// Prints a line. Failures are ignored: the cluster keeps running when standard output is closed
 /// (`kvctl up | head`) or full.
-fn say(line: impl Display) {
+pub fn say(line: impl Display) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
@@ -53,12 +54,17 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
         )),
         _ => at(&up.data)(error),
     })?;
-    let plan = plan(up, &dir)?;
+    let (plan, is_recorded) = plan(up, &dir)?;
     let mut servers = plan.servers();
     for server in &mut servers {
         server.args.extend(up.settings.args(server.group));
     }
     check_ports(&servers).await?;
+    upgrade::check(&plan, &up.data).await?;
+    if !is_recorded {
+        let text = serde_json::to_vec_pretty(&plan).map_err(|e| Failure::no(e.to_string()))?;
+        dir.write_atomic(PLAN, &text).map_err(at(&dir.path(PLAN)))?;
+    }
 
     let (sender, mut news) = mpsc::channel(64);
     let mut stops = Vec::new();
@@ -126,9 +132,9 @@ fn at(path: &Path) -> impl Fn(std::io::Error) -> Failure {
     move |error| Failure::no(format!("{}: {error}", path.display()))
 }
 
-/// The plan in the directory, with the groups that the flags add. Writes it if it is new or has
-/// changed.
-fn plan(up: &Up, dir: &Disk) -> Result<Plan, Failure> {
+/// The plan in the directory, with the groups that the flags add, and whether its file says so
+/// already.
+fn plan(up: &Up, dir: &Disk) -> Result<(Plan, bool), Failure> {
     let path = dir.path(PLAN);
     let made = match dir.read(PLAN, MAX_PLAN) {
         Ok(bytes) => Some(
@@ -138,11 +144,8 @@ fn plan(up: &Up, dir: &Disk) -> Result<Plan, Failure> {
         Err(error) => return Err(at(&path)(error)),
     };
     let plan = Plan::make(up, made.clone()).map_err(Failure::no)?;
-    if made.as_ref() != Some(&plan) {
-        let text = serde_json::to_vec_pretty(&plan).map_err(|e| Failure::no(e.to_string()))?;
-        dir.write_atomic(PLAN, &text).map_err(at(&path))?;
-    }
-    Ok(plan)
+    let is_recorded = made.as_ref() == Some(&plan);
+    Ok((plan, is_recorded))
 }
 
 /// Fails if a port is taken, and names all that are.
@@ -266,7 +269,8 @@ fn say_how(plan: &Plan) {
     ));
 }
 
-/// Lets the groups join that never did, then waits until every member group serves.
+/// Lets the groups join that never did, waits until every member group serves, and finishes an
+/// upgrade.
 async fn join(plan: Plan) -> Result<(), Failure> {
     let client = Client::new(plan.ctrlers(), Arc::new(Hello::operator));
     let quiet_until = now() + SLOW_START;
@@ -282,6 +286,7 @@ async fn join(plan: Plan) -> Result<(), Failure> {
     for (group, info) in &config.groups {
         serves(*group, &info.servers, config.num).await;
     }
+    upgrade::finish(&client).await;
     Ok(())
 }
 

@@ -6,6 +6,7 @@
 //! page](crate#what-a-sync-guarantees) has the exact guarantees. Every error names the operation
 //! and the path and keeps its [`io::ErrorKind`].
 
+mod overlay;
 mod real;
 mod sim;
 
@@ -28,6 +29,7 @@ pub struct Disk(Root);
 enum Root {
     Real(Arc<Path>),
     Sim(sim::Mount),
+    Overlay(Arc<overlay::Overlay>),
 }
 
 /// An open file, read and written at explicit offsets. Cheap to clone.
@@ -38,6 +40,7 @@ pub struct File(Opened);
 enum Opened {
     Real(Arc<real::RealFile>),
     Sim(sim::SimFile),
+    Overlay(Arc<overlay::OverlayFile>),
 }
 
 /// How to open a file.
@@ -97,11 +100,18 @@ impl Disk {
         Ok(Disk(Root::Real(root.into())))
     }
 
+    /// A real directory that is never changed, nor created: changes are kept in memory, all of
+    /// them, and only this handle and its clones see them.
+    pub fn overlay(root: impl Into<PathBuf>) -> Disk {
+        Disk(Root::Overlay(Arc::new(overlay::Overlay::new(root.into()))))
+    }
+
     /// The full path of `name`, as errors show it.
     pub fn path(&self, name: &str) -> PathBuf {
         match &self.0 {
             Root::Real(root) => real::join(root, name),
             Root::Sim(mount) => mount.path(name),
+            Root::Overlay(overlay) => real::join(&overlay.root, name),
         }
     }
 
@@ -116,7 +126,7 @@ impl Disk {
     /// as when the machine dies.
     pub async fn job<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         match &self.0 {
-            Root::Real(_) => real::job(work).await,
+            Root::Real(_) | Root::Overlay(_) => real::job(work).await,
             Root::Sim(mount) => {
                 let (before, after) = mount.draw_latency();
                 tokio::time::sleep(before).await;
@@ -136,6 +146,7 @@ impl Disk {
                 how,
             )?)),
             Root::Sim(mount) => Opened::Sim(mount.open(name, how)?),
+            Root::Overlay(overlay) => Opened::Overlay(Arc::new(overlay.open(name, how)?)),
         }))
     }
 
@@ -145,6 +156,7 @@ impl Disk {
         match &self.0 {
             Root::Real(root) => real::create_dir(root, name),
             Root::Sim(mount) => mount.create_dir(name),
+            Root::Overlay(overlay) => overlay.create_dir(name),
         }
     }
 
@@ -155,6 +167,7 @@ impl Disk {
         match &self.0 {
             Root::Real(root) => real::list(&real::join(root, dir)),
             Root::Sim(mount) => mount.list(dir),
+            Root::Overlay(overlay) => overlay.list(dir),
         }
     }
 
@@ -164,6 +177,7 @@ impl Disk {
         match &self.0 {
             Root::Real(root) => real::exists(&real::join(root, name)),
             Root::Sim(mount) => mount.exists(name),
+            Root::Overlay(overlay) => overlay.exists(name),
         }
     }
 
@@ -172,6 +186,7 @@ impl Disk {
         match &self.0 {
             Root::Real(root) => real::free(root),
             Root::Sim(mount) => mount.free(),
+            Root::Overlay(overlay) => real::free(&overlay.root),
         }
     }
 
@@ -183,6 +198,7 @@ impl Disk {
         match &self.0 {
             Root::Real(root) => real::rename(&real::join(root, from), &real::join(root, to)),
             Root::Sim(mount) => mount.rename(from, to),
+            Root::Overlay(overlay) => overlay.rename(from, to),
         }
     }
 
@@ -192,6 +208,7 @@ impl Disk {
         match &self.0 {
             Root::Real(root) => real::remove(&real::join(root, name)),
             Root::Sim(mount) => mount.remove(name),
+            Root::Overlay(overlay) => overlay.remove(name),
         }
     }
 
@@ -201,6 +218,7 @@ impl Disk {
         match &self.0 {
             Root::Real(root) => real::sync_dir(&real::join(root, dir)),
             Root::Sim(mount) => mount.sync_dir(dir),
+            Root::Overlay(_) => Ok(()),
         }
     }
 
@@ -246,6 +264,9 @@ impl Disk {
             Root::Sim(mount) => Held::Sim {
                 _lock: mount.lock()?,
             },
+            Root::Overlay(overlay) => Held::Overlay {
+                _file: overlay.lock(LOCK_FILE)?,
+            },
         }))
     }
 }
@@ -262,6 +283,7 @@ pub struct DirLock(#[expect(dead_code, reason = "held for its Drop")] Held);
 enum Held {
     Real { _file: std::fs::File },
     Sim { _lock: sim::SimLock },
+    Overlay { _file: Option<std::fs::File> },
 }
 
 impl std::fmt::Debug for DirLock {
@@ -276,6 +298,7 @@ impl File {
         match &self.0 {
             Opened::Real(file) => file.read_exact_at(buf, offset),
             Opened::Sim(file) => file.read_exact_at(buf, offset),
+            Opened::Overlay(file) => file.read_exact_at(buf, offset),
         }
     }
 
@@ -285,6 +308,7 @@ impl File {
         match &self.0 {
             Opened::Real(file) => file.write_all_at(buf, offset),
             Opened::Sim(file) => file.write_all_at(buf, offset),
+            Opened::Overlay(file) => file.write_all_at(buf, offset),
         }
     }
 
@@ -293,6 +317,7 @@ impl File {
         match &self.0 {
             Opened::Real(file) => file.len(),
             Opened::Sim(file) => file.len(),
+            Opened::Overlay(file) => Ok(file.len()),
         }
     }
 
@@ -306,6 +331,7 @@ impl File {
         match &self.0 {
             Opened::Real(file) => file.set_len(len),
             Opened::Sim(file) => file.set_len(len),
+            Opened::Overlay(file) => file.set_len(len),
         }
     }
 
@@ -318,6 +344,7 @@ impl File {
         match &self.0 {
             Opened::Real(file) => file.forget(),
             Opened::Sim(file) => file.forget(),
+            Opened::Overlay(_) => {}
         }
     }
 
@@ -327,6 +354,7 @@ impl File {
         match &self.0 {
             Opened::Real(file) => file.sync_data(),
             Opened::Sim(file) => file.sync_data(),
+            Opened::Overlay(_) => Ok(()),
         }
     }
 }
@@ -336,6 +364,7 @@ impl std::fmt::Debug for File {
         match &self.0 {
             Opened::Real(file) => write!(f, "File({})", file.path().display()),
             Opened::Sim(file) => write!(f, "File({})", file.path().display()),
+            Opened::Overlay(file) => write!(f, "File({})", file.path().display()),
         }
     }
 }
