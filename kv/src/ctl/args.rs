@@ -150,6 +150,9 @@ pub enum Command {
     /// Show and change the members of a group, or the controllers
     #[command(subcommand)]
     Member(MemberCommand),
+    /// Finish an upgrade to a new release
+    #[command(subcommand)]
+    Upgrade(UpgradeCommand),
     /// Print which group owns which shard
     Query(With<Query>),
     /// Print all servers, groups and shards; exit with 1 if a shard is not served
@@ -187,6 +190,7 @@ impl Command {
                 &with.common
             }
             Command::Member(MemberCommand::Replace(with)) => &with.common,
+            Command::Upgrade(UpgradeCommand::Finish(with)) => &with.common,
             Command::Query(with) => &with.common,
             Command::Status(with) => &with.common,
             Command::Bench(with) => &with.common,
@@ -312,6 +316,17 @@ pub struct Transfer {
     /// The output format.
     #[command(flatten)]
     pub json: Json,
+}
+
+/// `upgrade`
+#[derive(Subcommand, Clone, Debug)]
+pub enum UpgradeCommand {
+    /// Raise the feature level of the cluster, once all servers run the new release
+    ///
+    /// After that no server can go back to an older release. The command is refused, with the names
+    /// of the servers, while one is older or does not answer. It waits until all groups have
+    /// followed. To repeat it is safe.
+    Finish(With<Json>),
 }
 
 /// `query`

@@ -1,5 +1,6 @@
 //! `member`: who belongs to a group, and changes of that.
 
+mod build;
 mod report;
 
 use super::args::{MemberCommand, Wait, With};
@@ -114,8 +115,10 @@ impl Group<'_> {
         wait: Wait,
         io: &mut Io<'_>,
     ) -> Result<(), Failure> {
-        // Only for the report. If nobody answers, the change says why.
-        let before = self.members().await.ok().filter(|before| before.committed);
+        // If nobody answers, the change says why.
+        let before = self.members().await.ok();
+        self.check_build(&change, before.as_ref()).await?;
+        let before = before.filter(|before| before.committed);
         let node = if self.group == 0 {
             let ctrlers = self.client.ctrlers();
             ctrlers

@@ -19,6 +19,7 @@ pub mod served;
 pub mod status;
 mod table;
 pub mod transfer;
+mod upgrade;
 mod values;
 
 use args::{Command, Common};
@@ -205,6 +206,7 @@ pub async fn run(
             transfer::transfer(&client, common.deadline(), &with.own, io).await
         }
         Command::Member(command) => members::run(&client, common.deadline(), command, io).await,
+        Command::Upgrade(command) => upgrade::run(&client, common.deadline(), command, io).await,
         Command::Query(with) => query::query(&client, common.deadline(), &with.own, io).await,
         Command::Status(with) => status::status(&client, &common, &with.own, io).await,
         Command::Bench(with) => bench::bench(&client, &with.own, io).await,

@@ -1,5 +1,6 @@
 //! `status`: the state of every server, as the servers report it.
 
+mod builds;
 mod ctrlers;
 mod json;
 mod text;
@@ -8,6 +9,7 @@ use super::args::{Common, Status};
 use super::members::Group;
 use super::served::not_served;
 use super::{Failure, Io, ask, unexpected};
+use builds::Builds;
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
 use kv_client::Client;
 use kv_client::api::{KvStatus, Request, Response};
@@ -33,6 +35,7 @@ struct Picture {
     records: BTreeMap<GroupId, Record>,
     /// The members of the groups in the configuration, and of those that left and still hold data.
     groups: BTreeMap<GroupId, Vec<Said<KvStatus>>>,
+    builds: Builds,
 }
 
 pub(super) async fn status(
@@ -117,10 +120,11 @@ fn leads(page: &KvStatus) -> bool {
 async fn look(client: &Client, common: &Common) -> Picture {
     let deadline = common.deadline();
     let short = MEMBER_DEADLINE.min(deadline);
-    let ((ctrlers, outdated), config, records) = tokio::join!(
+    let ((ctrlers, outdated), config, records, level) = tokio::join!(
         ctrlers::look(client.ctrlers(), &common.ctrlers.0, short),
         client.ctrlers().query(None, deadline),
         client.ctrlers().records(deadline),
+        client.ctrlers().level(deadline),
     );
     let config = config.map_err(|error| error.to_string());
     let records = records.unwrap_or_default();
@@ -162,7 +166,15 @@ async fn look(client: &Client, common: &Common) -> Picture {
     for (group, said) in &mut groups {
         advise_group(client, *group, said, short).await;
     }
+    let members = groups
+        .values()
+        .flatten()
+        .map(|(at, page)| (at, page.is_ok()));
+    let servers = ctrlers.iter().map(|(at, page)| (at, page.is_ok()));
+    let servers = servers.chain(members).collect();
+    let builds = Builds::look(level.ok().flatten(), servers, short).await;
     Picture {
+        builds,
         ctrlers,
         outdated,
         config,

@@ -1,5 +1,6 @@
 //! `status --json`.
 
+use super::builds::Builds;
 use super::{Picture, role, speaker};
 use crate::ctl::query;
 use kv_client::api::ShardStatus;
@@ -20,7 +21,7 @@ pub(super) fn to_json(picture: &Picture) -> Value {
                 "left": record.and_then(|r| r.left),
                 "leader": speaker.and_then(|page| page.replica.leader),
                 "members": members.iter().map(|(at, page)| {
-                    let mut member = member_json(at, page.as_ref().map(|p| &p.replica));
+                    let mut member = member_json(at, page.as_ref().map(|p| &p.replica), &picture.builds);
                     if let Ok(page) = page {
                         member["redis"] = json!(page.redis);
                         member["redis_proxy"] = json!(page.redis_proxy);
@@ -35,7 +36,7 @@ pub(super) fn to_json(picture: &Picture) -> Value {
     let ctrlers = picture
         .ctrlers
         .iter()
-        .map(|(at, page)| member_json(at, page.as_ref()));
+        .map(|(at, page)| member_json(at, page.as_ref(), &picture.builds));
     json!({
         "config": match &picture.config {
             Ok(config) => query::to_json(config),
@@ -44,17 +45,23 @@ pub(super) fn to_json(picture: &Picture) -> Value {
         "not_served": picture.not_served().iter()
             .map(|(why, shards)| json!({ "why": why, "shards": shards }))
             .collect::<Vec<_>>(),
+        "level": picture.builds.level,
+        "upgrade_finish_due": picture.builds.is_finish_due(),
         "ctrlers": ctrlers.collect::<Vec<_>>(),
         "groups": groups,
     })
 }
 
-fn member_json(at: &str, page: Result<&ReplicaStatus, &String>) -> Value {
+fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, builds: &Builds) -> Value {
+    let build = builds.of(at);
     match page {
         Err(error) => json!({ "address": at, "error": error }),
         Ok(p) => json!({
             "address": at,
             "node": p.node,
+            "build": build.and_then(|build| build.version.as_deref()),
+            "level": build.and_then(|build| build.level),
+            "reads_level": build.map(|build| build.reads),
             "role": role(p),
             "term": p.term,
             "leader": p.leader,

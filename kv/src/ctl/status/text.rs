@@ -1,5 +1,6 @@
 //! The text of `status`: a headline, the configuration, and a table of members per group.
 
+use super::builds::Builds;
 use super::{Picture, Said, leads, role, speaker};
 use crate::ctl::served::headline;
 use crate::ctl::table::{Table, count, folded, ranges, shards, size};
@@ -22,6 +23,7 @@ pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
             count(config.shards.len(), "shard"),
             count(config.groups.len(), "group")
         )?;
+        writeln!(io.out, "{}", folded("", &picture.builds.headline()))?;
         let nobody: Vec<u32> = query::owned(config, None).collect();
         if !nobody.is_empty() {
             print_note(&format!("shards without an owner: {}", ranges(nobody)), io)?;
@@ -29,7 +31,7 @@ pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
         query::print_pins(config, io)?;
     }
     writeln!(io.out, "\ncontrollers")?;
-    print_members(&picture.ctrlers, |page| page, io)?;
+    print_members(&picture.ctrlers, |page| page, &picture.builds, io)?;
     if picture.outdated {
         let note = "set --ctrlers or KV_CTRLERS to these addresses: the controllers have changed";
         print_note(note, io)?;
@@ -58,7 +60,7 @@ fn print_group(
         }
     }
     writeln!(io.out, "\ngroup {group}  {}", facts.join(", "))?;
-    print_members(members, |page| &page.replica, io)?;
+    print_members(members, |page| &page.replica, &picture.builds, io)?;
     print_redis_ports(members, io)?;
     let Some(page) = speaker else {
         let note = "start its members; no member answers: its shards are not served";
@@ -130,11 +132,12 @@ fn describe(shard: &ShardStatus) -> String {
     }
 }
 
-/// Prints a table of members, then its warnings and errors: as cells, sentences would widen the
-/// columns.
+/// Prints a table of members, then its warnings, errors and builds: as cells, they would widen the
+/// table.
 fn print_members<T>(
     members: &[Said<T>],
     replica: impl Fn(&T) -> &ReplicaStatus,
+    builds: &Builds,
     io: &mut Io<'_>,
 ) -> Result<()> {
     let pages = members.iter().filter_map(|(_, page)| page.as_ref().ok());
@@ -159,6 +162,11 @@ fn print_members<T>(
         }
     }
     table.print(io.out, "  ")?;
+    let answered = members.iter().filter_map(|(at, page)| {
+        let node = replica(page.as_ref().ok()?).node;
+        Some((node, at.as_str()))
+    });
+    notes.extend(builds.lines(answered));
     for note in notes {
         print_note(&note, io)?;
     }

@@ -1,0 +1,150 @@
+//! The builds and feature levels that `status` shows.
+
+use ctrler_client::level::{self, Build};
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use world::net::Hello;
+
+/// The level of a cluster, and what its servers run.
+pub(super) struct Builds {
+    /// `None`: the controllers do not answer, or are too old to say.
+    pub(super) level: Option<u32>,
+    /// By address. `None`: the server does not answer.
+    servers: BTreeMap<String, Option<Build>>,
+}
+
+impl Builds {
+    /// Asks the servers, all at the same time. `servers`: address, and whether it answers at all.
+    pub(super) async fn look(
+        level: Option<u32>,
+        servers: Vec<(&String, bool)>,
+        deadline: Duration,
+    ) -> Builds {
+        let mut all = BTreeMap::new();
+        let mut asked = Vec::new();
+        for (address, answers) in servers {
+            all.insert(address.clone(), None);
+            if answers {
+                asked.push(ask(address, deadline));
+            }
+        }
+        all.extend(join_all(asked).await);
+        Builds {
+            level,
+            servers: all,
+        }
+    }
+
+    pub(super) fn of(&self, address: &str) -> Option<&Build> {
+        self.servers.get(address)?.as_ref()
+    }
+
+    /// The level that `upgrade finish` leads to, if a server reads a higher one than the cluster's.
+    fn next(&self) -> Option<u32> {
+        let reads = || self.servers.values().flatten().map(|build| build.reads);
+        let level = self.level.or(reads().min())?;
+        reads().max().filter(|newest| *newest > level)
+    }
+
+    /// Whether all servers answer, and read a higher level than the cluster's.
+    pub(super) fn is_finish_due(&self) -> bool {
+        let next = self.next();
+        let reads_it = |build: &Option<Build>| build.as_ref().map(|build| build.reads) == next;
+        next.is_some() && self.servers.values().all(reads_it)
+    }
+
+    /// The level of the cluster, and what is left of an upgrade.
+    pub(super) fn headline(&self) -> String {
+        let level = match self.level {
+            Some(level) => format!("feature level {level}"),
+            None => "feature level not known".to_owned(),
+        };
+        match self.next() {
+            None => level,
+            Some(next) if self.is_finish_due() => {
+                format!("{level}: run `kvctl upgrade finish`; all servers read level {next}")
+            }
+            Some(next) => format!(
+                "{level}: when all servers run and read level {next}, run `kvctl upgrade finish`"
+            ),
+        }
+    }
+
+    /// A line for the members that have the same build and level. `members`: number and address.
+    pub(super) fn lines<'a>(&self, members: impl Iterator<Item = (u64, &'a str)>) -> Vec<String> {
+        let mut alike: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (node, address) in members {
+            if let Some(build) = self.of(address) {
+                let nodes = alike.entry(describe(build)).or_default();
+                nodes.push(node.to_string());
+            }
+        }
+        let line = |(build, nodes): (String, Vec<String>)| {
+            let plural = if nodes.len() > 1 { "s" } else { "" };
+            format!("node{plural} {}: {build}", nodes.join(", "))
+        };
+        alike.into_iter().map(line).collect()
+    }
+}
+
+async fn ask(address: &str, deadline: Duration) -> (String, Option<Build>) {
+    let answer = level::build(address, Arc::new(Hello::operator), deadline).await;
+    (address.to_owned(), answer.ok().map(|(_, build)| build))
+}
+
+fn describe(build: &Build) -> String {
+    let reads = build.reads;
+    match (&build.version, build.level) {
+        (None, _) => format!("an older build, reads levels up to {reads}"),
+        (Some(version), Some(level)) if level == reads => format!("build {version}, level {level}"),
+        (Some(version), Some(level)) => {
+            format!("build {version}, level {level}, reads levels up to {reads}")
+        }
+        (Some(version), None) => format!("build {version}, reads levels up to {reads}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn builds(level: Option<u32>, servers: &[Option<Build>]) -> Builds {
+        let named = ["a", "b", "c"].map(String::from).into_iter();
+        let servers = named.zip(servers.iter().cloned()).collect();
+        Builds { level, servers }
+    }
+
+    #[test]
+    fn finish_is_due_when_all_servers_answer_and_read_a_higher_level() {
+        let (new, old) = (Some(Build::own(3, Some(2))), Some(Build::older(2)));
+        let due = "feature level 2: run `kvctl upgrade finish`; all servers read level 3";
+        let later = "when all servers run and read level 3, run `kvctl upgrade finish`";
+        for (level, other, line) in [
+            (Some(2), &new, due.to_owned()),
+            (Some(2), &old, format!("feature level 2: {later}")),
+            (Some(2), &None, format!("feature level 2: {later}")),
+            (None, &old, format!("feature level not known: {later}")),
+            (Some(3), &new, "feature level 3".to_owned()),
+        ] {
+            let builds = builds(level, &[new.clone(), other.clone()]);
+            assert_eq!(builds.headline(), line);
+            assert_eq!(builds.is_finish_due(), line == due);
+        }
+    }
+
+    #[test]
+    fn members_of_one_build_and_level_share_a_line() {
+        let (new, old) = (Some(Build::own(3, Some(2))), Some(Build::older(2)));
+        let builds = builds(Some(2), &[new.clone(), old, new]);
+        let version = env!("CARGO_PKG_VERSION");
+        assert_eq!(
+            builds.lines([(1, "a"), (2, "b"), (3, "c"), (4, "d")].into_iter()),
+            [
+                "node 2: an older build, reads levels up to 2".to_owned(),
+                format!("nodes 1, 3: build {version}, level 2, reads levels up to 3"),
+            ]
+        );
+    }
+}
