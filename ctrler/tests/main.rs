@@ -5,6 +5,7 @@ mod client;
 mod common;
 mod files;
 mod history;
+mod levels;
 mod log;
 mod rebalance;
 mod server;

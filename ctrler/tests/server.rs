@@ -1,6 +1,7 @@
 //! Three controllers on the loopback network, from their first start to a restart.
 
 use crate::common::group;
+use ctrler::machine::LEVEL;
 use ctrler::server::{self, ServerOptions};
 use ctrler_client::{Client, ClientError};
 use raft::replica::{Fatal, Options};
@@ -13,15 +14,15 @@ use world::disk::{SimDisk, SimDiskOptions};
 use world::net::Hello;
 use world::net::{Limits, Server};
 
-const LONG: Duration = Duration::from_secs(20);
+pub const LONG: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_millis(1500);
 
 type Running = (oneshot::Sender<()>, JoinHandle<Result<(), Fatal>>);
 
-struct Controllers {
+pub struct Controllers {
     _claim: Server,
-    peers: BTreeMap<u64, String>,
-    disks: BTreeMap<u64, SimDisk>,
+    pub peers: BTreeMap<u64, String>,
+    pub disks: BTreeMap<u64, SimDisk>,
     running: BTreeMap<u64, Running>,
 }
 
@@ -45,25 +46,38 @@ async fn free_addresses() -> (Server, BTreeMap<u64, String>) {
 }
 
 impl Controllers {
-    async fn start() -> Controllers {
-        let (_claim, peers) = free_addresses().await;
-        let disk = |id| SimDisk::new(&format!("c{id}"), id, SimDiskOptions::default());
-        let disks = peers.keys().map(|id| (*id, disk(*id))).collect();
-        let mut all = Controllers {
-            _claim,
-            peers,
-            disks,
-            running: BTreeMap::new(),
-        };
+    pub async fn start() -> Controllers {
+        let mut all = Controllers::prepare().await;
         for id in 1..=3 {
             all.run(id);
         }
         all
     }
 
-    fn run(&mut self, id: u64) {
+    /// Addresses and disks of three controllers that do not run yet.
+    pub async fn prepare() -> Controllers {
+        let (_claim, peers) = free_addresses().await;
+        let disk = |id| SimDisk::new(&format!("c{id}"), id, SimDiskOptions::default());
+        let disks = peers.keys().map(|id| (*id, disk(*id))).collect();
+        Controllers {
+            _claim,
+            peers,
+            disks,
+            running: BTreeMap::new(),
+        }
+    }
+
+    pub fn run(&mut self, id: u64) {
+        self.run_as(id, LEVEL);
+    }
+
+    /// Runs a controller that reads levels up to this one.
+    pub fn run_as(&mut self, id: u64, level: u32) {
         let options = ServerOptions {
-            replica: Options::new(0, id, self.peers.clone()),
+            replica: Options {
+                level,
+                ..Options::new(0, id, self.peers.clone())
+            },
             listen: self.peers[&id].clone(),
             shards: 10,
         };
@@ -75,13 +89,13 @@ impl Controllers {
         self.running.insert(id, (stop, server));
     }
 
-    async fn stop(&mut self, id: u64) {
+    pub async fn stop(&mut self, id: u64) {
         let (stop, server) = self.running.remove(&id).unwrap();
         let _ = stop.send(());
         server.await.unwrap().unwrap();
     }
 
-    fn client(&self, ids: &[u64]) -> Client {
+    pub fn client(&self, ids: &[u64]) -> Client {
         let servers = ids.iter().map(|id| self.peers[id].clone()).collect();
         Client::new(servers, Arc::new(Hello::client))
     }

@@ -8,6 +8,7 @@
 mod cluster;
 mod load;
 mod machine;
+mod older;
 mod program;
 
 mod addresses;
@@ -33,4 +34,5 @@ mod redis_outage;
 mod stops;
 mod survival;
 mod typed;
+mod upgrades;
 mod usage;
