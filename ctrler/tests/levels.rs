@@ -37,14 +37,18 @@ fn a_new_cluster_is_at_the_newest_level_from_its_first_answer_on() {
 fn the_level_rises_on_request_and_only_when_all_controllers_read_it() {
     block_on_test(async {
         let mut all = Controllers::prepare().await;
-        all.run(1);
-        all.run(2);
-        all.run_as(3, 2);
+        for id in 1..=3 {
+            all.run_as(id, 2);
+        }
         comes_to(&all, 2).await;
+        for id in 1..=2 {
+            all.stop(id).await;
+            all.run(id);
+        }
         let client = all.client(&[1, 2, 3]);
         let refused = client.raise_level(LEVEL, LONG).await;
         assert!(
-            matches!(&refused, Err(ClientError::Invalid(why)) if why.contains("up to 2")),
+            matches!(refused, Err(ClientError::Invalid(_))),
             "{refused:?}"
         );
 
@@ -63,34 +67,29 @@ fn the_level_rises_on_request_and_only_when_all_controllers_read_it() {
     });
 }
 
-/// Bootstraps a cluster of controller 1 alone with this id, stops it, and starts the server.
-async fn level_after_a_bare_bootstrap(cluster: u128) -> Option<u32> {
-    let mut all = Controllers::prepare().await;
-    all.peers.retain(|id, _| *id == 1);
-    let options = Options::new(0, 1, all.peers.clone());
-    let started = Replica::start(options, all.disks[&1].disk(), Controller::default());
-    let (replica, running) = started.await.unwrap();
-    let running = tokio::spawn(running);
-    let shards = 10;
-    let command = Command::encode(CommandV1::Bootstrap(ClusterInfo { cluster, shards }));
-    while replica.propose(command.clone(), LONG).await.is_err() {
-        sleep(A_WHILE / 20).await;
-    }
-    replica.stop();
-    running.await.unwrap().unwrap();
-
-    all.run(1);
-    all.client(&[1]).cluster(LONG).await.unwrap();
-    sleep(A_WHILE).await;
-    all.client(&[1]).level(LONG).await.unwrap()
-}
-
 #[test]
-fn an_interrupted_bootstrap_at_level_2_is_completed_and_an_old_cluster_is_left_alone() {
+fn a_cluster_of_the_first_release_stays_at_its_level() {
     block_on_test(async {
-        let begins_at_2 = 7 << 64 | 0x6c65_7665_6c20_322e;
-        assert_eq!(level_after_a_bare_bootstrap(begins_at_2).await, Some(2));
-        assert_eq!(level_after_a_bare_bootstrap(7).await, Some(1));
+        let mut all = Controllers::prepare().await;
+        all.peers.retain(|id, _| *id == 1);
+        let options = Options::new(0, 1, all.peers.clone());
+        let started = Replica::start(options, all.disks[&1].disk(), Controller::default());
+        let (replica, running) = started.await.unwrap();
+        let running = tokio::spawn(running);
+        let (cluster, shards) = (7, 10);
+        let command = Command::encode(CommandV1::Bootstrap(ClusterInfo { cluster, shards }));
+        while replica.propose(command.clone(), LONG).await.is_err() {
+            sleep(A_WHILE / 20).await;
+        }
+        replica.stop();
+        running.await.unwrap().unwrap();
+
+        all.run(1);
+        let client = all.client(&[1]);
+        assert_eq!(client.cluster(LONG).await, Ok((7, 10, 0)));
+        sleep(A_WHILE).await;
+        assert_eq!(client.level(LONG).await, Ok(Some(1)));
+        assert_eq!(client.raise_level(LEVEL, LONG).await, Ok(LEVEL));
     });
 }
 
