@@ -19,6 +19,8 @@ const _: () = assert!(ctrler::machine::LEVEL == LEVEL);
 
 /// Pause between two looks at the groups.
 const POLL: Duration = Duration::from_millis(100);
+/// How long the leader of the controllers may take to learn the build of one that has just started.
+const INTRODUCTION: Duration = Duration::from_secs(2);
 
 /// An upgrade that is finished: the controllers and all groups are at level `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +84,7 @@ pub async fn finish(ctrlers: &Client, deadline: Duration) -> Result<Finished, Up
         });
     }
     if from < to {
-        ctrlers.raise_level(to, deadline).await?;
+        raise(ctrlers, to, deadline).await?;
     }
     let until = now() + deadline;
     loop {
@@ -97,6 +99,17 @@ pub async fn finish(ctrlers: &Client, deadline: Duration) -> Result<Finished, Up
         // After an error, the last look stands.
         if let Ok(next) = Survey::take(ctrlers, deadline).await {
             survey = next;
+        }
+    }
+}
+
+/// Raises the level of a cluster whose controllers were all found to read it.
+async fn raise(ctrlers: &Client, to: u32, deadline: Duration) -> Result<u32, ClientError> {
+    let until = now() + INTRODUCTION;
+    loop {
+        match ctrlers.raise_level(to, deadline).await {
+            Err(ClientError::Invalid(_)) if now() < until => sleep(POLL).await,
+            answer => return answer,
         }
     }
 }
