@@ -92,8 +92,8 @@ impl Survey {
         self.groups.iter().flat_map(of_group).collect()
     }
 
-    /// The groups that are not known to be at level `to`, a line for each or for its servers. A group
-    /// is there when all members that answer are, and at least one does.
+    /// The groups that are not known to be at level `to`, a line for each or for its servers. A
+    /// group is there when all members that answer are, and at least one does.
     pub(super) fn behind(&self, to: u32) -> Vec<String> {
         let of_group = |group: &Group| {
             let is_below = |build: &Build| build.level.is_some_and(|level| level < to);
