@@ -146,7 +146,8 @@
 //! | [`upgrade`] | [`upgrade::finish`], which raises the level of a cluster |
 //! | [`redis`], [`ctl`], [`command`] | the Redis ports, `kvctl`, the flags of `kv` |
 //!
-//! The client is the crate [`kv_client`]. The manual is in `kv/docs`.
+//! The client is the crate [`kv_client`]; [`client`], [`api`] and [`slot`] are its deprecated
+//! forms. The manual is in `kv/docs`, and `interfaces.md` there says what is stable.
 
 pub mod command;
 pub mod ctl;
@@ -155,3 +156,13 @@ pub mod mover;
 pub mod redis;
 pub mod server;
 pub mod upgrade;
+
+// What programs for release df87bec use. Nothing else in this crate does.
+#[deprecated(since = "0.3.0", note = "use `kv_client::api`")]
+#[allow(deprecated, reason = "the deprecated forms use one another")]
+pub mod api;
+#[deprecated(since = "0.3.0", note = "use the package `kv-client`")]
+#[allow(deprecated, reason = "the deprecated forms use one another")]
+pub mod client;
+#[deprecated(since = "0.3.0", note = "use `kv_client::slot`")]
+pub mod slot;

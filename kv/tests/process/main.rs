@@ -16,6 +16,7 @@ mod alone;
 mod bad_input;
 mod connections;
 mod damage;
+mod deprecated_client;
 mod first_page;
 mod groups;
 mod keys;
