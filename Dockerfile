@@ -3,7 +3,7 @@
 FROM rust:1-slim-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p ctrler -p kv --bins \
+RUN cargo build --release --locked -p kv --bins \
  && mkdir /out \
  && cp target/release/ctrler target/release/kv target/release/kvctl /out/
 

@@ -24,7 +24,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup update --no-self-update stable
       - uses: Swatinem/rust-cache@v2
-      - run: cargo build --locked -p ctrler -p kv --bins
+      - run: cargo build --locked -p kv --bins
   oldest-rust:
     runs-on: ubuntu-latest
     timeout-minutes: 30

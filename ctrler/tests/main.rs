@@ -3,7 +3,6 @@
 mod changes;
 mod client;
 mod common;
-mod files;
 mod history;
 mod levels;
 mod log;

@@ -15,6 +15,7 @@ mod addresses;
 mod alone;
 mod bad_input;
 mod connections;
+mod ctrler_files;
 mod damage;
 mod deprecated_client;
 mod first_page;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 pub const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl");
 pub const KV: &str = env!("CARGO_BIN_EXE_kv");
+pub const CTRLER: &str = env!("CARGO_BIN_EXE_ctrler");
 
 /// Waits until a child exits; `None` if it still runs after `patience`.
 pub fn ended_within(child: &mut Child, patience: Duration) -> Option<ExitStatus> {

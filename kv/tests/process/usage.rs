@@ -1,8 +1,8 @@
 //! What the programs say without a cluster: wrong command lines, help, and where none is reached.
 
 use crate::cluster::kvctl;
-use crate::machine::{Ports, turn};
-use crate::program::{KV, KVCTL, Said, bare, say};
+use crate::machine::{Ports, TempDir, text_of, turn};
+use crate::program::{CTRLER, KV, KVCTL, Said, bare, say};
 use std::time::Duration;
 
 /// Runs a program without a cluster.
@@ -92,7 +92,7 @@ fn a_server_with_wrong_flags_says_what_was_expected() {
 #[test]
 fn programs_describe_themselves() {
     let _turn = turn();
-    for program in [KVCTL, KV] {
+    for program in [KVCTL, KV, CTRLER] {
         let said = run(program, &["--version"]).ok();
         assert!(said.contains(env!("CARGO_PKG_VERSION")), "{said}");
         assert!(run(program, &["--help"]).ok().contains("Usage"));
@@ -107,6 +107,26 @@ fn programs_describe_themselves() {
         let script = run(KVCTL, &["completions", shell]).ok();
         assert!(script.contains("mget"), "{shell}: {script}");
     }
+}
+
+#[test]
+fn every_program_and_command_has_a_manual_page() {
+    let _turn = turn();
+    let temp = TempDir::new();
+    let dir = temp.path().join("man/man1");
+    run(KVCTL, &["manuals", &dir.to_string_lossy()]).ok();
+    for (page, part) in [
+        ("kv", "KV_GROUP"),
+        ("ctrler", "CTRLER_SHARDS"),
+        ("kvctl", "Exit codes"),
+        ("kvctl-put", "KV_CTRLERS"),
+        ("kvctl-member-replace", "kvctl member replace"),
+    ] {
+        let text = text_of(&dir.join(format!("{page}.1")));
+        assert!(text.contains(part), "{page}: {text}");
+    }
+    let file = dir.join("kv.1");
+    run(KVCTL, &["manuals", &file.to_string_lossy()]).fails(1, "cannot write manual pages to");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The command line: data, groups, status and benchmark of a cluster, and `up`, which runs one.
 
 mod child;
+mod manuals;
 mod up;
 mod upgrade;
 
@@ -65,6 +66,12 @@ enum Task {
     Completions {
         /// Name of the shell
         shell: clap_complete::Shell,
+    },
+    /// Write the manual pages of kvctl, kv and ctrler
+    #[command(after_help = "Example:\n  kvctl manuals ~/.local/share/man/man1")]
+    Manuals {
+        /// Directory for the pages; created if absent
+        dir: std::path::PathBuf,
     },
 }
 
@@ -141,6 +148,7 @@ fn command() -> clap::Command {
     let json = Arg::new("json").long("json").action(ArgAction::SetTrue);
     let hide = |command: clap::Command| command.arg(json.clone().hide(true));
     let command = Cli::command().mut_subcommand("up", hide);
+    let command = command.mut_subcommand("manuals", hide);
     command.mut_subcommand("completions", hide)
 }
 
@@ -214,5 +222,6 @@ async fn work(cli: Cli) -> Result<(), Failure> {
             clap_complete::generate(shell, &mut command(), "kvctl", &mut script);
             Ok(std::io::stdout().write_all(&script)?)
         }
+        Task::Manuals { dir } => manuals::write(&dir, command()),
     }
 }

@@ -1,5 +1,7 @@
 //! The program `ctrler` with a low limit of open files.
 
+use crate::machine::{Ports, TempDir, turn};
+use crate::program::CTRLER;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
@@ -7,14 +9,12 @@ use std::process::{Command, Stdio};
 /// exited.
 #[cfg(unix)]
 fn log_with(limits: &str) -> Vec<String> {
-    let program = env!("CARGO_BIN_EXE_ctrler");
-    let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
-    let port = port.expect("a free port").port();
-    let data = std::env::temp_dir().join(format!("ctrler-files-{}-{port}", std::process::id()));
-    let script = format!("{limits}; exec {program} --id 1 --peers 1=127.0.0.1:{port}");
+    let (ports, data) = (Ports::find(), TempDir::new());
+    let port = ports.base;
+    let script = format!("{limits}; exec {CTRLER} --id 1 --peers 1=127.0.0.1:{port}");
     let mut server = Command::new("sh")
         .args(["-c", &script])
-        .env("CTRLER_DATA", &data)
+        .env("CTRLER_DATA", data.path())
         .env("RUST_LOG", "info")
         .stderr(Stdio::piped())
         .spawn()
@@ -31,13 +31,13 @@ fn log_with(limits: &str) -> Vec<String> {
     // It may have exited already.
     let _ = server.kill();
     server.wait().expect("it ends");
-    let _ = std::fs::remove_dir_all(data);
     lines
 }
 
 #[cfg(unix)]
 #[test]
 fn connections_leave_files_to_the_disk_and_the_log_says_so() {
+    let _turn = turn();
     let said = |lines: &[String]| {
         lines
             .iter()

@@ -1,0 +1,172 @@
+//! The same commands for a Redis server and for a second one, or for the commands of this package
+//! over a map. Replies are compared byte by byte, in both versions of the protocol.
+//!
+//! ```sh
+//! redis-server --port 16390 --save "" &
+//! cargo build --release -p kv-redis --example differential
+//! cd target/release/examples
+//! ./differential 127.0.0.1:16390 1000000 7    # commands, seed
+//! ./differential 127.0.0.1:16390 127.0.0.1:9011 1000000 7
+//! ```
+
+#![allow(
+    clippy::disallowed_methods,
+    reason = "this is no part of the simulation"
+)]
+
+mod commands;
+mod fixed;
+mod wire;
+
+use bytes::{Bytes, BytesMut};
+use commands::command;
+use kv_redis::memory::Memory;
+use kv_redis::parse::{self, Clock};
+use kv_redis::{Protocol, Reply, table};
+use std::thread;
+use wire::Wire;
+use world::rng::Rng;
+
+/// Commands that are sent at once.
+const BATCH: usize = 200;
+/// Connections to each server: they share the syncs of a store that has any.
+const CONNECTIONS: usize = 16;
+/// Differences of a connection that are printed.
+const SHOWN: usize = 5;
+
+fn main() {
+    let (addresses, numbers): (Vec<String>, Vec<String>) =
+        std::env::args().skip(1).partition(|arg| arg.contains(':'));
+    let mut addresses = addresses.into_iter();
+    let redis = addresses.next().unwrap_or("127.0.0.1:16390".into());
+    let other = addresses.next();
+    let mut numbers = numbers.iter().map(|n| n.parse::<u64>().expect("a number"));
+    let count = numbers.next().unwrap_or(100_000) as usize;
+    let seed = numbers.next().unwrap_or(1);
+
+    let mut different = 0;
+    for server in [Some(&redis), other.as_ref()].into_iter().flatten() {
+        Wire::connect(server).ask(&[vec!["FLUSHALL".into()]]);
+    }
+    if let Some(other) = &other {
+        different += fixed::compare(&redis, other);
+    }
+    let connections = (0..CONNECTIONS as u64).map(|connection| {
+        let (redis, other) = (redis.clone(), other.clone());
+        thread::spawn(move || {
+            let count = count / 2 / CONNECTIONS;
+            [Protocol::V2, Protocol::V3]
+                .map(|protocol| {
+                    let seed = seed * 1000 + connection;
+                    compare(&redis, other.as_deref(), count, seed, protocol)
+                })
+                .iter()
+                .sum::<usize>()
+        })
+    });
+    let connections: Vec<_> = connections.collect();
+    for connection in connections {
+        different += connection.join().expect("it compares to the end");
+    }
+    println!("{count} commands, seed {seed}: {different} differences");
+    std::process::exit(i32::from(different > 0));
+}
+
+fn compare(redis: &str, other: Option<&str>, count: usize, seed: u64, protocol: Protocol) -> usize {
+    let version = if protocol == Protocol::V3 { "3" } else { "2" };
+    let connect = |address: &str| {
+        let mut wire = Wire::connect(address);
+        wire.ask(&[vec!["HELLO".into(), version.into()]]);
+        wire
+    };
+    let mut redis = connect(redis);
+    let mut other = other.map(connect);
+    let mut rng = Rng::new(seed);
+    let mut different = 0;
+    for batch in 0..count.div_ceil(BATCH) {
+        // Other keys each time: values would become ever longer. They are in one slot, as commands
+        // on several keys demand.
+        let tag = format!("{{{seed}.{version}.{batch}}}");
+        let commands: Vec<Vec<Bytes>> = (0..BATCH)
+            .map(|_| tagged(command(&mut rng), &tag))
+            .collect();
+        let theirs = redis.ask(&commands);
+        let ours = match &mut other {
+            Some(other) => other.ask(&commands),
+            None => over_a_map(&commands, protocol),
+        };
+        for ((command, theirs), ours) in commands.iter().zip(theirs).zip(ours) {
+            if ours != theirs && !(command[0] == "ttl" && is_near(&ours, &theirs)) {
+                different += 1;
+                if different <= SHOWN {
+                    let shown: Vec<String> = command.iter().map(|arg| wire::shown(arg)).collect();
+                    wire::print(&shown.join(" "), &theirs, &ours);
+                }
+            }
+        }
+    }
+    different
+}
+
+/// A command whose keys begin with a tag.
+fn tagged(mut arguments: Vec<Bytes>, tag: &str) -> Vec<Bytes> {
+    let (first, last, step) = table::find(&arguments[0]).expect("it is known").keys;
+    let last = if last < 0 {
+        arguments.len() as i32 + last
+    } else {
+        last
+    };
+    for place in (first..=last).step_by(step as usize) {
+        if let Some(key) = arguments.get_mut(place as usize) {
+            *key = [tag.as_bytes(), key].concat().into();
+        }
+    }
+    arguments
+}
+
+/// Whether two numbers of seconds differ by what the servers take for a batch.
+fn is_near(one: &[u8], other: &[u8]) -> bool {
+    let number = |reply: &[u8]| {
+        let text = std::str::from_utf8(reply).ok()?;
+        text.trim_end().strip_prefix(':')?.parse::<i64>().ok()
+    };
+    match (number(one), number(other)) {
+        (Some(one), Some(other)) => one > 0 && other > 0 && one.abs_diff(other) <= 5,
+        _ => false,
+    }
+}
+
+fn over_a_map(commands: &[Vec<Bytes>], protocol: Protocol) -> Vec<Vec<u8>> {
+    let mut memory = Memory::default();
+    let replies = commands.iter().map(|command| {
+        let mut bytes = BytesMut::new();
+        execute(&mut memory, command).write(protocol, &mut bytes);
+        bytes.to_vec()
+    });
+    replies.collect()
+}
+
+fn execute(memory: &mut Memory, arguments: &[Bytes]) -> Reply {
+    let name = arguments[0].to_ascii_lowercase();
+    let name = std::str::from_utf8(&name).expect("names are text");
+    match table::find(name.as_bytes()) {
+        Some(command) if !command.takes(arguments.len()) => {
+            return Reply::error(format_args!(
+                "wrong number of arguments for '{name}' command"
+            ));
+        }
+        Some(_) => {}
+        None => panic!("{name} is not known"),
+    }
+    let clock = Clock {
+        unix_ms: 1_700_000_000_000,
+    };
+    match parse::op(name, arguments, clock) {
+        Some(Ok(op)) => match op.execute(memory) {
+            Ok(reply) => reply,
+            Err(never) => match never {},
+        },
+        Some(Err(reply)) => reply,
+        None => panic!("{name} is no command on keys"),
+    }
+}
