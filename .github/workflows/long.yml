@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [explore, matrix, sweep]
+        part: [explore, matrix, sweep, install]
     steps:
       - uses: actions/checkout@v4
       - run: rustup update --no-self-update stable
