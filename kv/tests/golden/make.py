@@ -121,7 +121,8 @@ class Contents:
                 self.put(key("shrinks", n - 1), 3)
                 self.delete(key("goes", n - 1))
                 self.put(key("gone", n - 1), 9)
-            if self.cluster.level >= 2:
+            # Once the move is cut off, the port for Redis does not reach group 2 either.
+            if self.cluster.level >= 2 and (shard != 1 or self.cluster.relay.left > 0):
                 self.round_of_level_2(key("redis"))
 
     def round_of_level_2(self, prefix: bytes) -> None:
@@ -225,7 +226,7 @@ def fill(cluster: Cluster) -> Contents:
     contents.round(4, range(MOVING))
     if cluster.level >= 2:
         # Log time stands still in the archive, so this key ends after the next start.
-        cluster.redis("SET", "soon", "x", "EX", 8)
+        cluster.redis("SET", tagged(0, "soon"), "x", "EX", 8)
     in_step(cluster)
     return contents
 
