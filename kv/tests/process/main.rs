@@ -6,6 +6,7 @@
 )]
 
 mod cluster;
+mod golden;
 mod load;
 mod machine;
 mod older;
@@ -37,4 +38,5 @@ mod stops;
 mod survival;
 mod typed;
 mod upgrades;
+mod upgrade;
 mod usage;

@@ -1,0 +1,236 @@
+//! The data directories of every release open, whole, and reach the newest feature level.
+
+use crate::golden::{Golden, Key, PATIENCE, Session, value};
+use crate::machine::{turn, until};
+use crate::redis::Redis;
+use bytes::Bytes;
+use kv_client::api::{Request, Response};
+use kv_client::{Client, Op, Outcome, TimeToLive};
+use raft_api::Seq;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use world::testing::block_on_test;
+
+#[test]
+fn directories_of_level_1_are_converted_and_reach_the_newest_level() {
+    let _turn = turn();
+    upgrade(Golden::start(1));
+}
+
+#[test]
+fn directories_of_level_2_open_and_reach_the_newest_level() {
+    let _turn = turn();
+    upgrade(Golden::start(2));
+}
+
+fn upgrade(mut golden: Golden) {
+    // The move that the release had begun.
+    settle(&mut golden, [1, 2, 1, 1]);
+    is_whole(&mut golden);
+    continue_sessions(&mut golden, 2);
+    assert_eq!(at_level_3(&golden), [0; 0], "the level has risen by itself");
+    golden.crash();
+    settle(&mut golden, [1, 2, 1, 1]);
+    is_whole(&mut golden);
+    assert_eq!(
+        at_level_3(&golden),
+        [0; 0],
+        "the level has risen at a start"
+    );
+
+    // It is refused until the servers have heard of each other's builds.
+    until("the upgrade is finished", PATIENCE, || {
+        (golden.kvctl(&["upgrade", "finish"]).code == Some(0)).then_some(())
+    });
+    golden.kvctl(&["upgrade", "finish"]).ok();
+    until("level 3", PATIENCE, || {
+        (at_level_3(&golden) == [0, 1, 2, 3]).then_some(())
+    });
+    continue_sessions(&mut golden, 3);
+    append_to_long_values(&mut golden);
+    golden.kvctl(&["move", "0", "2"]).ok();
+    golden.crash();
+    settle(&mut golden, [2, 2, 1, 1]);
+    is_whole(&mut golden);
+    continue_sessions(&mut golden, 4);
+    assert_eq!(at_level_3(&golden), [0, 1, 2, 3], "the level is lost");
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Waits until these groups serve the shards, and no other copy is left.
+fn settle(golden: &mut Golden, owners: [u64; 4]) {
+    golden.status_when("the shards are with their owners", |status| {
+        let is_settled = |group: &Value| {
+            let owned = (0..4).filter(|shard| group["group"] == owners[*shard as usize]);
+            let copies = list(&group["shards"]).iter();
+            let served = copies.map(|s| s["shard"].as_u64().filter(|_| s["state"] == "serving"));
+            group["settled"] == status["config"]["num"] && served.eq(owned.map(Some))
+        };
+        let groups = list(&status["groups"]);
+        groups.len() == 2 && groups.iter().all(is_settled)
+    });
+}
+
+fn client(golden: &Golden) -> Client {
+    let builder = Client::builder(golden.addresses(0)).timeout(PATIENCE);
+    builder.build().expect("addresses")
+}
+
+fn shown(key: &[u8]) -> String {
+    key[..key.len().min(40)].escape_ascii().to_string()
+}
+
+/// Every key is as it was written, there is no other one, and all members agree.
+fn is_whole(golden: &mut Golden) {
+    let (client, contents) = (client(golden), golden.contents.clone());
+    let listed = block_on_test(async move {
+        for key in &contents.keys {
+            has(&client, key).await;
+        }
+        // It had a few seconds left when the release was killed.
+        let end = world::clock::now() + PATIENCE;
+        while client.get(b"{3}soon").await.expect("a read").is_some() {
+            assert!(world::clock::now() < end, "a key does not expire");
+            world::clock::sleep(Duration::from_millis(200)).await;
+        }
+        let (mut pages, mut listed) = (client.keys(b""), BTreeSet::new());
+        while let Some(page) = pages.next().await.expect("a scan") {
+            listed.extend(page);
+        }
+        listed
+    });
+
+    let mut redis = Redis::connect(golden.proxy());
+    let live = golden.contents.keys.iter().filter(|k| k.length.is_some());
+    let mut expected: BTreeSet<Bytes> = live.map(|k| k.key.clone()).collect();
+    for (command, reply) in &golden.contents.replies {
+        assert_eq!(redis.ask(command), *reply, "{command}");
+        let key = command.split(' ').nth(1).expect("a key");
+        expected.insert(key.to_owned().into());
+    }
+    assert!(expected.len() > 200, "only {} keys", expected.len());
+    let odd = listed.symmetric_difference(&expected).map(|key| shown(key));
+    assert_eq!(odd.collect::<Vec<_>>(), [""; 0], "missing, or too many");
+    until("the keys are counted", PATIENCE, || {
+        (redis.ask("dbsize") == expected.len().to_string()).then_some(())
+    });
+    members_agree(golden);
+}
+
+async fn has(client: &Client, key: &Key) {
+    let name = shown(&key.key);
+    let found = client.get(&key.key).await.expect("a read");
+    assert_eq!(found.as_ref().map(Bytes::len), key.length, "{name}");
+    let expected = key.length.map(|length| value(&key.key, length));
+    assert!(found == expected, "{name} has other bytes");
+    match (client.ttl(&key.key).await.expect("a read"), key.lifetime) {
+        (TimeToLive::Limited(left), Some(all)) => {
+            let expected = all - 3600..=all;
+            assert!(expected.contains(&left.as_secs()), "{name}: {left:?}");
+        }
+        (TimeToLive::Absent | TimeToLive::Unlimited, None) => {}
+        (left, all) => panic!("{name} has {left:?} of {all:?} s"),
+    }
+    if key.version.is_some() {
+        let found = client.get_with_version(&key.key).await.expect("a read");
+        assert_eq!(found.map(|(_, version)| version), key.version, "{name}");
+    }
+}
+
+fn members_agree(golden: &mut Golden) {
+    let of_three =
+        |status: &Value| [&status["ctrlers"], &status["groups"][0]["members"]].map(Value::clone);
+    let same = |members: &Value, field: &str| {
+        let first = &members[0][field];
+        !first.is_null() && members[1][field] == *first && members[2][field] == *first
+    };
+    let status = golden.status_when("the members are in step", |status| {
+        let groups = of_three(status);
+        groups.iter().all(|members| same(members, "applied"))
+    });
+    for members in of_three(&status) {
+        assert!(same(&members, "digest"), "{members:#}");
+    }
+}
+
+/// In each session that the release has left open, repeats the write before number `next`, which
+/// must get its stored reply, and then sends that one.
+fn continue_sessions(golden: &mut Golden, next: u64) {
+    let servers = [golden.addresses(1), golden.addresses(2)].concat();
+    let contents = &mut golden.contents;
+    assert!(contents.sessions.len() > 10);
+    for session in &contents.sessions {
+        for seq in [next - 1, next] {
+            let len = seq * Session::APPENDED as u64;
+            let outcomes = append(&servers, session, seq);
+            let name = shown(&session.key);
+            assert_eq!(outcomes, [Outcome::Written { len }], "{name}, write {seq}");
+        }
+        let key = contents.keys.iter_mut().find(|k| k.key == session.key);
+        key.expect("it is listed").length = Some(next as usize * Session::APPENDED);
+    }
+}
+
+fn append(servers: &[String], session: &Session, seq: u64) -> Vec<Outcome> {
+    let length = seq as usize * Session::APPENDED;
+    let request = Request::Write {
+        shard: session.shard,
+        seq: Seq {
+            session: session.id,
+            seq,
+            acked: seq - 1,
+        },
+        ops: vec![Op::Append {
+            key: session.key.clone(),
+            value: value(&session.key, length).slice(length - Session::APPENDED..),
+        }],
+    };
+    let ask = |server: &String| {
+        let (server, request) = (server.clone(), request.clone());
+        match block_on_test(async move { kv::ctl::ask(&server, &request, None, PATIENCE).await }) {
+            Ok(Response::Written(outcomes)) => Some(outcomes),
+            Ok(Response::Refused(why)) => panic!("{}: {why}", shown(&session.key)),
+            _ => None,
+        }
+    };
+    until("a write", PATIENCE, || servers.iter().find_map(ask))
+}
+
+/// The pieces that the release has written, or the conversion, fit to new ones.
+fn append_to_long_values(golden: &mut Golden) {
+    let (client, mut keys) = (client(golden), golden.contents.keys.clone());
+    golden.contents.keys = block_on_test(async move {
+        for key in keys.iter_mut().filter(|key| key.version.is_none()) {
+            if let Some(had @ 16_000..2_000_000) = key.length {
+                let more = value(&key.key, had + 1000).slice(had..);
+                client.append(&key.key, &more).await.expect("an append");
+                key.length = Some(had + 1000);
+            }
+        }
+        keys
+    });
+}
+
+/// From level 3 on, WATCH notices that an absent key was set and deleted again. The shards for
+/// which it does.
+fn at_level_3(golden: &Golden) -> Vec<u32> {
+    let [mut watcher, mut other] = [(); 2].map(|()| Redis::connect(golden.proxy()));
+    let notices = |&shard: &u32| {
+        let mut keys = (0..).map(|n| format!("watched-{n}"));
+        let key = keys.find(|key| kv_client::slot::shard(key.as_bytes(), 4) == shard);
+        let key = key.expect("a key of each shard");
+        let (set, delete) = (format!("set {key} 1"), format!("del {key}"));
+        assert_eq!(watcher.ask(&format!("watch {key}")), "OK");
+        assert_eq!(other.pipeline(&[&set, &delete]), ["OK", "1"]);
+        match watcher.pipeline(&["multi", &delete, "exec"])[2].as_str() {
+            "nil" => true,
+            "[0]" => false,
+            reply => panic!("{reply}"),
+        }
+    };
+    (0..4).filter(notices).collect()
+}
