@@ -13,8 +13,12 @@ jobs:
       fail-fast: false
       matrix:
         part: [explore, matrix, sweep, install]
+        part: [explore, matrix, sweep, upgrade]
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The part `upgrade` builds earlier releases.
+          fetch-depth: 0
       - run: rustup update --no-self-update stable
       - uses: Swatinem/rust-cache@v2
         with:
@@ -28,3 +32,4 @@ jobs:
           path: |
             target/mutants/kill-matrix.*
             sweep-failures
+            target/upgrade/*/*.log

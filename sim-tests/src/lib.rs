@@ -28,8 +28,8 @@
 //!   (the target `simulation`), the sweep and the kill matrix use it. [`packages`] lists the
 //!   packages.
 //!
-//! Beside this crate are `explore` (exhaustive searches), `tools` (the sweep and the kill matrix)
-//! and `trial` (measurements of real servers).
+//! Beside this crate are `explore` (exhaustive searches), `tools` (the sweep, the kill matrix and
+//! upgrades of real servers) and `trial` (measurements of real servers).
 //!
 //! # How a failure travels
 //!

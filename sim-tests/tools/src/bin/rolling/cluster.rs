@@ -1,0 +1,282 @@
+//! Three controllers and two groups of three members, each a process of either build.
+
+use crate::Result;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
+
+/// For anything that a cluster does by itself.
+pub const PATIENCE: Duration = Duration::from_secs(90);
+/// The default of the controllers.
+pub const SHARDS: u32 = 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Build {
+    Old,
+    New,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Server {
+    /// 0: the controllers.
+    pub group: u16,
+    pub id: u16,
+}
+
+impl Server {
+    /// The controllers first.
+    pub fn all() -> Vec<Server> {
+        let members = |group| (1..=3).map(move |id| Server { group, id });
+        (0..=2).flat_map(members).collect()
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.group {
+            0 => write!(f, "ctrler-{}", self.id),
+            group => write!(f, "kv-{group}-{}", self.id),
+        }
+    }
+}
+
+/// Its servers are killed when it is dropped.
+pub struct Cluster {
+    old: PathBuf,
+    new: PathBuf,
+    dir: PathBuf,
+    port: u16,
+    running: BTreeMap<Server, Child>,
+}
+
+impl Cluster {
+    /// Makes the directory, and starts nothing.
+    pub fn new(old: PathBuf, new: PathBuf, dir: PathBuf, port: u16) -> Result<Cluster> {
+        for build in [&old, &new] {
+            if !["kv", "ctrler", "kvctl"]
+                .iter()
+                .all(|p| build.join(p).is_file())
+            {
+                let build = build.display();
+                return Err(format!(
+                    "{build}: expected a directory with kv, ctrler and kvctl"
+                ));
+            }
+        }
+        let made = fs::create_dir_all(dir.with_file_name("")).and_then(|()| fs::create_dir(&dir));
+        made.map_err(|error| format!("{}: {error}", dir.display()))?;
+        Ok(Cluster {
+            old,
+            new,
+            dir,
+            port,
+            running: BTreeMap::new(),
+        })
+    }
+
+    pub fn addresses(&self, group: u16) -> Vec<String> {
+        let address = |id| format!("127.0.0.1:{}", self.port + 10 * group + id);
+        (1..=3).map(address).collect()
+    }
+
+    /// A command whose flags cannot come from the environment.
+    fn program(&self, build: Build, name: &str) -> Command {
+        let mut command = Command::new(match build {
+            Build::Old => self.old.join(name),
+            Build::New => self.new.join(name),
+        });
+        for (name, _) in std::env::vars_os() {
+            let text = name.to_string_lossy();
+            if text.starts_with("KV_") || text.starts_with("CTRLER_") {
+                command.env_remove(&name);
+            }
+        }
+        command.stdin(Stdio::null());
+        command
+    }
+
+    fn command(&self, build: Build, server: Server) -> Command {
+        let mut command = self.program(build, if server.group == 0 { "ctrler" } else { "kv" });
+        if server.group > 0 {
+            command.arg(format!("--group={}", server.group));
+            command.arg(format!("--ctrlers={}", self.addresses(0).join(",")));
+        }
+        let addresses = self.addresses(server.group);
+        let peers = (1..).zip(&addresses).map(|(id, at)| format!("{id}={at}"));
+        command
+            .arg(format!("--id={}", server.id))
+            .arg(format!("--peers={}", peers.collect::<Vec<_>>().join(",")))
+            .arg(format!(
+                "--listen={}",
+                addresses[usize::from(server.id) - 1]
+            ))
+            .arg("--data")
+            .arg(self.dir.join(server.to_string()));
+        command
+    }
+
+    /// The ports for Redis came with level 2, and no old build can be asked for its level.
+    pub fn old_build_is_of_level_1(&self) -> Result<bool> {
+        let help = output(self.program(Build::Old, "kv").arg("--help"))?;
+        Ok(!String::from_utf8_lossy(&help.stdout).contains("--redis"))
+    }
+
+    fn log(&self, server: Server) -> PathBuf {
+        self.dir.join(format!("{server}.log"))
+    }
+
+    pub fn start(&mut self, build: Build, server: Server) -> Result {
+        let log = fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.log(server));
+        let child = log.and_then(|log| self.command(build, server).stderr(log).spawn());
+        let child = child.map_err(|error| format!("{server} does not start: {error}"))?;
+        self.running.insert(server, child);
+        Ok(())
+    }
+
+    /// Waits until the server knows a leader and the newest configuration.
+    pub fn ready(&mut self, build: Build, server: Server) -> Result {
+        self.until(&format!("{server} is ready"), |cluster| {
+            let asked = output(cluster.command(build, server).arg("--ready"))?;
+            Ok(asked.status.success())
+        })
+    }
+
+    /// With SIGTERM, after which the server must exit with 0.
+    pub fn stop(&mut self, server: Server) -> Result {
+        self.all_run()?;
+        let pid = self.running[&server].id();
+        output(Command::new("sh").args(["-c", &format!("kill -TERM {pid}")]))?;
+        let end = Instant::now() + PATIENCE;
+        while Instant::now() < end {
+            match self
+                .running
+                .get_mut(&server)
+                .and_then(|c| c.try_wait().ok()?)
+            {
+                Some(status) if status.success() => {
+                    self.running.remove(&server);
+                    return Ok(());
+                }
+                Some(_) => return self.all_run(),
+                None => std::thread::sleep(Duration::from_millis(20)),
+            }
+        }
+        Err(format!("{server} does not stop"))
+    }
+
+    /// With SIGKILL, all at once.
+    pub fn kill(&mut self, servers: &[Server]) -> Result {
+        self.all_run()?;
+        end(servers
+            .iter()
+            .filter_map(|s| self.running.remove(s))
+            .collect());
+        Ok(())
+    }
+
+    /// Fails if a server has ended by itself.
+    pub fn all_run(&mut self) -> Result {
+        let mut running = self.running.iter_mut();
+        let Some((server, status)) = running.find_map(|(s, c)| Some((*s, c.try_wait().ok()??)))
+        else {
+            return Ok(());
+        };
+        let log = fs::read_to_string(self.log(server)).unwrap_or_default();
+        let last = log.lines().last().unwrap_or_default();
+        Err(format!("{server} has ended ({status}): {last}"))
+    }
+
+    /// Polls until `holds` is true. No server may end meanwhile.
+    pub fn until(&mut self, what: &str, mut holds: impl FnMut(&Cluster) -> Result<bool>) -> Result {
+        let end = Instant::now() + PATIENCE;
+        while Instant::now() < end {
+            self.all_run()?;
+            if holds(self)? {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Err(format!("not within {PATIENCE:?}: {what}"))
+    }
+
+    pub fn kvctl(&self, build: Build, args: &[&str]) -> Result<Output> {
+        let mut command = self.program(build, "kvctl");
+        output(
+            command
+                .env("KV_CTRLERS", self.addresses(0).join(","))
+                .args(args),
+        )
+    }
+
+    /// Repeats a command until it succeeds.
+    pub fn order(&mut self, build: Build, args: &[&str]) -> Result {
+        let mut last = String::new();
+        let done = self.until(&format!("kvctl {}", args.join(" ")), |cluster| {
+            let said = cluster.kvctl(build, args)?;
+            last = String::from_utf8_lossy(&said.stderr).into_owned();
+            Ok(said.status.success())
+        });
+        done.map_err(|why| format!("{why}\n{last}"))
+    }
+
+    /// `Null` if `kvctl` prints none.
+    pub fn status(&self, build: Build) -> Result<Value> {
+        let said = self.kvctl(build, &["status", "--json"])?;
+        Ok(serde_json::from_slice(&said.stdout).unwrap_or_default())
+    }
+
+    /// Waits until no shard moves.
+    pub fn settle(&mut self, build: Build) -> Result {
+        self.until("the shards settle", |cluster| {
+            let status = cluster.status(build)?;
+            let newest = &status["config"]["num"];
+            Ok(newest.is_u64() && (0..2).all(|n| status["groups"][n]["settled"] == *newest))
+        })
+    }
+
+    /// Waits until the members of each group have applied the same entries, and compares their
+    /// digests.
+    pub fn members_agree(&mut self) -> Result {
+        self.until("the members are in step", |cluster| {
+            let status = cluster.status(Build::New)?;
+            let [first, second] = [0, 1].map(|n| &status["groups"][n]["members"]);
+            for members in [&status["ctrlers"], first, second] {
+                let same = |field| (1..3).all(|n| members[n][field] == members[0][field]);
+                if members[0]["digest"].is_null() || !same("applied") {
+                    return Ok(false);
+                }
+                if !same("digest") {
+                    return Err(format!("members have different states: {members:#}"));
+                }
+            }
+            Ok(true)
+        })
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        end(std::mem::take(&mut self.running).into_values().collect());
+    }
+}
+
+fn end(mut children: Vec<Child>) {
+    for child in &mut children {
+        let _ = child.kill();
+    }
+    for child in &mut children {
+        let _ = child.wait();
+    }
+}
+
+fn output(command: &mut Command) -> Result<Output> {
+    let output = command.output();
+    output.map_err(|error| format!("{}: {error}", command.get_program().display()))
+}

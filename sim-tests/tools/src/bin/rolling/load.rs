@@ -1,0 +1,190 @@
+//! Clients that work all the time on a few keys, their history, and keys that only lie there.
+
+use crate::Result;
+use crate::cluster::{PATIENCE, SHARDS};
+use bytes::Bytes;
+use kv_client::{Client, Op, WriteError, slot};
+use sim_tests::history::{Answer, Call, History, Operation};
+use sim_tests::linear::{self, Violation};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+use world::rng::Rng;
+use world::sync::lock;
+
+const CLIENTS: u64 = 8;
+/// Between two operations of a client. It bounds the history, and so the memory of the checker.
+const PAUSE: Duration = Duration::from_millis(15);
+/// Keys at rest in each shard, so that moves and conversions take their time.
+const AT_REST: usize = 1000;
+
+#[derive(Default)]
+struct Record {
+    history: History,
+    answered: u64,
+    /// No outage is as long as the clients' timeout, so any of these fails the run.
+    errors: Vec<String>,
+}
+
+struct Shared {
+    began: Instant,
+    stop: AtomicBool,
+    record: Mutex<Record>,
+}
+
+pub struct Load {
+    client: Client,
+    shared: Arc<Shared>,
+    clients: Vec<JoinHandle<()>>,
+    runtime: Runtime,
+}
+
+impl Load {
+    /// Writes the keys at rest, and starts the clients.
+    pub fn start(ctrlers: Vec<String>) -> Result<Load> {
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(1).enable_all().build();
+        let runtime = runtime.map_err(|error| error.to_string())?;
+        let client = Client::builder(ctrlers).timeout(PATIENCE).build();
+        let client = client.map_err(|error| error.to_string())?;
+        for shard in 0..SHARDS {
+            let puts = at_rest(shard).map(|(key, value)| Op::Put { key, value });
+            let written = runtime.block_on(client.batch(puts.collect()));
+            written.map_err(|error| format!("the keys at rest: {error}"))?;
+        }
+        let shared = Arc::new(Shared {
+            began: Instant::now(),
+            stop: AtomicBool::new(false),
+            record: Mutex::default(),
+        });
+        let spawn = |n| runtime.spawn(work(shared.clone(), client.separate(), n));
+        Ok(Load {
+            clients: (0..CLIENTS).map(spawn).collect(),
+            client,
+            shared,
+            runtime,
+        })
+    }
+
+    /// The number of operations that have an answer.
+    pub fn answered(&self) -> u64 {
+        lock(&self.shared.record).answered
+    }
+
+    /// Stops the clients, reads every key once more, and judges. Returns the size of the history.
+    pub fn check(self) -> Result<usize> {
+        self.shared.stop.store(true, Ordering::Relaxed);
+        self.runtime.block_on(async {
+            for client in self.clients {
+                client.await.map_err(|error| error.to_string())?;
+            }
+            for shard in 0..SHARDS {
+                for key in busy(shard) {
+                    perform(&self.shared, &self.client, CLIENTS, &key, Call::Get).await;
+                }
+                check_at_rest(&self.client, shard).await?;
+            }
+            Ok::<(), String>(())
+        })?;
+        let record = lock(&self.shared.record);
+        match (linear::check(&record.history), &record.errors[..]) {
+            (Err(Violation::NotLinearizable { key, report }), _) => Err(format!(
+                "the history of {key:?} is not linearizable:\n{report}"
+            )),
+            (Err(Violation::Undecided { key }), _) => {
+                Err(format!("the history of {key:?} cannot be judged"))
+            }
+            (Ok(()), []) => Ok(record.history.len()),
+            (Ok(()), errors) => Err(format!("clients got errors:\n{}", errors.join("\n"))),
+        }
+    }
+}
+
+/// A hash tag of the shard.
+fn tag(shard: u32) -> String {
+    let mut tags = (0..).map(|n| format!("{{{n}}}"));
+    let tag = tags.find(|tag| slot::shard(tag.as_bytes(), SHARDS) == shard);
+    tag.expect("every shard has slots")
+}
+
+/// The keys that the clients work on. The first gets no puts, which could hide a lost append.
+fn busy(shard: u32) -> [Bytes; 2] {
+    let tag = tag(shard);
+    ["grows", "changes"].map(|name| format!("{tag}{name}").into())
+}
+
+/// Keys and values. Every hundredth value has several pieces.
+fn at_rest(shard: u32) -> impl Iterator<Item = (Bytes, Bytes)> {
+    let tag = tag(shard);
+    (0..AT_REST).map(move |n| {
+        let key = format!("{tag}rests-{n}");
+        let value = key.repeat(if n % 100 == 0 { 3000 } else { 3 });
+        (key.into(), value.into())
+    })
+}
+
+async fn check_at_rest(client: &Client, shard: u32) -> Result {
+    let read = |(key, value): (Bytes, Bytes)| {
+        let client = client.clone();
+        tokio::spawn(async move {
+            match client.get(&key).await {
+                Ok(Some(found)) if found == value => Ok(()),
+                Ok(_) => Err(format!("{key:?} has lost its value")),
+                Err(error) => Err(format!("{key:?}: {error}")),
+            }
+        })
+    };
+    for part in at_rest(shard).collect::<Vec<_>>().chunks(100) {
+        for reading in part.iter().cloned().map(read).collect::<Vec<_>>() {
+            reading.await.map_err(|error| error.to_string())??;
+        }
+    }
+    Ok(())
+}
+
+async fn work(shared: Arc<Shared>, client: Client, number: u64) {
+    let keys: Vec<_> = (0..SHARDS).map(busy).collect();
+    let mut rng = Rng::new(world::random::random_u64());
+    let mut count = 0;
+    while !shared.stop.load(Ordering::Relaxed) {
+        count += 1;
+        let value = Bytes::from(format!("[{number}.{count}]"));
+        let [grows, changes] = &keys[rng.index(keys.len())];
+        let (key, call) = match rng.below(6) {
+            0 => (grows, Call::Get),
+            1 | 2 => (grows, Call::Append(value)),
+            3 => (changes, Call::Get),
+            4 => (changes, Call::Append(value)),
+            _ => (changes, Call::Put(value)),
+        };
+        perform(&shared, &client, number, key, call).await;
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn perform(shared: &Shared, client: &Client, number: u64, key: &[u8], call: Call) {
+    let now = || shared.began.elapsed().as_micros() as u64;
+    let called = now();
+    let answer = match &call {
+        Call::Put(value) => client.put(key, value).await.map(|()| Answer::Written),
+        Call::Append(value) => client.append(key, value).await.map(Answer::Length),
+        _ => client.get(key).await.map(Answer::Value).map_err(Into::into),
+    };
+    let returned = now();
+    let mut record = lock(&shared.record);
+    match &answer {
+        Ok(_) => record.answered += 1,
+        Err(error) => record.errors.push(format!("{call:?}: {error}")),
+    }
+    if matches!(answer, Ok(_) | Err(WriteError::Unknown(_))) {
+        let operation = Operation {
+            client: number,
+            call,
+            called,
+            returned: answer.ok().map(|answer| (returned, answer)),
+        };
+        record.history.add(key, operation);
+    }
+}

@@ -1,0 +1,53 @@
+//! Upgrades a cluster of real processes under load, and checks the history of its clients.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "real processes need the real clock and threads"
+)]
+
+mod cluster;
+mod load;
+mod upgrade;
+
+use clap::Parser;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+/// Upgrades a cluster on this machine from one build to another, under load
+///
+/// Every server goes forward, back and forward again, one at a time. From a build of feature level
+/// 1 there is no way back: all servers are killed, and some again while the new build converts.
+#[derive(Parser)]
+#[command(name = "rolling")]
+struct Arguments {
+    /// Directory with kv, ctrler and kvctl of a release
+    old: PathBuf,
+    /// Directory with those of a later build
+    new: PathBuf,
+    /// The servers listen on 127.0.0.1, at the 23 ports above this one
+    #[arg(long, default_value_t = 11_400, value_parser = clap::value_parser!(u16).range(1024..65_000))]
+    port: u16,
+    /// Where a directory for the servers' data and logs is made; it stays after a failure
+    #[arg(long, default_value_os_t = std::env::temp_dir())]
+    data: PathBuf,
+}
+
+/// The error says why the run has failed.
+type Result<T = ()> = std::result::Result<T, String>;
+
+fn main() -> ExitCode {
+    let args = Arguments::parse();
+    let dir = args.data.join(format!("rolling-{}", std::process::id()));
+    let outcome = cluster::Cluster::new(args.old, args.new, dir.clone(), args.port).and_then(|c| {
+        upgrade::run(c).map_err(|why| format!("{why}\ndata and logs: {}", dir.display()))
+    });
+    match outcome {
+        Ok(()) => {
+            let _ = std::fs::remove_dir_all(dir);
+            ExitCode::SUCCESS
+        }
+        Err(why) => {
+            eprintln!("error: {why}");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The phases of an upgrade.
+
+use crate::Result;
+use crate::cluster::Build::{New, Old};
+use crate::cluster::{Build, Cluster, SHARDS, Server};
+use crate::load::Load;
+use std::time::{Duration, Instant};
+use world::rng::Rng;
+
+/// Operations that the clients must complete after every step.
+const PER_STEP: u64 = 100;
+/// Rounds of kills while the new build converts level 1.
+const KILLS: u32 = 4;
+const FINISH: [&str; 2] = ["upgrade", "finish"];
+
+struct Run {
+    cluster: Cluster,
+    load: Load,
+    rng: Rng,
+    /// Whose `kvctl` moves shards.
+    tool: Build,
+}
+
+/// Starts the old build, upgrades it, and judges.
+pub fn run(mut cluster: Cluster) -> Result {
+    let one_way = cluster.old_build_is_of_level_1()?;
+    for server in Server::all() {
+        cluster.start(Old, server)?;
+    }
+    for group in 1..=2 {
+        let members = format!("{group}={}", cluster.addresses(group).join(","));
+        cluster.order(Old, &["join", "--if-absent", &members])?;
+    }
+    cluster.settle(Old)?;
+    let mut run = Run {
+        load: Load::start(cluster.addresses(0))?,
+        cluster,
+        rng: Rng::new(world::random::random_u64()),
+        tool: Old,
+    };
+    run.phase("the old build", Run::move_shards)?;
+    if one_way {
+        run.phase("flushes", Run::flush_some)?;
+        run.phase("the conversion", Run::convert)?;
+    } else {
+        // The last old server is first a member of a group, then a controller.
+        let mut order = Server::all();
+        run.phase("forward", |run| run.roll(New, &order))?;
+        run.phase("back", |run| run.roll(Old, &order))?;
+        order.reverse();
+        run.phase("forward again", |run| run.roll(New, &order))?;
+    }
+    run.phase("the finish", Run::finish)?;
+    run.phase("a kill of all", |run| run.crash(&Server::all()))?;
+    let operations = run.load.check()?;
+    run.cluster.members_agree()?;
+    println!("{operations} operations are linearizable, and all members agree");
+    Ok(())
+}
+
+impl Run {
+    fn phase(&mut self, name: &str, steps: impl FnOnce(&mut Run) -> Result) -> Result {
+        let (began, before) = (Instant::now(), self.load.answered());
+        let done = steps(self).and_then(|()| self.complete_step());
+        done.map_err(|why| format!("{name}: {why}"))?;
+        let operations = self.load.answered() - before;
+        println!("{name}: {operations} operations in {:.0?}", began.elapsed());
+        Ok(())
+    }
+
+    /// Waits until no shard moves, and then for the clients. Too few operations fail the run.
+    fn complete_step(&mut self) -> Result {
+        self.cluster.settle(self.tool)?;
+        let enough = self.load.answered() + PER_STEP;
+        let what = format!("the clients complete {PER_STEP} operations");
+        self.cluster
+            .until(&what, |_| Ok(self.load.answered() >= enough))
+    }
+
+    /// Orders a shard of each group to the other one, and does not wait for them.
+    fn move_shards(&mut self) -> Result {
+        let mut config = serde_json::Value::Null;
+        self.cluster.until("a configuration", |cluster| {
+            config = cluster.status(self.tool)?["config"].take();
+            Ok(config["shards"].is_array())
+        })?;
+        for (from, to) in [(1, "2"), (2, "1")] {
+            let is_there = |shard: &usize| config["shards"][shard] == from;
+            let shards: Vec<usize> = (0..SHARDS as usize).filter(is_there).collect();
+            if shards.is_empty() {
+                return Err(format!("group {from} has no shard: {config}"));
+            }
+            let shard = self.rng.pick(&shards).to_string();
+            self.cluster.order(self.tool, &["move", &shard, to])?;
+        }
+        Ok(())
+    }
+
+    /// Replaces one server after the other, each while shards move.
+    fn roll(&mut self, build: Build, order: &[Server]) -> Result {
+        for (done, server) in (1..).zip(order) {
+            self.move_shards()?;
+            self.cluster.stop(*server)?;
+            self.cluster.start(build, *server)?;
+            self.cluster.ready(build, *server)?;
+            self.complete_step()?;
+            if build == New && done < order.len() {
+                self.finish_is_refused(order[done])?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish_is_refused(&self, old: Server) -> Result {
+        let said = self.cluster.kvctl(New, &FINISH)?;
+        if said.status.code() == Some(1) {
+            return Ok(());
+        }
+        let (status, text) = (said.status, String::from_utf8_lossy(&said.stderr));
+        Err(format!(
+            "`kvctl upgrade finish` while {old} is old: expected exit code 1, found {status}\n{text}"
+        ))
+    }
+
+    fn crash(&mut self, servers: &[Server]) -> Result {
+        self.cluster.kill(servers)?;
+        servers.iter().try_for_each(|s| self.cluster.start(New, *s))
+    }
+
+    /// A clean stop flushes the state. Two members of each group get there at different points, and
+    /// the third has only its log.
+    fn flush_some(&mut self) -> Result {
+        for server in Server::all().into_iter().filter(|server| server.id < 3) {
+            self.cluster.stop(server)?;
+            self.cluster.start(Old, server)?;
+            self.complete_step()?;
+        }
+        Ok(())
+    }
+
+    /// Kills the old servers while shards move. As soon as new ones lead, and so convert, kills
+    /// them too: by turns the leaders alone, and all members.
+    fn convert(&mut self) -> Result {
+        self.move_shards()?;
+        self.crash(&Server::all())?;
+        self.tool = New;
+        for round in 0..KILLS {
+            let (before, mut leaders) = (self.load.answered(), Vec::new());
+            self.cluster.until("both groups have leaders", |cluster| {
+                let status = cluster.status(New)?;
+                let leader = |group: u16| {
+                    let id = status["groups"][usize::from(group) - 1]["leader"].as_u64()? as u16;
+                    Some(Server { group, id })
+                };
+                leaders = (1..=2).filter_map(leader).collect();
+                Ok(leaders.len() == 2)
+            })?;
+            std::thread::sleep(Duration::from_millis(self.rng.below(50)));
+            let operations = self.load.answered() - before;
+            println!("  kill {} comes after {operations} operations", round + 1);
+            let mut victims = Server::all();
+            victims.retain(|s| leaders.contains(s) || (round % 2 == 1 && s.group > 0));
+            self.crash(&victims)?;
+        }
+        Ok(())
+    }
+
+    /// Raises the level while shards move, and moves others afterwards.
+    fn finish(&mut self) -> Result {
+        self.tool = New;
+        self.move_shards()?;
+        self.cluster.order(New, &FINISH)?;
+        self.complete_step()?;
+        self.move_shards()
+    }
+}
