@@ -12,8 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [explore, matrix, sweep, install]
-        part: [explore, matrix, sweep, upgrade]
+        part: [explore, matrix, sweep, install, upgrade]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -44,8 +44,8 @@ pub trait Machine: Send + 'static {
     /// Applies one committed command and returns the reply. The reply reaches a client only on the
     /// member that proposed the command.
     ///
-    /// A refused command gets a reply. An error ends the replica: the disk has failed or is corrupt,
-    /// or this build cannot read the command ([`StoreError::Unreadable`]).
+    /// A refused command gets a reply. An error ends the replica: the disk has failed or is
+    /// corrupt, or this build cannot read the command ([`StoreError::Unreadable`]).
     fn apply(
         &mut self,
         rows: &mut Rows,

@@ -109,7 +109,7 @@ impl Answer {
     /// The server's response in the result of a call, or why there is none.
     pub(crate) fn response(result: Result<Bytes, CallError>) -> Result<Response, Answer> {
         let error = match result {
-            Ok(body) => match postcard::from_bytes(&body) {
+            Ok(body) => match world::codec::try_decode(&body) {
                 Ok(response) => return Ok(response),
                 Err(error) => RouteError::Unreadable(format!("unreadable answer: {error}")),
             },

@@ -310,7 +310,7 @@ impl Topology {
         };
         let asked = link.call(CHANNEL, encode(request), ANSWER);
         let answer = timeout(ANSWER, asked).await.ok()?.ok()?;
-        postcard::from_bytes(&answer).ok()
+        world::codec::decode(&answer)
     }
 
     async fn ask(&self, group: GroupId, server: &str) -> Option<Said> {

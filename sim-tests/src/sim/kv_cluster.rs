@@ -148,7 +148,7 @@ pub fn small(options: &mut Options) {
     options.max_unapplied_bytes = 64 << 10;
 }
 
-/// What an operator has changed about machines, by group and place. It counts from their next start.
+/// What an operator has changed about machines, by group and place, for their next start.
 #[derive(Clone, Default)]
 struct Setup {
     /// The ports of the servers that moved to another address. All others have [`PORT`].

@@ -83,7 +83,7 @@ async fn commit(replicas: &Replicas, command: Command) {
     }
 }
 
-/// A cluster whose group 1 is at level 1 and has lost its power, one member earlier than the others.
+/// A cluster whose group 1 is at level 1 and has lost its power, one member before the others.
 /// Its next start is with this build.
 async fn old_cluster(adjust: fn(&mut Options)) -> (KvCluster, Keys) {
     let cluster = KvCluster::new(KvOptions {

@@ -104,7 +104,7 @@ impl KvMachine {
                 rows_left -= 1;
                 bytes_left = bytes_left.saturating_sub(row.len() + value.len());
                 from = [&row[..], &[0]].concat().into();
-                // With `known`: a lookup beside values of megabytes would read them again and again.
+                // No lookups: beside a value of megabytes, each would read that again.
                 rows.known(&row, Some(value.clone())).remove();
                 match action {
                     Action::Stage => stage(rows, copy, &row[COPY_LEN + 1..], value, at.index),

@@ -1,6 +1,6 @@
-//! Applies the commands of the first release as it did, to the byte: other members have rows that it
-//! has stored. Sessions and the life cycle of shards are the same at all levels. What is here reads
-//! or writes the rows of keys.
+//! Applies the commands of the first release as it did, to the byte: other members have rows that
+//! it has stored. Sessions and the life cycle of shards are the same at all levels. What is here
+//! reads or writes the rows of keys.
 
 use super::OldCursor;
 use crate::machine::command::{Ack, Command, LEVEL};

@@ -100,7 +100,8 @@ pub(crate) fn check(shared: &Shared, node: NodeId, peer: &Hello) -> Result<(), S
             name(peer)
         ));
     }
-    match own.check_peer(node, peer.disk, peer.boot, peer.nonce, &peer.before) {
+    let judged = own.check_peer(node, peer.disk, peer.boot, peer.nonce, &peer.before);
+    match judged {
         PeerCheck::Refused(reason) => Err(reason),
         PeerCheck::Known | PeerCheck::Updated => {
             shared.members.note_level(node, peer.level);

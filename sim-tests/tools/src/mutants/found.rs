@@ -24,9 +24,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "only a group of five shows it",
         edits: &[edit(
             "raft::check",
-            "    let judged = own
-        .clone()
-        .check_peer(node, peer.disk, peer.boot, peer.nonce, &peer.before);",
+            "    let judged = own.check_peer(node, peer.disk, peer.boot, peer.nonce, &peer.before);",
             "    let judged = match own.met.get(&node) {
         Some(disk) if *disk != peer.disk => PeerCheck::Refused(crate::advice::emptied(own.group, node)),
         _ => PeerCheck::Known,
