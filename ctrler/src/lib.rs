@@ -11,7 +11,7 @@
 //! | Module | Responsibility |
 //! |---|---|
 //! | [`command`] | the program `ctrler`: flags, start, health checks |
-//! | [`server`] | answers requests on the server's port, bootstraps the cluster, raises its level on request |
+//! | [`server`] | answers requests, bootstraps the cluster, raises its level on request |
 //! | [`machine`] | the replicated state machine: commands, sessions, queries |
 //! | [`change`] | accepts or refuses a change, and computes its effect |
 //! | [`rebalance`] | assigns shards to groups: balanced, with the fewest moves |

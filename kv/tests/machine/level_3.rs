@@ -13,6 +13,7 @@ use kv_client::api::{Op, Outcome, Response};
 use kv_redis::memory::Memory;
 use kv_redis::{Read, Reply, Write};
 use raft::Machine;
+use world::codec::encode;
 use world::rng::Rng;
 
 const NOON: u64 = 1_800_000_000_000;
@@ -134,7 +135,7 @@ fn level_2_takes_no_command_of_level_3() {
     let mut one = One::new();
     one.redis("set k v");
     let digest = one.rows.digest();
-    let unknown = one.apply(&[0xff]);
+    let unknown = encode(&Response::Malformed("not a command of this version".into()));
     for ops in [
         flush(),
         vec![op("pexpireat k 5")],

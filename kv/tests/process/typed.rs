@@ -96,7 +96,7 @@ fn up_passes_the_flags_of_servers_on() {
 #[test]
 fn the_upgrade_of_the_manual_stops_at_a_failure() {
     let _turn = turn();
-    let blocks = include_str!("../../docs/operate.md").split("```");
+    let blocks = include_str!("../../docs/upgrades.md").split("```");
     let mut scripts = blocks.filter_map(|block| block.strip_prefix("sh\n"));
     let script = scripts.find(|script| script.contains("--no-deps"));
     let script = script.expect("the manual has the loop");

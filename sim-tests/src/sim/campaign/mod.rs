@@ -214,6 +214,8 @@ async fn converge(
     }
     liveness::quiet(&machines, &plan.options, &recorder).await;
     if plan.options.previous_release && !plan.options.core_only {
+        upgrade::install_everywhere(&machines).await;
+        liveness::quiet(&machines, &plan.options, &recorder).await;
         upgrade::finishes(&machines).await;
         liveness::quiet(&machines, &plan.options, &recorder).await;
     }

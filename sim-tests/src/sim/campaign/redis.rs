@@ -43,8 +43,9 @@ pub(super) fn start(
 ) -> Vec<JoinHandle<()>> {
     let fast = |fault: &Fault| matches!(fault, Fault::ClockRate { .. } | Fault::ClockJump { .. });
     let fast_clocks = plan.events.iter().any(|event| fast(&event.fault));
-    // One member of each group has a wrong time of day: a minute ahead, or behind.
-    if plan.options.replicas >= 3 {
+    // One member of each group has a wrong time of day: a minute ahead, or behind. Only
+    // from level 3 on is one wrong clock promised to change nothing.
+    if plan.options.replicas >= 3 && !plan.options.previous_release {
         for group in 1..=cluster.groups() {
             let ms = [60_000, -60_000][(plan.seed + group) as usize % 2];
             cluster.nodes.time_of_day(cluster.key(group, 2), ms);

@@ -9,17 +9,26 @@ use tokio::time::sleep;
 /// Limit for it.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Starts all servers with this build, and waits until the cluster and its groups are at its level.
-///
-/// # Panics
-/// When they are not in time (I17).
-pub(super) async fn finishes(machines: &Machines) {
+/// Starts all servers with this build. Those with a damaged disk get an empty one and are to be
+/// replaced, because every member has to answer before an upgrade is finished.
+pub(super) async fn install_everywhere(machines: &Machines) {
+    let spoiled = machines.spoiled();
     for key in machines.all() {
         let (group, place) = machines.site(key);
         machines.hold(key, Down::Process).await;
         machines.cluster.install(group, place, LEVEL);
+        if spoiled.contains(&key) {
+            machines.lose(key);
+        }
         machines.release(key);
     }
+}
+
+/// Waits until the cluster and its groups are at the level of this build.
+///
+/// # Panics
+/// When they are not in time (I17).
+pub(super) async fn finishes(machines: &Machines) {
     let since = world::clock::now();
     while let Err(error) = machines.cluster.finish_upgrade().await {
         assert!(
