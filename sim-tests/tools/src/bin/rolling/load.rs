@@ -97,7 +97,12 @@ impl Load {
                 Err(format!("the history of {key:?} cannot be judged"))
             }
             (Ok(()), []) => Ok(record.history.len()),
-            (Ok(()), errors) => Err(format!("clients got errors:\n{}", errors.join("\n"))),
+            (Ok(()), errors) => {
+                let (all, first) = (errors.len(), errors[..errors.len().min(10)].join("\n"));
+                Err(format!(
+                    "the history is linearizable, but with {all} errors:\n{first}"
+                ))
+            }
         }
     }
 }
