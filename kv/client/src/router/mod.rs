@@ -225,7 +225,14 @@ impl Route {
         } else {
             CHANNEL
         };
-        Answer::response(self.link.call(channel, body, deadline).await)
+        match Answer::response(self.link.call(channel, body, deadline).await)? {
+            // The first release has no channel for that, and has done nothing.
+            Response::Malformed(reason) if self.forwarded && reason.starts_with("channel ") => {
+                let error = RouteError::Busy("the server does not forward to its leader");
+                Err(Answer::RouteError(error))
+            }
+            response => Ok(response),
+        }
     }
 }
 
