@@ -77,9 +77,6 @@ fn has_keys(one: &One, shard: u32, keys: &BTreeMap<Bytes, Bytes>) {
 #[test]
 fn a_log_does_at_level_1_what_it_did_in_the_first_release() {
     let log = OldLog::new();
-    if let Ok(path) = std::env::var("DUMP") {
-        std::fs::write(path, world::codec::encode(&log.commands)).unwrap();
-    }
     let (mut one, mut all) = (member(), 0u64);
     for command in &log.commands {
         one.apply(command);
@@ -87,7 +84,7 @@ fn a_log_does_at_level_1_what_it_did_in_the_first_release() {
         all = all.rotate_left(7) ^ one.rows.digest();
     }
     assert_eq!(one.rows.digest(), log.one.rows.digest());
-    assert_eq!(all, 0);
+    assert_eq!(all, 0x8766_a038_ed96_45c7);
 }
 
 #[test]
