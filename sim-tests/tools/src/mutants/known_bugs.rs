@@ -77,7 +77,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         Ok(())",
             ),
             edit(
-                "kv::sweep",
+                "kv::sweep_counting",
                 "                rows.put(&keys::dead(shard, incarnation), &dead.to_row())?;
             }
             None",

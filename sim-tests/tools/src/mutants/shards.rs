@@ -154,7 +154,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     key[5..].copy_from_slice(&incarnation.to_be_bytes());",
             ),
             edit(
-                "kv::sweep",
+                "kv::sweep_counting",
                 "        for (row, value) in &found {
             rows.delete(row)?;",
                 "        let live = self.shards.contains_key(&shard);
