@@ -134,6 +134,10 @@ impl Machine for Controller {
         self.site.node = node;
     }
 
+    fn feature_level(&self) -> u32 {
+        self.level
+    }
+
     fn load(&mut self, rows: &Rows) -> Result<(), StoreError> {
         *self = Controller {
             site: self.site,

@@ -1,10 +1,11 @@
 //! The program `kv`: its flags, its start and its health checks. `kvctl up` runs it too, in child
 //! processes.
 
+use crate::machine::level_1::LEVEL_1;
 use crate::redis::{self, RedisOptions};
 use crate::server::{self, ServerOptions};
 use clap::Parser;
-use ctrler_client::Client;
+use ctrler_client::{Client, level};
 use kv_client::api::{CHANNEL, KvStatus, Request, Response};
 use raft::replica::Options;
 use startup::{Addresses, Peers};
@@ -112,7 +113,10 @@ async fn start(args: Args) -> Result<(), String> {
             startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
         return match kv_client::status_wire::from_bytes(&answer, protocol) {
             _ if !args.ready => Ok(()),
-            Some(Response::Status(page)) => ready(args.group, &page, args.ctrlers.0).await,
+            Some(Response::Status(page)) => {
+                is_converted(&listen).await?;
+                ready(args.group, &page, args.ctrlers.0).await
+            }
             _ => Err(format!(
                 "{listen} answers, but not as a kv server of this version"
             )),
@@ -147,6 +151,18 @@ async fn start(args: Args) -> Result<(), String> {
     server::run(options, disk, shutdown)
         .await
         .map_err(|e| e.to_string())
+}
+
+/// Checks that a member is not converting rows of level 1, during which its group serves nothing.
+async fn is_converted(listen: &str) -> Result<(), String> {
+    let request = level::Request::Build.to_bytes();
+    let (answer, _) = startup::health(listen, level::CHANNEL, request).await?;
+    match level::Response::from_bytes(&answer) {
+        Some(level::Response::Build(build)) if build.level == Some(LEVEL_1) => {
+            Err("still converting its data from feature level 1".to_owned())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks that a member knows a leader and has entered the newest configuration.

@@ -28,6 +28,11 @@ pub trait Machine: Send + 'static {
     /// Rebuilds the caches from the rows. Called at start, and after a snapshot was installed.
     fn load(&mut self, rows: &Rows) -> Result<(), StoreError>;
 
+    /// The feature level of the state. A server whose build reads less is not made a member.
+    fn feature_level(&self) -> u32 {
+        0
+    }
+
     /// Whether the first release began the group's log, if [`Machine::first_release`] matters to
     /// this machine. Called at start, after `load`. `commands` are those of the log if that release
     /// has written all of it, and otherwise none.

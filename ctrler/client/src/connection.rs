@@ -334,7 +334,9 @@ fn retry_reason(server: &str, response: &Response) -> Option<String> {
         Response::NotLeader(_) => Some(format!("{server} does not lead")),
         Response::Busy => Some(format!("{server} is busy or not ready")),
         Response::Unknown => Some(format!("{server} could not say whether it was committed")),
-        Response::Malformed(reason) => Some(format!("{server} is of another version: {reason}")),
+        Response::Malformed(reason) => Some(format!(
+            "{server} is of another version: {reason}; upgrade all servers, then run `kvctl upgrade finish`"
+        )),
         _ => None,
     }
 }

@@ -369,7 +369,9 @@ pub(super) async fn ask_leader(
                 Ok(Response::NotLeader(_)) => reason = format!("{server} does not lead"),
                 Ok(Response::Busy) => reason = format!("{server} is busy with an earlier change"),
                 Ok(Response::Unknown) => reason = format!("{server} does not lead any more"),
-                Ok(Response::Malformed(why)) => reason = format!("{server}: {why}"),
+                Ok(Response::Malformed(why)) => {
+                    reason = format!("{server}: {}", kv_client::older::refusal(&why))
+                }
                 Ok(answer) => return Ok(answer),
                 Err(why) => reason = why,
             }

@@ -1,6 +1,5 @@
 //! `member`: who belongs to a group, and changes of that.
 
-mod build;
 mod report;
 
 use super::args::{MemberCommand, Wait, With};
@@ -117,7 +116,6 @@ impl Group<'_> {
     ) -> Result<(), Failure> {
         // If nobody answers, the change says why.
         let before = self.members().await.ok();
-        self.check_build(&change, before.as_ref()).await?;
         let before = before.filter(|before| before.committed);
         let node = if self.group == 0 {
             let ctrlers = self.client.ctrlers();

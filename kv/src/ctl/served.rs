@@ -6,15 +6,17 @@ use kv_client::api::{ShardState, ShardStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The shards that no group serves, by reason. `leaders`: the shards of each group according to its
-/// leader; groups without a leader that answers are missing.
+/// leader; groups without a leader that answers are missing. `converting`: the groups that
+/// serve nothing while their rows of level 1 are converted.
 pub fn not_served(
     config: &Config,
     leaders: &BTreeMap<GroupId, &[ShardStatus]>,
+    converting: &BTreeSet<GroupId>,
 ) -> BTreeMap<String, Vec<ShardId>> {
     let served: BTreeSet<ShardId> = leaders
-        .values()
-        .copied()
-        .flatten()
+        .iter()
+        .filter(|(group, _)| !converting.contains(group))
+        .flat_map(|(_, shards)| *shards)
         .filter(|shard| match shard.state {
             ShardState::Serving => true,
             // The old owner serves the shard until the new one fetches it.
@@ -33,6 +35,9 @@ pub fn not_served(
             None => "without an owner".into(),
             Some(group) if !leaders.contains_key(group) => {
                 format!("group {group} has no leader that answers")
+            }
+            Some(group) if converting.contains(group) => {
+                format!("group {group} is converting its data from feature level 1")
             }
             Some(group) => format!("moving to group {group}"),
         };
@@ -85,17 +90,18 @@ mod tests {
         let one = of_shards([(0, Serving, false), (1, Leaving, true)]);
         let two = of_shards([(2, Leaving, false), (3, Arriving, false), (5, Held, false)]);
         let leaders = BTreeMap::from([(1, &one[..]), (2, &two[..])]);
-        let line = headline(&not_served(&config, &leaders)).expect("some are not");
+        let line = headline(&not_served(&config, &leaders, &[].into())).expect("some are not");
         assert_eq!(
             line,
             "NOT SERVED: shard 4 (group 3 has no leader that answers), shard 1 (moving to group 1), \
              shard 3 (moving to group 2), shard 5 (without an owner)"
         );
         let all = of_shards([0, 1, 2, 3, 4, 5].map(|shard| (shard, Serving, false)));
-        assert_eq!(
-            headline(&not_served(&config, &BTreeMap::from([(3, &all[..])]))),
-            None
-        );
+        let leaders = BTreeMap::from([(3, &all[..])]);
+        assert_eq!(headline(&not_served(&config, &leaders, &[].into())), None);
+        let converting = not_served(&config, &leaders, &[3].into());
+        let why = "group 3 is converting its data from feature level 1";
+        assert_eq!(converting[why], [4]);
         let nobody = not_served(
             &Config {
                 groups: BTreeMap::new(),
@@ -103,6 +109,7 @@ mod tests {
                 ..config
             },
             &BTreeMap::new(),
+            &[].into(),
         );
         assert_eq!(
             headline(&nobody).as_deref(),

@@ -9,6 +9,7 @@ use super::args::{Common, Status};
 use super::members::Group;
 use super::served::not_served;
 use super::{Failure, Io, ask, unexpected};
+use crate::machine::level_1::LEVEL_1;
 use builds::Builds;
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
 use kv_client::Client;
@@ -109,7 +110,7 @@ impl Picture {
             let page = speaker(members)?;
             leads(page).then_some((*group, page.shards.as_slice()))
         });
-        not_served(config, &leaders.collect())
+        not_served(config, &leaders.collect(), &self.builds.converting)
     }
 }
 
@@ -172,7 +173,15 @@ async fn look(client: &Client, common: &Common) -> Picture {
         .map(|(at, page)| (at, page.is_ok()));
     let servers = ctrlers.iter().map(|(at, page)| (at, page.is_ok()));
     let servers = servers.chain(members).collect();
-    let builds = Builds::look(level.ok().flatten(), servers, short).await;
+    let mut builds = Builds::look(level.ok().flatten(), servers, short).await;
+    for (group, members) in &groups {
+        let mut leaders = members
+            .iter()
+            .filter(|(_, page)| page.as_ref().is_ok_and(leads));
+        if leaders.any(|(at, _)| builds.of(at).is_some_and(|b| b.level == Some(LEVEL_1))) {
+            builds.converting.insert(*group);
+        }
+    }
     Picture {
         builds,
         ctrlers,

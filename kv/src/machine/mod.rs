@@ -329,6 +329,10 @@ impl Machine for KvMachine {
         Ok(())
     }
 
+    fn feature_level(&self) -> u32 {
+        self.meta.level
+    }
+
     fn is_of_first_release(&self, commands: &[Bytes]) -> bool {
         // Only a leader whose first entry is committed proposes this command.
         let begins =

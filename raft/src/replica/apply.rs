@@ -424,6 +424,7 @@ impl<M: Machine> Applier<M> {
     /// Publishes what is applied to the handle and the other tasks.
     fn publish(&self) {
         let (shared, store) = (&self.shared, &self.store);
+        shared.apply.publish_level(self.machine.feature_level());
         shared.apply.publish_applied(&store.stamp());
         shared.apply.publish_budget(self.budget());
         shared.space.unflushed(store.memory());

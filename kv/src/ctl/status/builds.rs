@@ -1,8 +1,9 @@
 //! The builds and feature levels that `status` shows.
 
+use ctrler_client::config::GroupId;
 use ctrler_client::level::{self, Build};
 use futures_util::future::join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use world::net::Hello;
@@ -11,6 +12,8 @@ use world::net::Hello;
 pub(super) struct Builds {
     /// `None`: the controllers do not answer, or are too old to say.
     pub(super) level: Option<u32>,
+    /// The groups whose leader is converting rows of level 1.
+    pub(super) converting: BTreeSet<GroupId>,
     /// By address. `None`: the server does not answer.
     servers: BTreeMap<String, Option<Build>>,
 }
@@ -33,6 +36,7 @@ impl Builds {
         all.extend(join_all(asked).await);
         Builds {
             level,
+            converting: BTreeSet::new(),
             servers: all,
         }
     }
@@ -48,11 +52,11 @@ impl Builds {
         reads().max().filter(|newest| *newest > level)
     }
 
-    /// Whether all servers answer, and read a higher level than the cluster's.
+    /// Whether all servers answer and read a higher level than the cluster's, and none converts.
     pub(super) fn is_finish_due(&self) -> bool {
         let next = self.next();
         let reads_it = |build: &Option<Build>| build.as_ref().map(|build| build.reads) == next;
-        next.is_some() && self.servers.values().all(reads_it)
+        next.is_some() && self.converting.is_empty() && self.servers.values().all(reads_it)
     }
 
     /// The level of the cluster, and what is left of an upgrade.
@@ -65,6 +69,9 @@ impl Builds {
             None => level,
             Some(next) if self.is_finish_due() => {
                 format!("{level}: run `kvctl upgrade finish`; all servers read level {next}")
+            }
+            Some(_) if !self.converting.is_empty() => {
+                format!("{level}: when all groups are converted, run `kvctl upgrade finish`")
             }
             Some(next) => format!(
                 "{level}: when all servers run and read level {next}, run `kvctl upgrade finish`"
@@ -113,7 +120,12 @@ mod tests {
     fn builds(level: Option<u32>, servers: &[Option<Build>]) -> Builds {
         let named = ["a", "b", "c"].map(String::from).into_iter();
         let servers = named.zip(servers.iter().cloned()).collect();
-        Builds { level, servers }
+        let converting = BTreeSet::new();
+        Builds {
+            level,
+            converting,
+            servers,
+        }
     }
 
     #[test]
@@ -132,6 +144,10 @@ mod tests {
             assert_eq!(builds.headline(), line);
             assert_eq!(builds.is_finish_due(), line == due);
         }
+        let mut builds = builds(Some(1), &[new]);
+        builds.converting.insert(1);
+        assert!(builds.headline().contains("when all groups are converted"));
+        assert!(!builds.is_finish_due());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::events::Apply;
 use crate::store::Stamp;
 use raft_protocol::Index;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::mpsc;
 
 /// Sends events to the apply task, and tells what it has published.
@@ -15,6 +15,7 @@ pub(crate) struct ApplyHandle {
     time_ms: AtomicU64,
     state_bytes: AtomicU64,
     budget: AtomicUsize,
+    level: AtomicU32,
 }
 
 impl ApplyHandle {
@@ -29,6 +30,7 @@ impl ApplyHandle {
             time_ms: AtomicU64::new(stamp.time_ms),
             state_bytes: AtomicU64::new(0),
             budget: AtomicUsize::new(usize::MAX),
+            level: AtomicU32::new(0),
         };
         (handle, events_rx)
     }
@@ -66,6 +68,16 @@ impl ApplyHandle {
     /// Bytes that may be applied before a flush must be complete.
     pub(crate) fn budget(&self) -> usize {
         self.budget.load(Ordering::Relaxed)
+    }
+
+    /// The feature level of the state at the last applied index.
+    pub(crate) fn level(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
+    }
+
+    /// Publishes [`ApplyHandle::level`].
+    pub(super) fn publish_level(&self, level: u32) {
+        self.level.store(level, Ordering::Relaxed);
     }
 
     /// Publishes what is applied.

@@ -13,6 +13,7 @@
 //! A server is contacted only after its admission is committed. Otherwise another leader could give
 //! the same number to another disk.
 
+use super::first_release;
 use super::handshake::{check_cluster, hello, name};
 use super::roster::CATCHING_UP;
 use crate::identity::Later;
@@ -203,7 +204,7 @@ fn link_to_disk(shared: &Arc<Shared>, address: &str, disk: Option<DiskId>) -> Li
                 name(peer)
             )),
             Some(disk) if disk != peer.disk => Err("another disk is there".to_owned()),
-            _ => Ok(()),
+            _ => check_build(&judge, peer),
         }
     };
     Link::new(
@@ -212,6 +213,20 @@ fn link_to_disk(shared: &Arc<Shared>, address: &str, disk: Option<DiskId>) -> Li
         Arc::new(move || hello(&introduce, None)),
         Arc::new(check),
     )
+}
+
+/// Refuses a server whose build is too old for the group. It could store the log, and so get a vote
+/// and take the place of a sound member, before it stops at an entry that it cannot apply.
+fn check_build(shared: &Shared, peer: &Hello) -> Result<(), String> {
+    let level = shared.apply.level().max(first_release::least_level(shared));
+    match peer.level >= level {
+        true => Ok(()),
+        false => Err(format!(
+            "the server runs an older build, which reads feature levels up to {}: expected a build \
+             that reads level {level}",
+            peer.level
+        )),
+    }
 }
 
 /// Tells a learner that it is one, if this node leads and the admission is committed.

@@ -63,6 +63,14 @@ pub(super) fn learn(shared: &Arc<Shared>, peer: &Hello) {
     tokio::spawn(async move { shared.identity.update(|own| own.first_release = true).await });
 }
 
+/// The level that the build of a new member must read, so that it knows the mark.
+pub(super) fn least_level(shared: &Shared) -> u32 {
+    match shared.identity.read().first_release {
+        true => 3,
+        false => 0,
+    }
+}
+
 /// Checks that another member of the group reads the log as this one does.
 pub(super) fn check(shared: &Shared, peer: &Hello) -> Result<(), String> {
     let (group, node) = (shared.options.group, peer.node);
@@ -75,8 +83,8 @@ pub(super) fn check(shared: &Shared, peer: &Hello) -> Result<(), String> {
     }
     if shared.identity.read().first_release && !peer.first_release {
         return Err(format!(
-            "if this lasts, replace node {node} by an empty server of this build; the first release \
-             began group {group}, and node {node} does not know that"
+            "if this lasts, start node {node} with release 0.3.0 or later, or else replace it; the \
+             first release began group {group}, and node {node} does not know that"
         ));
     }
     Ok(())
