@@ -42,12 +42,11 @@ impl Drawing {
                 last_ms = last_ms.max(at_ms);
             }
         }
-        // Too early, mostly, and then when all servers should be ready.
-        for _ in 0..self.draw.between(0, 3) {
-            let at_ms = self.draw.between(0, last_ms);
-            self.add(at_ms, 0, Fault::Finish);
-        }
-        let at_ms = last_ms + self.draw.between(0, 3000);
+        // The operator begins too early in half of the plans, and keeps trying.
+        let at_ms = match self.draw.percent(50) {
+            true => self.draw.between(0, last_ms),
+            false => last_ms + self.draw.between(0, 3000),
+        };
         self.add(at_ms, load_ms, Fault::Finish);
     }
 }
