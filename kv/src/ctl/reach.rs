@@ -17,17 +17,18 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Fails early if no controller can answer, because nothing or something else listens at every
 /// address. If an address is merely silent, the command itself has to find out.
 pub(super) async fn controllers(client: &Client, common: &Common) -> Result<(), Failure> {
-    let end = now() + common.deadline() / GRACE;
+    let grace = common.deadline() / GRACE;
+    let end = now() + grace;
     loop {
-        let left = end.saturating_duration_since(now());
-        let Err(errors) = client.ctrlers().reach(left).await else {
+        // With only the rest of the time, the last attempt would take a refusal for silence.
+        let Err(errors) = client.ctrlers().reach(grace).await else {
             return Ok(());
         };
         let strangers = errors.iter().all(is_refusal);
         if !strangers && !errors.iter().all(|e| is_refusal(e) || nobody_listens(e)) {
             return Ok(());
         }
-        if strangers || left <= PAUSE {
+        if strangers || now() + PAUSE >= end {
             return Err(failure(&errors, strangers));
         }
         world::clock::sleep(PAUSE).await;
