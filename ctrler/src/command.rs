@@ -72,6 +72,9 @@ pub struct Args {
     /// Like --health, but the server must also know a leader
     #[arg(long)]
     pub ready: bool,
+    /// The certificates.
+    #[command(flatten)]
+    pub tls: startup::TlsFlags<true>,
 }
 
 /// Runs the program until it is stopped and returns its exit code. `args`: its name and its flags.
@@ -82,6 +85,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> i32 {
 async fn start(args: Args) -> Result<(), String> {
     let (id, peers) = startup::place(args.id, args.peers, args.join)?;
     let listen = peers.listen(id, args.listen.as_deref())?;
+    let tls = args.tls.install()?;
     if args.health || args.ready {
         let (answer, protocol) =
             startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
@@ -97,6 +101,8 @@ async fn start(args: Args) -> Result<(), String> {
     startup::init_tracing()?;
     let flag = if id == 0 { "--join" } else { "--peers" };
     startup::warn_of_wildcards(flag, peers.0.values());
+    let listens = [&listen];
+    startup::watch_tls(tls, 0, &peers.0[&id], listens)?;
     let shutdown = startup::shutdown(args.exit_with_stdin)?;
     let connections = args
         .connection_memory

@@ -98,6 +98,9 @@ pub struct Args {
     /// configuration
     #[arg(long)]
     pub ready: bool,
+    /// The certificates.
+    #[command(flatten)]
+    pub tls: startup::TlsFlags<false>,
 }
 
 /// Runs the program until it is stopped and returns its exit code. `args`: its name and its flags.
@@ -108,6 +111,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> i32 {
 async fn start(args: Args) -> Result<(), String> {
     let (id, peers) = startup::place(args.id, args.peers, args.join)?;
     let listen = peers.listen(id, args.listen.as_deref())?;
+    let tls = args.tls.install()?;
     if args.health || args.ready {
         let (answer, protocol) =
             startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
@@ -128,6 +132,11 @@ async fn start(args: Args) -> Result<(), String> {
     startup::warn_of_wildcards(flag, peers.0.values());
     startup::warn_of_wildcards("--ctrlers", &args.ctrlers.0);
     startup::warn_of_wildcards("--redis-announce", &args.redis_announce);
+    let listens = [&listen]
+        .into_iter()
+        .chain(&args.redis)
+        .chain(&args.redis_proxy);
+    startup::watch_tls(tls, args.group, &peers.0[&id], listens)?;
     let shutdown = startup::shutdown(args.exit_with_stdin)?;
     let connections = args
         .connection_memory

@@ -4,11 +4,13 @@
 pub mod args;
 pub mod batch;
 pub mod bench;
+pub mod certs;
 pub mod data;
 pub mod groups;
 pub mod histogram;
 mod leave;
 mod lifetime;
+pub mod login;
 mod members;
 pub mod plan;
 pub mod query;

@@ -7,6 +7,7 @@ use kv_client::Client;
 use std::time::Duration;
 use world::clock::now;
 use world::net::CallError;
+use world::net::credentials::DENIED;
 
 /// While all controllers refuse connections, a command waits for this part of its time (1/5): they
 /// may be starting.
@@ -24,6 +25,9 @@ pub(super) async fn controllers(client: &Client, common: &Common) -> Result<(), 
         let Err(errors) = client.ctrlers().reach(grace).await else {
             return Ok(());
         };
+        if let Some(denial) = errors.iter().find(|error| is_denial(error)) {
+            return Err(Failure::no(denial.to_string()));
+        }
         let strangers = errors.iter().all(is_refusal);
         if !strangers && !errors.iter().all(|e| is_refusal(e) || nobody_listens(e)) {
             return Ok(());
@@ -37,6 +41,11 @@ pub(super) async fn controllers(client: &Client, common: &Common) -> Result<(), 
 
 fn is_refusal(error: &CallError) -> bool {
     matches!(error, CallError::Refused { .. })
+}
+
+/// True if TLS or a login stands in the way.
+fn is_denial(error: &CallError) -> bool {
+    matches!(error, CallError::Refused { reason, .. } if reason.starts_with(DENIED))
 }
 
 /// True for a refused connection. The reason is the text of the system's error.

@@ -32,8 +32,7 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::OwnedSemaphorePermit;
 use watch::{Verdict, Watch};
 use world::clock::now;
-use world::net::socket::Socket;
-use world::net::{BoxFuture, Connection, FLOOR, Memory};
+use world::net::{BoxFuture, Connection, FLOOR, Incoming, Memory, Stream};
 use world::sync::uninterrupted;
 
 /// Commands of one connection that are under way at once. Beyond, no further one is begun.
@@ -47,7 +46,15 @@ const TURN: usize = 512;
 const IDLE_ROOM: usize = 4;
 
 /// Serves one connection to its end.
-pub(super) async fn serve(port: Arc<Port>, mut connection: Connection, running: Running) {
+pub(super) async fn serve(port: Arc<Port>, incoming: Incoming, running: Running) {
+    let accepted = tokio::select! {
+        biased;
+        accepted = Box::pin(incoming.accept()) => accepted,
+        () = running.stops() => None,
+    };
+    let Some(mut connection) = accepted else {
+        return;
+    };
     {
         let local = connection.stream.local_addr().ok();
         let session = Session::new(port.clone(), connection.peer, local);
@@ -69,7 +76,7 @@ type Long = (Shown, Option<OwnedSemaphorePermit>);
 struct Served<'a> {
     port: &'a Port,
     session: Session,
-    socket: &'a mut Socket,
+    socket: &'a mut Stream,
     memory: &'a mut Memory,
     inbox: Inbox,
     outbox: Outbox,

@@ -12,10 +12,13 @@ use kv_client::Client;
 use std::future::pending;
 use std::sync::Arc;
 use tracing::info;
-use world::net::{Hello, Limits, Server, StreamPort};
+use world::net::{Hello, Limits, Refusals, Server, StreamPort};
 
-/// Sent to a connection that exceeds the limit of connections.
-const REFUSAL: &[u8] = b"-ERR max number of clients reached\r\n";
+/// Sent to a connection that is not served.
+const REFUSALS: Refusals = Refusals {
+    full: b"-ERR max number of clients reached\r\n",
+    plain: b"-ERR this port takes only connections with TLS: use rediss:// or redis-cli --tls\r\n",
+};
 
 /// Ports that are bound.
 pub(crate) struct RedisPorts {
@@ -102,7 +105,7 @@ impl RedisPorts {
                     &self.options,
                 );
                 let start = |connection| serve(port.clone(), connection, running.clone());
-                listener.serve(REFUSAL, start).await;
+                listener.serve(REFUSALS, start).await;
             }
             None => pending().await,
         };

@@ -10,6 +10,7 @@ mod flags;
 mod listen;
 mod log;
 mod memory;
+mod security;
 mod units;
 
 pub use flags::{
@@ -19,6 +20,7 @@ pub use flags::{
 pub use listen::{parse_listen, warn_of_wildcards, wildcard_hint};
 pub use log::init_tracing;
 pub use memory::{memory, tune_allocator};
+pub use security::{TlsFlags, is_loopback, modes, watch_tls};
 pub use units::{parse_duration, parse_size};
 
 use bytes::Bytes;
@@ -29,6 +31,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
+use world::net::credentials::installed_tls;
+use world::net::tls::Tls;
 use world::net::{Hello, Limits, Link};
 
 /// Threads that run a server's tasks: one for the Raft task and one for connections. More do not
@@ -156,11 +160,16 @@ pub async fn health(
     status: Bytes,
 ) -> Result<(Bytes, Option<(u16, u16)>), String> {
     let mut errors = Vec::new();
+    let hello = || {
+        let mut hello = Hello::operator();
+        hello.credentials.tls = installed_tls().map(Tls::to_itself);
+        hello
+    };
     for target in listen::from_this_machine(listen) {
         let link = Link::new(
             target,
             Limits::default(),
-            Arc::new(Hello::operator),
+            Arc::new(hello),
             Arc::new(|_: &Hello| Ok(())),
         );
         let began = world::clock::now();

@@ -109,7 +109,7 @@
 //!
 //! # Caveats
 //!
-//! - Connections are neither encrypted nor authenticated. Ports belong on a private network.
+//! - Without [`net::tls`], connections are in plain text and every hello is believed.
 //! - The real disk needs Unix. Memory limits are read on Linux only.
 //! - The simulated socket has bounded buffers only when both ends come from
 //!   [`net::socket::prepare`]. It has no options, and is never reset for unread bytes.

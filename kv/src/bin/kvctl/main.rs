@@ -9,7 +9,9 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use kv::ctl::args::{Command, Common};
 use kv::ctl::batch::read_batch;
+use kv::ctl::certs::CertsCommand;
 use kv::ctl::data::read_stdin;
+use kv::ctl::login::LoginFlags;
 use kv::ctl::plan::Up;
 use kv::ctl::recover::Recover;
 use kv::ctl::{Failure, Io};
@@ -41,6 +43,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 struct Cli {
     #[command(flatten)]
     common: Common,
+    #[command(flatten)]
+    login: LoginFlags,
     #[command(subcommand)]
     command: Task,
 }
@@ -51,6 +55,9 @@ enum Task {
     Ctl(Command),
     /// Run a whole cluster on this machine until Ctrl-C
     Up(Up),
+    /// Make and renew certificates for TLS, with a private authority
+    #[command(subcommand)]
+    Certs(CertsCommand),
     /// Continue a group that has lost the majority of its members for good
     ///
     /// What only the lost members had is lost, and that may include acknowledged writes. Needed
@@ -208,6 +215,7 @@ async fn work(cli: Cli) -> Result<(), Failure> {
     };
     match cli.command {
         Task::Ctl(mut command) => {
+            cli.login.install()?;
             read_stdin(&mut command.values(), &mut std::io::stdin())?;
             let batch = match command {
                 Command::Batch(_) => read_batch(&mut std::io::stdin(), &mut io)?,
@@ -216,6 +224,7 @@ async fn work(cli: Cli) -> Result<(), Failure> {
             kv::ctl::run(&cli.common, &command, batch, &mut io).await
         }
         Task::Up(up) => up::up(&up).await,
+        Task::Certs(command) => kv::ctl::certs::run(&command, &mut io),
         Task::Recover(flags) => kv::ctl::recover::recover(&flags, &mut io).await,
         Task::Completions { shell } => {
             let mut script = Vec::new();

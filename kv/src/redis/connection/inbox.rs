@@ -10,7 +10,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::AsyncReadExt;
 use world::clock::{Instant, now};
 use world::net::Memory;
-use world::net::socket::{READ_BYTES, Socket, poll_read};
+use world::net::Stream;
+use world::net::socket::{READ_BYTES, poll_read};
 
 /// Bytes read at once while little arrives. That needs nothing of the server's budget.
 const SMALL_READ: usize = 2 << 10;
@@ -143,7 +144,7 @@ impl Inbox {
     /// connection holds.
     pub(super) fn fill(
         &mut self,
-        socket: &mut Socket,
+        socket: &mut Stream,
         memory: &mut Memory,
         held: usize,
         cx: &mut Context<'_>,
@@ -174,7 +175,7 @@ impl Inbox {
     /// client that sends nothing asks for no memory.
     pub(super) fn read_ahead(
         &mut self,
-        socket: &mut Socket,
+        socket: &mut Stream,
         memory: &mut Memory,
         cx: &mut Context<'_>,
     ) -> io::Result<Filled> {
@@ -197,7 +198,7 @@ impl Inbox {
     /// Reads and forgets: a client may not take its replies before it has sent everything.
     pub(super) fn discard(
         &mut self,
-        socket: &mut Socket,
+        socket: &mut Stream,
         cx: &mut Context<'_>,
     ) -> io::Result<Filled> {
         let read = poll_read(socket, READ_BYTES, cx, <[u8]>::len)?;

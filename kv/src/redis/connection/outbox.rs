@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
 use world::clock::{Instant, now};
-use world::net::socket::Socket;
+use world::net::Stream;
 
 /// Bytes of replies that wait to be sent, beyond which no further one is added.
 const MAX_OUT: usize = 256 << 10;
@@ -72,7 +72,7 @@ impl Outbox {
     /// took any.
     pub(super) fn write(
         &mut self,
-        socket: &mut Socket,
+        socket: &mut Stream,
         keep: usize,
         cx: &mut Context<'_>,
     ) -> io::Result<bool> {

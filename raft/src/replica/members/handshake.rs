@@ -49,6 +49,7 @@ pub(crate) fn hello(shared: &Shared, to: Option<(u64, u64)>) -> Hello {
         next,
         registered,
         first_release: identity.first_release,
+        ..Hello::client()
     }
 }
 
@@ -118,6 +119,7 @@ pub(crate) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, Strin
     let own_group = shared.options.group;
     let own_node = shared.options.node;
     check_cluster(&shared.identity.read(), peer)?;
+    check_certificate(shared, peer)?;
     if is_left_behind(shared, peer) {
         // The hello tells it, and it ends.
         return Ok(hello(shared, None));
@@ -151,6 +153,24 @@ pub(crate) fn welcome(shared: &Arc<Shared>, peer: &Hello) -> Result<Hello, Strin
         shared.members.note_address(peer);
     }
     Ok(hello(shared, None))
+}
+
+/// Checks that a member's certificate is that of the server at the address which is known for its
+/// number. The address in the hello is only what the member says of itself.
+fn check_certificate(shared: &Shared, peer: &Hello) -> Result<(), String> {
+    let is_member = peer.group == Some(shared.options.group) && peer.node != 0;
+    let Some(certificate) = peer.origin.certificate.as_ref().filter(|_| is_member) else {
+        return Ok(());
+    };
+    let known = shared.members.address(peer.node);
+    let checked = certificate.check_server(peer.group, known.as_deref());
+    checked.map_err(|why| {
+        format!(
+            "the caller says that it is {}, but {why}. A member that moves needs a certificate for \
+             its old address and its new one",
+            name(peer)
+        )
+    })
 }
 
 /// Whether this server asks who is at an address, which is another spelling of its own.

@@ -1,9 +1,12 @@
 //! One attempt of a link to connect: to the addresses of its target side by side, each with its own
 //! time for the connection and for the hellos.
 
+use super::credentials::DENIED;
 use super::frame::{Frame, FrameError, Head, Kind, MARK};
 use super::hello::{Hello, MAX_HELLO, common_protocol};
 use super::link_state::Shared;
+use super::stream::Stream;
+use super::tls::{Mode, NotConnected, Tls, explain};
 use super::wire::{Wire, WireError};
 use crate::clock::{Duration, sleep, timeout};
 use std::future::{Future, pending, poll_fn};
@@ -34,10 +37,21 @@ pub(super) enum Failure {
     Redis,
 }
 
+impl Failure {
+    fn denied(reason: String) -> Failure {
+        Failure::Refused(format!("{DENIED}{reason}"))
+    }
+}
+
 impl From<WireError> for Failure {
     fn from(e: WireError) -> Self {
         match e {
             WireError::Frame(FrameError::Mark { found }) if RESP.contains(&found) => Failure::Redis,
+            // A server judges this end's certificate after the handshake has ended here.
+            WireError::Io(e) => match explain(&e) {
+                Some(reason) => Failure::denied(reason),
+                None => Failure::NotConnected(e.to_string()),
+            },
             e => Failure::NotConnected(e.to_string()),
         }
     }
@@ -130,7 +144,7 @@ async fn reach(shared: &Shared, address: SocketAddr) -> Result<Connected, Failur
     };
     tokio::select! {
         biased;
-        met = timeout(limit, shake_hands(shared, stream)) => met.map_err(|_| late("hello"))?,
+        met = timeout(limit, shake_hands(shared, address, stream)) => met.map_err(|_| late("hello"))?,
         () = redis => Err(Failure::Redis),
     }
 }
@@ -144,10 +158,41 @@ async fn speaks_resp(address: SocketAddr) -> io::Result<bool> {
     Ok(RESP.contains(&stream.read_u8().await?))
 }
 
-async fn shake_hands(shared: &Shared, stream: TcpStream) -> Result<Connected, Failure> {
+/// Begins TLS, if this end has it.
+async fn secure(
+    shared: &Shared,
+    tls: Option<&Tls>,
+    address: SocketAddr,
+    stream: TcpStream,
+) -> Result<Stream, Failure> {
+    let socket = super::socket::prepare(stream).map_err(WireError::from)?;
+    let Some(tls) = tls else {
+        return Ok(socket.into());
+    };
+    match tls.connect(&shared.target, socket).await {
+        Ok(stream) => Ok(stream),
+        Err(NotConnected::Refused(reason)) => Err(Failure::denied(reason)),
+        Err(NotConnected::Plain) if tls.mode() == Mode::Prefer => {
+            let again = TcpStream::connect(address).await;
+            let again = again.and_then(super::socket::prepare);
+            Ok(again.map_err(WireError::from)?.into())
+        }
+        Err(NotConnected::Plain) => Err(Failure::NotConnected(
+            "no answer in TLS: the server runs without --tls-cert, or has just ended".into(),
+        )),
+    }
+}
+
+async fn shake_hands(
+    shared: &Shared,
+    address: SocketAddr,
+    stream: TcpStream,
+) -> Result<Connected, Failure> {
     let addresses = (stream.local_addr().ok(), stream.peer_addr().ok());
-    let stream = super::socket::prepare(stream).map_err(WireError::from)?;
-    let own = (shared.hello)();
+    let mut own = (shared.hello)();
+    own.credentials = own.credentials.or_installed();
+    let stream = secure(shared, own.credentials.tls.as_ref(), address, stream).await?;
+    let certificate = stream.certificate();
     let mut wire = Wire::new(stream, MAX_HELLO);
     wire.send(Head::plain(Kind::Hello, 0), own.to_bytes())
         .await?;
@@ -167,12 +212,17 @@ async fn shake_hands(shared: &Shared, stream: TcpStream) -> Result<Connected, Fa
     let peer = Hello::from_bytes(&body).map_err(WireError::from)?;
     // The kernel can connect a socket to itself when the target is a local port of the ephemeral
     // range on which nobody listens.
-    if peer == own && addresses.0 == addresses.1 {
+    if addresses.0 == addresses.1 && body == own.to_bytes() {
         return Err(Failure::NotConnected(
             "connected to itself: nobody listens".into(),
         ));
     }
     common_protocol(own.protocol, peer.protocol).map_err(Failure::Refused)?;
+    if let Some(certificate) = certificate {
+        // The handshake has checked the host. Ports may be mapped on the way.
+        let fits = certificate.check_server(peer.group, None);
+        fits.map_err(Failure::denied)?;
+    }
     (shared.check)(&peer).map_err(Failure::Refused)?;
     wire.set_max_frame(shared.limits.max_frame);
     Ok((wire, own, peer))

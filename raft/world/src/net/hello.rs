@@ -1,5 +1,6 @@
 //! The first frame of each end of a connection: who the sender is and which protocol it speaks.
 
+use super::credentials::{Credentials, Login, Origin};
 use super::frame::FrameError;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -74,6 +75,12 @@ pub struct Hello {
     /// The first release began the log of the sender's group.
     #[serde(skip)]
     pub first_release: bool,
+    /// What the sender has to show. Only the login is sent.
+    #[serde(skip)]
+    pub credentials: Credentials,
+    /// What the server that has received the hello knows of its sender.
+    #[serde(skip)]
+    pub origin: Origin,
 }
 
 /// The encoded form of a hello. Every build, however old, must be able to read it, if only to
@@ -93,6 +100,7 @@ struct Added {
     next: u64,
     registered: bool,
     first_release: bool,
+    login: Login,
 }
 
 impl Default for Added {
@@ -104,6 +112,7 @@ impl Default for Added {
             next: 0,
             registered: false,
             first_release: false,
+            login: Login::Nobody,
         }
     }
 }
@@ -125,7 +134,10 @@ impl Added {
             (added.registered, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            (added.first_release, _) = postcard::take_from_bytes(rest)?;
+            (added.first_release, rest) = postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            (added.login, _) = postcard::take_from_bytes(rest)?;
         }
         Ok(added)
     }
@@ -150,6 +162,8 @@ impl Hello {
             next: 0,
             registered: false,
             first_release: false,
+            credentials: Credentials::default(),
+            origin: Origin::default(),
         }
     }
 
@@ -170,6 +184,12 @@ impl Hello {
         }
     }
 
+    /// Whether the sender acts for the servers of the cluster. On a connection with TLS, a server
+    /// takes such a hello only with a certificate that goes as far.
+    pub fn is_server(&self) -> bool {
+        self.group.is_some() || self.nonce == SERVER || self.credentials.login == Login::Server
+    }
+
     /// The body of a hello frame.
     pub fn to_bytes(&self) -> Bytes {
         // Encoding into memory fails only for types that postcard cannot express.
@@ -183,7 +203,10 @@ impl Hello {
             self.first_release,
         );
         let bytes = postcard::to_extend(&added, first).expect("numbers and a text are plain data");
-        Bytes::from(bytes)
+        Bytes::from(match &self.credentials.login {
+            Login::Nobody => bytes,
+            login => postcard::to_extend(login, bytes).expect("a login is plain data"),
+        })
     }
 
     /// Reads the body of a hello frame.
@@ -201,6 +224,7 @@ impl Hello {
                     next,
                     registered,
                     first_release,
+                    login,
                 }) => Ok(Hello {
                     level,
                     address,
@@ -208,6 +232,7 @@ impl Hello {
                     next,
                     registered,
                     first_release,
+                    credentials: Credentials { tls: None, login },
                     ..hello
                 }),
                 Err(_) => Err(error),

@@ -16,6 +16,8 @@
 //! The link sends its hello first. The server answers with its own or with a refusal. Bytes that
 //! are not a valid frame close the connection, because nothing after them can be trusted.
 //!
+//! With [`tls`], the handshake comes before the hellos. [`credentials`] says what each end proves.
+//!
 //! # Dead peers
 //!
 //! TCP may take minutes to report that the other end is gone, and calls would hang for as long. So
@@ -26,7 +28,6 @@
 //!
 //! # Not provided
 //!
-//! - Encryption and authentication: ports belong on a private network.
 //! - Mail from the server to the link.
 //! - Priorities on a connection: bulk transfers use their own `Link`.
 
@@ -35,6 +36,7 @@ mod budget;
 mod calling;
 mod completions;
 mod connect;
+pub mod credentials;
 mod dial;
 mod drain;
 mod frame;
@@ -52,8 +54,10 @@ mod slots;
 pub mod socket;
 #[cfg(madsim)]
 mod socket_sim;
+mod stream;
 mod stream_memory;
 mod stream_port;
+pub mod tls;
 mod wire;
 
 pub use budget::FLOOR;
@@ -63,8 +67,9 @@ pub use link::Link;
 pub use link_state::{HelloCheck, HelloSource};
 pub use pressure::{Limited, Pressure};
 pub use server::Server;
+pub use stream::Stream;
 pub use stream_memory::Memory;
-pub use stream_port::{Connection, StreamPort};
+pub use stream_port::{Connection, Incoming, Refusals, StreamPort};
 
 use bytes::Bytes;
 use std::future::Future;
@@ -188,6 +193,15 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// What a server does with what arrives. `channel` distinguishes the protocols on one port.
 pub trait Service: Send + Sync + 'static {
+    /// Checks the login in a peer's hello, before [`Service::welcome`]. Returns the
+    /// [`Origin::ticket`](credentials::Origin::ticket), or the reason for a refusal.
+    fn log_in(&self, _peer: &Hello) -> BoxFuture<Result<Option<u128>, String>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+    /// Whether a peer's login still holds. Asked several times a second; no ends the connection.
+    fn is_logged_in(&self, _peer: &Hello) -> bool {
+        true
+    }
     /// Judges a peer's hello. Returns this server's own hello, or the reason for a refusal, which
     /// should name what both ends expect.
     fn welcome(&self, peer: &Hello) -> Result<Hello, String>;

@@ -1,5 +1,6 @@
 //! A port for connections that send frames: checks their hellos. [`Serving`] does the rest.
 
+use super::credentials::{DENIED, Login, Origin, installed_tls};
 use super::frame::{FrameError, Head, Kind};
 use super::hello::{Hello, MAX_HELLO, PROTOCOL, common_protocol};
 use super::ports::{Ports, listen};
@@ -8,6 +9,7 @@ use super::serving::Serving;
 use super::slots::{PeerKind, Slot};
 use super::socket::Socket;
 use super::stream_port::StreamPort;
+use super::tls::{self, NotAccepted};
 use super::wire::{Wire, WireError};
 use super::{Limits, Service};
 use crate::clock::timeout;
@@ -71,7 +73,7 @@ struct ServerState {
 /// Serves one connection, from its hello to its end.
 async fn connection(stream: Socket, addr: SocketAddr, state: Arc<ServerState>, slot: Slot) {
     let hello_timeout = state.ports.limits.hello_timeout;
-    let ended = match timeout(hello_timeout, shake_hands(stream, &state, &slot)).await {
+    let ended = match timeout(hello_timeout, shake_hands(stream, addr, &state, &slot)).await {
         Ok(Ok((wire, peer, own, counted))) => {
             debug!("{addr}: connected: {peer:?}");
             let limits = state.ports.limits.clone();
@@ -93,6 +95,10 @@ async fn connection(stream: Socket, addr: SocketAddr, state: Arc<ServerState>, s
         }
     };
     match ended {
+        WireError::Frame(FrameError::Mark { found: 0x16 }) => {
+            let reason = "it begins with TLS, and this server has no --tls-cert";
+            state.ports.refused(addr, reason.to_owned());
+        }
         WireError::Frame(e) => state.ports.warn(|| format!("{addr}: closed: {e}")),
         e => {
             if let WireError::Slow(..) = e {
@@ -119,10 +125,24 @@ impl<E: Into<WireError>> From<E> for HandshakeError {
 /// Receives the peer's hello and answers it. Returns the peer's hello, this end's, and as what the
 /// peer counts.
 async fn shake_hands(
-    stream: Socket,
+    socket: Socket,
+    addr: SocketAddr,
     state: &ServerState,
     slot: &Slot,
 ) -> Result<(Wire, Hello, Hello, PeerKind), HandshakeError> {
+    let limit = state.ports.limits.hello_timeout;
+    let (stream, is_allowed) = match tls::accept(socket, installed_tls(), limit).await {
+        Ok(stream) => (stream, true),
+        Err(NotAccepted::Plain(stream)) => (stream, false),
+        Err(NotAccepted::Failed(reason)) => return Err(HandshakeError::Refused(reason)),
+        Err(NotAccepted::Gone) => return Err(WireError::Closed.into()),
+    };
+    let origin = Origin {
+        address: Some(addr),
+        encrypted: stream.is_encrypted(),
+        certificate: stream.certificate(),
+        ticket: None,
+    };
     let mut wire = Wire::new(stream, MAX_HELLO);
     let frame = wire.receive().await?;
     if frame.head.kind != Kind::Hello {
@@ -131,8 +151,17 @@ async fn shake_hands(
             found: frame.head.kind,
         })?;
     }
-    let peer = Hello::from_bytes(&frame.body)?;
-    let judged = common_protocol(PROTOCOL, peer.protocol)
+    let mut peer = Hello {
+        origin,
+        ..Hello::from_bytes(&frame.body)?
+    };
+    let identified = match is_allowed {
+        true => identify(&mut peer, &*state.service).await,
+        false => Err(NEEDS_TLS.to_owned()),
+    };
+    let judged = identified
+        .map_err(|why| format!("{DENIED}{why}"))
+        .and_then(|()| common_protocol(PROTOCOL, peer.protocol))
         .and_then(|_| state.service.welcome(&peer))
         .and_then(
             |own| match slot.keep(PeerKind::of(&peer, &own), &state.ports.limits) {
@@ -160,4 +189,30 @@ async fn shake_hands(
             Err(HandshakeError::Refused(reason))
         }
     }
+}
+
+/// The refusal of a peer without TLS.
+const NEEDS_TLS: &str = "this server takes only connections with TLS: name the certificate of the \
+                         cluster's authority in --tls-ca or KV_TLS_CA";
+
+/// Checks what a hello claims against the sender's certificate, and its login.
+async fn identify(peer: &mut Hello, service: &dyn Service) -> Result<(), String> {
+    match &peer.origin.certificate {
+        Some(certificate) if peer.is_server() => {
+            let address = peer.group.map(|_| peer.address.as_str());
+            certificate.check_server(peer.group, address)?;
+        }
+        None if peer.is_server() && peer.origin.encrypted => {
+            return Err("the caller says that it is a server, and has shown no certificate".into());
+        }
+        Some(certificate) if certificate.is_server() && peer.credentials.login == Login::Nobody => {
+            peer.credentials.login = Login::Server;
+        }
+        _ => {}
+    }
+    peer.origin.ticket = service.log_in(peer).await?;
+    if let Login::User { password, .. } = &mut peer.credentials.login {
+        *password = Bytes::new();
+    }
+    Ok(())
 }

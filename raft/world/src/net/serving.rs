@@ -363,6 +363,9 @@ impl Serving {
     fn tick(&mut self) -> Result<(), WireError> {
         let at = now();
         self.drop_expired(at);
+        if !self.service.is_logged_in(&self.peer) {
+            return Err(WireError::LoggedOut);
+        }
         let full = self.is_full() || self.starved;
         self.check_pace(at, full)?;
         let (heard, took) = self.wire.take_signs_of_life();

@@ -5,7 +5,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
 /// A connected socket whose options are set.
@@ -47,7 +47,7 @@ pub fn prepare(stream: TcpStream) -> io::Result<Socket> {
 /// Reads at most `most` bytes, and at most [`READ_BYTES`], and hands them to `take`. None means the
 /// end of the stream. A connection that waits here needs no buffer.
 pub fn poll_read<T>(
-    socket: &mut Socket,
+    socket: &mut (impl AsyncRead + Unpin),
     most: usize,
     cx: &mut Context<'_>,
     take: impl FnOnce(&[u8]) -> T,
@@ -60,11 +60,12 @@ pub fn poll_read<T>(
 
 /// Ends this direction, and drops what the peer still sends. A socket that is closed with unread
 /// bytes resets the connection, and the peer may lose what it has not read.
-pub(super) async fn close(mut socket: Socket) {
-    if socket.shutdown().await.is_err() {
-        return;
-    }
+pub async fn close(mut socket: impl AsyncRead + AsyncWrite + Unpin) {
     let drain = async {
+        // With TLS this is a write, which waits for a peer that does not read.
+        if socket.shutdown().await.is_err() {
+            return;
+        }
         loop {
             let read =
                 std::future::poll_fn(|cx| poll_read(&mut socket, READ_BYTES, cx, <[u8]>::len));
@@ -108,7 +109,7 @@ pub(super) fn lengthen_backlog(_: &TcpListener) -> io::Result<()> {
 
 #[cfg(all(test, not(madsim)))]
 mod tests {
-    use super::super::{Limits, Server};
+    use super::super::{Limits, Refusals, Server};
     use super::*;
 
     /// Its replies must not wait for the acknowledgement of those before them.
@@ -120,10 +121,14 @@ mod tests {
             let port = port.expect("another port");
             let _client = TcpStream::connect(port.local_addr()).await;
             let (sender, mut options) = tokio::sync::mpsc::unbounded_channel();
-            tokio::spawn(port.serve(b"", move |connection| {
-                let socket = socket2::SockRef::from(&connection.stream);
-                let _ = sender.send((socket.tcp_nodelay().ok(), socket.tcp_keepalive_time().ok()));
-                async {}
+            tokio::spawn(port.serve(Refusals::default(), move |incoming| {
+                let sender = sender.clone();
+                async move {
+                    let connection = incoming.accept().await.expect("no TLS is needed");
+                    let socket = socket2::SockRef::from(connection.stream.socket());
+                    let options = (socket.tcp_nodelay().ok(), socket.tcp_keepalive_time().ok());
+                    let _ = sender.send(options);
+                }
             }));
             let expected = (Some(true), Some(KEEPALIVE_AFTER));
             assert_eq!(options.recv().await, Some(expected));

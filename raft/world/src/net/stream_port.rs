@@ -2,11 +2,14 @@
 //! with those of the other ports.
 
 use super::Limits;
+use super::credentials::installed_tls;
 use super::ports::{Ports, listen};
 use super::pressure::{Limited, Pressure};
 use super::slots::{PeerKind, Slot};
 use super::socket::{Socket, close};
+use super::stream::Stream;
 use super::stream_memory::Memory;
+use super::tls::{self, NotAccepted};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -21,10 +24,63 @@ pub struct StreamPort {
     ports: Arc<Ports>,
 }
 
+/// What a port sends, in its protocol, to a connection that it closes at once.
+#[derive(Clone, Copy, Default)]
+pub struct Refusals {
+    /// There is no room for it.
+    pub full: &'static [u8],
+    /// It must use TLS.
+    pub plain: &'static [u8],
+}
+
+/// A connection before the handshake of TLS.
+pub struct Incoming {
+    socket: Socket,
+    peer: SocketAddr,
+    slot: Slot,
+    has_room: bool,
+    refusals: Refusals,
+    ports: Arc<Ports>,
+}
+
+impl Incoming {
+    /// The connection, with TLS if the server has it. `None`: it was refused.
+    pub async fn accept(self) -> Option<Connection> {
+        let Incoming {
+            peer, slot, ports, ..
+        } = self;
+        let limit = ports.limits.hello_timeout;
+        let (mut stream, refusal) = match tls::accept(self.socket, installed_tls(), limit).await {
+            Ok(stream) if self.has_room => {
+                let memory = Memory::new(ports.budget.stream_share(), ports.backlogs.clone());
+                return Some(Connection {
+                    stream,
+                    peer,
+                    memory,
+                    slot,
+                });
+            }
+            Ok(stream) => (stream, self.refusals.full),
+            Err(NotAccepted::Plain(stream)) => {
+                ports.refused(peer, "it does not use TLS".to_owned());
+                (stream, self.refusals.plain)
+            }
+            Err(NotAccepted::Failed(reason)) => {
+                ports.refused(peer, reason);
+                return None;
+            }
+            Err(NotAccepted::Gone) => return None,
+        };
+        let _ = stream.write_all(refusal).await;
+        close(stream).await;
+        None
+    }
+}
+
 /// A connection that was accepted. Its slot is free again when it is dropped.
 pub struct Connection {
-    /// The socket.
-    pub stream: Socket,
+    /// Its bytes.
+    pub stream: Stream,
     /// The other end.
     pub peer: SocketAddr,
     /// What the connection may hold.
@@ -67,29 +123,24 @@ impl StreamPort {
     }
 
     /// Runs `connection` for each connection, until the future is dropped. That closes the port;
-    /// its connections last until the [`Server`](super::Server) ends. One for which there is no
-    /// room is sent `refusal` and closed.
-    pub async fn serve<F>(self, refusal: &'static [u8], connection: impl Fn(Connection) -> F)
+    /// its connections last until the [`Server`](super::Server) ends.
+    pub async fn serve<F>(self, refusals: Refusals, connection: impl Fn(Incoming) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let ports = &self.ports;
-        let start = |mut stream: Socket, peer, slot: Slot| {
-            if slot.keep(PeerKind::Client, &ports.limits).is_none() {
+        let start = |socket: Socket, peer, slot: Slot| {
+            let has_room = slot.keep(PeerKind::Client, &ports.limits).is_some();
+            if !has_room {
                 ports.pressure.note(Limited::Rejected);
-                let refuse = async move {
-                    let _ = stream.write_all(refusal).await;
-                    close(stream).await;
-                    drop(slot);
-                };
-                return tokio::spawn(refuse).abort_handle();
             }
-            let memory = Memory::new(ports.budget.stream_share(), ports.backlogs.clone());
-            tokio::spawn(connection(Connection {
-                stream,
+            tokio::spawn(connection(Incoming {
+                socket,
                 peer,
-                memory,
                 slot,
+                has_room,
+                refusals,
+                ports: ports.clone(),
             }))
             .abort_handle()
         };

@@ -3,7 +3,7 @@
 //! One task owns a [`Wire`] and both reads and writes it. Nothing is split or locked.
 
 use super::frame::{self, Frame, FrameError, HEADER, Head, Kind};
-use super::socket::Socket;
+use super::stream::Stream;
 use crate::clock::{Instant, now};
 use bytes::{Buf, Bytes, BytesMut};
 use std::future::{Future, poll_fn};
@@ -42,13 +42,15 @@ pub(super) enum WireError {
     Slow(&'static str, std::time::Duration),
     #[error("reset by the simulation")]
     Reset,
+    #[error("its login holds no more")]
+    LoggedOut,
     #[error("no longer used")]
     Unused,
 }
 
 /// A TCP stream and its buffers.
 pub(super) struct Wire {
-    stream: Socket,
+    stream: Stream,
     max_frame: usize,
     /// Bytes that were read and not taken as frames yet.
     input: BytesMut,
@@ -79,9 +81,9 @@ pub(super) struct Wire {
 }
 
 impl Wire {
-    pub(super) fn new(stream: Socket, max_frame: usize) -> Wire {
+    pub(super) fn new(stream: impl Into<Stream>, max_frame: usize) -> Wire {
         Wire {
-            stream,
+            stream: stream.into(),
             max_frame,
             input: BytesMut::new(),
             read_size: (READ, FIRST_READ),
@@ -238,7 +240,7 @@ impl Wire {
     }
 
     fn write_some(
-        stream: &mut Socket,
+        stream: &mut Stream,
         blocked: &mut bool,
         took: &mut bool,
         cx: &mut Context<'_>,

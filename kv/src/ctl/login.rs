@@ -1,0 +1,110 @@
+//! The flags with which kvctl proves who it is, and where it reads passwords.
+
+use super::{Failure, exit};
+use bytes::Bytes;
+use clap::Args;
+use std::io::Read;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+use world::net::credentials::{Credentials, Login, install};
+use world::net::tls::{Files, Mode, Tls};
+
+/// Longest password, in bytes.
+const MAX_PASSWORD: usize = 1024;
+
+/// The flags of every command for a cluster with TLS or users.
+#[derive(Args, Clone, Debug, Default)]
+pub struct LoginFlags {
+    /// Use TLS, and trust the authorities in this PEM file
+    #[arg(long, env = "KV_TLS_CA", value_name = "FILE")]
+    #[arg(global = true, help_heading = "Access")]
+    tls_ca: Option<PathBuf>,
+    /// Show this certificate; a server's gives all rights
+    #[arg(long, env = "KV_TLS_CERT", value_name = "FILE")]
+    #[arg(global = true, help_heading = "Access")]
+    tls_cert: Option<PathBuf>,
+    /// The private key of that certificate
+    #[arg(long, env = "KV_TLS_KEY", value_name = "FILE")]
+    #[arg(global = true, help_heading = "Access")]
+    tls_key: Option<PathBuf>,
+    /// Log in as this user, with the password in --password-file or in KV_PASSWORD
+    #[arg(long, env = "KV_USER", value_name = "NAME")]
+    #[arg(global = true, help_heading = "Access")]
+    user: Option<String>,
+    /// File with that user's password
+    #[arg(long, env = "KV_PASSWORD_FILE", value_name = "FILE")]
+    #[arg(global = true, help_heading = "Access")]
+    password_file: Option<PathBuf>,
+}
+
+impl LoginFlags {
+    /// Reads the files. From now on all connections of this process use them.
+    pub fn install(&self) -> Result<(), Failure> {
+        let read = self.tls().and_then(|tls| Ok((tls, self.login()?)));
+        let (tls, login) = read.map_err(|message| Failure {
+            message,
+            code: exit::USAGE,
+        })?;
+        install(Credentials { tls, login });
+        Ok(())
+    }
+
+    fn tls(&self) -> Result<Option<Tls>, String> {
+        let own = self.tls_cert.clone().zip(self.tls_key.clone());
+        let is_named = self.tls_cert.is_some() || self.tls_key.is_some();
+        if is_named && (own.is_none() || self.tls_ca.is_none()) {
+            return Err("a certificate needs all of --tls-ca, --tls-cert and --tls-key".into());
+        }
+        let load = |authority| Tls::load(Files { authority, own }, Mode::Require);
+        self.tls_ca.clone().map(load).transpose()
+    }
+
+    fn login(&self) -> Result<Login, String> {
+        let variable = std::env::var_os("KV_PASSWORD").filter(|text| !text.is_empty());
+        let password = match &self.password_file {
+            Some(path) => Some(password_in(path)?),
+            None => variable
+                .map(|text| password(&text.into_vec()))
+                .transpose()?,
+        };
+        match (&self.user, password) {
+            (None, None) => Ok(Login::Nobody),
+            (Some(_), None) => {
+                Err("--user needs a password, in --password-file or in KV_PASSWORD".into())
+            }
+            (name, Some(password)) => Ok(Login::User {
+                name: name.clone().unwrap_or_else(|| "default".to_owned()),
+                password,
+            }),
+        }
+    }
+}
+
+/// The password in a file.
+pub fn password_in(path: &Path) -> Result<Bytes, String> {
+    let file = std::fs::File::open(path).map_err(|error| error.to_string());
+    let password = file.and_then(password_from);
+    password.map_err(|why| format!("{}: {why}", path.display()))
+}
+
+/// The password that `source` has.
+pub(super) fn password_from(source: impl Read) -> Result<Bytes, String> {
+    let mut text = Vec::new();
+    let read = source.take(2 * MAX_PASSWORD as u64).read_to_end(&mut text);
+    read.map_err(|error| error.to_string())?;
+    password(&text)
+}
+
+/// A password without what editors add: a byte order mark, and line ends after it.
+pub(super) fn password(text: &[u8]) -> Result<Bytes, String> {
+    let mut text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
+    while let [rest @ .., b'\r' | b'\n'] = text {
+        text = rest;
+    }
+    match (1..=MAX_PASSWORD).contains(&text.len()) && !text.contains(&b'\n') {
+        true => Ok(Bytes::copy_from_slice(text)),
+        false => Err(format!(
+            "expected a password: one line of 1 to {MAX_PASSWORD} bytes"
+        )),
+    }
+}

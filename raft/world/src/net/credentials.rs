@@ -1,0 +1,89 @@
+//! What the two ends of a connection prove to each other.
+//!
+//! A program [`install`]s its [`Credentials`] once. They hold for all its ports, and for all its
+//! links whose hello has none of its own.
+
+use super::tls::{Certificate, Tls};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::OnceLock;
+
+/// Begins the reason of every refusal that is about TLS or a login.
+pub const DENIED: &str = "access denied: ";
+
+/// What this end has to show.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Credentials {
+    /// `None`: connections are in plain text.
+    pub tls: Option<Tls>,
+    /// For whom it acts.
+    pub login: Login,
+}
+
+/// For whom the sender of a hello acts. The order of the variants is the wire format.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Login {
+    /// It does not say.
+    #[default]
+    Nobody,
+    /// For the servers of the cluster. With TLS, its certificate must be a server's.
+    Server,
+    /// For a user.
+    User {
+        /// The user's name.
+        name: String,
+        /// The password. A server drops it once it is checked.
+        password: Bytes,
+    },
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Login::Nobody => f.write_str("Nobody"),
+            Login::Server => f.write_str("Server"),
+            Login::User { name, .. } => write!(f, "User({name:?})"),
+        }
+    }
+}
+
+/// What a server has found out about the sender of a hello. None of it comes from the hello.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// Where the connection comes from.
+    pub address: Option<SocketAddr>,
+    /// The connection has TLS.
+    pub encrypted: bool,
+    /// The certificate that the sender has proved to be its own.
+    pub certificate: Option<Certificate>,
+    /// What [`Service::log_in`](super::Service::log_in) has returned.
+    pub ticket: Option<u128>,
+}
+
+static INSTALLED: OnceLock<Credentials> = OnceLock::new();
+
+/// Sets the credentials of this process, before it binds a port or dials. Only the first call
+/// counts.
+pub fn install(credentials: Credentials) {
+    let _ = INSTALLED.set(credentials);
+}
+
+/// The certificates of this process.
+pub fn installed_tls() -> Option<&'static Tls> {
+    INSTALLED.get()?.tls.as_ref()
+}
+
+impl Credentials {
+    /// These, and those of the process for what they leave open.
+    pub(super) fn or_installed(mut self) -> Credentials {
+        if let Some(installed) = INSTALLED.get() {
+            self.tls = self.tls.or_else(|| installed.tls.clone());
+            if self.login == Login::Nobody {
+                self.login = installed.login.clone();
+            }
+        }
+        self
+    }
+}
