@@ -63,6 +63,17 @@ pub struct Args {
     /// many as --memory and the limit of open files allow]
     #[arg(long, env = "CTRLER_MAX_CLIENTS", value_name = "N", value_parser = startup::within(1..=1_000_000_usize))]
     pub max_clients: Option<usize>,
+    /// TOML file whose keys are the names of these flags; flags and variables override it
+    #[arg(long, env = "CTRLER_CONFIG", value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Form of the log on standard error
+    #[arg(
+        long,
+        env = "CTRLER_LOG_FORMAT",
+        value_name = "FORMAT",
+        default_value = "text"
+    )]
+    pub log_format: startup::LogFormat,
     /// Exit when standard input ends: the parent process is gone
     #[arg(long, hide = true)]
     pub exit_with_stdin: bool,
@@ -83,6 +94,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> i32 {
 }
 
 async fn start(args: Args) -> Result<(), String> {
+    startup::set_log_format(args.log_format);
     let (id, peers) = startup::place(args.id, args.peers, args.join)?;
     let listen = peers.listen(id, args.listen.as_deref())?;
     let tls = args.tls.install()?;

@@ -88,6 +88,17 @@ pub struct Args {
     /// 0, never]
     #[arg(long, env = "KV_IDLE_TIMEOUT", value_name = "TIME", value_parser = startup::parse_duration)]
     pub idle_timeout: Option<Duration>,
+    /// TOML file whose keys are the names of these flags; flags and variables override it
+    #[arg(long, env = "KV_CONFIG", value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Form of the log on standard error
+    #[arg(
+        long,
+        env = "KV_LOG_FORMAT",
+        value_name = "FORMAT",
+        default_value = "text"
+    )]
+    pub log_format: startup::LogFormat,
     /// Exit when standard input ends: the parent process is gone
     #[arg(long, hide = true)]
     pub exit_with_stdin: bool,
@@ -109,6 +120,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> i32 {
 }
 
 async fn start(args: Args) -> Result<(), String> {
+    startup::set_log_format(args.log_format);
     let (id, peers) = startup::place(args.id, args.peers, args.join)?;
     let listen = peers.listen(id, args.listen.as_deref())?;
     let tls = args.tls.install()?;

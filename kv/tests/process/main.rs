@@ -15,6 +15,7 @@ mod program;
 mod addresses;
 mod alone;
 mod bad_input;
+mod config_file;
 mod connections;
 mod ctrler_files;
 mod damage;

@@ -2,6 +2,7 @@
 
 use crate::listen::{all_interfaces, wildcard_hint};
 use crate::units::parse_size;
+use clap::error::ErrorKind;
 use clap::{Command, Parser};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -128,9 +129,16 @@ pub fn without_empty_variables(command: Command) -> Command {
     })
 }
 
-/// Parses a server's flags. Exits the process with a message when they are wrong.
+/// Parses a server's flags, with those in the file that `--config` names. Exits the process with a
+/// message when they are wrong.
 pub fn parse<P: Parser>(args: impl IntoIterator<Item = OsString>) -> P {
-    let matches = without_empty_variables(P::command()).get_matches_from(args);
+    let mut args: Vec<OsString> = args.into_iter().collect();
+    let command = without_empty_variables(P::command());
+    match crate::config::flags(P::command(), command.clone(), &args) {
+        Ok(flags) => args.extend(flags),
+        Err(why) => clap::Error::raw(ErrorKind::InvalidValue, format!("{why}\n")).exit(),
+    }
+    let matches = command.get_matches_from(args);
     P::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }
 

@@ -6,6 +6,7 @@
 //! for an error, 2 for wrong flags, 101 for a panic. All errors go to standard error and say what
 //! was expected.
 
+mod config;
 mod flags;
 mod listen;
 mod log;
@@ -18,7 +19,7 @@ pub use flags::{
     within, without_empty_variables,
 };
 pub use listen::{parse_listen, warn_of_wildcards, wildcard_hint};
-pub use log::init_tracing;
+pub use log::{LogFormat, init_tracing, set_log_format};
 pub use memory::{memory, tune_allocator};
 pub use security::{TlsFlags, is_loopback, modes, watch_tls};
 pub use units::{parse_duration, parse_size};

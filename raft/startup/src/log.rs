@@ -10,6 +10,8 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::{Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use world::sync::lock;
 
 /// Longest wait for a line to be written.
@@ -21,6 +23,27 @@ const LAST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Bytes of lines that wait to be written. Further lines are dropped and counted.
 const MAX_WAITING: usize = 256 << 10;
 
+/// The form of a log's lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum LogFormat {
+    /// For people
+    Text,
+    /// An object per line
+    Json,
+}
+
+static FORMAT: OnceLock<LogFormat> = OnceLock::new();
+
+/// Chooses the form of all that this process logs, the error with which it ends included. Call it
+/// once, before [`init_tracing`].
+pub fn set_log_format(format: LogFormat) {
+    let _ = FORMAT.set(format);
+}
+
+fn is_json() -> bool {
+    FORMAT.get() == Some(&LogFormat::Json)
+}
+
 /// Logs to standard error at the levels that `RUST_LOG` sets; `info` by default. Returns an error
 /// when `RUST_LOG` is malformed.
 pub fn init_tracing() -> Result<(), String> {
@@ -30,20 +53,40 @@ pub fn init_tracing() -> Result<(), String> {
         })?,
         _ => EnvFilter::new("info"),
     };
-    let _ = tracing_subscriber::fmt()
+    let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // No colour codes in files.
-        .with_ansi(io::stderr().is_terminal())
+        .with_ansi(io::stderr().is_terminal() && !is_json())
         // They would be reported with `eprintln!`, which panics when it cannot write.
         .log_internal_errors(false)
-        .with_writer(|| Line)
-        .try_init();
+        .with_writer(|| Line);
+    let _ = match is_json() {
+        // The fields stay in an object of their own: some are named `level` or `target`.
+        true => log.json().with_span_list(false).try_init(),
+        false => log.try_init(),
+    };
     Ok(())
 }
 
 /// Writes why the process ends, after all that was logged before.
 pub(crate) fn last_words(text: &str) {
-    submit(format!("{text}\n").as_bytes(), true);
+    submit(own_line("ERROR", text).as_bytes(), true);
+}
+
+/// A line that does not pass through `tracing`, so that no filter drops it.
+fn own_line(level: &str, text: &str) -> String {
+    if !is_json() {
+        return format!("{text}\n");
+    }
+    let mut timestamp = String::new();
+    let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
+    let line = serde_json::json!({
+        "timestamp": timestamp,
+        "level": level,
+        "fields": { "message": text },
+        "target": module_path!(),
+    });
+    format!("{line}\n")
 }
 
 /// Takes one whole line of the log in each write.
@@ -117,7 +160,10 @@ fn write_lines() {
         drop(queue);
         let notice = match lost {
             0 => String::new(),
-            _ => format!("{lost} lines of this log could not be written\n"),
+            _ => own_line(
+                "WARN",
+                &format!("{lost} lines of this log could not be written"),
+            ),
         };
         let written = io::stderr().write_all(&[notice.as_bytes(), &line].concat());
         let mut queue = lock(&QUEUE);
