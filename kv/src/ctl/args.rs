@@ -1,10 +1,12 @@
 //! The commands of kvctl, their arguments and their help texts.
 
 mod data;
+mod inout;
 mod members;
 
 pub use super::values::GroupSpec;
 pub use data::{Batch, Cas, Count, Expire, Get, Incr, Json, Key, KeyValue, Mget, Put, Scan};
+pub use inout::{Export, Format, Import, RedisSource, Url};
 pub use members::{MemberCommand, Wait};
 
 use super::values::{parse_servers, parse_share, parse_time, parse_value_size, whole_seconds};
@@ -125,6 +127,26 @@ pub enum Command {
         Example:\n  printf 'put {bob}a 1\\nput {bob}b 2\\n' | kvctl batch"
     )]
     Batch(With<Batch>),
+    /// Write keys with their values and deadlines, as JSON lines or as commands of Redis
+    ///
+    /// Each key is read at one moment, but not all at the same one. Keys that exist throughout are
+    /// written once; those that are created or deleted meanwhile may be missing.
+    #[command(
+        after_help = "Examples:\n  kvctl export keys.jsonl\n  kvctl export --prefix user: | jq -r .value\n  \
+                      kvctl export --format resp | redis-cli --pipe"
+    )]
+    Export(With<Export>),
+    /// Set keys from a file, or from a running Redis or Valkey
+    ///
+    /// Keys that exist are replaced, and the last line for a key wins. At a bad line the import
+    /// stops, and says what is written. To repeat it is safe.
+    #[command(
+        after_help = "A line of JSON has key and value, and may have expires_at_ms or ttl_ms. Bytes that are not \
+                      UTF-8 go into key_hex, value_hex, key_base64 or value_base64.\n\n\
+                      Examples:\n  kvctl import keys.jsonl\n  echo '{\"key\":\"a\",\"value\":\"b\"}' | kvctl import\n  \
+                      kvctl import --redis redis://10.0.0.9:6379 --dry-run"
+    )]
+    Import(With<Import>),
     /// Add replica groups, each with the addresses of all its members
     ///
     /// If a group has joined already, other addresses of the same servers replace the known ones.
@@ -178,6 +200,8 @@ impl Command {
             Command::Expire(with) => &with.common,
             Command::Scan(with) => &with.common,
             Command::Count(with) => &with.common,
+            Command::Export(with) => &with.common,
+            Command::Import(with) => &with.common,
             Command::Cas(with) => &with.common,
             Command::Join(with) => &with.common,
             Command::Leave(with) => &with.common,

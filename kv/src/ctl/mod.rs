@@ -6,8 +6,10 @@ pub mod batch;
 pub mod bench;
 pub mod certs;
 pub mod data;
+mod export;
 pub mod groups;
 pub mod histogram;
+mod import;
 mod leave;
 mod lifetime;
 pub mod login;
@@ -182,6 +184,11 @@ pub async fn run(
     if let Command::Cas(with) = command {
         data::old_and_new(&with.own)?;
     }
+    if let Command::Import(with) = command
+        && with.own.dry_run
+    {
+        return import::import(None, common.deadline(), &with.own, io).await;
+    }
     for hint in command.members().into_iter().filter_map(wildcard_hint) {
         io.note(format_args!("warning: {hint}"));
     }
@@ -200,6 +207,10 @@ pub async fn run(
         Command::Persist(with) => lifetime::persist(&client, &with.own, io).await,
         Command::Scan(with) => scan::scan(&client, &with.own, io).await,
         Command::Count(with) => scan::count(&client, &with.own, io).await,
+        Command::Export(with) => export::export(&client, &with.own, io).await,
+        Command::Import(with) => {
+            import::import(Some(&client), common.deadline(), &with.own, io).await
+        }
         Command::Join(with) => groups::join(&client, common.deadline(), &with.own, io).await,
         Command::Leave(with) => leave::leave(&client, common.deadline(), &with.own, io).await,
         Command::Move(with) => groups::move_shard(&client, common.deadline(), &with.own, io).await,

@@ -22,6 +22,7 @@ mod damage;
 mod deprecated_client;
 mod first_page;
 mod groups;
+mod import;
 mod keys;
 mod kvctl;
 mod logs;

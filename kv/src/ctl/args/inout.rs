@@ -1,0 +1,98 @@
+//! Arguments of `export` and `import`.
+
+use super::Json;
+use clap::{Args, ValueEnum};
+use startup::within;
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+/// The form of a file of keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// A JSON object per line
+    #[value(alias = "json", alias = "ndjson")]
+    Jsonl,
+    /// Commands of Redis, as `redis-cli --pipe` takes them
+    Resp,
+}
+
+/// `export`
+#[derive(Args, Clone, Debug)]
+pub struct Export {
+    /// The file to write; it is replaced only by a complete export [default: standard output]
+    pub file: Option<PathBuf>,
+    /// Only the keys that begin with this, any bytes
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub prefix: OsString,
+    /// Form of the output [default: resp for a FILE named *.resp, otherwise jsonl]
+    #[arg(long)]
+    pub format: Option<Format>,
+    /// The format of the summary.
+    #[command(flatten)]
+    pub json: Json,
+}
+
+/// `import`
+#[derive(Args, Clone, Debug)]
+pub struct Import {
+    /// JSON lines, or commands of Redis; the content tells which [default: standard input]
+    #[arg(conflicts_with = "redis")]
+    pub file: Option<PathBuf>,
+    /// Only the keys that begin with this, any bytes
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub prefix: OsString,
+    /// Leave out bad lines, and keys of Redis that Holdfast cannot hold; name them and exit with 0
+    #[arg(long)]
+    pub skip_bad: bool,
+    /// Begin at this line, to continue an import that stopped
+    #[arg(long, value_name = "N", value_parser = within(1..=u64::MAX), conflicts_with = "redis")]
+    pub from_line: Option<u64>,
+    /// Read and check everything, and write nothing; needs no cluster
+    #[arg(long)]
+    pub dry_run: bool,
+    /// The format of the summary.
+    #[command(flatten)]
+    pub json: Json,
+    /// A running server in place of a file.
+    #[command(flatten)]
+    pub source: RedisSource,
+}
+
+/// How `import` reaches a Redis or Valkey.
+#[derive(Args, Clone, Debug)]
+pub struct RedisSource {
+    /// Copy from a running Redis or Valkey, or from the cluster that it is a node of:
+    /// redis://USER@HOST:PORT/DB, or rediss:// for TLS. Only the host is required
+    // No parser: clap would repeat a wrong value, with its password.
+    #[arg(long, value_name = "URL")]
+    pub redis: Option<Url>,
+    /// File with the password of --redis [default: the variable KV_REDIS_PASSWORD, or
+    /// REDISCLI_AUTH]
+    #[arg(long, env = "KV_REDIS_PASSWORD_FILE", value_name = "FILE")]
+    pub redis_password_file: Option<PathBuf>,
+    /// Authority of the certificate of --redis, as PEM [default: the system's authorities]
+    #[arg(long, value_name = "FILE", requires = "redis")]
+    pub redis_ca: Option<PathBuf>,
+    /// Certificate to show to --redis, as PEM
+    #[arg(long, value_name = "FILE", requires_all = ["redis", "redis_key"])]
+    pub redis_cert: Option<PathBuf>,
+    /// Its private key, as PEM
+    #[arg(long, value_name = "FILE", requires = "redis_cert")]
+    pub redis_key: Option<PathBuf>,
+}
+
+/// A URL that may contain a password, and so is never printed.
+#[derive(Clone)]
+pub struct Url(pub(crate) String);
+
+impl From<String> for Url {
+    fn from(text: String) -> Url {
+        Url(text)
+    }
+}
+
+impl std::fmt::Debug for Url {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Url(…)")
+    }
+}

@@ -1,0 +1,214 @@
+//! `export`: keys with their values and deadlines, as a stream. Each key is read at one moment, but
+//! not all at the same one.
+
+mod target;
+
+use super::args::{Export, Format};
+use super::data::{bytes, put_bytes};
+use super::import::{counted, progress, runs};
+use super::{Failure, Io, exit};
+use bytes::{Bytes, BytesMut};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use kv_client::api::MAX_BATCH;
+use kv_client::{Client, ReadError, slot};
+use kv_redis::{Protocol, Read, Reply};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use target::Target;
+use world::clock::unix_ms;
+
+/// Keys of one read, which has two commands for each.
+const READ_KEYS: usize = MAX_BATCH / 2;
+/// Bytes of keys and values that one read asks for. A longer value is read alone.
+const READ_BYTES: usize = 1 << 20;
+/// Reads of values under way. The others wait, so memory holds this many of the longest values.
+const READS: usize = 8;
+/// Reads of lengths under way. The others wait.
+const LOOKS: usize = 64;
+
+struct Entry {
+    key: Bytes,
+    value: Bytes,
+    expires_at_ms: Option<i64>,
+}
+
+/// Why an export has ended early.
+enum Stop {
+    Read(ReadError),
+    Write(io::Error),
+    Signal,
+}
+
+pub(super) async fn export(client: &Client, args: &Export, io: &mut Io<'_>) -> Result<(), Failure> {
+    let path = args.file.as_deref().filter(|path| path.as_os_str() != "-");
+    let is_resp = path.is_some_and(|path| path.extension().is_some_and(|end| end == "resp"));
+    let by_name = if is_resp { Format::Resp } else { Format::Jsonl };
+    let (prefix, format) = (bytes(&args.prefix), args.format.unwrap_or(by_name));
+    let mut keys = 0;
+    let Some(path) = path else {
+        return match copy(client, prefix, format, io.out, &mut keys, false).await {
+            Ok(()) => Ok(()),
+            Err(Stop::Write(error)) => Err(error.into()),
+            Err(stop) => Err(failure(
+                stop,
+                &format!("the output ends after {}", counted(keys, "key")),
+            )),
+        };
+    };
+    let signal = startup::shutdown(false).map_err(Failure::no)?;
+    let work = async {
+        let mut target = Target::create(path).map_err(Stop::Write)?;
+        copy(client, prefix, format, target.file(), &mut keys, true).await?;
+        target.finish().map_err(Stop::Write)
+    };
+    let result = tokio::select! {
+        biased;
+        () = signal => Err(Stop::Signal),
+        result = work => result,
+    };
+    let path = path.display();
+    result.map_err(|stop| failure(stop, &format!("no export was written to {path}")))?;
+    match args.json.json {
+        true => io.done(json!({ "keys": keys })),
+        false => io.done(format_args!("exported {} to {path}", counted(keys, "key"))),
+    }
+    Ok(())
+}
+
+fn failure(stop: Stop, consequence: &str) -> Failure {
+    let Failure { message, code } = match stop {
+        Stop::Read(error) => error.into(),
+        Stop::Write(error) => Failure {
+            message: error.to_string(),
+            code: exit::OUTPUT,
+        },
+        Stop::Signal => Failure::no("interrupted"),
+    };
+    let message = format!("{message}; {consequence}");
+    Failure { message, code }
+}
+
+/// Writes all keys that have the prefix, and counts them in `count`.
+async fn copy(
+    client: &Client,
+    prefix: &[u8],
+    format: Format,
+    out: &mut (dyn Write + Send),
+    count: &mut u64,
+    shows_progress: bool,
+) -> Result<(), Stop> {
+    let progress = shows_progress.then(progress);
+    let mut pages = client.keys(prefix);
+    while let Some(page) = pages.next().await.map_err(Stop::Read)? {
+        let plan = plan(client, page).await.map_err(Stop::Read)?;
+        let reads = stream::iter(plan).map(|keys| entries(client, keys));
+        let mut reads = reads.buffered(READS);
+        while let Some(entries) = reads.try_next().await.map_err(Stop::Read)? {
+            let mut text = BytesMut::new();
+            *count += entries.len() as u64;
+            for entry in entries {
+                entry.write(format, &mut text);
+            }
+            out.write_all(&text).map_err(Stop::Write)?;
+        }
+        progress.iter().for_each(|bar| bar.set_position(*count));
+    }
+    out.flush().map_err(Stop::Write)
+}
+
+/// Divides keys into reads, by their shards and the lengths of their values.
+async fn plan(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Vec<Bytes>>, ReadError> {
+    let shards = client.config().await?.shards.len() as u32;
+    let mut by_shard = BTreeMap::<_, Vec<Bytes>>::new();
+    for key in keys {
+        let shard = slot::shard(&key, shards);
+        by_shard.entry(shard).or_default().push(key);
+    }
+    let parts = by_shard.into_values();
+    let parts = parts.flat_map(|keys| runs(keys, READ_KEYS, READ_BYTES, Bytes::len));
+    let parts: Vec<Vec<Bytes>> = parts.collect();
+    let look = |keys: Vec<Bytes>| async move {
+        let lengths = client.read(keys.iter().cloned().map(Read::Length).collect());
+        let lengths = lengths.await?.into_iter().map(|reply| match reply {
+            Reply::Integer(length) => length as usize,
+            _ => 0,
+        });
+        let sized: Vec<(Bytes, usize)> = keys.into_iter().zip(lengths).collect();
+        let reads = runs(sized, READ_KEYS, READ_BYTES, |(key, len)| key.len() + len);
+        let keys_of = |read: Vec<(Bytes, usize)>| read.into_iter().map(|(key, _)| key).collect();
+        Ok(reads.into_iter().map(keys_of).collect::<Vec<Vec<Bytes>>>())
+    };
+    let looks = stream::iter(parts).map(look).buffered(LOOKS);
+    looks.try_concat().await
+}
+
+/// Reads keys of one shard. Those that are gone by now are left out.
+async fn entries(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Entry>, ReadError> {
+    let (mut entries, mut parts) = (Vec::new(), vec![&keys[..]]);
+    while let Some(keys) = parts.pop() {
+        let both = |key: &Bytes| {
+            let (key, seconds) = (key.clone(), false);
+            [Read::Get(key.clone()), Read::Deadline { key, seconds }]
+        };
+        let limit = match keys.len() {
+            1 => u64::MAX,
+            _ => 2 * READ_BYTES as u64,
+        };
+        let read = client.read_within(keys.iter().flat_map(both).collect(), limit);
+        let replies = match read.await {
+            Ok(Ok(replies)) => replies,
+            Err(error) if keys.len() == 1 || !matches!(error, ReadError::Invalid(_)) => {
+                return Err(error);
+            }
+            // Values have grown since their lengths were read.
+            _ => {
+                parts.extend(keys.chunks(keys.len().div_ceil(2)).rev());
+                continue;
+            }
+        };
+        // After the answer, so that no key ends early.
+        let now = unix_ms();
+        let replies: Vec<Reply> = replies.into_iter().map(|reply| reply.at(now)).collect();
+        for (key, pair) in keys.iter().zip(replies.chunks(2)) {
+            match pair {
+                [Reply::Null, _] => {}
+                [Reply::Bulk(value), Reply::Integer(at)] => entries.push(Entry {
+                    key: key.clone(),
+                    value: value.clone(),
+                    expires_at_ms: (*at >= 0).then_some(*at),
+                }),
+                _ => return Err(ReadError::Invalid("an answer to another request".into())),
+            }
+        }
+    }
+    Ok(entries)
+}
+
+impl Entry {
+    fn write(self, format: Format, out: &mut BytesMut) {
+        match format {
+            Format::Jsonl => {
+                let mut pair = Map::new();
+                put_bytes(&mut pair, "key", &self.key);
+                put_bytes(&mut pair, "value", &self.value);
+                let mut line = Value::Object(pair).to_string();
+                // By hand, so that lines begin with their keys: a map sorts its fields.
+                line.pop();
+                line.extend(
+                    self.expires_at_ms
+                        .map(|at| format!(",\"expires_at_ms\":{at}")),
+                );
+                out.extend_from_slice(line.as_bytes());
+                out.extend_from_slice(b"}\n");
+            }
+            Format::Resp => {
+                let mut words = vec!["SET".into(), self.key, self.value];
+                if let Some(at) = self.expires_at_ms {
+                    words.extend(["PXAT".into(), at.to_string().into()]);
+                }
+                Reply::Array(words.into_iter().map(Reply::Bulk).collect()).write(Protocol::V2, out);
+            }
+        }
+    }
+}

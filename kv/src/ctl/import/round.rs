@@ -1,0 +1,137 @@
+//! Writes one round: all shards side by side, and the batches of each one after the other.
+
+use super::record::{Change, Record};
+use super::runs;
+use futures_util::{StreamExt, stream};
+use kv_client::api::{MAX_BATCH, Outcome};
+use kv_client::{Client, WriteError, slot};
+use kv_redis::Reply;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::OnceLock;
+
+/// Bytes of keys and values in one batch. A longer value is written alone.
+const BATCH_BYTES: usize = 1 << 20;
+/// Shards with a batch under way. The others wait.
+const SHARDS: usize = 128;
+
+/// What became of the records of a round.
+pub(super) struct Round {
+    pub written: Vec<Record>,
+    pub failed: Option<Failed>,
+}
+
+/// The part of a round that is not known to be written.
+pub(super) struct Failed {
+    /// The first error.
+    pub error: WriteError,
+    /// The lines of records that were not written, in rising order.
+    pub not_written: Vec<u64>,
+    /// Those of records that were sent, and not answered.
+    pub unknown: Vec<u64>,
+}
+
+/// The same for one shard.
+#[derive(Default)]
+struct Lane {
+    written: Vec<Record>,
+    not_written: Vec<Record>,
+    unknown: Vec<Record>,
+}
+
+/// Without a client, all records count as written.
+pub(super) async fn write(client: Option<&Client>, records: Vec<Record>) -> Round {
+    let first_error = OnceLock::new();
+    let mut all = Lane::default();
+    match client.filter(|_| !records.is_empty()) {
+        None => all.written = records,
+        Some(client) => match client.config().await {
+            Err(error) => {
+                first_error.get_or_init(|| error.into());
+                all.not_written = records;
+            }
+            Ok(config) => {
+                let mut by_shard = BTreeMap::<_, Vec<Record>>::new();
+                for record in records {
+                    let shard = slot::shard(&record.key, config.shards.len() as u32);
+                    by_shard.entry(shard).or_default().push(record);
+                }
+                let lanes = by_shard.into_values();
+                let lanes: Vec<_> = lanes.map(|of| lane(client, of, &first_error)).collect();
+                let mut lanes = stream::iter(lanes).buffer_unordered(SHARDS);
+                while let Some(lane) = lanes.next().await {
+                    all.written.extend(lane.written);
+                    all.not_written.extend(lane.not_written);
+                    all.unknown.extend(lane.unknown);
+                }
+            }
+        },
+    }
+    let lines = |records: &[Record]| {
+        let mut lines: Vec<u64> = records.iter().map(|record| record.line).collect();
+        lines.sort_unstable();
+        lines
+    };
+    Round {
+        failed: first_error.into_inner().map(|error| Failed {
+            error,
+            not_written: lines(&all.not_written),
+            unknown: lines(&all.unknown),
+        }),
+        written: all.written,
+    }
+}
+
+/// Writes the records of one shard in their order, until a write of any shard has failed.
+async fn lane(client: &Client, records: Vec<Record>, first_error: &OnceLock<WriteError>) -> Lane {
+    let mut lane = Lane::default();
+    let mut batches = VecDeque::from(runs(records, MAX_BATCH, BATCH_BYTES, Record::bytes));
+    while first_error.get().is_none()
+        && let Some(mut batch) = batches.pop_front()
+    {
+        let error = match client.batch(batch.iter().map(Record::op).collect()).await {
+            // The values that it replaces are too long together.
+            Ok(outcomes) if outcomes.iter().any(Outcome::fails) && batch.len() > 1 => {
+                batches.push_front(batch.split_off(batch.len() / 2));
+                batches.push_front(batch);
+                continue;
+            }
+            Ok(outcomes) => {
+                for (record, outcome) in batch.into_iter().zip(outcomes) {
+                    match refusal(outcome) {
+                        None => lane.written.push(without_value(record)),
+                        Some(why) => {
+                            first_error.get_or_init(|| WriteError::Invalid(why));
+                            lane.not_written.push(record);
+                        }
+                    }
+                }
+                continue;
+            }
+            Err(error) => error,
+        };
+        match error {
+            WriteError::Unknown(_) => lane.unknown = batch,
+            _ => lane.not_written.extend(batch),
+        }
+        first_error.get_or_init(|| error);
+    }
+    lane.not_written.extend(batches.into_iter().flatten());
+    lane
+}
+
+fn refusal(outcome: Outcome) -> Option<String> {
+    match outcome {
+        Outcome::TooLarge(why) | Outcome::Reply(Reply::Error(why)) => Some(why),
+        other => other
+            .fails()
+            .then(|| format!("the server answered {other:?}")),
+    }
+}
+
+/// Frees the memory of a value that is written.
+fn without_value(mut record: Record) -> Record {
+    if let Change::Set(value, _) = &mut record.change {
+        *value = bytes::Bytes::new();
+    }
+    record
+}
