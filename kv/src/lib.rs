@@ -143,12 +143,14 @@
 //! | [`machine`] | the states of a shard; [`machine::keys`] for the layout of the rows |
 //! | [`mover`] | [`mover::plan`], the decisions as pure functions |
 //! | [`server`] | [`server::run`], which starts everything |
+//! | [`backup`] | the cut over all groups, the files of a backup, and restores |
 //! | [`upgrade`] | [`upgrade::finish`], which raises the level of a cluster |
 //! | [`redis`], [`ctl`], [`command`] | the Redis ports, `kvctl`, the flags of `kv` |
 //!
 //! The client is the crate [`kv_client`]; [`client`], [`api`] and [`slot`] are its deprecated
 //! forms. The manual is in `kv/docs`, and `interfaces.md` there says what is stable.
 
+pub mod backup;
 pub mod command;
 pub mod ctl;
 pub mod machine;

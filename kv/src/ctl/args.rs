@@ -9,6 +9,7 @@ pub use data::{Batch, Cas, Count, Expire, Get, Incr, Json, Key, KeyValue, Mget, 
 pub use inout::{Export, Format, Import, RedisSource, Url};
 pub use members::{MemberCommand, Wait};
 
+use super::backup::args::{Backup, Restore};
 use super::values::{parse_servers, parse_share, parse_time, parse_value_size, whole_seconds};
 use clap::builder::FalseyValueParser;
 use clap::{Args, Subcommand};
@@ -175,6 +176,26 @@ pub enum Command {
     /// Finish an upgrade to a new release
     #[command(subcommand)]
     Upgrade(UpgradeCommand),
+    /// Write all keys as of one moment into a directory, while the cluster goes on
+    ///
+    /// Writes wait for some milliseconds at the beginning. A backup that was interrupted is
+    /// continued by the same command.
+    #[command(
+        args_conflicts_with_subcommands = true,
+        subcommand_negates_reqs = true,
+        disable_help_subcommand = true,
+        after_help = "Examples:\n  kvctl backup monday\n  kvctl backup --rotate 7 /var/backups/holdfast\n  \
+                      kvctl backup verify monday"
+    )]
+    Backup(With<Backup>),
+    /// Fill an empty cluster from a backup, or bring some keys back with --prefix
+    ///
+    /// The cluster may have any number of groups and shards. The backup is verified first. A
+    /// restore that was interrupted is completed by the same command.
+    #[command(
+        after_help = "Examples:\n  kvctl restore monday\n  kvctl restore --prefix user:7: monday"
+    )]
+    Restore(With<Restore>),
     /// Print which group owns which shard
     Query(With<Query>),
     /// Print all servers, groups and shards; exit with 1 if a shard is not served
@@ -215,6 +236,8 @@ impl Command {
             }
             Command::Member(MemberCommand::Replace(with)) => &with.common,
             Command::Upgrade(UpgradeCommand::Finish(with)) => &with.common,
+            Command::Backup(with) => &with.common,
+            Command::Restore(with) => &with.common,
             Command::Query(with) => &with.common,
             Command::Status(with) => &with.common,
             Command::Bench(with) => &with.common,

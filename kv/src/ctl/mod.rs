@@ -2,6 +2,7 @@
 //! processes, is in the program itself; only its plan of servers is here.
 
 pub mod args;
+pub mod backup;
 pub mod batch;
 pub mod bench;
 pub mod certs;
@@ -176,6 +177,11 @@ pub async fn run(
     ops: Vec<Op>,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
+    if let Command::Backup(with) = command
+        && let Some(backup::args::BackupCommand::Verify(args)) = &with.own.instead
+    {
+        return backup::verify(args, io).await;
+    }
     let common = command.common(before);
     let client = Client::builder(common.ctrlers.0.clone())
         .timeout(common.deadline())
@@ -220,6 +226,8 @@ pub async fn run(
         }
         Command::Member(command) => members::run(&client, common.deadline(), command, io).await,
         Command::Upgrade(command) => upgrade::run(&client, common.deadline(), command, io).await,
+        Command::Backup(with) => backup::back_up(&client, common.deadline(), &with.own, io).await,
+        Command::Restore(with) => backup::restore(&client, common.deadline(), &with.own, io).await,
         Command::Query(with) => query::query(&client, common.deadline(), &with.own, io).await,
         Command::Status(with) => status::status(&client, &common, &with.own, io).await,
         Command::Bench(with) => bench::bench(&client, &with.own, io).await,

@@ -192,7 +192,7 @@ impl KvMachine {
     }
 
     /// A shard that the command has found here.
-    fn served(&mut self, shard: ShardId) -> &mut Shard {
+    pub(super) fn served(&mut self, shard: ShardId) -> &mut Shard {
         self.shards.get_mut(&shard).expect("ownership was judged")
     }
 

@@ -6,6 +6,7 @@
 //! at that entry, and does not start from a state of that level. An entry that does not decode
 //! stops a member too.
 
+use super::backup::Step;
 use super::chunk::Chunk;
 use super::state::{Cursor, Run};
 use bytes::Bytes;
@@ -115,6 +116,8 @@ pub enum Command {
         /// The command. It is not dated itself.
         command: Box<Command>,
     },
+    /// A step of a backup or of a restore. Level 3.
+    Backup(Step),
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -186,6 +189,7 @@ impl Command {
             | Command::Skip(_)
             | Command::Expire { .. } => LEAST_LEVEL,
             Command::Dated { command, .. } => command.level().max(3),
+            Command::Backup(_) => 3,
         }
     }
 

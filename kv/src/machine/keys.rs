@@ -22,6 +22,9 @@
 //!  ┌────┐
 //!  │ 06 │                                progress of the conversion from level 1
 //!  └────┘
+//!  ┌────┐
+//!  │ 07 │                                the last hold, backup and restore (level 3)
+//!  └────┘
 //!  ┌────┬───────────┬─────────────────┐
 //!  │ 10 │ shard u32 │ incarnation u64 │  prefix of all rows of one copy of a shard
 //!  └────┴───────────┴─────────────────┘
@@ -76,6 +79,8 @@ pub const LAYOUT: &[u8] = &[0x01];
 pub const TIME_OF_DAY: &[u8] = &[0x05];
 /// Key of the row with the progress of the conversion from level 1, while that runs.
 pub(super) const CONVERSION: &[u8] = &[0x06];
+/// Key of the row about backups.
+pub const BACKUPS: &[u8] = &[0x07];
 const SHARD: u8 = 0x02;
 const COUNTERS: u8 = 0x03;
 const DEAD: u8 = 0x04;

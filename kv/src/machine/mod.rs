@@ -17,12 +17,15 @@
 //! state that is read.
 
 pub mod absence;
+pub mod backup;
 pub mod chunk;
 mod client;
 pub mod command;
+pub(crate) mod door;
 mod expiry;
 mod flush;
 pub(crate) mod inspect;
+pub mod kept;
 pub mod keys;
 pub mod keyspace;
 pub(crate) mod level_1;
@@ -30,13 +33,16 @@ mod moves;
 mod moving;
 pub mod query;
 mod read;
+pub mod record;
 pub mod reply;
+pub mod restore;
 pub mod state;
 mod target;
 pub mod value;
 pub mod wakeup;
 pub mod write;
 
+use backup::Backups;
 use bytes::Bytes;
 use command::{Ack, Command, LEAST_LEVEL, LEVEL};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
@@ -82,6 +88,7 @@ pub struct KvMachine {
     moving: Moving,
     /// Copies that were handed off, and generations that were flushed, which still have rows.
     dead: BTreeMap<(ShardId, ConfigNum), Tombstone>,
+    backups: Backups,
 }
 
 /// A shard that is not Absent.
@@ -121,6 +128,7 @@ impl KvMachine {
             shards: BTreeMap::new(),
             moving: Moving::default(),
             dead: BTreeMap::new(),
+            backups: Backups::default(),
         }
     }
 
@@ -191,6 +199,7 @@ impl KvMachine {
             Command::Execute { shard, ops } => {
                 return Ok(self.execute(rows, at, shard, &ops)?.into());
             }
+            Command::Backup(step) => return self.backup_step(rows, at, step).map(Reply::Backup),
             Command::Bootstrap { id } => self.bootstrap(rows, id)?,
             Command::Level { level } => self.level(rows, level)?,
             Command::Enter(enter) => self.enter(rows, at, &enter)?,
@@ -302,6 +311,10 @@ impl Machine for KvMachine {
         };
         self.wakeup.set_level(self.meta.level);
         self.unix_ms = state::number(rows, keys::TIME_OF_DAY)?;
+        self.backups = match rows.get(keys::BACKUPS)? {
+            Some(row) => Backups::from_row(&row)?,
+            None => Backups::default(),
+        };
         self.shards.clear();
         self.moving = Moving::default();
         self.dead.clear();
@@ -397,6 +410,9 @@ impl TypedMachine for KvMachine {
             }
             Some(command) => command,
         };
+        if let Some(refusal) = self.held_back(rows, at, &command)? {
+            return Ok(refusal);
+        }
         self.carry_out(rows, at, command)
     }
 

@@ -1,5 +1,6 @@
 //! Queries to the state machine, and their answers. A query changes nothing.
 
+use super::backup::History;
 use super::chunk::Chunk;
 use super::state::Cursor;
 use bytes::Bytes;
@@ -91,6 +92,8 @@ pub enum Query {
     },
     /// How many keys are converted from level 1, while that runs. Answered with a `u64`.
     Converted,
+    /// The last backup, and a restore under way. Answered with a [`History`].
+    Backups,
 }
 
 /// The answer to a [`Query`]. Its encoding is that of the content alone.
@@ -117,6 +120,8 @@ pub enum Answer {
     Shards(Vec<ShardId>),
     /// To `Size` and `Converted`.
     Size(u64),
+    /// To `Backups`.
+    Backups(History),
 }
 
 /// Encodes a deadline in the fixed length that [`Timed`] reads.
@@ -153,7 +158,8 @@ contents!(
     Page(Page),
     Pull(PullReply),
     Shards(Vec<ShardId>),
-    Size(u64)
+    Size(u64),
+    Backups(History)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.

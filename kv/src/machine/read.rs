@@ -66,6 +66,7 @@ impl KvMachine {
             Query::Date => Answer::Deadline(self.next_deadline(rows, DATES)?),
             Query::Sizes { shard } => Answer::Response(self.sizes(rows, shard)?),
             Query::PendingWork => Answer::PendingWork(self.pending_work()),
+            Query::Backups => Answer::Backups(self.backups.history),
             Query::Page => Answer::Page(self.page()),
             Query::Pull {
                 shard,

@@ -1,5 +1,6 @@
 //! The reply to a command, as the member that proposed it gets it.
 
+use super::backup::Stepped;
 use super::command::Ack;
 use bytes::Bytes;
 use kv_client::api::Response;
@@ -16,6 +17,8 @@ pub enum Reply {
     Stored(Bytes),
     /// To a command of the server itself.
     Ack(Ack),
+    /// To a step of a backup or of a restore.
+    Backup(Stepped),
 }
 
 impl Reply {
@@ -25,6 +28,7 @@ impl Reply {
             Reply::Client(response) => encode(&response),
             Reply::Written(_, bytes) | Reply::Stored(bytes) => bytes,
             Reply::Ack(ack) => ack.to_bytes(),
+            Reply::Backup(stepped) => encode(&stepped),
         }
     }
 
@@ -33,7 +37,7 @@ impl Reply {
         let response = match self {
             Reply::Client(response) | Reply::Written(response, _) => Some(response),
             Reply::Stored(bytes) => decode(&bytes),
-            Reply::Ack(_) => None,
+            Reply::Ack(_) | Reply::Backup(_) => None,
         };
         response.unwrap_or_else(|| Response::Malformed("not a reply to a client".to_owned()))
     }

@@ -283,6 +283,7 @@ macro_rules! row {
 
 row!(Meta, "the group's row");
 row!(Tombstone, "the row of a copy handed off");
+row!(super::backup::Backups, "the row about backups");
 row!(u64, "a number of a shard");
 
 impl Row for ShardRow {

@@ -1,6 +1,9 @@
 //! Notifications of new work, from the state machine and the server's port to the background tasks.
-//! They are not part of the state. A lost one delays the work until the next poll.
+//! They are not part of the state. A lost one delays the work until the next poll. The same
+//! parties share what this member has for backups.
 
+use super::door::Door;
+use super::kept::Kept;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -13,9 +16,21 @@ pub struct Wakeup {
     arrived: Notify,
     deadline: Notify,
     level: AtomicU32,
+    kept: Kept,
+    door: Door,
 }
 
 impl Wakeup {
+    /// The states that this member keeps for backups.
+    pub fn kept(&self) -> &Kept {
+        &self.kept
+    }
+
+    /// Where changes wait during a hold.
+    pub(crate) fn door(&self) -> &Door {
+        &self.door
+    }
+
     /// Notifies of the group's feature level.
     pub fn set_level(&self, level: u32) {
         self.level.store(level, Ordering::Relaxed);

@@ -113,9 +113,11 @@ impl Mover {
 
     /// Replicates a command of this server. An error says why its outcome is unknown.
     async fn propose(&self, command: Command) -> Result<Ack, String> {
+        let entered = self.wakeup.door().enter(PROPOSE).await;
+        let (_inside, left) = entered.ok_or("the group holds for a backup")?;
         match self
             .replica
-            .propose_typed(command.to_bytes(), Class::Own, PROPOSE)
+            .propose_typed(command.to_bytes(), Class::Own, left)
             .await
         {
             Ok(reply) => Ok(reply.into_ack()),

@@ -1,5 +1,6 @@
 //! A kv server: starts the replica, its ports and its background tasks, and stops them.
 
+mod backup;
 mod expiry;
 mod forwarder;
 pub(crate) mod local;
@@ -14,6 +15,7 @@ use crate::machine::wakeup::Wakeup;
 use crate::machine::{KvMachine, level_1};
 use crate::mover::{Mover, Peers};
 use crate::redis::{RedisOptions, RedisPorts, Stop};
+use backup::BackupService;
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
 use forwarder::Forwarder;
@@ -99,7 +101,7 @@ async fn start(
         level: reads,
         ..options.replica
     };
-    let (replica, mut running) = Replica::start(own, disk, machine).await?;
+    let (replica, mut running) = Replica::start(own, disk.clone(), machine).await?;
     let node = replica.identity().node;
     info!(group, node, listen = %server.local_addr(), "kv server started");
 
@@ -107,6 +109,7 @@ async fn start(
         group,
         replica: replica.clone(),
         wakeup,
+        disk,
         limits,
         reads,
     };
@@ -149,6 +152,7 @@ struct Member {
     group: GroupId,
     replica: Replica<KvMachine>,
     wakeup: Arc<Wakeup>,
+    disk: Disk,
     limits: Limits,
     /// The highest level that this member reads.
     reads: u32,
@@ -195,6 +199,7 @@ impl Member {
             self.wakeup.clone(),
             service.proposer.clone(),
         ));
+        let mut keeping = Box::pin(self.wakeup.kept().run(self.disk.clone()));
         let mut redis = Box::pin(redis.serve(service.clone(), controllers, self.limits.clone()));
         let mut serving = Box::pin(server.serve(Arc::new(service)));
         loop {
@@ -214,6 +219,7 @@ impl Member {
                 () = &mut redis => return "a Redis port was closed".to_owned(),
                 () = &mut learning => return "the look-up of controllers ended".to_owned(),
                 () = &mut expiring => return "the expiry of keys ended".to_owned(),
+                () = &mut keeping => return "the keeping of states for backups ended".to_owned(),
             }
         }
     }
@@ -235,12 +241,15 @@ impl Member {
             ..Hello::server()
         });
         let forwarder = Forwarder::new(self.group, self.limits.clone(), as_client);
+        let (replica, wakeup) = (self.replica.clone(), self.wakeup.clone());
+        let backups = BackupService::new(replica, wakeup, self.disk.clone());
         KvService {
             group: self.group,
             replica: self.replica.clone(),
             wakeup: self.wakeup.clone(),
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
             forwarder: Arc::new(forwarder),
+            backups: Arc::new(backups),
             ports: Arc::new(redis.addresses()),
             reads: self.reads,
         }

@@ -3,6 +3,7 @@
 //! The checks here only reject bad requests early. The state machine repeats those that matter when
 //! it applies the command.
 
+use super::backup::BackupService;
 use super::forwarder::Forwarder;
 use super::proposer::{Proposer, Unfit};
 use super::served::Served;
@@ -52,6 +53,7 @@ pub(crate) struct KvService {
     pub(super) wakeup: Arc<Wakeup>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) forwarder: Arc<Forwarder>,
+    pub(super) backups: Arc<BackupService>,
     pub(super) ports: Arc<PortAddresses>,
     /// The highest level that this member reads.
     pub(super) reads: u32,
@@ -88,6 +90,9 @@ impl Service for KvService {
                 asked.answer(&body).await.to_bytes()
             }),
             level::CHANNEL => Box::pin(async move { service.build(&body).to_bytes() }),
+            crate::backup::wire::CHANNEL => {
+                Box::pin(async move { service.backups.respond(body, deadline).await })
+            }
             other => Box::pin(async move {
                 encode(&Response::Malformed(format!(
                     "channel {other}: a kv server serves {CHANNEL} and {FORWARD_CHANNEL} to clients"
@@ -266,6 +271,9 @@ impl KvService {
 
     /// Proposes a client's command. `grows`: it may make the state grow, so a full disk refuses it.
     async fn write(&self, command: Command, grows: bool, deadline: Duration) -> Served {
+        let Some((_inside, deadline)) = self.wakeup.door().enter(deadline).await else {
+            return Response::Busy.into();
+        };
         let bytes = match self.proposer.encode(command, deadline).await {
             Ok(bytes) => bytes,
             Err(Unfit::NotLeader) if self.replica.is_elected() => return Response::Busy.into(),

@@ -88,6 +88,23 @@ impl Table {
         Ok(Ok(id))
     }
 
+    /// Gives later sessions ids from `first` on, and drops those with lower ones. Then no write
+    /// from a table whose ids were all lower is executed here.
+    pub fn renumber(&mut self, rows: &mut Rows, first: u64) -> Result<(), StoreError> {
+        self.dropped.clear();
+        let lower = self.load(rows)?.sessions.range(..first);
+        for id in lower.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.remove(rows, id)?;
+        }
+        let key = self.key(TABLE, &[]);
+        let mut next = first;
+        if let Some(value) = rows.get(&key)? {
+            let TableRow::V1 { next: before } = decode(rows, &key, &value)?;
+            next = next.max(before);
+        }
+        rows.put(&key, &encode(&TableRow::V1 { next }))
+    }
+
     /// Closes a session. Its replies stay, but it is the first to go when the table is full.
     pub fn close(&mut self, rows: &mut Rows, session: u64) -> Result<(), StoreError> {
         if let Some(mut state) = self.session(rows, session)? {

@@ -74,6 +74,12 @@ impl Store {
     /// Sets how little free space the disk has. The less there is, the sooner files are rewritten.
     pub fn spare_room(&mut self, shortage: Shortage) {
         self.shortage = shortage;
+        if shortage != Shortage::None {
+            // A rewrite has freed nothing while a pin reads the old file.
+            let base = self.rows.base.as_ref();
+            let current = base.map(|base| base.generation.place.number);
+            self.rows.pins.on_disk().close_except(current);
+        }
     }
 
     /// See [`Pressure`].

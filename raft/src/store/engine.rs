@@ -250,6 +250,7 @@ impl Store {
             world::mark!("store: a rewrite is cancelled by an install");
             self.settle().await?;
         }
+        self.close_pins().await;
         let place = self.new_place();
         // An install may use as much of the reserve as a rewrite: it makes space when the old state
         // goes.
@@ -335,8 +336,17 @@ impl Store {
     pub async fn make_room(&mut self) -> Result<(), StoreError> {
         self.cancel_rewrite();
         self.settle().await?;
+        self.close_pins().await;
         self.cleaned().await;
         Ok(())
+    }
+
+    /// Closes the pins that keep space of the disk.
+    async fn close_pins(&mut self) {
+        let pins = self.rows.pins.on_disk();
+        if !pins.is_empty() {
+            self.disk.job(move || pins.close_except(None)).await;
+        }
     }
 
     /// Waits until the old generation's file is removed.

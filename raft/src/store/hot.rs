@@ -133,6 +133,11 @@ impl HotRows {
         Some(row)
     }
 
+    /// All rows, in no particular order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &HotRow> {
+        self.table.keys()
+    }
+
     /// Removes all rows.
     pub(super) fn take(&mut self) -> impl Iterator<Item = HotRow> + use<> {
         std::mem::take(self).table.into_keys()

@@ -92,12 +92,18 @@ impl Store {
         self.running = Some(Running::start(&self.disk, false, work));
     }
 
-    /// Closes snapshots that are read from the state file, if the next flush leaves the disk too
-    /// little space with them.
+    /// Closes snapshots and pins that are read from the state file, if the next flush leaves the
+    /// disk too little space with them.
     fn make_way(&self) -> impl FnOnce() + Send + use<> {
         let (readers, disk) = (self.readers.clone(), self.disk.clone());
         let (cost, reserve) = (self.flush_cost() as u64, self.options.reserve_bytes);
+        let pins = self.rows.pins.on_disk();
         move || {
+            if !pins.is_empty()
+                && let Ok(free) = disk.free()
+            {
+                pins.yield_to_flush(free, cost, reserve);
+            }
             if readers.are_open()
                 && let Ok(free) = disk.free()
             {

@@ -37,6 +37,7 @@ pub type Key = SmallVec<[u8; 40]>;
 pub(super) type Change<'a> = (&'a [u8], Option<&'a Value>);
 
 /// A change of one row.
+#[derive(Clone)]
 struct Slot {
     /// `None`: the row is removed, and this hides one in a layer below.
     value: Option<Value>,
@@ -93,6 +94,17 @@ impl Layer {
             key,
             hash,
             position,
+        }
+    }
+
+    /// A layer with the same changes. It shares long values with this one.
+    pub(super) fn copy(&self) -> Layer {
+        Layer {
+            map: self.map.clone(),
+            hasher: self.hasher.clone(),
+            bytes: self.bytes,
+            long_bytes: self.long_bytes,
+            ..Layer::default()
         }
     }
 

@@ -49,7 +49,8 @@
 //!
 //! `engine.rs` is the interface, `due.rs` decides when a flush or a rewrite starts, and `jobs.rs`
 //! does them. `rows.rs` reads through all layers. `layer.rs`, `arena.rs` and `hot.rs` hold the
-//! changes in memory. `generation.rs` and `current.rs` are the files on disk.
+//! changes in memory. `generation.rs` and `current.rs` are the files on disk. `pin.rs` keeps the
+//! rows of one moment for a reader.
 
 mod arena;
 mod base;
@@ -69,6 +70,7 @@ mod jobs;
 mod layer;
 mod open;
 mod options;
+mod pin;
 mod rewrite;
 mod rows;
 mod running;
@@ -88,6 +90,7 @@ pub use install::{Install, Installed};
 pub use layer::Key;
 pub(crate) use open::{leftovers, remove_state};
 pub use options::{Shortage, StoreOptions};
+pub use pin::Pin;
 pub use rows::{Entry, Rows};
 pub use schema::Stamp;
 pub use snapshot::Snapshot;

@@ -4,6 +4,7 @@ use super::arena::Value;
 use super::base::Base;
 use super::hot::{self, HotRow, HotRows, ShortValue};
 use super::layer::{Layer, LayerEntry};
+use super::pin::{Pin, Pins};
 use super::totals::{HashedKey, Summand};
 use super::{StoreError, Totals};
 use bytes::Bytes;
@@ -23,6 +24,7 @@ pub struct Rows {
     pub(super) totals: Totals,
     /// See [`Rows::work`].
     work: u64,
+    pub(super) pins: Pins,
 }
 
 /// The row of a key, looked up once for reading and for changing it.
@@ -90,12 +92,23 @@ impl Rows {
             base,
             totals,
             work: 0,
+            pins: Pins::default(),
         }
     }
 
     /// Creates rows that exist in memory only, for tests of state machines.
     pub fn in_memory() -> Rows {
         Rows::new(None, Totals::default())
+    }
+
+    /// Keeps the rows as they are now, whatever is changed later. Takes the time and the memory of
+    /// a copy of the overlay; the caller limits the number of pins.
+    pub fn pin(&mut self) -> Pin {
+        let mut copy = Rows::new(self.base.clone(), self.totals);
+        copy.frozen.clone_from(&self.frozen);
+        copy.overlay = self.overlay.copy();
+        self.hot.iter().for_each(|row| copy.write_back(row));
+        self.pins.add(copy)
     }
 
     /// The value of a key.

@@ -159,6 +159,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Installed { .. }
         | Query::Leaving { .. }
         | Query::Size { .. }
+        | Query::Backups
         | Query::Converted => None,
     }
 }

@@ -1,0 +1,41 @@
+//! Why a backup, its verification or a restore has failed.
+
+use ctrler_client::ClientError;
+use std::path::PathBuf;
+
+/// Why a backup, its verification or a restore has failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// It cannot work as it was asked for. The text says what was expected.
+    #[error("{0}")]
+    Refused(String),
+    /// The cluster has not answered in time.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A file does not hold what was written.
+    #[error("{} is damaged: {reason}", path.display())]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong, and where.
+        reason: String,
+    },
+    /// A file cannot be read or written. The error names it.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// A restore has failed after it may have stored keys.
+    #[error("the restore is not complete; repeat the command to complete it: {0}")]
+    Incomplete(Box<BackupError>),
+}
+
+impl From<ClientError> for BackupError {
+    fn from(error: ClientError) -> BackupError {
+        match error {
+            ClientError::Invalid(_) | ClientError::Full(_) => {
+                BackupError::Refused(error.to_string())
+            }
+            _ => BackupError::Unavailable(format!("the controllers: {error}")),
+        }
+    }
+}

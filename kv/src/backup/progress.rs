@@ -1,0 +1,23 @@
+//! What a backup, its verification or a restore reports while it runs.
+
+use std::time::Duration;
+
+/// A step forward.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Progress {
+    /// At this moment all groups hold. If the backup with this id succeeds, it has the keys as they
+    /// are now.
+    AllHold(u128),
+    /// The cut is made. Writes have waited for at most this long.
+    Cut(Duration),
+    /// A stage begins, with its name, and about how many bytes of keys and values it has.
+    Stage(&'static str, u64),
+    /// So many more of these bytes are done.
+    Bytes(u64),
+    /// Something that an operator should know.
+    Note(String),
+}
+
+/// Takes the [`Progress`].
+pub type Report<'a> = &'a (dyn Fn(Progress) + Sync);

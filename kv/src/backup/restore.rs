@@ -1,0 +1,212 @@
+//! Restores a backup: all of it into an empty cluster, or some keys into any.
+
+use super::groups::Groups;
+use super::load::Loader;
+use super::manifest::{Manifest, Part};
+use super::throttle::Throttle;
+use super::verify::{Blocks, verify};
+use super::{BackupError, Progress, Report};
+use crate::machine::backup::{Loaded, Step};
+use crate::machine::record::{BATCH_BYTES, Record};
+use bytes::Bytes;
+use ctrler_client::config::{GroupId, ShardId};
+use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use kv_client::{Client, slot};
+use std::num::NonZeroU64;
+use std::time::Duration;
+use world::disk::Disk;
+
+/// Most files that are read at a time. Each has one block in memory.
+const STREAMS: usize = 4;
+/// Most shards that are prepared at a time.
+const PREPARATIONS: usize = 64;
+/// The old cluster has given fewer versions than this to a shard since the backup.
+const VERSIONS_SINCE: u64 = 1 << 40;
+/// No shard gets more versions than this in a millisecond.
+const VERSIONS_PER_MS: u64 = 1 << 16;
+
+/// How a backup is restored.
+#[derive(Clone, Debug)]
+pub struct RestoreOptions {
+    /// Time limit of one step with its retries.
+    pub deadline: Duration,
+    /// Only the keys that begin with this, into a cluster that may be in use. `None`: everything,
+    /// into an empty one.
+    pub prefix: Option<Bytes>,
+    /// Keys that exist stay as they are.
+    pub keep_existing: bool,
+    /// Most bytes of keys and values per second.
+    pub rate: Option<NonZeroU64>,
+}
+
+/// A finished restore.
+#[derive(Clone, Debug)]
+pub struct Restored {
+    /// The manifest of the backup.
+    pub manifest: Manifest,
+    /// What became of its keys.
+    pub keys: Loaded,
+}
+
+/// A number above every version and session id that a client can have: from the cluster of the
+/// backup, also after it was taken, and from clusters that were restored before `unix_ms`.
+fn version_floor(manifest: &Manifest, unix_ms: u64) -> u64 {
+    let after_backup = manifest.version.saturating_add(VERSIONS_SINCE);
+    after_backup.max(unix_ms.saturating_mul(VERSIONS_PER_MS))
+}
+
+/// Verifies the backup in the directory `disk`, and restores it into the cluster of `client`. Only
+/// after [`BackupError::Incomplete`] has anything changed. To repeat it is safe.
+pub async fn restore(
+    client: &Client,
+    disk: &Disk,
+    options: &RestoreOptions,
+    report: Report<'_>,
+) -> Result<Restored, BackupError> {
+    let groups = Groups::find(client.ctrlers(), options.deadline).await?;
+    groups.check_level().await?;
+    let manifest = verify(disk, report).await?;
+    let config = groups.ctrlers.query(None, options.deadline).await?;
+    let owners: Option<Vec<GroupId>> = config.shards.iter().copied().collect();
+    let owners = owners.ok_or_else(|| {
+        BackupError::Refused("the cluster has no groups: add some with `kvctl join`".to_owned())
+    })?;
+    let is_whole = options.prefix.is_none();
+    if is_whole {
+        check_empty(client, &groups, &manifest).await?;
+    }
+    // The sessions of the backup's own cluster go on, and know which writes they have executed.
+    let is_new = is_whole && groups.cluster != manifest.cluster;
+    let floor = version_floor(&manifest, world::clock::unix_ms().max(0) as u64);
+    let restoring = Restoring {
+        groups: &groups,
+        loader: Loader::new(&groups, owners, (floor, is_new), options.keep_existing),
+        disk,
+        manifest: &manifest,
+        prefix: options.prefix.clone().unwrap_or_default(),
+        throttle: Throttle::new(options.rate),
+        report,
+    };
+    let keys = match is_whole {
+        true => restoring.everything(is_new).await,
+        false => restoring.load_keys().await,
+    };
+    let keys = keys.map_err(|error| BackupError::Incomplete(Box::new(error)))?;
+    Ok(Restored { manifest, keys })
+}
+
+/// Fails unless the cluster has no keys, or only an unfinished restore of this backup.
+async fn check_empty(
+    client: &Client,
+    groups: &Groups<'_>,
+    manifest: &Manifest,
+) -> Result<(), BackupError> {
+    let ask = |group: GroupId| {
+        groups.patiently(move |_| async move {
+            let found = groups.find_leader(group).await;
+            found.map_err(BackupError::Unavailable)
+        })
+    };
+    let mut other = "";
+    for found in join_all(groups.all().into_iter().map(ask)).await {
+        match found?.1.restoring {
+            Some(id) if id == manifest.id => return Ok(()),
+            Some(_) => other = ", from an unfinished restore of another backup",
+            None => {}
+        }
+    }
+    let shards: Vec<ShardId> = (0..groups.shards).collect();
+    let sizes = client.sizes(&shards).await;
+    let sizes = sizes.map_err(|error| BackupError::Unavailable(error.to_string()))?;
+    match sizes.iter().map(|size| size.keys).sum::<u64>() {
+        0 => Ok(()),
+        keys => Err(BackupError::Refused(format!(
+            "the cluster has keys ({keys}{other}): expected an empty one. To bring keys back into \
+             a cluster that is in use, give --prefix; '' is all keys"
+        ))),
+    }
+}
+
+/// A restore that has passed its checks.
+struct Restoring<'a> {
+    groups: &'a Groups<'a>,
+    loader: Loader<'a>,
+    disk: &'a Disk,
+    manifest: &'a Manifest,
+    prefix: Bytes,
+    throttle: Throttle,
+    report: Report<'a>,
+}
+
+impl Restoring<'_> {
+    /// `is_new`: the cluster is not that of the backup, and so gets its settings.
+    async fn everything(&self, is_new: bool) -> Result<Loaded, BackupError> {
+        let groups = self.groups;
+        let begun = Step::Restoring(Some(self.manifest.id));
+        groups.step_everywhere(&begun).await?;
+        if is_new {
+            self.restore_pins().await?;
+        }
+        let shards = (0..groups.shards).map(|shard| self.loader.prepare_shard(shard));
+        let shards = stream::iter(shards.collect::<Vec<_>>());
+        let prepared = shards.buffer_unordered(PREPARATIONS);
+        prepared.try_collect::<()>().await?;
+        let keys = self.load_keys().await?;
+        groups.step_everywhere(&Step::Restoring(None)).await?;
+        Ok(keys)
+    }
+
+    /// Pins shards as in the old cluster, where their numbers and those of the groups allow it.
+    async fn restore_pins(&self) -> Result<(), BackupError> {
+        let (groups, settings) = (self.groups, &self.manifest.settings);
+        let config = groups.ctrlers.query(None, groups.deadline).await?;
+        let mut left_out = 0;
+        for (shard, group) in &settings.pins {
+            if settings.shards == groups.shards && config.groups.contains_key(group) {
+                let pin = groups.ctrlers.move_shard(*shard, *group, groups.deadline);
+                pin.await?;
+            } else {
+                left_out += 1;
+            }
+        }
+        if left_out > 0 {
+            (self.report)(Progress::Note(format!(
+                "pins that are not restored, because this cluster has other shards or groups: \
+                 {left_out}"
+            )));
+        }
+        Ok(())
+    }
+
+    async fn load_keys(&self) -> Result<Loaded, BackupError> {
+        (self.report)(Progress::Stage("restoring", self.manifest.totals().bytes));
+        let parts = self.manifest.parts.iter().map(|part| self.load_part(part));
+        let mut parts = stream::iter(parts.collect::<Vec<_>>()).buffer_unordered(STREAMS);
+        let mut all = Loaded::default();
+        while let Some(loaded) = parts.try_next().await? {
+            all += loaded;
+        }
+        Ok(all)
+    }
+
+    async fn load_part(&self, part: &Part) -> Result<Loaded, BackupError> {
+        let size = |records: &[Record]| records.iter().map(Record::bytes).sum::<usize>() as u64;
+        let shard = |record: &Record| slot::shard(&record.key, self.groups.shards);
+        let mut blocks = Blocks::open(self.disk, self.manifest.id, part).await?;
+        let mut all = Loaded::default();
+        while let Some(mut records) = blocks.next_records().await? {
+            let bytes = size(&records);
+            records.retain(|record| record.key.starts_with(&self.prefix));
+            // Keys are in the order of their slots, and a shard is a range of slots. A long value
+            // goes alone: with others it might not fit into an entry of the log.
+            let together = |a: &Record, b: &Record| shard(a) == shard(b) && b.bytes() < BATCH_BYTES;
+            for run in records.chunk_by(together).collect::<Vec<_>>() {
+                self.throttle.pace(size(run)).await;
+                all += self.loader.store_all(shard(&run[0]), run).await?;
+            }
+            (self.report)(Progress::Bytes(bytes));
+        }
+        Ok(all)
+    }
+}

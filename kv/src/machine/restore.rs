@@ -1,0 +1,156 @@
+//! Stores keys from a backup. They get new versions, above all that their old cluster gave.
+
+use super::backup::{Load, Loaded, Stepped};
+use super::keyspace::{Changes, Failure, Target};
+use super::record::{BATCH_RECORDS, Record, Value};
+use super::state::{Counters, Row};
+use super::{KvMachine, keys};
+use ctrler_client::config::ShardId;
+use kv_client::api::{MAX_VALUE, Response, check_key};
+use kv_client::slot;
+use kv_redis::{Deadline, Keyspace, KeyspaceMut};
+use raft::LogPosition;
+use raft::session::{Refusal, Verdict};
+use raft::store::{Rows, StoreError};
+use world::codec::{decode, encode};
+
+/// Highest floor of versions. Versions must still be able to rise, and shards to move.
+pub const MAX_FLOOR: u64 = 1 << 62;
+/// A load ends with the key that brings the values that it has replaced to this many bytes.
+const REPLACED_BYTES: usize = MAX_VALUE;
+
+impl KvMachine {
+    /// Why a shard takes no keys here, or `None` if it does.
+    fn not_here(&self, shard: ShardId) -> Option<Stepped> {
+        self.refusal(shard).map(|refusal| match refusal {
+            Response::WrongGroup { .. } => Stepped::Elsewhere,
+            _ => Stepped::Busy,
+        })
+    }
+
+    pub(super) fn prepare(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        floor: u64,
+        renumber: bool,
+    ) -> Result<Stepped, StoreError> {
+        if floor > MAX_FLOOR {
+            let reason = format!("versions from {floor} on: the limit is {MAX_FLOOR}");
+            return Ok(Stepped::Invalid(reason));
+        }
+        if let Some(refusal) = self.not_here(shard) {
+            return Ok(refusal);
+        }
+        let here = self.served(shard);
+        here.row.changes = here.row.changes.max(floor);
+        rows.put(&keys::shard(shard), &here.row.to_row())?;
+        if renumber {
+            here.table.renumber(rows, floor)?;
+        }
+        Ok(match self.open(rows, at, shard)? {
+            Response::Session(session) => Stepped::Session(session),
+            _ => Stepped::Busy,
+        })
+    }
+
+    pub(super) fn load_records(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        load: &Load,
+    ) -> Result<Stepped, StoreError> {
+        let shard = load.shard;
+        if let Some(refusal) = self.not_here(shard) {
+            return Ok(refusal);
+        }
+        if let Err(reason) = check_load(load, self.total_shards()) {
+            return Ok(Stepped::Invalid(reason));
+        }
+        match self.served(shard).table.judge(rows, at, load.seq)? {
+            Verdict::Execute => {}
+            Verdict::Repeat(stored) => return Ok(decode(&stored).unwrap_or(Stepped::NoSession)),
+            Verdict::Refused(Refusal::SessionExpired) => return Ok(Stepped::NoSession),
+            Verdict::Refused(Refusal::Busy) => return Ok(Stepped::Busy),
+            Verdict::Refused(refusal) => return Ok(Stepped::Invalid(refusal.to_string())),
+        }
+        let mut expiries = load.records.iter().filter_map(|record| record.expiry);
+        if expiries.any(|expiry| expiry.dated) {
+            self.advance(rows, load.unix_ms)?;
+        }
+        let here = &self.shards[&shard];
+        let target = self.target(shard, here, at.time_ms, here.row.change(at.index));
+        let here = self.served(shard);
+        let (mut loaded, mut replaced) = (Loaded::default(), 0);
+        for record in &load.records {
+            match load_one(rows, target, &mut here.counters, load, record, &mut loaded) {
+                Ok(bytes) => replaced += bytes,
+                Err(Failure::Store(error)) => return Err(error),
+                Err(Failure::TooLarge(reason)) => return Err(rows.damaged(reason)),
+            }
+            if replaced >= REPLACED_BYTES {
+                break;
+            }
+        }
+        rows.put(&keys::counters(shard), &here.counters.to_row())?;
+        let stepped = Stepped::Loaded(loaded);
+        here.table.store(rows, at, load.seq, &encode(&stepped))?;
+        if load.records.iter().any(|record| record.expiry.is_some()) {
+            *here.may_expire.get_mut() = true;
+            self.wakeup.expires();
+        }
+        Ok(stepped)
+    }
+}
+
+/// The limits of a load. One key that is within them exceeds none when it is stored.
+fn check_load(load: &Load, shards: u32) -> Result<(), String> {
+    if load.records.len() > BATCH_RECORDS {
+        return Err(format!("more than {BATCH_RECORDS} keys at once"));
+    }
+    for Record { key, value, .. } in &load.records {
+        let Value::String(value) = value;
+        check_key(key)?;
+        if value.len() > MAX_VALUE {
+            return Err(format!("a value of more than {MAX_VALUE} bytes"));
+        }
+        if slot::shard(key, shards) != load.shard {
+            return Err(format!("a key that is not of shard {}", load.shard));
+        }
+    }
+    Ok(())
+}
+
+/// Stores a key of a load, and counts it. Returns the bytes of the value that it has replaced.
+fn load_one(
+    rows: &mut Rows,
+    target: Target,
+    counters: &mut Counters,
+    load: &Load,
+    record: &Record,
+    loaded: &mut Loaded,
+) -> Result<usize, Failure> {
+    let deadline = record.expiry.map(|expiry| {
+        let left = expiry.unix_ms.saturating_sub(load.unix_ms);
+        Deadline {
+            log_ms: target.now.log_ms.saturating_add(left),
+            unix_ms: expiry.dated.then_some(expiry.unix_ms),
+        }
+    });
+    if deadline.is_some_and(|at| at.remaining(target.now) == 0) {
+        loaded.expired += 1;
+        return Ok(0);
+    }
+    let mut changes = Changes::new(rows, target);
+    let before = changes.stat(&record.key)?;
+    if before.is_some() && load.keep_existing {
+        loaded.kept += 1;
+        return Ok(0);
+    }
+    let Value::String(value) = &record.value;
+    changes.set(&record.key, value.clone(), deadline)?;
+    changes.store(counters)?;
+    loaded.stored += 1;
+    Ok(before.map_or(0, |stat| stat.len))
+}
