@@ -10,6 +10,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use world::codec::encode;
 use world::disk::Disk;
+use world::net::BoxFuture;
 
 /// A controller of a Holdfast cluster; the controllers decide which replica group owns which shard
 ///
@@ -90,10 +91,18 @@ pub struct Args {
 
 /// Runs the program until it is stopped and returns its exit code. `args`: its name and its flags.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> i32 {
-    startup::run(start(startup::parse(args)))
+    let serve = async |options, disk, shutdown| {
+        let ended = server::run(options, disk, shutdown).await;
+        ended.map_err(|e| e.to_string())
+    };
+    startup::run(start(startup::parse(args), serve))
 }
 
-async fn start(args: Args) -> Result<(), String> {
+/// Does what the flags say. Unless that is a health check, `serve` runs the server.
+pub async fn start(
+    args: Args,
+    serve: impl AsyncFnOnce(ServerOptions, Disk, BoxFuture<()>) -> Result<(), String>,
+) -> Result<(), String> {
     startup::set_log_format(args.log_format);
     let (id, peers) = startup::place(args.id, args.peers, args.join)?;
     let listen = peers.listen(id, args.listen.as_deref())?;
@@ -128,7 +137,5 @@ async fn start(args: Args) -> Result<(), String> {
         listen,
         shards: args.shards,
     };
-    server::run(options, disk, shutdown)
-        .await
-        .map_err(|e| e.to_string())
+    serve(options, disk, Box::pin(shutdown)).await
 }

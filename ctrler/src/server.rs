@@ -2,13 +2,18 @@
 
 mod bootstrap;
 mod level;
+mod measuring;
+mod watched;
+
+pub use watched::{Watch, Watched};
 
 use crate::machine::{Command, CommandV1, Controller, LEVEL};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Request, Response};
 use ctrler_client::status_wire;
+use raft::measure::Stopwatch;
 use raft::replica::{
-    ChangeError, Fatal, FullDisk, Options, ProposeError, ReadError, Replica, TransferError,
+    ChangeError, Class, Fatal, FullDisk, Options, ProposeError, ReadError, Replica, TransferError,
 };
 use std::future::Future;
 use std::sync::Arc;
@@ -40,9 +45,19 @@ pub async fn run(
     disk: Disk,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), Fatal> {
+    run_watched(options, disk, shutdown, Watch::default()).await
+}
+
+/// Like [`run`], and shows the controller in `watch` while its replica runs.
+pub async fn run_watched(
+    options: ServerOptions,
+    disk: Disk,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+    watch: Watch<Controller>,
+) -> Result<(), Fatal> {
     let mut shutdown = Box::pin(shutdown);
     loop {
-        match start(options.clone(), disk.clone(), &mut shutdown).await {
+        match start(options.clone(), disk.clone(), &mut shutdown, &watch).await {
             Err(end) if end.is_restart() => info!("{end}"),
             ended => return ended,
         }
@@ -53,6 +68,7 @@ async fn start(
     options: ServerOptions,
     disk: Disk,
     mut shutdown: impl Future<Output = ()> + Send + Unpin,
+    watch: &Watch<Controller>,
 ) -> Result<(), Fatal> {
     let node = options.replica.node;
     if options.replica.group != 0 || !options.replica.peers.contains_key(&node) {
@@ -82,9 +98,11 @@ async fn start(
         replica.caught_up().await;
     }
 
+    let _shown = watch.show(replica.clone(), server.usage());
     let service = Arc::new(CtrlerService {
         replica: replica.clone(),
         reads,
+        watch: Stopwatch::default(),
     });
     let mut serving = Box::pin(server.serve(service));
     let mut bootstrap = Box::pin(bootstrap::run(replica.clone(), options.shards, reads));
@@ -133,6 +151,8 @@ struct CtrlerService {
     replica: Replica<Controller>,
     /// The highest level that this controller reads.
     reads: u32,
+    /// Of the request for which the service was cloned.
+    watch: Stopwatch,
 }
 
 impl Service for CtrlerService {
@@ -164,9 +184,8 @@ impl Service for CtrlerService {
             }
             match decode::<Request>(&body) {
                 Some(request) => {
-                    service
-                        .serve(request, body, protocol, deadline.min(MAX_DEADLINE))
-                        .await
+                    let deadline = deadline.min(MAX_DEADLINE);
+                    service.measured(request, body, protocol, deadline).await
                 }
                 None => response(&Response::Malformed(
                     "a request that this version does not know".into(),
@@ -235,7 +254,7 @@ impl CtrlerService {
 
     /// A linearizable read. A deposed leader cannot answer it, because no quorum confirms it.
     async fn read(&self, query: Bytes, deadline: Duration) -> Bytes {
-        match self.replica.read(query, deadline).await {
+        match self.replica.read_timed(query, deadline, &self.watch).await {
             Ok(reply) => reply,
             Err(ReadError::NoLeader) => response(&Response::NotLeader(self.leader())),
             Err(ReadError::Busy | ReadError::Deadline | ReadError::Stopped) => {
@@ -247,10 +266,11 @@ impl CtrlerService {
     async fn write(&self, command: CommandV1, deadline: Duration) -> Bytes {
         let grows = matches!(&command, CommandV1::Write(_, change) if change.configures());
         let command = Command::encode(command);
-        let proposed = match grows {
-            true => self.replica.propose_growing(command, deadline).await,
-            false => self.replica.propose(command, deadline).await,
-        };
+        let class = if grows { Class::Growing } else { Class::Plain };
+        let proposed = self
+            .replica
+            .propose_timed(command, class, deadline, &self.watch)
+            .await;
         response(&match proposed {
             Ok(reply) => return reply,
             Err(ProposeError::Full(disk)) => self.full(disk),

@@ -1,10 +1,12 @@
 //! The program `kv`: its flags, its start and its health checks. `kvctl up` runs it too, in child
 //! processes.
 
+use crate::http::{self, Seen, Subject};
 use crate::machine::level_1::LEVEL_1;
 use crate::redis::{self, RedisOptions};
 use crate::server::{self, ServerOptions};
 use clap::Parser;
+use ctrler::server::Watch;
 use ctrler_client::{Client, level};
 use kv_client::api::{CHANNEL, KvStatus, Request, Response};
 use raft::replica::Options;
@@ -99,6 +101,9 @@ pub struct Args {
         default_value = "text"
     )]
     pub log_format: startup::LogFormat,
+    /// The HTTP port, and what is measured.
+    #[command(flatten)]
+    pub monitoring: http::Flags,
     /// Exit when standard input ends: the parent process is gone
     #[arg(long, hide = true)]
     pub exit_with_stdin: bool,
@@ -156,6 +161,7 @@ async fn start(args: Args) -> Result<(), String> {
     let mut replica =
         Options::new(args.group, id, peers.0).fit(startup::memory(args.memory), connections)?;
     replica.limits = startup::limits(replica.limits, args.max_clients)?;
+    args.monitoring.tune(&mut replica);
     let disk = Disk::real(args.data).map_err(|e| e.to_string())?;
     let options = ServerOptions {
         replica,
@@ -169,9 +175,11 @@ async fn start(args: Args) -> Result<(), String> {
             idle_timeout: args.idle_timeout,
         },
     };
-    server::run(options, disk, shutdown)
-        .await
-        .map_err(|e| e.to_string())
+    let watch = Watch::default();
+    let seen = Seen::Member(watch.clone());
+    let subject = Subject::new(seen, &options.replica, options.ctrlers.clone());
+    let run = |shutdown| server::run_watched(options, disk, shutdown, watch);
+    http::beside(args.monitoring.http, subject, Box::pin(shutdown), run).await
 }
 
 /// Checks that a member is not converting rows of level 1, during which its group serves nothing.

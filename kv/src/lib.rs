@@ -145,6 +145,7 @@
 //! | [`server`] | [`server::run`], which starts everything |
 //! | [`backup`] | the cut over all groups, the files of a backup, and restores |
 //! | [`upgrade`] | [`upgrade::finish`], which raises the level of a cluster |
+//! | [`http`], [`controller`] | probes and metrics of both programs; the program `ctrler` |
 //! | [`redis`], [`ctl`], [`command`] | the Redis ports, `kvctl`, the flags of `kv` |
 //!
 //! The client is the crate [`kv_client`]; [`client`], [`api`] and [`slot`] are its deprecated
@@ -152,8 +153,11 @@
 
 pub mod backup;
 pub mod command;
+pub mod controller;
 pub mod ctl;
+pub mod http;
 pub mod machine;
+mod metrics;
 pub mod mover;
 pub mod redis;
 pub mod server;

@@ -129,6 +129,7 @@ mod advice;
 pub mod identity;
 pub mod log;
 pub mod machine;
+pub mod measure;
 pub mod replica;
 pub mod session;
 pub mod store;

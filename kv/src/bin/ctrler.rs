@@ -7,5 +7,5 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
-    std::process::exit(ctrler::command::main(std::env::args_os()))
+    std::process::exit(kv::controller::main(std::env::args_os()))
 }

@@ -4,6 +4,7 @@ mod backup;
 mod expiry;
 mod forwarder;
 pub(crate) mod local;
+mod measuring;
 mod proposer;
 mod served;
 pub(crate) mod service;
@@ -16,6 +17,7 @@ use crate::machine::{KvMachine, level_1};
 use crate::mover::{Mover, Peers};
 use crate::redis::{RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
+use ctrler::server::Watch;
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
 use forwarder::Forwarder;
@@ -59,9 +61,19 @@ pub async fn run(
     disk: Disk,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), Fatal> {
+    run_watched(options, disk, shutdown, Watch::default()).await
+}
+
+/// Like [`run`], and shows the server in `watch` while its replica runs.
+pub async fn run_watched(
+    options: ServerOptions,
+    disk: Disk,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+    watch: Watch<KvMachine>,
+) -> Result<(), Fatal> {
     let mut shutdown = Box::pin(shutdown);
     loop {
-        match start(options.clone(), disk.clone(), &mut shutdown).await {
+        match start(options.clone(), disk.clone(), &mut shutdown, &watch).await {
             Err(end) if end.is_restart() => info!(group = options.replica.group, "{end}"),
             ended => return ended,
         }
@@ -72,6 +84,7 @@ async fn start(
     options: ServerOptions,
     disk: Disk,
     mut shutdown: impl Future<Output = ()> + Send + Unpin,
+    watch: &Watch<KvMachine>,
 ) -> Result<(), Fatal> {
     let (group, node) = (options.replica.group, options.replica.node);
     let limits = options.replica.limits.clone();
@@ -104,6 +117,7 @@ async fn start(
     let (replica, mut running) = Replica::start(own, disk.clone(), machine).await?;
     let node = replica.identity().node;
     info!(group, node, listen = %server.local_addr(), "kv server started");
+    let _shown = watch.show(replica.clone(), server.usage());
 
     let member = Member {
         group,

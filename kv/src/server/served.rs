@@ -4,6 +4,7 @@ use crate::machine::query::Answer;
 use crate::machine::reply::Reply;
 use bytes::Bytes;
 use kv_client::api::Response;
+use raft::measure::Outcome;
 use raft::replica::Charge;
 use world::codec::encode;
 
@@ -24,6 +25,15 @@ impl Served {
             }
             Ok(_) => Response::Malformed("not an answer to a client".to_owned()).into(),
             Err(refusal) => refusal.into(),
+        }
+    }
+
+    /// How the request has ended, for the metrics.
+    pub(super) fn outcome(&self) -> Outcome {
+        match self {
+            Served::Reply(Reply::Client(response) | Reply::Written(response, _))
+            | Served::Read(response, _) => super::measuring::outcome(response),
+            Served::Reply(_) => Outcome::Ok,
         }
     }
 

@@ -5,6 +5,7 @@
 
 use super::backup::BackupService;
 use super::forwarder::Forwarder;
+use super::measuring;
 use super::proposer::{Proposer, Unfit};
 use super::served::Served;
 use crate::machine::KvMachine;
@@ -22,6 +23,7 @@ use kv_client::api::{
     ShardStatus, check_key, check_read, check_write,
 };
 use raft::Replica;
+use raft::measure::{Kind, Limit, Operation, Port, Stopwatch};
 use raft::protocol::NodeId;
 use raft::replica::{ChangeError, Charge, Class, FullDisk, ProposeError, ReadError, TransferError};
 use std::sync::Arc;
@@ -142,27 +144,32 @@ impl KvService {
         };
         // The body may be long. While the request waits, only the decoded copy is needed.
         drop(body);
+        let operation = measuring::begin(self.replica.measures(), Some(Port::Native), &request);
         if matches!(request, Request::Status) {
-            return match self.status().await {
+            let status = self.status().await;
+            operation.end(measuring::outcome(&status));
+            return match status {
                 Response::Status(page) => kv_client::status_wire::to_bytes(page, protocol),
                 other => encode(&other),
             };
         }
-        self.serve(request, deadline).await.into_bytes()
+        let served = self.serve(request, deadline, operation.watch()).await;
+        operation.end(served.outcome());
+        served.into_bytes()
     }
 
-    async fn serve(&self, request: Request, deadline: Duration) -> Served {
+    async fn serve(&self, request: Request, deadline: Duration, watch: &Stopwatch) -> Served {
         match request {
             Request::Get { shard, key } => match check_key(&key) {
                 Ok(()) => {
                     let query = Query::Get { shard, key };
-                    self.read_keys(shard, query, deadline).await
+                    self.read_keys(shard, query, deadline, watch).await
                 }
-                Err(reason) => Response::Invalid(reason).into(),
+                Err(reason) => self.too_large(reason),
             },
             Request::Read { shard, reads, .. } if reads == [kv_redis::Read::Sizes] => {
                 let query = Query::Sizes { shard: Some(shard) };
-                Served::of_read(self.read(query, deadline).await)
+                Served::of_read(self.read(query, deadline, watch).await)
             }
             Request::Read {
                 shard,
@@ -175,27 +182,30 @@ impl KvService {
                         reads,
                         limit,
                     };
-                    self.read_keys(shard, query, deadline).await
+                    self.read_keys(shard, query, deadline, watch).await
                 }
-                Err(reason) => Response::Invalid(reason).into(),
+                Err(reason) => self.too_large(reason),
             },
             Request::Scan { shard, from, count } => {
                 let query = Query::Scan { shard, from, count };
-                Served::of_read(self.read(query, deadline).await)
+                Served::of_read(self.read(query, deadline, watch).await)
             }
             Request::Write { shard, seq, ops } => match check_write(&ops) {
                 Ok(()) => {
                     let grows = ops.iter().any(Op::stores);
                     let command = Command::Write { shard, seq, ops };
-                    self.write(command, grows, deadline).await
+                    self.write(command, grows, deadline, watch).await
                 }
-                Err(reason) => Response::Invalid(reason).into(),
+                Err(reason) => self.too_large(reason),
             },
             // A session takes little space, and clients need one to delete keys on a full disk.
-            Request::Open { shard } => self.write(Command::Open { shard }, false, deadline).await,
+            Request::Open { shard } => {
+                self.write(Command::Open { shard }, false, deadline, watch)
+                    .await
+            }
             Request::Close { shard, session } => {
                 let command = Command::Close { shard, session };
-                self.write(command, false, deadline).await
+                self.write(command, false, deadline, watch).await
             }
             Request::Doors => self.ports().await.into(),
             Request::Identify => self.identify().await.into(),
@@ -223,11 +233,17 @@ impl KvService {
     /// Reads keys. If one of them has expired by the leader's clocks, but not yet by those of the
     /// state, this first advances them with a command and reads again. Otherwise the key could be
     /// absent here and come back under the next leader.
-    async fn read_keys(&self, shard: ShardId, query: Query, deadline: Duration) -> Served {
+    async fn read_keys(
+        &self,
+        shard: ShardId,
+        query: Query,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
         let start = now();
         loop {
             let left = (start + deadline).saturating_duration_since(now());
-            let (expires, served) = match self.read(query.clone(), left).await {
+            let (expires, served) = match self.read(query.clone(), left, watch).await {
                 Ok((Answer::Timed(Some(expires), response), charge)) => {
                     (expires, Served::Read(response, charge))
                 }
@@ -250,11 +266,16 @@ impl KvService {
         }
     }
 
-    async fn read(&self, query: Query, deadline: Duration) -> Result<(Answer, Charge), Response> {
+    async fn read(
+        &self,
+        query: Query,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Result<(Answer, Charge), Response> {
         if self.replica.is_catching_up() {
             return Err(Response::Busy);
         }
-        let error = match self.replica.read_typed(query, deadline).await {
+        let error = match self.replica.read_typed_timed(query, deadline, watch).await {
             Ok(reply) => return Ok(reply),
             Err(error) => error,
         };
@@ -270,7 +291,13 @@ impl KvService {
     }
 
     /// Proposes a client's command. `grows`: it may make the state grow, so a full disk refuses it.
-    async fn write(&self, command: Command, grows: bool, deadline: Duration) -> Served {
+    async fn write(
+        &self,
+        command: Command,
+        grows: bool,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
         let Some((_inside, deadline)) = self.wakeup.door().enter(deadline).await else {
             return Response::Busy.into();
         };
@@ -290,8 +317,10 @@ impl KvService {
             return Response::Busy.into();
         }
         let class = if grows { Class::Growing } else { Class::Plain };
-        let proposed = self.replica.propose_typed(bytes, class, deadline).await;
-        Served::from(match proposed {
+        let proposed = self
+            .replica
+            .propose_typed_timed(bytes, class, deadline, watch);
+        Served::from(match proposed.await {
             Ok(reply) => return Served::Reply(reply),
             Err(ProposeError::NotLeader { leader }) => self.not_leader(leader),
             Err(ProposeError::Busy) => Response::Busy,
@@ -299,6 +328,12 @@ impl KvService {
             Err(error @ ProposeError::TooLarge { .. }) => Response::Invalid(error.to_string()),
             Err(ProposeError::Unknown(_) | ProposeError::Stopped) => Response::Unknown,
         })
+    }
+
+    /// The refusal of a request that exceeds a limit.
+    fn too_large(&self, reason: String) -> Served {
+        self.replica.measures().hit(Limit::RequestSize);
+        Response::Invalid(reason).into()
     }
 
     /// The refusal of a write because a disk is nearly full. Only the leader knows the disks of all
@@ -340,12 +375,24 @@ impl KvService {
         {
             *ops = older;
         }
-        self.write(command, grows, deadline).await.into_response()
+        let shard = match &command {
+            Command::Execute { shard, .. } => Some(*shard),
+            _ => None,
+        };
+        let operation = Operation::begin(self.replica.measures(), None, Kind::Write, shard);
+        let served = self
+            .write(command, grows, deadline, operation.watch())
+            .await;
+        operation.end(served.outcome());
+        served.into_response()
     }
 
     /// Answers a client's request.
     pub(crate) async fn answer(&self, request: Request, deadline: Duration) -> Response {
-        self.serve(request, deadline).await.into_response()
+        let operation = measuring::begin(self.replica.measures(), None, &request);
+        let served = self.serve(request, deadline, operation.watch()).await;
+        operation.end(served.outcome());
+        served.into_response()
     }
 
     /// The refusal of a server that does not lead.

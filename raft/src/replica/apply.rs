@@ -286,7 +286,9 @@ impl<M: Machine> Applier<M> {
     /// has its reply also sees the new `applied`.
     fn reply(&mut self, replies: &mut Vec<(Waiter, Bytes)>) {
         self.publish();
+        let end = now();
         for (waiter, reply) in replies.drain(..) {
+            self.shared.measures.wrote(&waiter.watch, end);
             let _ = waiter.reply.send(Ok(reply));
         }
     }
@@ -303,6 +305,8 @@ impl<M: Machine> Applier<M> {
                 if let Some(since) = self.flushing.take() {
                     let overlay = self.shared.options.store.overlay_bytes;
                     self.backpressure.flush_ended(since.elapsed(), overlay);
+                    self.shared.measures.flushes.observe(since.elapsed());
+                    self.shared.measures.spikes.note("flush", since.elapsed());
                 }
                 self.trace();
                 self.publish();
@@ -375,6 +379,7 @@ impl<M: Machine> Applier<M> {
         self.machine.load(self.store.rows())?;
         self.time_ms = self.store.stamp().time_ms;
         (self.unflushed, self.in_flush) = (0, 0);
+        self.shared.measures.snapshots_installed.add(1);
         observe(self.shared.site, Event::Install { index: meta.index });
         self.trace();
         self.publish();

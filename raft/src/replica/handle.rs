@@ -1,7 +1,7 @@
 //! The handle of a running replica: what the server and its clients call.
 
 use super::apply::events::{Apply, Asked, Query, Waiter};
-use super::apply::typed::{QuerySlot, ReplySlot, TypedCommand};
+use super::apply::typed::{QuerySlot, TypedCommand};
 use super::consensus::events::Event;
 use super::error::{ChangeError, ProposeError, ReadError, TransferError};
 use super::flow::admission::{Admission, Admitted};
@@ -13,6 +13,7 @@ use super::snapshot::receive::Receiver;
 use super::space::{FullDisk, Space};
 use crate::identity::Identity;
 use crate::machine::{Machine, TypedMachine};
+use crate::measure::{Limit, Stopwatch};
 use bytes::Bytes;
 use raft_api::{MemberChange, Members};
 use raft_protocol::{NodeId, Term};
@@ -73,7 +74,9 @@ impl<M: Machine> Replica<M> {
     /// fail with [`ProposeError::Busy`] if that lasts until the deadline. `deadline` counts from
     /// now. If the future is dropped, the command may or may not take effect.
     pub async fn propose(&self, command: Bytes, deadline: Duration) -> Result<Bytes, ProposeError> {
-        self.propose_in(command, Class::Plain, None, deadline).await
+        let watch = self.shared.measures.stopwatch();
+        self.propose_in(command, Class::Plain, None, deadline, watch)
+            .await
     }
 
     /// Like [`Replica::propose`], for the server's own commands. They have a limit of their own and
@@ -84,7 +87,9 @@ impl<M: Machine> Replica<M> {
         command: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, ProposeError> {
-        self.propose_in(command, Class::Own, None, deadline).await
+        let watch = self.shared.measures.stopwatch();
+        self.propose_in(command, Class::Own, None, deadline, watch)
+            .await
     }
 
     /// Like [`Replica::propose`], for commands that may make the state grow. Fails with
@@ -95,16 +100,18 @@ impl<M: Machine> Replica<M> {
         command: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, ProposeError> {
-        self.propose_in(command, Class::Growing, None, deadline)
+        let watch = self.shared.measures.stopwatch();
+        self.propose_in(command, Class::Growing, None, deadline, watch)
             .await
     }
 
-    async fn propose_in(
+    pub(super) async fn propose_in(
         &self,
         command: Bytes,
         class: Class,
         typed: Option<Weak<dyn TypedCommand>>,
         deadline: Duration,
+        watch: Stopwatch,
     ) -> Result<Bytes, ProposeError> {
         let shared = &self.shared;
         let admission = match class {
@@ -114,6 +121,7 @@ impl<M: Machine> Replica<M> {
         let grows = class == Class::Growing;
         let (size, limit) = (command.len(), shared.options.max_command());
         if size > limit {
+            shared.measures.hit(Limit::RequestSize);
             return Err(ProposeError::TooLarge { size, limit });
         }
         if shared.lifecycle.is_stopping() {
@@ -127,11 +135,13 @@ impl<M: Machine> Replica<M> {
         let event = move |admitted| {
             // Checked after admission: from then on, the bytes in flight include this command.
             if grows && let Some(full) = shared.full_disk(shared.flow.in_flight()) {
+                shared.measures.hit(Limit::DiskFull);
                 return Err(ProposeError::Full(full));
             }
             let waiter = Waiter {
                 reply,
                 typed,
+                watch,
                 _admitted: admitted,
             };
             let command = wrapped;
@@ -162,6 +172,7 @@ impl<M: Machine> Replica<M> {
         event: impl FnOnce(Admitted) -> Result<Event, ProposeError>,
         deadline: Duration,
     ) -> Result<Duration, ProposeError> {
+        self.shared.measures.hit(Limit::PendingWrites);
         let end = now() + deadline;
         let enter = admission.pass(size, |admitted| async move {
             let asked = self.shared.raft.ask(event(admitted)?).await;
@@ -196,12 +207,22 @@ impl<M: Machine> Replica<M> {
     /// The answer counts against [`Options::max_reply_bytes`](super::Options::max_reply_bytes)
     /// until it is dropped. Copy what you want to keep.
     pub async fn read(&self, query: Bytes, deadline: Duration) -> Result<Bytes, ReadError> {
-        self.read_asked(Asked::Bytes(query), deadline).await
+        self.read_timed(query, deadline, &Stopwatch::default())
+            .await
     }
 
-    async fn read_asked(&self, query: Asked, deadline: Duration) -> Result<Bytes, ReadError> {
+    pub(super) async fn read_asked(
+        &self,
+        query: Asked,
+        deadline: Duration,
+        watch: Stopwatch,
+    ) -> Result<Bytes, ReadError> {
         let (reply, answer) = oneshot::channel();
-        let event = Event::Read(Query { query, reply });
+        let event = Event::Read(Query {
+            query,
+            reply,
+            watch,
+        });
         if !self.shared.raft.ask(event).await {
             return Err(ReadError::Stopped);
         }
@@ -219,7 +240,7 @@ impl<M: Machine> Replica<M> {
 
     async fn inspect_asked(&self, query: Asked) -> Result<Bytes, ReadError> {
         let (reply, answer) = oneshot::channel();
-        let event = Apply::Inspect(Query { query, reply });
+        let event = Apply::Inspect(Query::new(query, reply));
         self.shared.apply.send(event);
         answer.await.unwrap_or(Err(ReadError::Stopped))
     }
@@ -425,11 +446,9 @@ impl<M: TypedMachine> Replica<M> {
         class: Class,
         deadline: Duration,
     ) -> Result<M::Reply, ProposeError> {
-        let slot = Arc::new(ReplySlot::<M>::new());
-        let typed = Arc::downgrade(&slot);
-        self.propose_in(command, class, Some(typed), deadline)
-            .await?;
-        slot.take().ok_or(ProposeError::Unknown("it has no reply"))
+        let watch = self.shared.measures.stopwatch();
+        self.propose_typed_timed(command, class, deadline, &watch)
+            .await
     }
 
     /// Like [`Replica::read`], with values. The answer counts against the limit of unsent replies
@@ -439,10 +458,8 @@ impl<M: TypedMachine> Replica<M> {
         query: M::Query,
         deadline: Duration,
     ) -> Result<(M::Answer, Charge), ReadError> {
-        let slot = Arc::new(QuerySlot::<M>::new(query));
-        let typed = Arc::downgrade(&slot);
-        self.read_asked(Asked::Typed(typed), deadline).await?;
-        slot.take().ok_or(ReadError::Stopped)
+        self.read_typed_timed(query, deadline, &Stopwatch::default())
+            .await
     }
 
     /// Like [`Replica::inspect`], with values; see [`Replica::read_typed`].

@@ -16,7 +16,7 @@ use raft_protocol::{SnapshotMeta, Write};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use world::clock::sleep;
+use world::clock::{Instant, now, sleep};
 use world::net::BoxFuture;
 
 /// After this long without a write, an empty batch is appended; see [`Log::seal`].
@@ -85,12 +85,14 @@ pub(crate) async fn run(
             }
             Some(LogOp::Write(first)) => {
                 let (batch, number) = gather(first, &mut ops, &mut pending);
+                let (began, bytes) = (now(), entry_bytes(&batch));
                 if shared.space.is_short() {
                     make_room(&shared, &batch).await?;
                 }
                 log = job(&shared, log, move |log| log.append(&batch)).await?;
                 shared.raft.notify(Internal::Persisted(number));
                 trace::logged(shared.site, number, &log);
+                measure(&shared, began, bytes);
                 if log.prepare_due() && pending.is_none() && ops.is_empty() {
                     log = job(&shared, log, Log::prepare).await?;
                 }
@@ -156,6 +158,19 @@ async fn running(
     }
 }
 
+/// Takes in a batch that is synced now.
+fn measure(shared: &Shared, began: Instant, bytes: u64) {
+    let (measures, took) = (&shared.measures, began.elapsed());
+    measures.log_syncs.observe(took);
+    measures.log_bytes.add(bytes);
+    measures.spikes.note("log-sync", took);
+}
+
+/// Bytes of the entries of a batch.
+fn entry_bytes(batch: &Batch) -> u64 {
+    batch.runs.iter().flatten().map(|e| e.size() as u64).sum()
+}
+
 /// Bytes of the entries of a write.
 fn size(write: &Write) -> usize {
     write.entries.iter().map(|e| e.size()).sum()
@@ -207,8 +222,7 @@ async fn reset(shared: &Arc<Shared>, log: Log, write: Write) -> Result<Log, Fata
 /// failed write would stop the server. Copies leave some space for the log, but less than a large
 /// batch takes.
 async fn make_room(shared: &Arc<Shared>, batch: &Batch) -> Result<(), Fatal> {
-    let entries = batch.runs.iter().flatten().map(|e| e.size() as u64);
-    let needed = entries.sum::<u64>() + BESIDE;
+    let needed = entry_bytes(batch) + BESIDE;
     let disk = shared.disk.clone();
     let free = shared.disk.job(move || disk.free()).await;
     if free.map_err(LogError::from)? >= needed {

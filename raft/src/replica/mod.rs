@@ -25,6 +25,7 @@ mod flow;
 mod handle;
 mod lifecycle;
 mod log_task;
+mod measured;
 mod members;
 mod net;
 mod options;
@@ -44,6 +45,7 @@ mod version;
 pub use error::{ChangeError, Fatal, ProposeError, ReadError, TransferError};
 pub use flow::reply_budget::Charge;
 pub use handle::{Class, Replica};
+pub use measured::{Follower, Held};
 pub use options::Options;
 pub use raft_api::{MemberChange, Members, ReplicaStatus};
 #[doc(hidden)]

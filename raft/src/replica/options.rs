@@ -73,6 +73,10 @@ pub struct Options {
     /// [`Busy`](super::ReadError::Busy). (Replies to commands are short, and the limits of their
     /// connections bound them.)
     pub max_reply_bytes: usize,
+    /// Whether single operations are timed and counted. It is off only to find out what that costs.
+    pub measure: bool,
+    /// Requests that take this long are logged with their stages.
+    pub slow_request: Option<Duration>,
 }
 
 impl Options {
@@ -102,6 +106,8 @@ impl Options {
             max_mail_bytes: 64 << 20,
             max_uncommitted_bytes: 32 << 20,
             max_reply_bytes: Limits::default().reply_budget(),
+            measure: true,
+            slow_request: None,
         }
     }
 

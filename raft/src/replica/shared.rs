@@ -18,6 +18,7 @@ use super::snapshot::handle::Transfers;
 use super::space::{FullDisk, Space};
 use super::version::Version;
 use crate::identity::Identity;
+use crate::measure::Measures;
 use crate::store::Stamp;
 use raft_protocol::{Core, Index};
 use std::sync::Arc;
@@ -41,6 +42,7 @@ pub(crate) struct Shared {
     pub(crate) flow: Flow,
     pub(crate) space: Space,
     pub(crate) clocks: Clocks,
+    pub(crate) measures: Measures,
     pub(crate) version: Version,
     pub(crate) lifecycle: Arc<Lifecycle>,
 }
@@ -81,6 +83,7 @@ impl Shared {
             flow: Flow::new(&options),
             space: Space::new(options.log.reserve_bytes, options.store.reserve_bytes),
             clocks: Clocks::default(),
+            measures: Measures::new(options.measure, options.slow_request),
             version: Version::new(),
             lifecycle,
             options,

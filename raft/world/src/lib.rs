@@ -37,6 +37,7 @@
 //! | [`observe`](mod@observe) | events and coverage marks for the simulation |
 //! | [`codec`] | plain data to bytes and back (postcard) |
 //! | [`memory`], [`files`], [`signal`] | the process's memory, open files, termination signals |
+//! | [`process`] | its processor time and its open files, for metrics |
 //! | [`sync`], [`fair_gate`] | locks; waiting first come, first served |
 //! | [`log_backoff`] | warnings about a lasting condition at growing intervals |
 //! | [`panic`](mod@panic) | turns the panics of foreign code into errors |
@@ -126,6 +127,7 @@ pub mod memory;
 pub mod net;
 pub mod observe;
 pub mod panic;
+pub mod process;
 pub mod random;
 pub mod rng;
 pub mod signal;

@@ -151,6 +151,8 @@ fn start(server: &Server, dir: &Disk) -> io::Result<(Child, Log)> {
         .env_remove("CTRLER_LISTEN")
         .env_remove("KV_CONFIG")
         .env_remove("CTRLER_CONFIG")
+        .env_remove("KV_HTTP")
+        .env_remove("CTRLER_HTTP")
         .kill_on_drop(true);
     // A process group of its own: Ctrl-C in the terminal reaches only this process, which then
     // stops the children in order. Lists of processes show them under the name of their program.

@@ -1,6 +1,7 @@
 //! The command line: data, groups, status and benchmark of a cluster, and `up`, which runs one.
 
 mod child;
+mod http;
 mod manuals;
 mod up;
 mod upgrade;
@@ -99,7 +100,7 @@ fn serve() -> Option<i32> {
     }
     let flags = [OsString::from(program)].into_iter().chain(args);
     Some(match program {
-        "ctrler" => ctrler::command::main(flags),
+        "ctrler" => kv::controller::main(flags),
         _ => kv::command::main(flags),
     })
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 pub fn write(dir: &Path, kvctl: Command) -> Result<(), Failure> {
     let servers = [
         kv::command::Args::command(),
-        ctrler::command::Args::command(),
+        kv::controller::Flags::command(),
     ];
     let written = std::fs::create_dir_all(dir).and_then(|()| {
         servers.into_iter().chain([kvctl]).try_for_each(|program| {

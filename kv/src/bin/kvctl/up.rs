@@ -60,6 +60,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
         server.args.extend(up.settings.args(server.group));
     }
     check_ports(&servers).await?;
+    let page = crate::http::assign(&mut servers, up.settings.http_offset()).await;
     upgrade::check(&plan, &up.data).await?;
     if !is_recorded {
         let text = serde_json::to_vec_pretty(&plan).map_err(|e| Failure::no(e.to_string()))?;
@@ -79,7 +80,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
     let result = tokio::select! {
         biased;
         () = shutdown => Ok(()),
-        failed = live(&plan, &servers, &dir, &mut news) => Err(failed),
+        failed = live(&plan, &servers, page, &dir, &mut news) => Err(failed),
     };
     say("stopping");
     drop(stops);
@@ -173,6 +174,7 @@ async fn check_ports(servers: &[Server]) -> Result<(), Failure> {
 async fn live(
     plan: &Plan,
     servers: &[Server],
+    page: Option<String>,
     dir: &Disk,
     news: &mut mpsc::Receiver<News>,
 ) -> Failure {
@@ -218,6 +220,9 @@ async fn live(
                 say("\nready");
                 if !down.is_empty() {
                     say(format_args!("not running (see above): {}", down.join(", ")));
+                }
+                if let Some(page) = &page {
+                    say(format_args!("In a browser: http://{page}/"));
                 }
                 say_how(plan);
             }

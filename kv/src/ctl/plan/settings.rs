@@ -4,6 +4,9 @@ use clap::Args;
 use raft::replica::LEAST_MEMORY;
 use startup::{parse_duration, parse_total_memory, within};
 
+/// Default of `--http-offset`.
+const HTTP: u16 = 3000;
+
 /// Flags of the servers, as they were typed.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "For each server")]
@@ -21,6 +24,12 @@ pub struct Settings {
     /// How long a command on a Redis port waits for other servers [default: 4s]
     #[arg(long, env = "KV_REDIS_TIMEOUT", value_name = "TIME", value_parser = checked(crate::redis::parse_timeout))]
     redis_timeout: Option<String>,
+    /// Log requests that take this long, with their stages; 0: none [default: 500ms]
+    #[arg(long, env = "KV_SLOW_REQUEST", value_name = "TIME", value_parser = checked(parse_duration))]
+    slow_request: Option<String>,
+    /// Distance from a server's port to its HTTP port; 0: no HTTP [default: 3000]
+    #[arg(long, env = "KV_UP_HTTP_OFFSET", value_name = "N", value_parser = within(0..=u16::MAX))]
+    http_offset: Option<u16>,
 }
 
 /// A server with less than the least would end at every start.
@@ -43,9 +52,17 @@ fn checked<T>(
 }
 
 impl Settings {
+    /// The distance from a server's port to its HTTP port, if it is to have one.
+    pub fn http_offset(&self) -> Option<u16> {
+        Some(self.http_offset.unwrap_or(HTTP)).filter(|offset| *offset > 0)
+    }
+
     /// The arguments for a server of this group; 0 is that of the controllers.
     pub fn args(&self, group: u64) -> Vec<String> {
-        let mut flags = vec![("memory", &self.memory)];
+        let mut flags = vec![
+            ("memory", &self.memory),
+            ("slow-request", &self.slow_request),
+        ];
         if group != 0 {
             flags.extend([
                 ("max-clients", &self.max_clients),

@@ -1,6 +1,7 @@
 //! What the apply task is asked to do.
 
 use super::typed::{TypedCommand, TypedQuery};
+use crate::measure::Stopwatch;
 use crate::replica::error::{ProposeError, ReadError};
 use crate::replica::flow::admission::Admitted;
 use crate::store::{Install, Installed, Stamp, StoreError};
@@ -17,6 +18,7 @@ pub(crate) struct Waiter {
     pub(crate) reply: oneshot::Sender<Result<Bytes, ProposeError>>,
     /// Takes the reply as a value. Then `reply` only says that it is there.
     pub(crate) typed: Option<Weak<dyn TypedCommand>>,
+    pub(crate) watch: Stopwatch,
     pub(crate) _admitted: Admitted,
 }
 
@@ -24,6 +26,19 @@ pub(crate) struct Waiter {
 pub(crate) struct Query {
     pub(crate) query: Asked,
     pub(crate) reply: oneshot::Sender<Result<Bytes, ReadError>>,
+    pub(crate) watch: Stopwatch,
+}
+
+impl Query {
+    /// One whose stages are not timed.
+    pub(crate) fn new(query: Asked, reply: oneshot::Sender<Result<Bytes, ReadError>>) -> Query {
+        let watch = Stopwatch::default();
+        Query {
+            query,
+            reply,
+            watch,
+        }
+    }
 }
 
 /// The two forms of a query.

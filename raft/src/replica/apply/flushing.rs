@@ -8,6 +8,7 @@ use super::reads::MAX_WAITING_READS;
 use super::{Applier, MAX_RECEIVED};
 use crate::log::SECTOR;
 use crate::machine::Machine;
+use crate::measure::Limit;
 use crate::replica::error::Fatal;
 use crate::replica::trace;
 use world::clock::now;
@@ -70,6 +71,8 @@ impl<M: Machine> Applier<M> {
 
     /// Flushes until something may be applied again.
     pub(super) async fn wait_for_flush(&mut self) -> Result<(), Fatal> {
+        let began = now();
+        self.shared.measures.hit(Limit::Unflushed);
         while self.must_wait() {
             world::mark!("apply: the overlay is at its hard limit");
             self.store.give_way();
@@ -77,6 +80,11 @@ impl<M: Machine> Applier<M> {
             let done = self.store.done().await?;
             self.done(done);
         }
+        self.shared.measures.stalls.observe(began.elapsed());
+        self.shared
+            .measures
+            .spikes
+            .note("flush-stall", began.elapsed());
         Ok(())
     }
 

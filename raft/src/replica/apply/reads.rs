@@ -3,6 +3,7 @@
 use super::events::Asked;
 use super::{Applier, Query};
 use crate::machine::Machine;
+use crate::measure::Limit;
 use crate::replica::error::{Fatal, ReadError};
 use crate::store::StoreError;
 use bytes::Bytes;
@@ -25,6 +26,7 @@ impl<M: Machine> Applier<M> {
             self.waiting = self.reads.values().map(Vec::len).sum();
         }
         if self.waiting + queries.len() > MAX_WAITING_READS {
+            self.shared.measures.hit(Limit::WaitingReads);
             for query in queries {
                 let _ = query.reply.send(Err(ReadError::NoLeader));
             }
@@ -91,6 +93,7 @@ impl<M: Machine> Applier<M> {
             }
         };
         if !may {
+            self.shared.measures.hit(Limit::UnsentReplies);
             let _ = query.reply.send(Err(ReadError::Busy));
             return Ok(());
         }

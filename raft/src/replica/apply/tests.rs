@@ -199,7 +199,7 @@ fn a_snapshot_that_the_state_has_passed_is_removed() {
         switched.await.unwrap();
         let (reply, answer) = oneshot::channel();
         let query = Asked::Bytes(Bytes::new());
-        shared.apply.send(Apply::Inspect(Query { query, reply }));
+        shared.apply.send(Apply::Inspect(Query::new(query, reply)));
         assert_eq!(answer.await.unwrap().unwrap(), "20");
 
         let names = disk.disk().list("").unwrap();
@@ -282,6 +282,7 @@ fn reads_without_a_client_make_space_for_others() {
             let query = |reply| Query {
                 query: Asked::Bytes(Bytes::new()),
                 reply,
+                watch: Default::default(),
             };
             (replies.into_iter().map(query).collect::<Vec<_>>(), answers)
         };
@@ -347,7 +348,7 @@ fn replies_that_wait_to_be_sent_are_bounded() {
         let ask_for = |applier: &mut Applier<NoopMachine>, query: &'static [u8], inspect: bool| {
             let (reply, mut answer) = oneshot::channel();
             let query = Asked::Bytes(Bytes::from_static(query));
-            let query = Query { query, reply };
+            let query = Query::new(query, reply);
             match inspect {
                 true => applier.inspect(query).unwrap(),
                 false => applier.read(query).unwrap(),

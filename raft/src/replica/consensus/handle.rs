@@ -2,7 +2,9 @@
 
 use super::events::{Event, INBOX, Internal};
 use raft_protocol::{Index, NodeId, Role, Status, Term};
+use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::time::Duration;
 use tokio::sync::mpsc;
 use world::clock::{Instant, now};
 use world::fair_gate::FairGate;
@@ -24,6 +26,8 @@ pub(crate) struct RaftHandle {
     view: Mutex<View>,
     /// Of a leader: the log time when it became one, and the time of the clock then.
     lead_time: Mutex<(u64, Instant)>,
+    /// When each member was last heard, since this one last became leader.
+    heard: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl RaftHandle {
@@ -46,6 +50,7 @@ impl RaftHandle {
                 leads_from: None,
             }),
             lead_time: Mutex::new((0, now())),
+            heard: Mutex::default(),
         };
         (handle, inbox_rx, internal_rx)
     }
@@ -75,9 +80,12 @@ impl RaftHandle {
             .then(|| self.inbox.try_reserve().ok())?
     }
 
-    /// Puts an event into the inbox, or drops it if that is full.
-    pub(crate) fn send_or_drop(&self, event: Event) {
-        let _ = self.inbox.try_send(event);
+    /// Puts an event into the inbox, or drops it and returns false if that is full.
+    pub(crate) fn send_or_drop(&self, event: Event) -> bool {
+        !matches!(
+            self.inbox.try_send(event),
+            Err(mpsc::error::TrySendError::Full(_))
+        )
     }
 
     /// Publishes the status after a turn. Returns whether role, term or leader have changed.
@@ -118,6 +126,18 @@ impl RaftHandle {
     /// Lets the log time run on from `time_ms`: this node has become leader.
     pub(super) fn start_log_time(&self, time_ms: u64) {
         *lock(&self.lead_time) = (time_ms, now());
+        lock(&self.heard).clear();
+    }
+
+    /// Messages of a member have arrived.
+    pub(super) fn heard(&self, from: NodeId) {
+        lock(&self.heard).insert(from, now());
+    }
+
+    /// For how long a leader has not heard a member.
+    pub(crate) fn silence(&self, node: NodeId) -> Duration {
+        let heard = lock(&self.heard).get(&node).copied();
+        heard.unwrap_or_else(|| lock(&self.lead_time).1).elapsed()
     }
 
     /// The log time of a command that this node, as leader, proposes now.

@@ -10,6 +10,7 @@
 mod catch_up;
 pub(super) mod events;
 pub(super) mod handle;
+mod measuring;
 mod members;
 mod proposals;
 mod reads;
@@ -17,6 +18,7 @@ mod snapshots;
 mod step_aside;
 
 use crate::log::LogReader;
+use crate::measure::Limit;
 use crate::replica::apply::events::{APPLY_WINDOW_BYTES, Apply, Committed, Query, Waiter};
 use crate::replica::error::{ProposeError, ReadError};
 use crate::replica::flow::admission::COMMAND_BYTES;
@@ -52,8 +54,8 @@ pub(super) struct Consensus {
     internal: mpsc::UnboundedReceiver<Internal>,
     /// Clients of the commands in the log that are not applied: the term and index of each command.
     waiters: BTreeMap<Index, (Term, Waiter)>,
-    /// Batches of reads that the core has not answered, by the id given to the core.
-    reads: BTreeMap<u64, Vec<Query>>,
+    /// Batches of reads that the core has not answered, by the id given to the core, and since when.
+    reads: BTreeMap<u64, (Vec<Query>, Instant)>,
     next_read: u64,
     /// Commands that are not proposed yet.
     proposals: VecDeque<(Payload, Waiter)>,
@@ -79,6 +81,7 @@ pub(super) struct Consensus {
     role: Role,
     /// When leading: the index of the first entry of this term, a no-op.
     leads_from: Option<Index>,
+    counted: measuring::Counted,
     sizes: trace::SizeTrace,
     steps: trace::StepTrace,
 }
@@ -119,6 +122,7 @@ impl Consensus {
             disk_checked: world::clock::now(),
             role: Role::Follower,
             leads_from: None,
+            counted: measuring::Counted::default(),
             sizes: trace::SizeTrace::default(),
             steps,
         }
@@ -165,6 +169,7 @@ impl Consensus {
                 self.check_disk(now);
                 self.trace_sizes();
             }
+            self.time_commands(now);
             self.hand_out();
             self.finish_step_aside();
             self.finish_changes();
@@ -179,7 +184,7 @@ impl Consensus {
             }
         }
         self.fail_waiters("shutting down");
-        for (_, queries) in std::mem::take(&mut self.reads) {
+        for (_, (queries, _)) in std::mem::take(&mut self.reads) {
             refuse(queries, ReadError::Stopped);
         }
         self.publish();
@@ -205,9 +210,11 @@ impl Consensus {
                 messages,
                 share: _share,
             } => {
+                self.shared.raft.heard(from);
                 for message in messages {
                     if message.carries_entries() && self.log_is_full() {
                         world::mark!("append: dropped unread, the log in memory is full");
+                        self.shared.measures.hit(Limit::UnappliedLog);
                         continue;
                     }
                     self.step(Input::Receive { from, message });
@@ -236,6 +243,11 @@ impl Consensus {
                 term,
                 installed,
             } => {
+                let measures = &self.shared.measures;
+                match installed {
+                    Some(_) => measures.snapshots_sent.add(1),
+                    None => measures.snapshots_failed.add(1),
+                }
                 self.snapshots.active.retain(|a| *a != (to, term));
                 // A transfer of an earlier term says nothing about the present one.
                 let present = term == self.core.status().term;
@@ -313,6 +325,7 @@ impl Consensus {
                 group = site.group, node = site.node, role = ?change.role, term = change.term,
                 leader = change.leader, "role"
             );
+            self.count_role(&change);
             self.role_changed(change.role);
         }
         self.start_transfers();

@@ -5,6 +5,7 @@
 //! and not applied.
 
 use super::Consensus;
+use crate::measure::{Limit, Stage};
 use crate::replica::error::ProposeError;
 use crate::replica::net::wire::stamp;
 use raft_protocol::{Entry, Index, Input, Payload, Proposed, Role};
@@ -53,6 +54,7 @@ impl Consensus {
         }
         if budget == 0 && !self.proposals.is_empty() {
             world::mark!("propose: commands wait for those before to be applied");
+            self.shared.measures.hit(Limit::ApplyWindow);
         }
     }
 
@@ -85,9 +87,11 @@ impl Consensus {
             offered += usize::from(more);
             more
         });
-        let admitted = self.throttle.admit(world::clock::now(), lengths);
+        let now = world::clock::now();
+        let admitted = self.throttle.admit(now, lengths);
         if admitted < offered {
             world::mark!("throttle: proposals wait for a member that catches up");
+            self.shared.measures.hit(Limit::Throttle);
         }
         if admitted == 0 {
             return None;
@@ -96,6 +100,7 @@ impl Consensus {
         let (mut payloads, mut waiters) = (Vec::new(), Vec::new());
         for (mut command, waiter) in self.proposals.drain(..admitted) {
             stamp(&mut command, time_ms);
+            waiter.watch.end(Stage::Queue, now);
             payloads.push(command);
             waiters.push(waiter);
         }

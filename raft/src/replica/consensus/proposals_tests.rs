@@ -55,6 +55,7 @@ impl Leader {
         let waiter = Waiter {
             reply,
             typed: None,
+            watch: Default::default(),
             _admitted: admitted.expect("there is space"),
         };
         let command = wrap(&vec![7; bytes]);
@@ -142,7 +143,7 @@ fn reads_do_not_wait_for_commands_that_cannot_be_applied() {
             leader
                 .shared
                 .raft
-                .ask(Event::Read(Query { query, reply }))
+                .ask(Event::Read(Query::new(query, reply)))
                 .await
         );
         match leader.applies.recv().await {

@@ -18,14 +18,15 @@ impl Consensus {
         }
         let id = self.next_read;
         self.next_read += 1;
-        self.reads.insert(id, std::mem::take(&mut self.queries));
+        let queries = std::mem::take(&mut self.queries);
+        self.reads.insert(id, (queries, world::clock::now()));
         observe(self.shared.site, Event::Ask { read: id });
         self.step(Input::Read(id));
     }
 
     /// Sends a batch of reads to the apply task, with the index for which they have to wait.
     pub(super) fn finish_read(&mut self, outcome: ReadOutcome) {
-        let Some(queries) = self.reads.remove(&outcome.id) else {
+        let Some((queries, asked)) = self.reads.remove(&outcome.id) else {
             return;
         };
         match outcome.result {
@@ -35,6 +36,7 @@ impl Consensus {
                     index,
                 };
                 observe(self.shared.site, event);
+                self.time_reads(&queries, asked);
                 self.shared.apply.send(Apply::Reads { index, queries });
             }
             Err(refusal @ (ReadRefusal::NoLeader | ReadRefusal::Deposed)) => {

@@ -144,6 +144,9 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer) {
     let unix_ms = u64::try_from(world::clock::unix_ms()).ok();
     let batch = encode_messages(&messages, short, unix_ms, spoken);
     let queued = peer.consensus.mail(CHANNEL, batch);
+    if !queued && peer.consensus.peer_protocol().is_some() {
+        shared.measures.hit(crate::measure::Limit::RaftOutbox);
+    }
     let event = Event::Send {
         to,
         messages: count,

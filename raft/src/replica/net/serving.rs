@@ -2,6 +2,7 @@
 
 use super::wire::{Answer, Call, MessageBatch, decode, decode_messages, encode};
 use crate::machine::Machine;
+use crate::measure::Limit;
 use crate::replica::CHANNEL;
 use crate::replica::consensus::events::Event;
 use crate::replica::handle::Replica;
@@ -57,7 +58,7 @@ impl<M: Machine> Replica<M> {
         }
         // Reserve the space first, so that a batch without space costs no decoding.
         let Some(mut share) = shared.flow.reserve_messages(body.len()) else {
-            return;
+            return shared.measures.hit(Limit::RaftInbox);
         };
         match decode_messages(&body, shared.options.protocol.1) {
             Ok(MessageBatch {
@@ -76,14 +77,16 @@ impl<M: Machine> Replica<M> {
                     .reserve_messages(bytes.saturating_sub(body.len()))
                 {
                     Some(more) => share.merge(more),
-                    None => return,
+                    None => return shared.measures.hit(Limit::RaftInbox),
                 }
                 let event = Event::Messages {
                     from: peer.node,
                     messages,
                     share,
                 };
-                shared.raft.send_or_drop(event);
+                if !shared.raft.send_or_drop(event) {
+                    shared.measures.hit(Limit::RaftInbox);
+                }
             }
             Err(reason) => tracing::warn!(node = peer.node, %reason, "unreadable consensus mail"),
         }

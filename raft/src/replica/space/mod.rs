@@ -116,6 +116,11 @@ impl Space {
         self.unflushed.store(cost, Ordering::Relaxed);
     }
 
+    /// What [`Space::unflushed`] was last told.
+    pub(crate) fn unflushed_rows(&self) -> usize {
+        (self.unflushed.load(Ordering::Relaxed) / STATE_COST) as usize
+    }
+
     /// Bytes that will be free after everything that is applied is flushed.
     pub(crate) fn left(&self) -> u64 {
         let unflushed = self.unflushed.load(Ordering::Relaxed);

@@ -58,6 +58,7 @@ mod stream;
 mod stream_memory;
 mod stream_port;
 pub mod tls;
+mod usage;
 mod wire;
 
 pub use budget::FLOOR;
@@ -70,6 +71,7 @@ pub use server::Server;
 pub use stream::Stream;
 pub use stream_memory::Memory;
 pub use stream_port::{Connection, Incoming, Refusals, StreamPort};
+pub use usage::Usage;
 
 use bytes::Bytes;
 use std::future::Future;

@@ -34,9 +34,9 @@ pub(super) struct Ports {
     pub(super) budget: Budget,
     pub(super) backlogs: Backlogs,
     pub(super) pressure: Pressure,
-    slots: Slots,
+    pub(super) slots: Slots,
     /// Connections accepted so far.
-    accepted: AtomicU64,
+    pub(super) accepted: AtomicU64,
     warnings: Mutex<Warnings>,
 }
 

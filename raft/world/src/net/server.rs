@@ -43,6 +43,11 @@ impl Server {
         self.addr
     }
 
+    /// Tells about the connections of all ports.
+    pub fn usage(&self) -> super::Usage {
+        super::Usage(self.ports.clone())
+    }
+
     /// Listens on a second port, for another protocol than that of frames. Its connections count
     /// towards the same limits. The error names the address.
     pub async fn stream_port(&self, addr: &str) -> io::Result<StreamPort> {

@@ -112,6 +112,11 @@ impl Slots {
         lock(&self.0)
     }
 
+    /// The slots that peers of this kind have.
+    pub(super) fn used(&self, peer_kind: PeerKind) -> usize {
+        self.lock().used[peer_kind as usize]
+    }
+
     /// Finds a slot for a new connection and then starts its task. `number` must exceed all earlier
     /// ones.
     pub(super) fn take(

@@ -50,7 +50,7 @@ fn typed_answers_count_until_their_encoding_is_sent() {
             let typed = Arc::downgrade(&slot);
             let (reply, mut answer) = oneshot::channel();
             let query = Asked::Typed(typed);
-            applier.read(Query { query, reply }).unwrap();
+            applier.read(Query::new(query, reply)).unwrap();
             answer.try_recv().unwrap().map(|_| slot.take().unwrap())
         };
         let unsent = || shared.flow.replies().bytes();

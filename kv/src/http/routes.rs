@@ -1,0 +1,63 @@
+//! Which path gets which response.
+
+use super::ready;
+use super::subject::Subject;
+use crate::metrics::{self, Format};
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+
+type Response = hyper::Response<Full<Bytes>>;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+
+pub(super) async fn route(subject: &Subject, request: &Parts) -> Response {
+    if request.method != Method::GET && request.method != Method::HEAD {
+        let mut refusal = respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "expected GET\n");
+        let allowed = HeaderValue::from_static("GET, HEAD");
+        refusal.headers_mut().insert(header::ALLOW, allowed);
+        return refusal;
+    }
+    match request.uri.path() {
+        "/livez" => respond(StatusCode::OK, TEXT, "ok\n"),
+        "/readyz" => match ready::obstacles(subject).await {
+            none if none.is_empty() => respond(StatusCode::OK, TEXT, "ok\n"),
+            reasons => {
+                let lines = reasons
+                    .iter()
+                    .map(|reason| format!("not ready: {reason}\n"));
+                respond(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    TEXT,
+                    lines.collect::<String>(),
+                )
+            }
+        },
+        "/metrics" => {
+            let accepted = request.headers.get(header::ACCEPT);
+            let format = Format::accepted(accepted.and_then(|a| a.to_str().ok()).unwrap_or(""));
+            let text = metrics::scrape(subject, format).await;
+            respond(StatusCode::OK, format.content_type(), text)
+        }
+        _ => {
+            let known = "not found: expected /livez, /readyz or /metrics\n";
+            respond(StatusCode::NOT_FOUND, TEXT, known)
+        }
+    }
+}
+
+fn respond(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response {
+    let mut response = Response::new(Full::new(body.into()));
+    *response.status_mut() = status;
+    for (name, value) in [
+        (header::CONTENT_TYPE, content_type),
+        (header::CACHE_CONTROL, "no-store"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ] {
+        let value = HeaderValue::from_static(value);
+        response.headers_mut().insert(name, value);
+    }
+    response
+}

@@ -1,0 +1,57 @@
+//! The server that an HTTP port tells about.
+
+use crate::machine::KvMachine;
+use ctrler::machine::Controller;
+use ctrler::server::Watch;
+use raft::measure::Counter;
+use raft::replica::Options;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Where the server shows itself while its replica runs.
+pub(crate) enum Seen {
+    Member(Watch<KvMachine>),
+    Controller(Watch<Controller>),
+}
+
+/// The server of this process, from before its start to its end.
+pub(crate) struct Subject {
+    pub(crate) seen: Seen,
+    pub(crate) group: u64,
+    /// Its number by its flags: 0 with `--join`.
+    pub(crate) node: u64,
+    /// The controllers that its flags name.
+    #[allow(dead_code, reason = "for routes that tell about the whole cluster")]
+    pub(crate) ctrlers: Vec<String>,
+    /// Free bytes below which its disk is short, and below which it is nearly full.
+    pub(crate) reserves: (u64, u64),
+    /// When the process started, in milliseconds since 1970.
+    pub(crate) started_ms: i64,
+    /// HTTP connections that were closed to make room for another.
+    pub(crate) evicted: Counter,
+    stopping: AtomicBool,
+}
+
+impl Subject {
+    pub(crate) fn new(seen: Seen, options: &Options, ctrlers: Vec<String>) -> Arc<Subject> {
+        Arc::new(Subject {
+            seen,
+            group: options.group,
+            node: options.node,
+            ctrlers,
+            reserves: (options.log.reserve_bytes, options.store.reserve_bytes),
+            started_ms: world::clock::unix_ms(),
+            evicted: Counter::default(),
+            stopping: AtomicBool::new(false),
+        })
+    }
+
+    /// The server was told to stop.
+    pub(super) fn stops(&self) {
+        self.stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
+    }
+}

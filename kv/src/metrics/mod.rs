@@ -1,0 +1,69 @@
+//! `/metrics`: names what a server has measured. Nothing is counted here, and a scrape only reads.
+//! `kv/docs/monitoring.md` lists all names.
+
+mod process;
+mod replica;
+mod requests;
+mod shards;
+mod sheet;
+
+pub(crate) use sheet::Format;
+
+use crate::http::{Seen, Subject};
+use ctrler::server::Watched;
+use raft::Machine;
+use raft::measure::Port;
+use sheet::Sheet;
+use std::sync::Arc;
+
+/// The text of all metrics. While the server opens its directory, only those of the process.
+pub(crate) async fn scrape(subject: &Subject, format: Format) -> String {
+    let mut sheet = Sheet::default();
+    let node = match &subject.seen {
+        Seen::Member(watch) => {
+            let server = watch.get();
+            let node = common(&mut sheet, subject, "kv", &Port::ALL, server.as_ref());
+            if let Some(server) = server {
+                shards::add(&mut sheet, &server.replica).await;
+            }
+            node
+        }
+        Seen::Controller(watch) => {
+            let server = watch.get();
+            common(
+                &mut sheet,
+                subject,
+                "ctrler",
+                &[Port::Native],
+                server.as_ref(),
+            )
+        }
+    };
+    sheet.into_text(subject.group, node, format)
+}
+
+/// Adds what both programs have, and returns the server's number.
+fn common<M: Machine>(
+    sheet: &mut Sheet,
+    subject: &Subject,
+    program: &str,
+    ports: &[Port],
+    server: Option<&Arc<Watched<M>>>,
+) -> u64 {
+    let build = [("program", program), ("version", env!("CARGO_PKG_VERSION"))];
+    sheet
+        .gauge("holdfast_build_info", "The program and its version.")
+        .whole(&build, 1);
+    sheet
+        .gauge("holdfast_started", "1 once the data directory is open.")
+        .whole(&[], server.is_some());
+    process::add(sheet, subject);
+    let Some(server) = server else {
+        return subject.node;
+    };
+    replica::add(sheet, subject, &server.replica);
+    requests::add(sheet, server.replica.measures(), ports);
+    requests::connections(sheet, &server.usage);
+    requests::limits(sheet, subject, server.replica.measures(), &server.usage);
+    server.replica.identity().node
+}

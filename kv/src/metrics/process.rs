@@ -1,0 +1,45 @@
+//! The metrics of the process, under the names that all exporters use.
+
+use super::sheet::Sheet;
+use crate::http::Subject;
+use std::time::Duration;
+use world::{memory, process};
+
+pub(super) fn add(sheet: &mut Sheet, subject: &Subject) {
+    let started = Duration::from_millis(subject.started_ms.max(0) as u64);
+    sheet
+        .gauge("process_start_time_seconds", "When it started, since 1970.")
+        .seconds(&[], started);
+    if let Some((user, system)) = process::cpu() {
+        sheet
+            .counter("process_cpu_seconds", "Processor time.")
+            .seconds(&[], user + system);
+    }
+    let known = [
+        (
+            "process_resident_memory_bytes",
+            "Resident memory.",
+            memory::resident(),
+        ),
+        (
+            "process_open_fds",
+            "Open files and sockets.",
+            process::open_files(),
+        ),
+        (
+            "process_max_fds",
+            "Their limit.",
+            process::most_open_files(),
+        ),
+        (
+            "holdfast_memory_available_bytes",
+            "Memory of the container or the machine.",
+            memory::available(),
+        ),
+    ];
+    for (name, help, value) in known {
+        if let Some(value) = value {
+            sheet.gauge(name, help).whole(&[], value);
+        }
+    }
+}

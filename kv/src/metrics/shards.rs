@@ -1,0 +1,46 @@
+//! The metrics of a group's shards and their moves, as this member has applied them.
+
+use super::sheet::Sheet;
+use crate::machine::KvMachine;
+use crate::machine::inspect::inspect;
+use crate::machine::query::{Page, Query};
+use kv_client::api::ShardState;
+use raft::Replica;
+use std::time::Duration;
+use world::clock::timeout;
+
+/// How long a scrape waits for the state machine. If that waits for a disk, the other metrics are
+/// needed most.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+const STATES: [(&str, ShardState); 4] = [
+    ("serving", ShardState::Serving),
+    ("arriving", ShardState::Arriving),
+    ("leaving", ShardState::Leaving),
+    ("held", ShardState::Held),
+];
+
+pub(super) async fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>) {
+    let Ok(Some(page)) = timeout(PATIENCE, inspect::<Page>(replica, Query::Page)).await else {
+        return;
+    };
+    sheet
+        .gauge("holdfast_config_number", "The configuration of its group.")
+        .whole(&[], page.config);
+    let copies = |state| page.shards.iter().filter(move |shard| shard.state == state);
+    let shards = sheet.gauge("holdfast_shards", "Copies of shards in its group.");
+    for (name, state) in STATES {
+        shards.whole(&[("state", name)], copies(state).count());
+    }
+    let keys = sheet.gauge("holdfast_keys", "Keys in these copies.");
+    for (name, state) in STATES {
+        let sum: u64 = copies(state).map(|shard| shard.keys).sum();
+        keys.whole(&[("state", name)], sum);
+    }
+    let data = sheet.gauge("holdfast_data_bytes", "Their keys and values.");
+    for (name, state) in STATES {
+        let sum: u64 = copies(state).map(|shard| shard.bytes).sum();
+        data.whole(&[("state", name)], sum);
+    }
+    data.whole(&[("state", "deleting")], page.sweeping);
+}
