@@ -27,6 +27,8 @@
 //! assert_eq!(owners, [Some(1), Some(1), Some(2), Some(2)]);
 //! ```
 //!
+//! [`report`] is what any server, also a member of a group, says of its own health.
+//!
 //! Requests, answers and the types of a configuration are in the package `ctrler-client`, which
 //! programs can use without compiling a server.
 
@@ -35,4 +37,5 @@ pub mod command;
 pub mod history;
 pub mod machine;
 pub mod rebalance;
+pub mod report;
 pub mod server;

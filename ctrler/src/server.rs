@@ -8,6 +8,7 @@ mod watched;
 pub use watched::{Watch, Watched};
 
 use crate::machine::{Command, CommandV1, Controller, LEVEL};
+use crate::report::{self, Reporter};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Request, Response};
 use ctrler_client::status_wire;
@@ -99,7 +100,16 @@ async fn start(
     }
 
     let _shown = watch.show(replica.clone(), server.usage());
+    let listening = watch
+        .port()
+        .get()
+        .copied()
+        .into_iter()
+        .chain([server.local_addr()]);
+    let reporter = Arc::new(Reporter::new(replica.clone(), listening));
+    let mut sampling = Box::pin(reporter.sample());
     let service = Arc::new(CtrlerService {
+        reporter: reporter.clone(),
         replica: replica.clone(),
         reads,
         watch: Stopwatch::default(),
@@ -126,6 +136,7 @@ async fn start(
                 Err(error) => break Err(error),
             },
             () = &mut serving => break Err(Fatal::Other("the port was closed".into())),
+            never = &mut sampling => match never {},
         }
     };
     // It may be changing the identity, and the replica waits for that.
@@ -149,6 +160,7 @@ fn stopped(end: Result<(), Fatal>) -> Result<(), Fatal> {
 #[derive(Clone)]
 struct CtrlerService {
     replica: Replica<Controller>,
+    reporter: Arc<Reporter<Controller>>,
     /// The highest level that this controller reads.
     reads: u32,
     /// Of the request for which the service was cloned.
@@ -176,6 +188,9 @@ impl Service for CtrlerService {
                 let deadline = deadline.min(MAX_DEADLINE);
                 let answer = level::answer(&service.replica, service.reads, &body, deadline);
                 return answer.await.to_bytes();
+            }
+            if channel == report::CHANNEL {
+                return service.reporter.answer(&body, async { None }).await;
             }
             if channel != CHANNEL {
                 return response(&Response::Malformed(format!(

@@ -7,4 +7,5 @@ mod history;
 mod levels;
 mod log;
 mod rebalance;
+mod report;
 mod server;

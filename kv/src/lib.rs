@@ -144,6 +144,7 @@
 //! | [`mover`] | [`mover::plan`], the decisions as pure functions |
 //! | [`server`] | [`server::run`], which starts everything |
 //! | [`backup`] | the cut over all groups, the files of a backup, and restores |
+//! | [`diagnosis`] | the checks of `kvctl doctor` and of the page |
 //! | [`upgrade`] | [`upgrade::finish`], which raises the level of a cluster |
 //! | [`http`], [`controller`] | probes and metrics of both programs; the program `ctrler` |
 //! | [`redis`], [`ctl`], [`command`] | the Redis ports, `kvctl`, the flags of `kv` |
@@ -155,12 +156,15 @@ pub mod backup;
 pub mod command;
 pub mod controller;
 pub mod ctl;
+pub mod diagnosis;
 pub mod http;
 pub mod machine;
 mod metrics;
 pub mod mover;
+mod page;
 pub mod redis;
 pub mod server;
+mod survey;
 pub mod upgrade;
 
 // What programs for release df87bec use. Nothing else in this crate does.

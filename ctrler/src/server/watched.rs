@@ -1,7 +1,8 @@
 //! Shows a running server to what watches it from the same process, such as its HTTP port.
 
 use raft::{Machine, Replica};
-use std::sync::{Arc, Mutex};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock};
 use world::net::Usage;
 use world::sync::lock;
 
@@ -14,29 +15,44 @@ pub struct Watched<M: Machine> {
 }
 
 /// The place where a server shows itself. Clones share it.
-pub struct Watch<M: Machine>(Arc<Mutex<Option<Arc<Watched<M>>>>>);
+pub struct Watch<M: Machine> {
+    server: Arc<Mutex<Option<Arc<Watched<M>>>>>,
+    /// Where the watcher listens.
+    port: Arc<OnceLock<SocketAddr>>,
+}
 
 impl<M: Machine> Default for Watch<M> {
     fn default() -> Self {
-        Watch(Arc::default())
+        Watch {
+            server: Arc::default(),
+            port: Arc::default(),
+        }
     }
 }
 
 impl<M: Machine> Clone for Watch<M> {
     fn clone(&self) -> Self {
-        Watch(self.0.clone())
+        Watch {
+            server: self.server.clone(),
+            port: self.port.clone(),
+        }
     }
 }
 
 impl<M: Machine> Watch<M> {
     /// The server; `None` while it recovers its directory, and after its end.
     pub fn get(&self) -> Option<Arc<Watched<M>>> {
-        lock(&self.0).clone()
+        lock(&self.server).clone()
+    }
+
+    /// Where the watcher listens. The server reports that as one of its ports.
+    pub fn port(&self) -> &OnceLock<SocketAddr> {
+        &self.port
     }
 
     /// Shows a server until the result is dropped.
     pub fn show(&self, replica: Replica<M>, usage: Usage) -> impl Drop + use<M> {
-        *lock(&self.0) = Some(Arc::new(Watched { replica, usage }));
+        *lock(&self.server) = Some(Arc::new(Watched { replica, usage }));
         Shown(self.clone())
     }
 }
@@ -45,6 +61,6 @@ struct Shown<M: Machine>(Watch<M>);
 
 impl<M: Machine> Drop for Shown<M> {
     fn drop(&mut self) {
-        lock(&self.0.0).take();
+        lock(&self.0.server).take();
     }
 }

@@ -203,6 +203,15 @@ pub enum Command {
         after_help = "Examples:\n  kvctl status --watch\n  kvctl status --json | jq .not_served"
     )]
     Status(With<Status>),
+    /// Say what is wrong with the cluster and which command mends it; exit with 1 if anything is
+    ///
+    /// Looks at leaders, members, disks, moves, the links between members, sync times, clocks,
+    /// certificates, builds, shared machines and the age of the last backup. Changes nothing.
+    #[command(
+        after_help = "Examples:\n  kvctl doctor\n  kvctl doctor --ignore host,tls --max-backup-age 26h\n  \
+                      kvctl doctor --json | jq -r '.findings[].problem'"
+    )]
+    Doctor(With<super::doctor::Doctor>),
     /// Measure throughput and latency of reads and writes
     Bench(With<Bench>),
 }
@@ -240,6 +249,7 @@ impl Command {
             Command::Restore(with) => &with.common,
             Command::Query(with) => &with.common,
             Command::Status(with) => &with.common,
+            Command::Doctor(with) => &with.common,
             Command::Bench(with) => &with.common,
         };
         Common {

@@ -7,6 +7,7 @@ pub mod batch;
 pub mod bench;
 pub mod certs;
 pub mod data;
+pub mod doctor;
 mod export;
 pub mod groups;
 pub mod histogram;
@@ -22,7 +23,7 @@ pub mod recover;
 mod scan;
 pub mod served;
 pub mod status;
-mod table;
+pub(crate) mod table;
 pub mod transfer;
 mod upgrade;
 mod values;
@@ -230,6 +231,7 @@ pub async fn run(
         Command::Restore(with) => backup::restore(&client, common.deadline(), &with.own, io).await,
         Command::Query(with) => query::query(&client, common.deadline(), &with.own, io).await,
         Command::Status(with) => status::status(&client, &common, &with.own, io).await,
+        Command::Doctor(with) => doctor::doctor(&common, &with.own, io).await,
         Command::Bench(with) => bench::bench(&client, &with.own, io).await,
     };
     client.close(CLOSE_TIMEOUT).await;
@@ -237,7 +239,7 @@ pub async fn run(
 }
 
 /// Why an answer is not the one that its request asks for.
-fn unexpected(answer: &Response) -> String {
+pub(crate) fn unexpected(answer: &Response) -> String {
     match answer {
         Response::Malformed(why) => format!("a server of another version: {why}"),
         Response::Invalid(why) | Response::Full(why) => why.clone(),

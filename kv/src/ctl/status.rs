@@ -2,6 +2,7 @@
 
 mod builds;
 mod ctrlers;
+mod exposure;
 mod json;
 mod text;
 
@@ -12,6 +13,8 @@ use super::{Failure, Io, ask, unexpected};
 use crate::machine::level_1::LEVEL_1;
 use builds::Builds;
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
+use exposure::Exposure;
+use futures_util::future::join_all;
 use kv_client::Client;
 use kv_client::api::{KvStatus, Request, Response};
 use raft::replica::ReplicaStatus;
@@ -36,7 +39,10 @@ struct Picture {
     records: BTreeMap<GroupId, Record>,
     /// The members of the groups in the configuration, and of those that left and still hold data.
     groups: BTreeMap<GroupId, Vec<Said<KvStatus>>>,
+    /// The members of these groups that have no vote yet. The controllers do not know them.
+    learners: BTreeMap<GroupId, Vec<Member>>,
     builds: Builds,
+    exposure: Exposure,
 }
 
 pub(super) async fn status(
@@ -172,8 +178,14 @@ async fn look(client: &Client, common: &Common) -> Picture {
         .flatten()
         .map(|(at, page)| (at, page.is_ok()));
     let servers = ctrlers.iter().map(|(at, page)| (at, page.is_ok()));
-    let servers = servers.chain(members).collect();
-    let mut builds = Builds::look(level.ok().flatten(), servers, short).await;
+    let servers: Vec<_> = servers.chain(members).collect();
+    let answering = servers.iter().filter(|(_, answers)| *answers);
+    let answering = answering.map(|(at, _)| at.to_string()).collect();
+    let (mut builds, exposure, learners) = tokio::join!(
+        Builds::look(level.ok().flatten(), servers, short),
+        Exposure::look(answering, short),
+        learners(&groups, short),
+    );
     for (group, members) in &groups {
         let mut leaders = members
             .iter()
@@ -184,12 +196,34 @@ async fn look(client: &Client, common: &Common) -> Picture {
     }
     Picture {
         builds,
+        exposure,
+        learners,
         ctrlers,
         outdated,
         config,
         records,
         groups,
     }
+}
+
+/// Asks the leader of each group for its learners.
+async fn learners(
+    groups: &BTreeMap<GroupId, Vec<Said<KvStatus>>>,
+    deadline: Duration,
+) -> BTreeMap<GroupId, Vec<Member>> {
+    let asked = groups.iter().map(|(group, said)| async move {
+        let (leader, _) = said
+            .iter()
+            .find(|(_, page)| page.as_ref().is_ok_and(leads))?;
+        let Ok(Response::Members(mut all)) = ask(leader, &Request::Members, None, deadline).await
+        else {
+            return None;
+        };
+        all.members
+            .retain(|m| matches!(m.kind, MemberKind::Learner(_)));
+        Some((*group, all.members))
+    });
+    join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// Applies [`advise`] to the servers of a group that have no number.
@@ -216,7 +250,7 @@ async fn advise_group(
 
 /// Names the command for a server that was started with `--join` and has lost its directory since.
 /// It cannot know itself which member it was: the only one at its address.
-fn advise(at: &str, page: &mut ReplicaStatus, members: &[Member]) {
+pub(crate) fn advise(at: &str, page: &mut ReplicaStatus, members: &[Member]) {
     let there = members.iter().filter(|m| m.address.as_deref() == Some(at));
     if let [was] = there.collect::<Vec<_>>()[..]
         && (page.node, was.kind) == (0, MemberKind::Voter)

@@ -11,7 +11,7 @@ const SLOW_REQUEST: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct Flags {
-    /// Address to listen on for HTTP: /livez, /readyz and /metrics
+    /// Address to listen on for HTTP: a page for people, /livez, /readyz and /metrics
     #[arg(long, env = "KV_HTTP", value_name = "[HOST]:PORT", value_parser = startup::parse_listen)]
     pub http: Option<String>,
     /// Log requests that take this long, with their stages; 0: none [default: 500ms]

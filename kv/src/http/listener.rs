@@ -47,6 +47,12 @@ impl Listener {
         Ok(Listener { listener, open })
     }
 
+    pub(super) fn local_addr(&self) -> Result<SocketAddr, String> {
+        self.listener
+            .local_addr()
+            .map_err(|error| error.to_string())
+    }
+
     /// Serves until the future is dropped, which closes all connections.
     pub(super) async fn serve(mut self, subject: Arc<Subject>) {
         loop {

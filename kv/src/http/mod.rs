@@ -1,5 +1,5 @@
-//! The HTTP port of both programs: probes and metrics. It runs beside the server, so it answers
-//! while that still recovers its directory.
+//! The HTTP port of both programs: probes, metrics and the page. It runs beside the server, so it
+//! answers while that still recovers its directory.
 
 mod flags;
 mod listener;
@@ -26,6 +26,7 @@ pub(crate) async fn beside<F: Future<Output = Result<(), Fatal>>>(
     let serving = match address {
         Some(address) => {
             let listener = Listener::bind(&address).await?;
+            subject.listens(listener.local_addr()?);
             Some(tokio::spawn(listener.serve(subject.clone())))
         }
         None => None,

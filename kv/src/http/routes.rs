@@ -3,6 +3,7 @@
 use super::ready;
 use super::subject::Subject;
 use crate::metrics::{self, Format};
+use crate::page;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
@@ -12,6 +13,7 @@ use hyper::{Method, StatusCode};
 type Response = hyper::Response<Full<Bytes>>;
 
 const TEXT: &str = "text/plain; charset=utf-8";
+const HTML: &str = "text/html; charset=utf-8";
 
 pub(super) async fn route(subject: &Subject, request: &Parts) -> Response {
     if request.method != Method::GET && request.method != Method::HEAD {
@@ -21,6 +23,16 @@ pub(super) async fn route(subject: &Subject, request: &Parts) -> Response {
         return refusal;
     }
     match request.uri.path() {
+        "/" => {
+            let mut document = respond(StatusCode::OK, HTML, page::document());
+            let policy = HeaderValue::try_from(page::policy()).expect("a policy is plain ASCII");
+            (document.headers_mut()).insert(header::CONTENT_SECURITY_POLICY, policy);
+            document
+        }
+        page::DATA => match subject.page_data().await {
+            Some(data) => respond(StatusCode::OK, "application/json", data),
+            None => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, "stopping\n"),
+        },
         "/livez" => respond(StatusCode::OK, TEXT, "ok\n"),
         "/readyz" => match ready::obstacles(subject).await {
             none if none.is_empty() => respond(StatusCode::OK, TEXT, "ok\n"),
@@ -42,7 +54,7 @@ pub(super) async fn route(subject: &Subject, request: &Parts) -> Response {
             respond(StatusCode::OK, format.content_type(), text)
         }
         _ => {
-            let known = "not found: expected /livez, /readyz or /metrics\n";
+            let known = "not found: expected /, /livez, /readyz or /metrics\n";
             respond(StatusCode::NOT_FOUND, TEXT, known)
         }
     }

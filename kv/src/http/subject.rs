@@ -1,10 +1,13 @@
 //! The server that an HTTP port tells about.
 
 use crate::machine::KvMachine;
+use crate::page::{Page, Start};
+use bytes::Bytes;
 use ctrler::machine::Controller;
 use ctrler::server::Watch;
 use raft::measure::Counter;
 use raft::replica::Options;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -21,8 +24,10 @@ pub(crate) struct Subject {
     /// Its number by its flags: 0 with `--join`.
     pub(crate) node: u64,
     /// The controllers that its flags name.
-    #[allow(dead_code, reason = "for routes that tell about the whole cluster")]
-    pub(crate) ctrlers: Vec<String>,
+    ctrlers: Vec<String>,
+    /// The members of its group that its flags name.
+    peers: Vec<String>,
+    page: Page,
     /// Free bytes below which its disk is short, and below which it is nearly full.
     pub(crate) reserves: (u64, u64),
     /// When the process started, in milliseconds since 1970.
@@ -39,11 +44,42 @@ impl Subject {
             group: options.group,
             node: options.node,
             ctrlers,
+            peers: options.peers.values().cloned().collect(),
+            page: Page::default(),
             reserves: (options.log.reserve_bytes, options.store.reserve_bytes),
             started_ms: world::clock::unix_ms(),
             evicted: Counter::default(),
             stopping: AtomicBool::new(false),
         })
+    }
+
+    /// Tells the server where its HTTP port is.
+    pub(super) fn listens(&self, address: SocketAddr) {
+        let _ = match &self.seen {
+            Seen::Member(watch) => watch.port().set(address),
+            Seen::Controller(watch) => watch.port().set(address),
+        };
+    }
+
+    /// The data of the page. All that the flags name may have been replaced since.
+    pub(super) async fn page_data(&self) -> Option<Bytes> {
+        let (mut ctrlers, mut peers) = (self.ctrlers.clone(), self.peers.clone());
+        match &self.seen {
+            Seen::Member(watch) => {
+                if let Some(server) = watch.get() {
+                    ctrlers.extend(server.replica.identity().later.controllers);
+                    peers.extend(server.replica.addresses().into_values());
+                }
+            }
+            Seen::Controller(watch) => {
+                let known = watch.get().map(|server| server.replica.addresses());
+                ctrlers.extend(known.unwrap_or_default().into_values());
+            }
+        }
+        ctrlers.sort();
+        ctrlers.dedup();
+        let own = (self.group, peers);
+        self.page.data(Start { ctrlers, own }).await
     }
 
     /// The server was told to stop.

@@ -69,6 +69,12 @@ impl RedisPorts {
         })
     }
 
+    /// The addresses on which they listen.
+    pub(crate) fn listening(&self) -> impl Iterator<Item = std::net::SocketAddr> {
+        let ports = self.cluster.iter().chain(&self.proxy);
+        ports.map(StreamPort::local_addr)
+    }
+
     /// Where clients reach them.
     pub(crate) fn addresses(&self) -> PortAddresses {
         self.addresses.clone()

@@ -17,6 +17,7 @@ use crate::machine::{KvMachine, level_1};
 use crate::mover::{Mover, Peers};
 use crate::redis::{RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
+use ctrler::report::Reporter;
 use ctrler::server::Watch;
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
@@ -119,7 +120,10 @@ async fn start(
     info!(group, node, listen = %server.local_addr(), "kv server started");
     let _shown = watch.show(replica.clone(), server.usage());
 
+    let listening = redis.listening().chain(watch.port().get().copied());
+    let reporter = Reporter::new(replica.clone(), listening.chain([server.local_addr()]));
     let member = Member {
+        reporter: Arc::new(reporter),
         group,
         replica: replica.clone(),
         wakeup,
@@ -165,6 +169,7 @@ fn stopped(end: Result<(), Fatal>) -> Result<(), Fatal> {
 struct Member {
     group: GroupId,
     replica: Replica<KvMachine>,
+    reporter: Arc<Reporter<KvMachine>>,
     wakeup: Arc<Wakeup>,
     disk: Disk,
     limits: Limits,
@@ -214,6 +219,7 @@ impl Member {
             service.proposer.clone(),
         ));
         let mut keeping = Box::pin(self.wakeup.kept().run(self.disk.clone()));
+        let mut sampling = Box::pin(self.reporter.sample());
         let mut redis = Box::pin(redis.serve(service.clone(), controllers, self.limits.clone()));
         let mut serving = Box::pin(server.serve(Arc::new(service)));
         loop {
@@ -234,6 +240,7 @@ impl Member {
                 () = &mut learning => return "the look-up of controllers ended".to_owned(),
                 () = &mut expiring => return "the expiry of keys ended".to_owned(),
                 () = &mut keeping => return "the keeping of states for backups ended".to_owned(),
+                never = &mut sampling => match never {},
             }
         }
     }
@@ -264,6 +271,7 @@ impl Member {
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
             forwarder: Arc::new(forwarder),
             backups: Arc::new(backups),
+            reporter: self.reporter.clone(),
             ports: Arc::new(redis.addresses()),
             reads: self.reads,
         }

@@ -15,6 +15,7 @@ use crate::machine::query::{Answer, Page, Query};
 use crate::machine::wakeup::Wakeup;
 use crate::mover::handler::MoveHandler;
 use bytes::Bytes;
+use ctrler::report::{self, Reporter};
 use ctrler_client::config::{GroupId, ShardId};
 use ctrler_client::level::{self, Build};
 use kv_client::ShardSize;
@@ -56,6 +57,7 @@ pub(crate) struct KvService {
     pub(super) proposer: Arc<Proposer>,
     pub(super) forwarder: Arc<Forwarder>,
     pub(super) backups: Arc<BackupService>,
+    pub(super) reporter: Arc<Reporter<KvMachine>>,
     pub(super) ports: Arc<PortAddresses>,
     /// The highest level that this member reads.
     pub(super) reads: u32,
@@ -95,6 +97,7 @@ impl Service for KvService {
             crate::backup::wire::CHANNEL => {
                 Box::pin(async move { service.backups.respond(body, deadline).await })
             }
+            report::CHANNEL => Box::pin(async move { service.report(&body).await }),
             other => Box::pin(async move {
                 encode(&Response::Malformed(format!(
                     "channel {other}: a kv server serves {CHANNEL} and {FORWARD_CHANNEL} to clients"
@@ -431,6 +434,18 @@ impl KvService {
         let shards = self.page().await?.shards.into_iter();
         let present = shards.filter(|shard| shard.state != ShardState::Held);
         Some(present.map(|shard| shard.shard).collect())
+    }
+
+    /// Answers a call about this server's health.
+    async fn report(&self, body: &[u8]) -> Bytes {
+        let backups = async {
+            let history: crate::backup::History = inspect(&self.replica, Query::Backups).await?;
+            Some(report::Backups {
+                last: history.last_backup_ms,
+                restoring: history.restoring.is_some(),
+            })
+        };
+        self.reporter.answer(body, backups).await
     }
 
     /// Answers a call about builds and levels.

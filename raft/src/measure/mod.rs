@@ -22,6 +22,9 @@ use world::clock::Instant;
 pub struct Measures {
     /// The requests of clients.
     pub operations: Operations,
+    /// The steps that requests on the Redis ports take in this server's own group, entered as
+    /// native ones. With the native requests, they are all that the group has carried out here.
+    pub steps: Operations,
     /// Each command that was proposed and applied here, from its proposal to its reply.
     pub writes: Histogram,
     /// The same by [`Stage::OF_WRITE`].
@@ -60,6 +63,7 @@ impl Measures {
     pub(crate) fn new(is_on: bool, slow: Option<Duration>) -> Measures {
         Measures {
             operations: Operations::default(),
+            steps: Operations::default(),
             writes: Histogram::default(),
             write_stages: Default::default(),
             read_confirmations: Histogram::default(),

@@ -237,8 +237,9 @@ impl Drop for Operation<'_> {
         }
         let (measures, at) = (self.measures, now());
         let total = self.watch.elapsed(at).unwrap_or_default();
-        if let Some(port) = self.port {
-            (measures.operations).add(port, self.kind, self.outcome, total);
+        match self.port {
+            Some(port) => (measures.operations).add(port, self.kind, self.outcome, total),
+            None => (measures.steps).add(Port::Native, self.kind, self.outcome, total),
         }
         // Changes of members and leaders take their time.
         if self.kind != Kind::Other

@@ -123,6 +123,7 @@ pub mod disk;
 pub mod fair_gate;
 pub mod files;
 pub mod log_backoff;
+pub mod machine;
 pub mod memory;
 pub mod net;
 pub mod observe;

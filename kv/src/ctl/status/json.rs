@@ -1,10 +1,10 @@
 //! `status --json`.
 
-use super::builds::Builds;
 use super::{Picture, role, speaker};
 use crate::ctl::query;
 use kv_client::api::ShardStatus;
 use raft::replica::ReplicaStatus;
+use raft_api::Member;
 use serde_json::{Value, json};
 
 pub(super) fn to_json(picture: &Picture) -> Value {
@@ -21,13 +21,14 @@ pub(super) fn to_json(picture: &Picture) -> Value {
                 "left": record.and_then(|r| r.left),
                 "leader": speaker.and_then(|page| page.replica.leader),
                 "members": members.iter().map(|(at, page)| {
-                    let mut member = member_json(at, page.as_ref().map(|p| &p.replica), &picture.builds);
+                    let mut member = member_json(at, page.as_ref().map(|p| &p.replica), picture);
                     if let Ok(page) = page {
                         member["redis"] = json!(page.redis);
                         member["redis_proxy"] = json!(page.redis_proxy);
                     }
                     member
                 }).collect::<Vec<_>>(),
+                "learners": picture.learners.get(group).map(|all| all.iter().map(learner_json).collect::<Vec<_>>()),
                 "shards": speaker.map(|page| page.shards.iter().map(shard_json).collect::<Vec<_>>()),
                 "sweeping_bytes": speaker.map(|page| page.sweeping),
             })
@@ -36,7 +37,7 @@ pub(super) fn to_json(picture: &Picture) -> Value {
     let ctrlers = picture
         .ctrlers
         .iter()
-        .map(|(at, page)| member_json(at, page.as_ref(), &picture.builds));
+        .map(|(at, page)| member_json(at, page.as_ref(), picture));
     json!({
         "config": match &picture.config {
             Ok(config) => query::to_json(config),
@@ -52,8 +53,8 @@ pub(super) fn to_json(picture: &Picture) -> Value {
     })
 }
 
-fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, builds: &Builds) -> Value {
-    let build = builds.of(at);
+fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, picture: &Picture) -> Value {
+    let build = picture.builds.of(at);
     match page {
         Err(error) => json!({ "address": at, "error": error }),
         Ok(p) => json!({
@@ -62,6 +63,8 @@ fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, builds: &Builds)
             "build": build.and_then(|build| build.version.as_deref()),
             "level": build.and_then(|build| build.level),
             "reads_level": build.map(|build| build.reads),
+            "tls": picture.exposure.mode(at),
+            "beyond_loopback": picture.exposure.is_exposed(at),
             "role": role(p),
             "term": p.term,
             "leader": p.leader,
@@ -80,6 +83,10 @@ fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, builds: &Builds)
                 .collect::<serde_json::Map<_, _>>(),
         }),
     }
+}
+
+fn learner_json(learner: &Member) -> Value {
+    json!({ "node": learner.node, "address": learner.address, "behind": learner.behind })
 }
 
 fn shard_json(shard: &ShardStatus) -> Value {

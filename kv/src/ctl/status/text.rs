@@ -1,6 +1,5 @@
 //! The text of `status`: a headline, the configuration, and a table of members per group.
 
-use super::builds::Builds;
 use super::{Picture, Said, leads, role, speaker};
 use crate::ctl::served::headline;
 use crate::ctl::table::{Table, count, folded, ranges, shards, size};
@@ -31,7 +30,7 @@ pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
         query::print_pins(config, io)?;
     }
     writeln!(io.out, "\ncontrollers")?;
-    print_members(&picture.ctrlers, |page| page, &picture.builds, io)?;
+    print_members(&picture.ctrlers, |page| page, picture, io)?;
     if picture.outdated {
         let note = "set --ctrlers or KV_CTRLERS to these addresses: the controllers have changed";
         print_note(note, io)?;
@@ -60,7 +59,12 @@ fn print_group(
         }
     }
     writeln!(io.out, "\ngroup {group}  {}", facts.join(", "))?;
-    print_members(members, |page| &page.replica, &picture.builds, io)?;
+    print_members(members, |page| &page.replica, picture, io)?;
+    for learner in picture.learners.get(&group).into_iter().flatten() {
+        let (node, at) = (learner.node, learner.address.as_deref().unwrap_or("?"));
+        let note = format!("node {node} at {at} is a learner; see `kvctl member list {group}`");
+        print_note(&note, io)?;
+    }
     print_redis_ports(members, io)?;
     let Some(page) = speaker else {
         let note = "start its members; no member answers: its shards are not served";
@@ -137,7 +141,7 @@ fn describe(shard: &ShardStatus) -> String {
 fn print_members<T>(
     members: &[Said<T>],
     replica: impl Fn(&T) -> &ReplicaStatus,
-    builds: &Builds,
+    picture: &Picture,
     io: &mut Io<'_>,
 ) -> Result<()> {
     let pages = members.iter().filter_map(|(_, page)| page.as_ref().ok());
@@ -166,7 +170,9 @@ fn print_members<T>(
         let node = replica(page.as_ref().ok()?).node;
         Some((node, at.as_str()))
     });
-    notes.extend(builds.lines(answered));
+    let answered: Vec<_> = answered.collect();
+    notes.extend(picture.exposure.lines(&answered));
+    notes.extend(picture.builds.lines(answered.into_iter()));
     for note in notes {
         print_note(&note, io)?;
     }

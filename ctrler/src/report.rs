@@ -1,0 +1,138 @@
+//! What a server says of its own health, on channel [`CHANNEL`] of controllers and members alike.
+//! `kvctl doctor`, `kvctl status` and the page ask for it, and a [`Reporter`] answers.
+//!
+//! Messages are encoded with postcard: the order of variants and fields is the wire format.
+
+mod activity;
+mod history;
+mod reporter;
+mod round_trips;
+
+pub use activity::{Activity, Latencies};
+pub use history::{PERIOD, WINDOW};
+pub use reporter::Reporter;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use world::codec::{decode, encode};
+
+/// The channel of a server's port that takes [`Request`]s.
+pub const CHANNEL: u8 = 6;
+
+/// A request on [`CHANNEL`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Request {
+    /// Asks for the time of day. It is answered at once, so it also measures a round trip.
+    Clock,
+    /// Asks for a [`Report`].
+    Report {
+        /// Whether the server is to measure the round trips to the other members of its group.
+        round_trips: bool,
+        /// The samples that ended at most this long ago are wanted.
+        history_ms: u32,
+    },
+}
+
+/// The answer to a [`Request`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Response {
+    /// The server does not know the request.
+    Unknown,
+    /// To Clock: milliseconds since 1970.
+    Clock(i64),
+    /// To Report.
+    Report(Box<Report>),
+}
+
+/// What only a server itself knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Report {
+    /// Time since its replica started.
+    pub uptime_ms: u64,
+    /// Equal for servers under one kernel, whatever their containers and addresses are.
+    pub machine: Option<u64>,
+    /// Its resident memory in bytes.
+    pub memory: Option<u64>,
+    /// The addresses beyond loopback on which it listens.
+    pub exposed: Vec<String>,
+    /// `None`: it speaks plain text only.
+    pub tls: Option<Tls>,
+    /// `None`: it is a controller, or cannot tell at the moment.
+    pub backups: Option<Backups>,
+    /// The syncs of its log within the last [`WINDOW`].
+    pub syncs: Latencies,
+    /// For each other member, the shortest of a few round trips in microseconds, or why there was
+    /// no answer.
+    pub round_trips: Vec<(u64, Result<u64, String>)>,
+    /// What it did in each [`PERIOD`], oldest first, and how many milliseconds ago that ended.
+    pub samples: Vec<(u32, Activity)>,
+}
+
+/// A server's use of TLS. Times are milliseconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tls {
+    /// Whether it refuses plain text.
+    pub required: bool,
+    /// When its certificate ends.
+    pub certificate_ends: i64,
+    /// When the certificate of its authority ends.
+    pub authority_ends: i64,
+}
+
+/// What a member knows of the backups of its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backups {
+    /// The moment of the last finished one, in milliseconds since 1970.
+    pub last: Option<u64>,
+    /// Whether a restore was begun, and has not finished.
+    pub restoring: bool,
+}
+
+/// A message on the wire. Its first byte is the version. Releases before this channel answer with
+/// the `Malformed` of their own protocol, which begins with 12: no version may take that number.
+#[derive(Serialize, Deserialize)]
+enum Wire<T> {
+    V1(T),
+}
+
+fn from_wire<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    decode(bytes).map(|Wire::V1(message)| message)
+}
+
+impl Request {
+    /// The body of a call.
+    pub fn to_bytes(&self) -> Bytes {
+        encode(&Wire::V1(self))
+    }
+
+    /// Decodes the body of a call. `None`: this version does not know it.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Request> {
+        from_wire(bytes)
+    }
+}
+
+impl Response {
+    /// The body of a reply.
+    pub fn to_bytes(&self) -> Bytes {
+        encode(&Wire::V1(self))
+    }
+
+    /// Decodes the body of a reply. `None`: the server does not know this channel.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Response> {
+        from_wire(bytes)
+    }
+}
+
+impl Report {
+    /// The report in the body of a reply, if it is one.
+    pub fn from_reply(bytes: &[u8]) -> Option<Report> {
+        match Response::from_bytes(bytes)? {
+            Response::Report(report) => Some(*report),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The last minutes of a server's activity, so that plots are full when the page is opened.
+
+use super::activity::{Activity, Latencies};
+use std::collections::VecDeque;
+use std::time::Duration;
+use world::clock::Instant;
+
+/// The time that one sample covers. Samples end at its multiples in the time of day, so that those
+/// of all servers line up.
+pub const PERIOD: Duration = Duration::from_secs(2);
+/// How far the samples reach back.
+pub const WINDOW: Duration = Duration::from_secs(300);
+/// Most samples. Beyond it, the oldest is dropped.
+const MAX_SAMPLES: usize = (WINDOW.as_secs() / PERIOD.as_secs()) as usize;
+
+/// A ring of samples.
+#[derive(Default)]
+pub(super) struct History {
+    /// The totals at the end of the newest sample.
+    totals: Activity,
+    /// With their ends, oldest first.
+    samples: VecDeque<(Instant, Activity)>,
+}
+
+impl History {
+    /// Ends a sample. `totals`: all that the server has done since its start.
+    pub(super) fn push(&mut self, totals: Activity, now: Instant) {
+        if self.samples.len() == MAX_SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back((now, totals.since(&self.totals)));
+        self.totals = totals;
+    }
+
+    /// The samples that ended less than `age` ago, with their ages in milliseconds.
+    pub(super) fn within(&self, age: Duration, now: Instant) -> Vec<(u32, Activity)> {
+        let recent = self.samples.iter().filter_map(|(end, sample)| {
+            let ago = now.saturating_duration_since(*end);
+            (ago < age.min(WINDOW)).then(|| (ago.as_millis() as u32, sample.clone()))
+        });
+        recent.collect()
+    }
+
+    /// The syncs of all samples.
+    pub(super) fn syncs(&self) -> Latencies {
+        let mut all = Latencies::default();
+        for (_, sample) in &self.samples {
+            all.add(&sample.syncs);
+        }
+        all
+    }
+}

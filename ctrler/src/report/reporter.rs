@@ -1,0 +1,115 @@
+//! Answers calls on the channel of reports, and takes the samples.
+
+use super::history::{History, PERIOD};
+use super::round_trips::RoundTrips;
+use super::{Activity, Backups, Report, Request, Response, Tls};
+use bytes::Bytes;
+use raft::{Machine, Replica};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use world::clock::{Instant, now, sleep, unix_ms};
+use world::net::Hello;
+use world::net::credentials::installed_tls;
+use world::net::tls::Mode;
+use world::sync::lock;
+
+/// Makes the reports of one server.
+pub struct Reporter<M: Machine> {
+    replica: Replica<M>,
+    started: Instant,
+    exposed: Vec<String>,
+    history: Mutex<History>,
+    round_trips: RoundTrips,
+}
+
+impl<M: Machine> Reporter<M> {
+    /// The reporter of the server that runs `replica` and listens on these addresses.
+    pub fn new(replica: Replica<M>, listening: impl IntoIterator<Item = SocketAddr>) -> Self {
+        let is_exposed = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();
+        let exposed = listening.into_iter().filter(is_exposed);
+        Reporter {
+            replica,
+            started: now(),
+            exposed: exposed.map(|address| address.to_string()).collect(),
+            history: Mutex::default(),
+            round_trips: RoundTrips::default(),
+        }
+    }
+
+    /// Takes a sample at the end of each [`PERIOD`].
+    pub async fn sample(&self) -> Infallible {
+        let period = PERIOD.as_millis() as i64;
+        loop {
+            // A timer that fires a little early by the time of day must not end a second sample.
+            let slack = period / 10;
+            let left = period - (unix_ms() + slack).rem_euclid(period) + slack;
+            sleep(Duration::from_millis(left as u64)).await;
+            let totals = Activity::of(self.replica.measures());
+            lock(&self.history).push(totals, now());
+        }
+    }
+
+    /// Answers a call. `backups` is awaited only for a report.
+    pub async fn answer(
+        &self,
+        body: &[u8],
+        backups: impl Future<Output = Option<Backups>>,
+    ) -> Bytes {
+        let response = match Request::from_bytes(body) {
+            Some(Request::Clock) => Response::Clock(unix_ms()),
+            Some(Request::Report {
+                round_trips,
+                history_ms,
+            }) => {
+                let history = Duration::from_millis(history_ms.into());
+                let backups = backups.await;
+                Response::Report(Box::new(self.report(round_trips, history, backups).await))
+            }
+            None => Response::Unknown,
+        };
+        response.to_bytes()
+    }
+
+    async fn report(&self, measures: bool, age: Duration, backups: Option<Backups>) -> Report {
+        let round_trips = match measures {
+            true => self.round_trips().await,
+            false => Vec::new(),
+        };
+        let (machine, memory) = (world::machine::id(), world::memory::resident());
+        let history = lock(&self.history);
+        Report {
+            uptime_ms: now().saturating_duration_since(self.started).as_millis() as u64,
+            machine,
+            memory,
+            exposed: self.exposed.clone(),
+            tls: tls(),
+            backups,
+            syncs: history.syncs(),
+            round_trips,
+            samples: history.within(age, now()),
+        }
+    }
+
+    async fn round_trips(&self) -> Vec<(u64, Result<u64, String>)> {
+        let known = self.replica.members();
+        let others = known.members.into_iter().filter(|m| m.node != known.node);
+        let others = others.filter_map(|m| Some((m.node, m.address?)));
+        let cluster = self.replica.identity().cluster;
+        let hello = move || Hello {
+            cluster,
+            ..Hello::server()
+        };
+        self.round_trips.to(others.collect(), Arc::new(hello)).await
+    }
+}
+
+fn tls() -> Option<Tls> {
+    let tls = installed_tls()?;
+    Some(Tls {
+        required: tls.mode() != Mode::Prefer,
+        certificate_ends: tls.certificate()?.ends().saturating_mul(1000),
+        authority_ends: tls.authority_ends().saturating_mul(1000),
+    })
+}

@@ -1,0 +1,74 @@
+//! The bytes of reports, and their histograms.
+
+use ctrler::report::{Activity, Backups, Latencies, Report, Request, Response, Tls};
+use world::codec::encode;
+
+#[test]
+fn golden_bytes() {
+    let request = Request::Report {
+        round_trips: true,
+        history_ms: 5,
+    };
+    for (request, bytes) in [(Request::Clock, &[0, 0][..]), (request, &[0, 1, 1, 5])] {
+        assert_eq!(request.to_bytes(), bytes);
+        assert_eq!(Request::from_bytes(bytes), Some(request));
+    }
+
+    let mut sample = Activity::default();
+    sample.reads.record((1, 2), 3);
+    sample.writes.record((2, 4), 5);
+    sample.failures = 6;
+    let mut report = Report::default();
+    (report.uptime_ms, report.machine, report.memory) = (7, Some(8), None);
+    report.exposed = vec!["a".into()];
+    report.tls = Some(Tls {
+        required: true,
+        certificate_ends: 1,
+        authority_ends: 2,
+    });
+    report.backups = Some(Backups {
+        last: Some(12),
+        restoring: false,
+    });
+    report.syncs.record((4, 8), 9);
+    report.round_trips = vec![(2, Ok(10)), (3, Err("b".into()))];
+    report.samples = vec![(11, sample)];
+    let golden: [&[u8]; 7] = [
+        &[0, 2, 7, 1, 8, 0],
+        &[1, 1, b'a'],
+        &[1, 1, 2, 4],
+        &[1, 1, 12, 0],
+        &[1, 4, 8, 9],
+        &[2, 2, 0, 10, 3, 1, 1, b'b'],
+        &[1, 11, 1, 1, 2, 3, 1, 2, 4, 5, 0, 6],
+    ];
+    for (response, bytes) in [
+        (Response::Unknown, vec![0, 0]),
+        (Response::Clock(3), vec![0, 1, 6]),
+        (Response::Report(Box::new(report)), golden.concat()),
+    ] {
+        assert_eq!(response.to_bytes(), bytes);
+        assert_eq!(Response::from_bytes(&bytes), Some(response));
+    }
+}
+
+#[test]
+fn the_answer_of_an_older_build_is_no_report() {
+    let older = ctrler_client::api::Response::Malformed("channel 6".into());
+    assert_eq!(Response::from_bytes(&encode(&older)), None);
+}
+
+#[test]
+fn a_quantile_is_of_all_histograms_that_were_added() {
+    let (mut all, mut other) = (Latencies::default(), Latencies::default());
+    assert_eq!(all.quantile(0.5), None);
+    all.record((100, 200), 40);
+    other.record((100, 200), 40);
+    other.record((1_000, 2_000), 20);
+    all.add(&other);
+    assert_eq!(all.count(), 100);
+    assert_eq!(
+        [0.4, 0.9].map(|share| all.quantile(share)),
+        [Some(150), Some(1_500)]
+    );
+}

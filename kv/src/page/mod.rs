@@ -1,0 +1,116 @@
+//! The page for people, on `/` of a server's HTTP port: one document that needs no other file, and
+//! the JSON that it asks for every few seconds.
+//!
+//! The cluster is surveyed only while somebody looks, and all viewers share one survey.
+
+#[cfg(test)]
+mod tests;
+mod view;
+
+use crate::diagnosis::{Expectations, diagnose};
+use crate::survey::Surveyor;
+use base64::Engine;
+use bytes::Bytes;
+use ctrler_client::config::GroupId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use world::clock::{Instant, now};
+use world::net::Hello;
+
+/// The path of the data. Its form is the page's own, and may change.
+pub(crate) const DATA: &str = "/cluster.json";
+
+/// Shortest time between two surveys.
+const LEAST_PAUSE: Duration = Duration::from_secs(2);
+/// In a large cluster it is this much for each server: 50 connections a second.
+const PAUSE_PER_SERVER: Duration = Duration::from_millis(20);
+/// Time limit of a request to the controllers.
+const CTRLERS_DEADLINE: Duration = Duration::from_secs(2);
+
+const STYLE: &str = include_str!("page.css");
+const SCRIPT: &str = concat!(
+    "\"use strict\";\n",
+    include_str!("dom.js"),
+    include_str!("plots.js"),
+    include_str!("shards.js"),
+    include_str!("groups.js"),
+    include_str!("page.js"),
+);
+
+/// The document, the same on every server.
+pub(crate) fn document() -> String {
+    include_str!("page.html")
+        .replacen("<style></style>", &format!("<style>{STYLE}</style>"), 1)
+        .replacen(
+            "<script></script>",
+            &format!("<script>{SCRIPT}</script>"),
+            1,
+        )
+}
+
+/// Its `Content-Security-Policy`: the browser runs nothing but its own script, loads nothing but
+/// the data, and refuses to turn a text into markup.
+pub(crate) fn policy() -> String {
+    let hash = |text: &str| {
+        let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
+        base64::engine::general_purpose::STANDARD.encode(digest)
+    };
+    format!(
+        "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; \
+         img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'",
+        hash(SCRIPT),
+        hash(STYLE)
+    )
+}
+
+/// The data of one server's page. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct Page(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    /// Made for the first viewer.
+    surveyor: Option<Surveyor>,
+    /// The last data, and until when they are served.
+    cached: Option<(Bytes, Instant)>,
+}
+
+/// Where a survey begins.
+pub(crate) struct Start {
+    /// The addresses of the controllers.
+    pub(crate) ctrlers: Vec<String>,
+    /// The server's own group and the addresses of its members, which are shown even if no
+    /// controller answers.
+    pub(crate) own: (GroupId, Vec<String>),
+}
+
+impl Page {
+    /// The JSON at [`DATA`]. `None`: the process is shutting down.
+    pub(crate) async fn data(&self, start: Start) -> Option<Bytes> {
+        let mut state = self.0.clone().lock_owned().await;
+        if let Some((data, _)) = state.cached.as_ref().filter(|(_, until)| now() < *until) {
+            return Some(data.clone());
+        }
+        // In a task of its own: viewers that go away must not begin one survey after the other.
+        let refresh = tokio::spawn(async move { state.refresh(start).await });
+        refresh.await.ok()
+    }
+}
+
+impl State {
+    async fn refresh(&mut self, start: Start) -> Bytes {
+        let surveyor = self.surveyor.get_or_insert_with(|| {
+            let surveyor = Surveyor::new(start.ctrlers, Hello::server, CTRLERS_DEADLINE);
+            surveyor.knowing(start.own.0, start.own.1).with_timeline()
+        });
+        let survey = surveyor.take().await;
+        let findings = diagnose(&survey, Expectations::default());
+        let pause = LEAST_PAUSE.max(PAUSE_PER_SERVER * survey.servers().count() as u32);
+        let view = view::view(&survey, &findings, surveyor.timeline(), pause);
+        let data = Bytes::from(view.to_string());
+        self.cached = Some((data.clone(), now() + pause));
+        data
+    }
+}

@@ -1,0 +1,61 @@
+//! What can be checked without a browser. `kv/tests/page/check.py` does the rest in one.
+
+use super::*;
+use crate::survey::made_up;
+use serde_json::{Value, json};
+
+/// 300 servers and 16 384 shards, with two dead members, a group without a leader, and moves. One
+/// server has markup for an address.
+fn large() -> Value {
+    let mut survey = made_up::healthy(99, 16_384);
+    for shard in 1_000..1_020 {
+        made_up::start_move(&mut survey, shard, 50);
+    }
+    for (group, node) in [(17, 3), (64, 2), (81, 1), (81, 2)] {
+        survey.kill(group, node);
+    }
+    survey.answer_mut(81, 3).status.leader = None;
+    survey.answer_mut(33, 2).clock = Some((2_400, 2_402));
+    survey.server_mut(64, 2).address = "<img src=x onerror=alert(1)>:7000".into();
+    let findings = diagnose(&survey, Expectations::default());
+    view::view(
+        &survey,
+        &findings,
+        Some(&made_up::timeline(99)),
+        LEAST_PAUSE,
+    )
+}
+
+#[test]
+fn the_data_of_300_servers_are_small() {
+    let view = large();
+    assert_eq!(view["groups"].as_array().unwrap().len(), 100);
+    assert_eq!(view["groups"][17]["servers"][2]["role"], "down");
+    assert_eq!(view["owners"][0], json!([1, 166]));
+    assert_eq!(view["moves"][0]["phase"], "copying");
+    assert_eq!(view["plots"]["writes"][149], 99.0 * 2_000.0);
+    let text = view.to_string();
+    assert!(text.len() < 150_000);
+    if let Some(for_browser) = std::env::var_os("PAGE_DATA") {
+        std::fs::write(for_browser, text).expect("a file");
+    }
+}
+
+#[test]
+fn the_document_loads_nothing_and_makes_no_markup_of_text() {
+    let document = document();
+    assert!(document.contains(SCRIPT) && document.contains(STYLE));
+    // The name of a namespace is not fetched.
+    let document = document.replace("http://www.w3.org/2000/svg", "");
+    for part in [
+        "://",
+        "src=",
+        "url(",
+        "@import",
+        "innerHTML",
+        "outerHTML",
+        "AdjacentHTML",
+    ] {
+        assert!(!document.contains(part), "{part}");
+    }
+}

@@ -1,0 +1,140 @@
+//! A survey as the JSON that the page's script draws. Times of latencies are in microseconds.
+
+use crate::ctl::table::ranges;
+use crate::diagnosis::Finding;
+use crate::survey::{Group, Move, Server, Survey, Timeline};
+use ctrler::report::{Activity, Latencies, PERIOD};
+use ctrler_client::config::GroupId;
+use kv_client::api::{ShardState, ShardStatus};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// `pause`: how long these data are served.
+pub(super) fn view(
+    survey: &Survey,
+    findings: &[Finding],
+    timeline: Option<&Timeline>,
+    pause: Duration,
+) -> Value {
+    let config = survey.config.as_ref();
+    let groups = survey.groups.iter();
+    let groups = groups.map(|g| group(survey, g, timeline.and_then(|all| all.last_of(g.id))));
+    json!({
+        "at": survey.unix_ms,
+        "pause_ms": pause.as_millis() as u64,
+        "config": config.map(|config| config.num),
+        "level": survey.level,
+        "backup": survey.backups().map(|known| known.last.map_or(json!("never"), Value::from)),
+        "owners": config.map(|config| runs(&config.shards)),
+        "pins": config.map(|config| &config.pins),
+        "not_served": survey.not_served().into_values().flatten().collect::<Vec<_>>(),
+        "moves": survey.moves.iter().map(moving).collect::<Vec<_>>(),
+        "groups": groups.collect::<Vec<_>>(),
+        "findings": findings,
+        "plots": timeline.map(plots),
+    })
+}
+
+/// Each owner with the number of shards in a row that it has.
+fn runs(owners: &[Option<GroupId>]) -> Vec<(Option<GroupId>, usize)> {
+    let runs = owners.chunk_by(|a, b| a == b);
+    runs.map(|run| (run[0], run.len())).collect()
+}
+
+fn moving(shard: &Move) -> Value {
+    json!({
+        "shard": shard.shard,
+        "from": shard.from,
+        "to": shard.to,
+        "phase": shard.phase,
+        "copied": shard.copied,
+        "bytes": shard.bytes,
+    })
+}
+
+fn group(survey: &Survey, group: &Group, last: Option<&Activity>) -> Value {
+    let owners = survey
+        .config
+        .iter()
+        .flat_map(|config| (0..).zip(&config.shards));
+    let owned = owners.filter_map(|(shard, owner)| (*owner == Some(group.id)).then_some(shard));
+    // A shard that moves counts where it is complete.
+    let is_whole = |copy: &&ShardStatus| copy.state != ShardState::Arriving;
+    let copies = || Some(group.speaker()?.shards.iter().filter(is_whole));
+    let leader = group.leader();
+    let servers = group.servers.iter().map(|member| {
+        let leads = leader.is_some_and(|leader| std::ptr::eq(leader, member));
+        server(member, leads, leader)
+    });
+    json!({
+        "id": group.id,
+        "left": group.left,
+        "has_leader": leader.is_some(),
+        "term": group.speaker().map(|said| said.status.term),
+        "shards": ranges(owned),
+        "keys": copies().map(|all| all.map(|copy| copy.keys).sum::<u64>()),
+        "bytes": copies().map(|all| all.map(|copy| copy.bytes).sum::<u64>()),
+        "reads": last.map(|last| rate(&last.reads)),
+        "writes": last.map(|last| rate(&last.writes)),
+        "servers": servers.collect::<Vec<_>>(),
+    })
+}
+
+fn server(server: &Server, leads: bool, leader: Option<&Server>) -> Value {
+    let status = server.said().map(|said| &said.status);
+    let role = match status {
+        None => "down",
+        Some(_) if leads => "leader",
+        Some(_) if server.is_learner() => "learner",
+        Some(_) if !server.votes() => "no vote",
+        Some(status) if status.leader.is_none() => "candidate",
+        Some(_) => "follower",
+    };
+    let report = server.report();
+    let trips = report.iter().flat_map(|report| &report.round_trips);
+    let mut to_leader = trips.filter(|(node, _)| Some(*node) == leader.and_then(Server::node));
+    json!({
+        "address": server.address,
+        "node": server.node(),
+        "role": role,
+        "lag": server.lag(),
+        "silent_ms": server.member.as_ref().and_then(|member| member.silent_ms),
+        "error": server.answer.as_ref().err(),
+        "sync": report.and_then(|report| report.syncs.quantile(0.5)),
+        "round_trip": to_leader.next().and_then(|(_, trip)| trip.as_ref().ok()),
+        "disk": status.map(|status| status.disk_bytes),
+        "free": status.map(|status| status.free_bytes).filter(|free| *free < u64::MAX),
+        "memory": report.and_then(|report| report.memory),
+        "uptime_ms": report.map(|report| report.uptime_ms),
+        "build": server.build().map(|build| build.version.as_deref().unwrap_or("older")),
+    })
+}
+
+/// Events per second in one period.
+fn rate(times: &Latencies) -> f64 {
+    times.count() as f64 / PERIOD.as_secs_f64()
+}
+
+fn plots(timeline: &Timeline) -> Value {
+    let periods = timeline.of_cluster();
+    let series = |value: &dyn Fn(&Activity) -> Value| -> Vec<Value> {
+        let values = periods.iter().map(|period| period.as_ref().map(value));
+        values.map(Option::unwrap_or_default).collect()
+    };
+    let latency = |of: fn(&Activity) -> &Latencies| {
+        json!({
+            "p50": series(&|period| json!(of(period).quantile(0.5))),
+            "p99": series(&|period| json!(of(period).quantile(0.99))),
+        })
+    };
+    json!({
+        "end": timeline.end_ms(),
+        "period_ms": PERIOD.as_millis() as u64,
+        "reads": series(&|period| json!(rate(&period.reads))),
+        "writes": series(&|period| json!(rate(&period.writes))),
+        "failures": series(&|period| json!(period.failures as f64 / PERIOD.as_secs_f64())),
+        "read_time": latency(|period| &period.reads),
+        "write_time": latency(|period| &period.writes),
+        "sync_time": latency(|period| &period.syncs),
+    })
+}

@@ -1,0 +1,136 @@
+//! The moves under way, from what the groups say of their shards.
+
+use super::Group;
+use ctrler_client::config::{Config, GroupId, ShardId};
+use kv_client::api::{ShardState, ShardStatus};
+use std::collections::BTreeMap;
+
+/// A shard on its way to another group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Move {
+    pub(crate) shard: ShardId,
+    pub(crate) from: GroupId,
+    pub(crate) to: GroupId,
+    pub(crate) phase: Phase,
+    /// Bytes of keys and values that have arrived.
+    pub(crate) copied: u64,
+    /// Bytes that the old owner has, if it says so.
+    pub(crate) bytes: Option<u64>,
+}
+
+/// How far a move is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Phase {
+    /// The shard is not served until the new owner has all of it.
+    Copying,
+    /// The new owner serves it, and the old one has not let go of its copy.
+    Releasing,
+    /// The old owner still has it as before.
+    Waiting,
+}
+
+/// All moves, by shard.
+pub(super) fn moves(config: Option<&Config>, groups: &[Group]) -> Vec<Move> {
+    let mut copies: BTreeMap<(ShardId, GroupId), &ShardStatus> = BTreeMap::new();
+    for group in groups {
+        let shards = group.speaker().into_iter().flat_map(|said| &said.shards);
+        copies.extend(shards.map(|copy| ((copy.shard, group.id), copy)));
+    }
+    // Groups may be in different configurations, so a shard can be in several moves. The one that
+    // a group is in comes before the one that waits for it.
+    let mut ways: BTreeMap<ShardId, (GroupId, GroupId)> = BTreeMap::new();
+    for ((shard, group), copy) in &copies {
+        let owner = config.and_then(|config| *config.shards.get(*shard as usize)?);
+        match (copy.state, copy.peer, owner) {
+            (ShardState::Arriving, Some(from), _) => _ = ways.insert(*shard, (from, *group)),
+            (ShardState::Leaving, Some(to), _) => _ = ways.insert(*shard, (*group, to)),
+            (ShardState::Serving | ShardState::Held, _, Some(owner))
+                if owner != *group && config.is_some_and(|c| copy.incarnation <= c.num) =>
+            {
+                ways.entry(*shard).or_insert((*group, owner));
+            }
+            _ => {}
+        }
+    }
+    let describe = |(shard, (from, to))| {
+        let (old, new) = (copies.get(&(shard, from)), copies.get(&(shard, to)));
+        let has_left = old.is_none_or(|old| old.frozen);
+        Move {
+            shard,
+            from,
+            to,
+            phase: match new.map(|new| new.state) {
+                Some(ShardState::Serving) if has_left => Phase::Releasing,
+                _ if has_left => Phase::Copying,
+                _ => Phase::Waiting,
+            },
+            copied: new.map_or(0, |new| new.bytes),
+            bytes: old.map(|old| old.bytes),
+        }
+    };
+    ways.into_iter().map(describe).collect()
+}
+
+/// Numbers that stay the same exactly as long as no move advances. Clients' writes to a shard that
+/// is served do not change them.
+pub(super) fn progress(moves: &[Move]) -> Vec<(ShardId, GroupId, Phase, u64)> {
+    let of_move = |m: &Move| {
+        let copied = (m.phase == Phase::Copying).then_some(m.copied);
+        (m.shard, m.to, m.phase, copied.unwrap_or(0))
+    };
+    moves.iter().map(of_move).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::survey::made_up;
+
+    #[test]
+    fn a_move_is_followed_through_its_phases() {
+        use ShardState::{Arriving, Leaving, Serving};
+        let mut survey = made_up::healthy(2, 2);
+        let look = |survey: &crate::survey::Survey| moves(survey.config.as_ref(), &survey.groups);
+        assert_eq!(look(&survey), []);
+
+        survey.config.as_mut().unwrap().shards[0] = Some(2);
+        let mut seen = vec![look(&survey)];
+        for (frozen, state, bytes) in [
+            (false, Arriving, 0),
+            (true, Arriving, 10),
+            (true, Arriving, 20),
+            (true, Serving, 30),
+            (true, Serving, 40),
+        ] {
+            made_up::set_copy(
+                &mut survey,
+                1,
+                made_up::copy(0, Leaving, Some(2), frozen, 30),
+            );
+            made_up::set_copy(
+                &mut survey,
+                2,
+                made_up::copy(0, state, Some(1), false, bytes),
+            );
+            seen.push(look(&survey));
+        }
+        assert!(
+            seen.iter()
+                .all(|m| m.len() == 1 && (m[0].from, m[0].to) == (1, 2))
+        );
+        let phases: Vec<Phase> = seen.iter().map(|moves| moves[0].phase).collect();
+        use Phase::{Copying, Releasing, Waiting};
+        assert_eq!(
+            phases,
+            [Waiting, Waiting, Copying, Copying, Releasing, Releasing]
+        );
+        let advances = seen
+            .windows(2)
+            .map(|two| progress(&two[0]) != progress(&two[1]));
+        assert_eq!(
+            advances.collect::<Vec<_>>(),
+            [false, true, true, true, false]
+        );
+    }
+}
