@@ -1,5 +1,6 @@
 //! The tests of `kv` that need no processes.
 
+mod backup;
 mod ctl;
 mod deprecated;
 mod machine;

@@ -8,3 +8,4 @@ mod store;
 mod store_checksums;
 mod store_checksums_real;
 mod store_common;
+mod store_pin;

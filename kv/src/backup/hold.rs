@@ -28,7 +28,7 @@ pub(super) async fn make_cut(
         world::mark!("backup: a cut does not count");
         if since.elapsed() >= groups.deadline {
             return Err(BackupError::Unavailable(format!(
-                "no cut was made in time: {reason}"
+                "no cut was made in time: {reason}. If the cluster is only slow, raise --max-hold"
             )));
         }
         // Writes get more time than holds, and two backups do not meet again.
@@ -104,7 +104,7 @@ async fn resume_all(
         match groups.step(group, &Step::Resume { id, index }).await? {
             Stepped::Done => Ok(()),
             _ => Err(BackupError::Unavailable(format!(
-                "group {group} went on before all groups held; a longer --max-hold may help"
+                "group {group} went on before all groups held"
             ))),
         }
     };

@@ -1,5 +1,6 @@
 //! The state machine of one group, without a replica around it.
 
+mod backup;
 mod golden;
 mod golden_redis;
 mod harness;

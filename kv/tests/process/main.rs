@@ -14,6 +14,7 @@ mod program;
 
 mod addresses;
 mod alone;
+mod backups;
 mod bad_input;
 mod config_file;
 mod connections;

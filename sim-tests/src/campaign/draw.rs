@@ -3,12 +3,14 @@
 //! Seeds 1, 4, 7, … draw a *mixed* plan, by swarm testing (Groce et al., ISSTA 2012): it turns each
 //! family of faults on or off and draws its rates, because faults that are all on at once hide each
 //! other. Beside these independent faults (`families`) there are schedules that chance rarely
-//! produces (`templates`, `steer`, `sequences`). `steer`, `sequences`, `operators` and `upgrades`
-//! draw from generators of their own: the faults drawn before them do not depend on what they draw.
+//! produces (`templates`, `steer`, `sequences`). `steer`, `sequences`, `operators`, `upgrades` and
+//! `backups` draw from generators of their own: the faults drawn before them do not depend on what
+//! they draw.
 //!
 //! Every other seed draws a *focused* plan (`focus`): a small cluster, and one kind of trouble many
 //! times over.
 
+mod backups;
 mod families;
 mod focus;
 mod operators;
@@ -46,6 +48,8 @@ pub fn plan(seed: u64) -> Plan {
     }
     let mut pipelines = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5049_5045);
     drawing.options.long_pipelines = drawing.options.redis > 0 && pipelines.percent(30);
+    drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x4241_434b);
+    drawing.backups();
     drawing.events.sort_by_key(|e| e.at_ms);
     Plan {
         seed,

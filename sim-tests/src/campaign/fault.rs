@@ -16,6 +16,7 @@ pub const FAMILIES: &[&str] = &[
     "shards",
     "members",
     "upgrade",
+    "backup",
 ];
 
 /// Something that happens to the cluster while its event in the plan lasts.
@@ -195,6 +196,17 @@ pub enum Fault {
     /// An operator tries to finish the upgrade, over and over until it is or the event ends.
     Finish,
 
+    // Backups.
+    /// An operator takes one backup after the other, `every_ms` apart, with holds of at most
+    /// `hold_ms` and `rate` bytes per second (0: no limit). A run is killed after `patience_ms`,
+    /// and the next one continues it.
+    Backups {
+        every_ms: u64,
+        hold_ms: u64,
+        rate: u64,
+        patience_ms: u64,
+    },
+
     // Configurations.
     /// A shard is pinned to a group.
     Move { shard: u32, group: u64 },
@@ -270,6 +282,7 @@ impl Fault {
             ClockRate { .. } | ClockJump { .. } => "clock",
             Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } => "members",
             Upgrade { .. } | Downgrade { .. } | Finish => "upgrade",
+            Backups { .. } => "backup",
             Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } | FalseArrival { .. } => {
                 "shards"
             }
@@ -321,7 +334,7 @@ impl Fault {
             | HandOver { group }
             | LeaderChain { group, .. } => Aim::Group(*group),
             SplitAll { .. } | PowerCut => Aim::Everybody,
-            Messages { .. } | Latency { .. } | Finish => Aim::Nobody,
+            Messages { .. } | Latency { .. } | Finish | Backups { .. } => Aim::Nobody,
             Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } | FalseArrival { .. } => {
                 Aim::Nobody
             }

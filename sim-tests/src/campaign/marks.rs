@@ -22,6 +22,8 @@ pub const EXPECTED: &[&str] = &[
     "backup: a shard has two copies at the cut",
     "backup: another member is asked for the keys",
     "birth: it waits for a member",
+    "campaign: a backup is continued",
+    "campaign: a backup is finished among faults",
     "campaign: a caller gave up",
     "campaign: an upgrade cannot be finished yet",
     "campaign: an upgrade is finished among faults",

@@ -67,6 +67,8 @@
 //! - I32: the level of the cluster rises only when an operator asks and no server is older, that of
 //!   a group follows it, and no member comes to a level that its build does not read. Checked by
 //!   `levels`, whenever a level rises.
+//! - I33: a backup that has succeeded equals one moment of the history. Checked by
+//!   [`super::backups`], at the end.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

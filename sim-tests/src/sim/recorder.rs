@@ -1,6 +1,7 @@
 //! Clients that record every operation in a shared history, and the judgement of that history: it
 //! is linearizable (I8), and every unique token is there exactly once (I9).
 
+use super::backups::{self, Cut};
 use super::trace::now_us;
 use crate::history::{Answer, Call, History, Operation, short};
 use crate::linear;
@@ -17,6 +18,7 @@ use world::sync::lock;
 pub struct Recorder {
     history: Arc<Mutex<History>>,
     errors: Arc<Mutex<Vec<String>>>,
+    backups: Arc<Mutex<Vec<Cut>>>,
 }
 
 /// A client of the store that records what it does in a [`Recorder`].
@@ -54,6 +56,11 @@ impl Recorder {
             returned,
         };
         lock(&self.history).add(key, operation);
+    }
+
+    /// Adds a backup that has succeeded.
+    pub(super) fn add_backup(&self, cut: Cut) {
+        lock(&self.backups).push(cut);
     }
 
     /// Notes an error that a client was given.
@@ -128,7 +135,7 @@ impl Recorder {
     /// # Panics
     /// Unless every key's history is linearizable, and every append of a unique token (see
     /// [`token`]) is in the key's value exactly once if it was acknowledged, at most once if not,
-    /// and in its client's order.
+    /// and in its client's order. And unless every backup equals one moment of it.
     pub fn judge(&self) {
         let history = lock(&self.history);
         if let Err(violation) = linear::check(&history) {
@@ -144,6 +151,7 @@ impl Recorder {
                 }
             }
         }
+        backups::judge(&history, &lock(&self.backups));
         drop(history);
         self.judge_tokens();
     }

@@ -2,6 +2,7 @@
 //! story that breaks it: a list of invented events that is refused at its last event, and not
 //! before.
 
+mod backups;
 mod duties;
 mod levels;
 mod members;

@@ -1,6 +1,7 @@
 //! Scenarios of whole clusters: controllers, groups and clients. Those of one Raft group are in
 //! `raft_scenarios`.
 
+mod backups;
 mod challenges;
 mod controllers;
 mod disks;

@@ -44,10 +44,10 @@ fn sizes(draw: &mut Rng, options: &mut Options, long: bool) {
 
 /// The families of faults that are on, and the group that none of them touches.
 fn faults(draw: &mut Rng, options: &mut Options) {
-    // Changes of members and upgrades are drawn at the end.
+    // Changes of members, upgrades and backups are drawn at the end.
     let drawn = FAMILIES
         .iter()
-        .filter(|family| !["members", "upgrade"].contains(family));
+        .filter(|family| !["members", "upgrade", "backup"].contains(family));
     let on = drawn.filter(|_| draw.percent(45));
     options.families = on.map(|f| (*f).to_owned()).collect();
     options.spared = match options.groups > 1 && draw.percent(15) {

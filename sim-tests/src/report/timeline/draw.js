@@ -6,7 +6,7 @@ const TAIL = 60; // px of an operation that was never answered
 const ROLES = ["follower", "pre-candidate", "candidate", "leader"];
 const STATES = ["absent", "arriving", "serving", "leaving", "held"];
 const FAMILIES = { partition: 268, messages: 205, process: 22, moment: 340, damage: 0, disk: 40,
-  clock: 165, shards: 110, upgrade: 60, network: 268 };
+  clock: 165, shards: 110, upgrade: 60, backup: 135, network: 268 };
 const look = { from: 0, to: data.end, key: null, only: false, lit: null, x: null };
 const whole = { from: -data.end * 0.004, to: data.end * 1.012 };
 const canvas = { time: document.getElementById("axis"), body: document.getElementById("body") };

@@ -175,6 +175,7 @@ async fn faults(
         observed.bands.clone(),
         traffic.spared.clone(),
         traffic.newest.clone(),
+        observed.recorder.clone(),
     );
     let events: Vec<_> = (0..plan.events.len())
         .map(|n| desk.spawn(nemesis.clone().event(n)))

@@ -2,6 +2,7 @@
 //!
 //! One submodule per kind of fault does the work; `aim` says whom a fault hits.
 
+mod backups;
 mod disks;
 mod links;
 mod members;
@@ -18,6 +19,7 @@ use crate::campaign::fault::{Fault, Target};
 use crate::campaign::plan::Plan;
 use crate::campaign::record::Band;
 use crate::sim::nodes::Key;
+use crate::sim::recorder::Recorder;
 use crate::sim::trace::now_us;
 use ctrler_client::config::{GroupId, ShardId};
 use std::collections::BTreeSet;
@@ -43,6 +45,8 @@ pub struct Nemesis {
     pub(super) orders: Orders,
     /// Attempts to finish the upgrade that were not refused. After one, no server goes back.
     finishing: Arc<AtomicU32>,
+    /// Judges the backups.
+    recorder: Recorder,
 }
 
 /// A fault while it is carried out.
@@ -71,8 +75,10 @@ impl Nemesis {
         bands: Arc<Mutex<Vec<Band>>>,
         spared: BTreeSet<ShardId>,
         newest: Newest,
+        recorder: Recorder,
     ) -> Nemesis {
         Nemesis {
+            recorder,
             newest,
             orders: Orders::default(),
             spared: Arc::new(spared),
@@ -107,6 +113,7 @@ impl Nemesis {
             "clock" => self.clock(&running).await,
             "members" => self.membership(&running).await,
             "upgrade" => self.upgrade(&running).await,
+            "backup" => self.backups(&running).await,
             _ => self.configuration(&running).await,
         }
         lock(&self.bands)[running.band].to_us = now_us();

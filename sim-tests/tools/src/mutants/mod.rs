@@ -9,10 +9,11 @@
 //!   R replication, Q reads, L log, S snapshots, C sessions, H shards, B controllers.
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
-//!   leadership), U (upgrades) and X: bugs that this code base had, and shortcuts that would lose
-//!   data or availability in this design. Instead of a reference they name the consequence or the
-//!   broken rule.
+//!   leadership), U (upgrades), A (backups) and X: bugs that this code base had, and shortcuts that
+//!   would lose data or availability in this design. Instead of a reference they name the
+//!   consequence or the broken rule.
 
+mod backups;
 mod controller;
 mod election;
 mod fed;
@@ -60,6 +61,11 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         "the campaign never continues a group without its majority, which may lose writes",
         &["M20", "M27", "M28", "M31", "M32", "M34"],
     ),
+    ("the campaign never restores", &["A13", "A14", "A15"]),
+    (
+        "the bug costs only refusals that clients may get for other reasons",
+        &["A11"],
+    ),
     ("the campaign's clients never flush", &["K34"]),
     (
         "the bug costs only time or memory",
@@ -88,6 +94,7 @@ const FAMILIES: &[&[Mutant]] = &[
     leadership::MUTANTS,
     membership::MUTANTS,
     upgrades::MUTANTS,
+    backups::MUTANTS,
 ];
 
 /// All known bugs, in the order of the table.

@@ -1,0 +1,4 @@
+//! The parts of a backup that need no cluster.
+
+mod cut;
+mod files;

@@ -1,0 +1,125 @@
+//! An operator who takes backups, and the check that each equals one moment of the history (I33).
+
+use super::kv_cluster::KvCluster;
+use super::recorder::Recorder;
+use super::trace::now_us;
+use crate::history::{Answer, Call, History, Operation};
+use crate::linear;
+use bytes::Bytes;
+use kv::backup::manifest::Manifest;
+use kv::backup::part::PartFile;
+use kv::backup::{BackupError, BackupOptions, Progress, Report, Taken};
+use kv::machine::record::{Record, Value};
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use world::disk::{Disk, SimDisk, SimDiskOptions};
+use world::sync::lock;
+
+/// The number of the operator among the clients of a history.
+const OPERATOR: u64 = 4_000_000;
+
+/// A backup that has succeeded.
+pub struct Cut {
+    /// When all groups held for it (µs).
+    pub at_us: u64,
+    /// What it has.
+    pub keys: BTreeMap<Bytes, Record>,
+}
+
+/// A directory for one backup.
+pub struct Shelf {
+    /// The directory.
+    pub disk: Disk,
+    /// When all groups held, by the id of the backup. One that is continued was cut earlier.
+    moments: Mutex<BTreeMap<u128, u64>>,
+}
+
+impl Default for Shelf {
+    fn default() -> Shelf {
+        let seed = world::random::random_u64();
+        Shelf {
+            disk: SimDisk::new("backup", seed, SimDiskOptions::default()).disk(),
+            moments: Mutex::default(),
+        }
+    }
+}
+
+impl KvCluster {
+    /// Runs `kvctl backup` once. If it succeeds, `recorder` judges it with its history. The caller
+    /// must be on a machine.
+    ///
+    /// # Panics
+    /// When a backup that has succeeded cannot be read, or has a key twice.
+    pub async fn back_up(
+        &self,
+        shelf: &Shelf,
+        options: BackupOptions,
+        recorder: &Recorder,
+        report: Report<'_>,
+    ) -> Result<Taken, BackupError> {
+        let note = |progress: Progress| {
+            if let Progress::AllHold(id) = progress {
+                lock(&shelf.moments).insert(id, now_us());
+            }
+            report(progress);
+        };
+        let taken = kv::backup::take(&self.controller(), &shelf.disk, options, &note).await?;
+        let at_us = lock(&shelf.moments)[&taken.manifest.id];
+        let keys = records(&shelf.disk, &taken.manifest);
+        let keys = keys.unwrap_or_else(|error| panic!("I33: a finished backup: {error}"));
+        recorder.add_backup(Cut { at_us, keys });
+        Ok(taken)
+    }
+}
+
+fn records(disk: &Disk, manifest: &Manifest) -> Result<BTreeMap<Bytes, Record>, BackupError> {
+    let mut all = BTreeMap::new();
+    for part in &manifest.parts {
+        let mut file = PartFile::open(disk, manifest.id, part)?;
+        while let Some(records) = file.next_block()? {
+            for record in records {
+                let twice = all.insert(record.key.clone(), record);
+                assert!(twice.is_none(), "I33: a backup has a key twice: {twice:?}");
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// I33, for a history that is linearizable: it stays so if each backup is a read of all keys that
+/// takes no time. A key with a deadline is left out: it may have expired while the groups held.
+///
+/// # Panics
+/// When it does not.
+pub fn judge(history: &History, cuts: &[Cut]) {
+    if cuts.is_empty() {
+        return;
+    }
+    let mut with_reads = history.clone();
+    for (key, _) in history.keys() {
+        for cut in cuts {
+            let value = match cut.keys.get(key) {
+                Some(record) if record.expiry.is_some() => continue,
+                Some(Record {
+                    value: Value::String(value),
+                    ..
+                }) => Some(value.clone()),
+                None => None,
+            };
+            let read = Operation {
+                client: OPERATOR,
+                call: Call::Get,
+                called: cut.at_us,
+                returned: Some((cut.at_us, Answer::Value(value))),
+            };
+            with_reads.add(key, read);
+        }
+    }
+    match linear::check(&with_reads) {
+        Ok(()) => {}
+        Err(linear::Violation::NotLinearizable { report, .. }) => {
+            panic!("I33: a backup, the reads of client {OPERATOR}, is of no moment: {report}")
+        }
+        Err(undecided) => panic!("I33: a backup cannot be judged: {undecided:?}"),
+    }
+}
