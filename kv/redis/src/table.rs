@@ -3,7 +3,8 @@
 use crate::Reply;
 use crate::commands::FAMILIES;
 pub use crate::commands::base::action::{
-    Action, AllKeys, Client, Cluster, Control, InTransaction, Local, Parser, Query, Remote,
+    Action, AllKeys, Client, Cluster, Control, InTransaction, Instrument, Local, Parser, Query,
+    Remote,
 };
 use crate::commands::base::arguments::wrong_number;
 pub use crate::commands::base::row::{Command, KeySpec, Subcommand};
@@ -74,6 +75,12 @@ const fn place(name: &[u8]) -> usize {
         at += 1;
     }
     hash as usize % PLACES
+}
+
+/// All commands, each followed by its subcommands.
+pub fn rows() -> impl Iterator<Item = &'static Command> {
+    let with_subcommands = |row: &'static Command| std::iter::once(row).chain(row.subcommands());
+    COMMANDS.iter().flat_map(with_subcommands)
 }
 
 /// Finds a command by its name in any case.
@@ -148,12 +155,6 @@ mod tests {
     use super::*;
     use crate::Op;
     use crate::parse::Clock;
-
-    fn rows() -> impl Iterator<Item = &'static Command> {
-        COMMANDS
-            .iter()
-            .chain(COMMANDS.iter().flat_map(Command::subcommands))
-    }
 
     /// The shortest request for a row. Its arguments are different numbers.
     fn shortest(row: &Command) -> Vec<Bytes> {

@@ -58,6 +58,7 @@ impl KvMachine {
                 return Err(rows.damaged("the row of a deadline is too short"));
             };
             dropped += delete(rows, &target, key, &mut counters)?;
+            self.wakeup.expired.add(1);
         }
         rows.put(&keys::counters(shard), &counters.to_row())?;
         self.shards

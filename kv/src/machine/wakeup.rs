@@ -16,6 +16,8 @@ pub struct Wakeup {
     arrived: Notify,
     deadline: Notify,
     level: AtomicU32,
+    /// Keys that were deleted because they had expired, for INFO.
+    pub(crate) expired: raft::measure::Counter,
     kept: Kept,
     door: Door,
 }

@@ -30,6 +30,7 @@ pub(super) struct Shown {
     pub(super) protocol: Protocol,
     pub(super) active: Option<Instant>,
     pub(super) read_only: bool,
+    pub(super) monitors: bool,
     /// Commands since MULTI, and their bytes.
     pub(super) queued: Option<(usize, usize)>,
 }
@@ -162,6 +163,11 @@ impl Clients {
 }
 
 impl Client {
+    /// Its address.
+    pub(super) fn peer(&self) -> &str {
+        &self.peer
+    }
+
     /// Resolves when the connection is to be closed.
     pub(super) fn killed(&self) -> Arc<Notify> {
         self.killed.clone()
@@ -173,12 +179,17 @@ impl Client {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let age = self.since.elapsed().as_secs();
         let idle = shown.active.map_or(age, |at| at.elapsed().as_secs());
-        let flags = match (shown.queued.is_some(), shown.read_only) {
-            (false, false) => "N",
-            (false, true) => "r",
-            (true, false) => "x",
-            (true, true) => "xr",
-        };
+        let flags = [
+            (shown.monitors, 'O'),
+            (shown.queued.is_some(), 'x'),
+            (shown.read_only, 'r'),
+        ];
+        let flags: String = flags
+            .iter()
+            .filter(|(is, _)| *is)
+            .map(|(_, flag)| flag)
+            .collect();
+        let flags = if flags.is_empty() { "N" } else { &flags };
         let (multi, queued) = shown.queued.map_or((-1, 0), |(n, bytes)| (n as i64, bytes));
         let (received, arguments) = request.map_or((0, 0), request_bytes);
         let resp = if shown.protocol == Protocol::V3 { 3 } else { 2 };

@@ -10,6 +10,7 @@
 
 mod inbox;
 mod intake;
+mod monitoring;
 mod outbox;
 mod watch;
 
@@ -170,10 +171,17 @@ impl<'a> Served<'a> {
             {
                 self.session.caught_up();
             }
-            let keep = self.held_back();
-            let mut again = self.outbox.write(self.socket, keep, cx)?;
+            if !self.feed(cx) {
+                return Poll::Ready(Ok(None));
+            }
+            let (keep, stats) = (self.held_back(), &self.port.instruments.stats);
+            stats.note_buffers([self.inbox.held() + self.inbox.backlog(), self.outbox.held()]);
+            let written = self.outbox.write(self.socket, keep, cx)?;
+            let mut again = written > 0;
             if again {
                 self.watch.active = now();
+                stats.tick(self.watch.active);
+                stats.sent.add(written as u64);
             }
             match self.poll_long(cx) {
                 Poll::Ready(Some(read)) => return Poll::Ready(Ok(Some(read))),
@@ -421,7 +429,8 @@ fn drive(
     done: &mut VecDeque<Done>,
     cx: &mut Context<'_>,
 ) {
-    while let Poll::Ready(Some(next)) = pending.poll_next_unpin(cx) {
+    while let Poll::Ready(Some(mut next)) = pending.poll_next_unpin(cx) {
+        next.ready = Some(now());
         done.push_back(next);
     }
 }

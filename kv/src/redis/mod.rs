@@ -19,6 +19,7 @@ mod commands;
 mod connection;
 mod errors;
 mod info;
+mod instruments;
 mod keys;
 mod listeners;
 mod options;

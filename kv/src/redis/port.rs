@@ -1,18 +1,20 @@
 //! What the connections of a port share.
 
 use super::clients::Clients;
+use super::instruments::Instruments;
 use super::options::RedisOptions;
 use super::store::{Kind, Store};
 use super::timeouts::TIMEOUT;
 use super::topology::Topology;
 use crate::server::service::KvService;
 use kv_client::Client;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use raft::measure;
+use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 use world::clock::{Duration, Instant, now};
 use world::net::socket::KEEPALIVE_AFTER;
 use world::net::{Limited, Limits, Pressure, StreamPort};
+use world::sync::lock;
 
 /// Most commands under way, on all connections of a port, that change keys and may return a long
 /// value (up to 8 MiB).
@@ -31,7 +33,11 @@ pub(super) struct Port {
     /// How often the server's limits were met.
     pub(super) pressure: Pressure,
     pub(super) started: Instant,
-    pub(super) commands: AtomicU64,
+    /// The number of the port.
+    pub(super) number: u16,
+    pub(super) instruments: Arc<Instruments>,
+    /// What [`Port::totals`] were at the last CONFIG RESETSTAT.
+    reset: Mutex<[u64; 9]>,
 }
 
 impl Port {
@@ -44,6 +50,11 @@ impl Port {
         listener: &StreamPort,
         options: &RedisOptions,
     ) -> Arc<Port> {
+        let measured = match kind {
+            Kind::Cluster => measure::Port::Redis,
+            Kind::Proxy => measure::Port::RedisProxy,
+        };
+        let instruments = Arc::new(Instruments::new(measured, service.replica.clone()));
         Arc::new(Port {
             kind,
             store: Store::new(
@@ -60,7 +71,9 @@ impl Port {
             idle_timeout: options.idle_timeout.filter(|time| !time.is_zero()),
             pressure: listener.pressure(),
             started: now(),
-            commands: AtomicU64::new(0),
+            number: listener.local_addr().port(),
+            instruments,
+            reset: Mutex::default(),
         })
     }
 
@@ -82,21 +95,34 @@ impl Port {
         ]
     }
 
-    /// The lines of INFO that say how often the server's limits were met, on all its ports.
-    pub(super) fn limited(&self) -> [String; 7] {
-        let names = [
-            ("rejected_connections", Limited::Rejected),
-            ("memory_waits", Limited::Memory),
-            ("pipeline_waits", Limited::Pipeline),
-            ("value_waits", Limited::Value),
-            ("refused_pipelines", Limited::LongPipeline),
-            ("slow_disconnections", Limited::Slow),
-            ("idle_disconnections", Limited::Idle),
-        ];
-        names.map(|(name, limited)| format!("{name}:{}", self.pressure.count(limited)))
+    /// The counts of INFO that others keep, and that cannot be cleared. The limits are those of all
+    /// ports of the server.
+    fn totals(&self) -> [(&'static str, u64); 9] {
+        let met = |limited| self.pressure.count(limited);
+        [
+            ("total_connections_received", self.clients.accepted()),
+            ("expired_keys", self.store.expired_keys()),
+            ("rejected_connections", met(Limited::Rejected)),
+            ("memory_waits", met(Limited::Memory)),
+            ("pipeline_waits", met(Limited::Pipeline)),
+            ("value_waits", met(Limited::Value)),
+            ("refused_pipelines", met(Limited::LongPipeline)),
+            ("slow_disconnections", met(Limited::Slow)),
+            ("idle_disconnections", met(Limited::Idle)),
+        ]
     }
 
-    pub(super) fn count_command(&self) {
-        self.commands.fetch_add(1, Ordering::Relaxed);
+    /// Their lines.
+    pub(super) fn total_lines(&self) -> Vec<String> {
+        let reset = *lock(&self.reset);
+        let line =
+            |((name, total), before): ((&str, u64), u64)| format!("{name}:{}", total - before);
+        self.totals().into_iter().zip(reset).map(line).collect()
+    }
+
+    /// CONFIG RESETSTAT. The server's metrics go on.
+    pub(super) fn reset_stats(&self) {
+        self.instruments.stats.clear();
+        *lock(&self.reset) = self.totals().map(|(_, total)| total);
     }
 }

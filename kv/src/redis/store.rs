@@ -152,6 +152,11 @@ impl Store {
         self.service.replica.status()
     }
 
+    /// Keys of this server's group that it has deleted because they had expired.
+    pub(super) fn expired_keys(&self) -> u64 {
+        self.service.wakeup.expired.get()
+    }
+
     pub(super) fn leads(&self) -> bool {
         self.service.replica.is_leader()
     }

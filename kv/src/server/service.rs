@@ -53,7 +53,7 @@ pub(crate) struct PortAddresses {
 pub(crate) struct KvService {
     pub(crate) group: GroupId,
     pub(crate) replica: Replica<KvMachine>,
-    pub(super) wakeup: Arc<Wakeup>,
+    pub(crate) wakeup: Arc<Wakeup>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) forwarder: Arc<Forwarder>,
     pub(super) backups: Arc<BackupService>,

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Buckets of a histogram. Bucket `n` ends at 2ⁿ µs, up to 17 s; the last one has no end.
 const BUCKETS: usize = 26;
 
-/// A number that only grows.
+/// A number that grows.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -15,6 +15,11 @@ impl Counter {
     /// Adds to it.
     pub fn add(&self, more: u64) {
         self.0.fetch_add(more, Ordering::Relaxed);
+    }
+
+    /// Sets it to 0.
+    pub fn clear(&self) {
+        self.0.store(0, Ordering::Relaxed);
     }
 
     /// Its present value.
@@ -37,6 +42,12 @@ impl Histogram {
         let bucket = u64::BITS - micros.saturating_sub(1).leading_zeros();
         self.buckets[(bucket as usize).min(BUCKETS - 1)].add(1);
         self.micros.add(micros);
+    }
+
+    /// Forgets what it has counted.
+    pub fn clear(&self) {
+        self.buckets.iter().for_each(Counter::clear);
+        self.micros.clear();
     }
 
     /// What it has counted so far.

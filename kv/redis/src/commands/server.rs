@@ -1,6 +1,6 @@
 //! Commands about the server, and those that tools send although it has nothing for them.
 
-use super::base::action::{Local, Query, Remote};
+use super::base::action::{InTransaction, Instrument, Local, Query, Remote};
 use super::base::operation::operations;
 use super::base::row::{Command, command};
 use crate::Reply;
@@ -28,6 +28,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .container(LATENCY),
     command("lolwut", -1, "readonly fast", (0, 0, 0), "read fast", "5.0.0", "server", "Display some computer art and the Redis version")
         .answered(|_| Reply::Text(format!("Holdfast {}\n", env!("CARGO_PKG_VERSION")))),
+    command("monitor", 1, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "Show each command that arrives at this port")
+        .local(Local::Monitor).between_multi_and_exec(InTransaction::Refused),
     command("role", 1, "noscript loading stale fast", (0, 0, 0), "admin fast dangerous", "2.8.12", "server", "Say whether this server leads its group")
         .remote(Remote::Role),
     command("script", -2, "", (0, 0, 0), "slow", "2.6.0", "scripting", "A container for Lua scripts management commands")
@@ -66,46 +68,52 @@ const CONFIG: &[Command] = &[
         .local(Local::ConfigGet),
     command("config|help", 2, "loading stale", (0, 0, 0), "slow", "5.0.0", "server", "List the subcommands")
         .local(Local::Help),
-    command("config|resetstat", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Accepted, without effect")
-        .answered(|_| Reply::ok()),
+    command("config|resetstat", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Reset the counts of INFO")
+        .local(Local::ResetStat),
     command("config|rewrite", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.0", "server", "Accepted, without effect")
         .answered(|_| Reply::ok()),
-    command("config|set", -4, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Refused: settings are flags of the server")
+    command("config|set", -4, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Change the settings of SLOWLOG and LATENCY")
         .tips("request_policy:all_nodes response_policy:all_succeeded")
-        .answered(|_| Reply::error("the settings of a server are its flags: see 'kv --help'")),
+        .local(Local::Instrument(Instrument::ConfigSet)),
 ];
 
 #[rustfmt::skip]
 const LATENCY: &[Command] = &[
-    command("latency|doctor", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Say that nothing is recorded")
+    command("latency|doctor", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Describe the spikes in words")
         .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
-        .answered(|_| Reply::Text("No latency is recorded.\n".into())),
+        .local(Local::Instrument(Instrument::LatencyDoctor)),
+    command("latency|graph", 3, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Draw the spikes of an event")
+        .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
+        .local(Local::Instrument(Instrument::LatencyGraph)),
     command("latency|help", 2, "loading stale", (0, 0, 0), "slow", "2.8.13", "server", "List the subcommands")
         .local(Local::Help),
-    command("latency|history", 3, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Always empty")
+    command("latency|histogram", -2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "7.0.0", "server", "Get the distribution of the times of commands")
         .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
-        .answered(|_| Reply::Array(Vec::new())),
-    command("latency|latest", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Always empty")
+        .local(Local::Instrument(Instrument::LatencyHistogram)),
+    command("latency|history", 3, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "List the spikes of an event")
         .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
-        .answered(|_| Reply::Array(Vec::new())),
-    command("latency|reset", -2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Always 0")
+        .local(Local::Instrument(Instrument::LatencyHistory)),
+    command("latency|latest", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Get the latest spike of each event")
+        .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
+        .local(Local::Instrument(Instrument::LatencyLatest)),
+    command("latency|reset", -2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Forget the spikes of some events, or of all")
         .tips("request_policy:all_nodes response_policy:all_succeeded")
-        .answered(|_| Reply::Integer(0)),
+        .local(Local::Instrument(Instrument::LatencyReset)),
 ];
 
 #[rustfmt::skip]
 const SLOWLOG: &[Command] = &[
-    command("slowlog|get", -2, "admin loading stale", (0, 0, 0), "admin slow dangerous", "2.2.12", "server", "Always empty")
+    command("slowlog|get", -2, "admin loading stale", (0, 0, 0), "admin slow dangerous", "2.2.12", "server", "Get the latest slow commands")
         .tips("request_policy:all_nodes nondeterministic_output")
-        .answered(|_| Reply::Array(Vec::new())),
+        .local(Local::Instrument(Instrument::SlowlogGet)),
     command("slowlog|help", 2, "loading stale", (0, 0, 0), "slow", "6.2.0", "server", "List the subcommands")
         .local(Local::Help),
-    command("slowlog|len", 2, "admin loading stale", (0, 0, 0), "admin slow dangerous", "2.2.12", "server", "Always 0")
+    command("slowlog|len", 2, "admin loading stale", (0, 0, 0), "admin slow dangerous", "2.2.12", "server", "Count the entries of the slow log")
         .tips("request_policy:all_nodes response_policy:agg_sum nondeterministic_output")
-        .answered(|_| Reply::Integer(0)),
-    command("slowlog|reset", 2, "admin loading stale", (0, 0, 0), "admin slow dangerous", "2.2.12", "server", "Accepted, without effect")
+        .local(Local::Instrument(Instrument::SlowlogLen)),
+    command("slowlog|reset", 2, "admin loading stale", (0, 0, 0), "admin slow dangerous", "2.2.12", "server", "Empty the slow log")
         .tips("request_policy:all_nodes response_policy:all_succeeded")
-        .answered(|_| Reply::ok()),
+        .local(Local::Instrument(Instrument::SlowlogReset)),
 ];
 
 operations! {

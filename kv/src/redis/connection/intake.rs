@@ -64,6 +64,9 @@ impl Served<'_> {
         match filled {
             Some(Filled::Bytes(bytes)) => {
                 self.watch.active = now();
+                let stats = &self.port.instruments.stats;
+                stats.tick(self.watch.active);
+                stats.received.add(bytes as u64);
                 self.turn = self.turn.saturating_sub(bytes >> 10);
                 // A backlog has a limit, so this does not excuse a client forever.
                 if self.inbox.backlog() > 0 {

@@ -68,14 +68,14 @@ impl Outbox {
         self.unsent = self.unsent.map(|_| (now(), 0));
     }
 
-    /// Writes all but the last `keep` bytes, as far as the socket takes them. Returns whether it
-    /// took any.
+    /// Writes all but the last `keep` bytes, as far as the socket takes them. Returns how many it
+    /// took.
     pub(super) fn write(
         &mut self,
         socket: &mut Stream,
         keep: usize,
         cx: &mut Context<'_>,
-    ) -> io::Result<bool> {
+    ) -> io::Result<usize> {
         let before = self.out.len();
         while self.out.len() > keep {
             let bytes = &self.out[..self.out.len() - keep];
@@ -89,8 +89,8 @@ impl Outbox {
             self.blocked = None;
             self.moved(written);
         }
-        let wrote = self.out.len() < before;
-        if wrote {
+        let written = before - self.out.len();
+        if written > 0 {
             // A socket has no buffer of its own to wait for.
             let _ = Pin::new(socket).poll_flush(cx)?;
         }
@@ -103,6 +103,6 @@ impl Outbox {
             self.blocked.get_or_insert_with(now);
             self.unsent.get_or_insert_with(|| (now(), 0));
         }
-        Ok(wrote)
+        Ok(written)
     }
 }

@@ -150,7 +150,7 @@ impl Served<'_> {
         if self.is_stuck() {
             return Verdict::Close(Limited::Slow);
         }
-        let timeout = self.port.idle_timeout.filter(|_| self.is_idle());
+        let timeout = self.idle_timeout().filter(|_| self.is_idle());
         match timeout.is_some_and(|timeout| self.watch.active.elapsed() >= timeout) {
             true => Verdict::Close(Limited::Idle),
             false => Verdict::Continue,
@@ -206,7 +206,7 @@ impl Served<'_> {
             } else if !self.is_idle() || self.starved || self.held() > FLOOR {
                 at + CHECK
             } else {
-                let timeout = self.port.idle_timeout;
+                let timeout = self.idle_timeout();
                 let Some(due) = timeout.and_then(|time| self.watch.active.checked_add(time)) else {
                     return;
                 };

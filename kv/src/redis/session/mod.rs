@@ -5,6 +5,7 @@ mod transaction;
 
 use super::clients::Client;
 use super::errors::wrong_number;
+use super::instruments::{Calls, Feed};
 use super::port::Port;
 use super::store::{Flow, Store, Unread};
 use super::timeouts::{Place, Timeouts};
@@ -17,7 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use transaction::{Change, Transaction, Watch};
-use world::clock::{now, timeout, unix_ms};
+use world::clock::{Instant, now, timeout, unix_ms};
 use world::net::BoxFuture;
 use world::sync::lock;
 
@@ -58,6 +59,8 @@ pub(super) struct Done {
     reply: Shown,
     change: Option<Change>,
     counted: bool,
+    /// When a command that was under way had its reply.
+    pub(super) ready: Option<Instant>,
     /// Held until the reply is written: it may carry a long value.
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -68,6 +71,15 @@ pub(super) enum Shown {
     Reply(Reply),
     /// The reply to a read that is repeated when there is memory for it.
     Long(LongRead),
+}
+
+impl Shown {
+    fn reply(&self) -> Option<&Reply> {
+        match self {
+            Shown::Reply(reply) => Some(reply),
+            Shown::Long(_) => None,
+        }
+    }
 }
 
 /// A read with a long reply.
@@ -81,10 +93,7 @@ pub(super) struct LongRead {
 impl Done {
     /// Bytes of the reply, if it is there.
     pub(super) fn size(&self) -> usize {
-        match &self.reply {
-            Shown::Reply(reply) => reply.size(),
-            Shown::Long(_) => 0,
-        }
+        self.reply.reply().map_or(0, Reply::size)
     }
 
     pub(super) fn reply(reply: Reply) -> Done {
@@ -92,6 +101,7 @@ impl Done {
             reply: Shown::Reply(reply),
             change: None,
             counted: false,
+            ready: None,
             permit: None,
         }
     }
@@ -114,11 +124,15 @@ pub(super) struct Session {
     watched: Watch,
     flow: Arc<Flow>,
     timeouts: Arc<Timeouts>,
+    calls: Calls,
+    /// MONITOR was sent: the lines that wait for this connection.
+    feed: Option<Feed>,
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
         self.port.clients.remove(self.client.id);
+        self.stop_monitoring();
     }
 }
 
@@ -127,6 +141,8 @@ impl Session {
         let client = port.clients.add(peer, local);
         Session {
             timeouts: port.store.timeouts(),
+            calls: Calls::new(port.instruments.clone(), client.clone()),
+            feed: None,
             port,
             client,
             protocol: Protocol::V2,
@@ -147,6 +163,11 @@ impl Session {
 
     pub(super) fn protocol(&self) -> Protocol {
         self.protocol
+    }
+
+    /// The lines for this connection, if it is a monitor.
+    pub(super) fn feed(&self) -> Option<&Feed> {
+        self.feed.as_ref()
     }
 
     /// Bytes that the connection keeps between requests.
@@ -192,6 +213,13 @@ impl Session {
             Shown::Reply(reply) => Shown::Reply(self.change(done.change, reply).at(unix_ms())),
             long => long,
         };
+        if done.counted {
+            self.calls
+                .end(shown.reply(), done.ready.unwrap_or_else(now));
+        }
+        if let Some(reply) = shown.reply() {
+            self.calls.count_errors(reply);
+        }
         let skipped = self.skip > 0;
         self.skip = self.skip.saturating_sub(1);
         (!skipped && !self.mute).then_some((shown, done.permit))
@@ -201,7 +229,10 @@ impl Session {
     pub(super) async fn repeat(&self, long: &LongRead) -> Result<Reply, usize> {
         let (read, store) = (long.read.clone(), self.store());
         match keys::read(&store, read, long.read_only, long.bytes).await {
-            Ok(reply) | Err(Unread::Error(reply)) => Ok(reply),
+            Ok(reply) | Err(Unread::Error(reply)) => {
+                self.calls.count_long(&long.read, &reply);
+                Ok(reply)
+            }
             Err(Unread::Long(bytes)) => Err(bytes),
         }
     }
@@ -218,7 +249,13 @@ impl Session {
 
     /// Begins a request: the command's name, and its arguments.
     pub(super) fn begin(&mut self, arguments: Vec<Bytes>) -> Begun {
-        let begun = self.take(arguments);
+        let began = now();
+        let begun = self.take(&arguments, began);
+        let reply = match &begun {
+            Begun::Now(done) | Begun::Quit(done) => done.reply.reply(),
+            Begun::Later(..) => None,
+        };
+        self.calls.begin(arguments, began, reply);
         let mut shown = lock(&self.client.shown);
         shown.read_only = self.read_only;
         shown.queued = self.transaction.as_ref().map(|t| (t.commands(), t.bytes));
@@ -228,24 +265,23 @@ impl Session {
         }
     }
 
-    fn take(&mut self, arguments: Vec<Bytes>) -> Begun {
-        self.port.count_command();
+    fn take(&mut self, arguments: &[Bytes], at: Instant) -> Begun {
         // A web page can make a browser send a form here. Its lines must not be taken for commands.
         if arguments[0].eq_ignore_ascii_case(b"post") || arguments[0].eq_ignore_ascii_case(b"host:")
         {
             return Begun::Quit(Done::reply(Reply::error("this port does not speak HTTP")));
         }
-        let command = match table::resolve(&arguments) {
+        let command = match table::resolve(arguments) {
             Ok(found) => found,
             Err(reply) => return self.refuse(reply),
         };
         {
             let mut shown = lock(&self.client.shown);
             shown.last_command = Some(command.name);
-            shown.active = Some(now());
+            shown.active = Some(at);
         }
         if self.transaction.is_some() && command.in_transaction != InTransaction::AtOnce {
-            return Begun::Now(Done::reply(self.enqueue(command, &arguments)));
+            return Begun::Now(Done::reply(self.enqueue(command, arguments)));
         }
         self.dispatch(command, arguments)
     }
@@ -259,16 +295,16 @@ impl Session {
     }
 
     /// Does what the row of a request says.
-    fn dispatch(&mut self, command: &'static Command, arguments: Vec<Bytes>) -> Begun {
+    fn dispatch(&mut self, command: &'static Command, arguments: &[Bytes]) -> Begun {
         let reply = match command.action {
-            Action::Parse(parser) => match parser.parse(&arguments, Clock { unix_ms: unix_ms() }) {
+            Action::Parse(parser) => match parser.parse(arguments, Clock { unix_ms: unix_ms() }) {
                 Ok(op) => return self.run(op),
                 Err(reply) => reply,
             },
-            Action::Answer(answer) => answer(command.args(&arguments)),
-            Action::Local(local) => self.answer(local, command, &arguments),
-            Action::Remote(remote) => return self.ask_others(remote, command, arguments),
-            Action::Control(control) => return self.control(control, command.args(&arguments)),
+            Action::Answer(answer) => answer(command.args(arguments)),
+            Action::Local(local) => self.answer(local, command, arguments),
+            Action::Remote(remote) => return self.ask_others(remote, command, arguments.to_vec()),
+            Action::Control(control) => return self.control(control, command.args(arguments)),
             Action::Container => wrong_number(command.name),
         };
         self.now(reply)

@@ -8,6 +8,7 @@ use crate::redis::{commands, info};
 use bytes::Bytes;
 use kv_redis::table::{Client, Command, Local};
 use kv_redis::{Protocol, Reply, number};
+use raft::measure::Limit;
 use world::clock::unix_ms;
 use world::sync::lock;
 
@@ -41,6 +42,12 @@ impl Session {
             Local::Client(asked) => self.client_command(asked, &request[1..]),
             Local::Command(query) => commands::answer(query, args),
             Local::ConfigGet => info::config(&self.port, args),
+            Local::Instrument(asked) => self.port.instruments.answer(asked, args),
+            Local::Monitor => self.monitor(),
+            Local::ResetStat => {
+                self.port.reset_stats();
+                Reply::ok()
+            }
             // What is acknowledged is on the disks of a majority, the leader's included.
             Local::Wait => match (number::integer(&args[0]), number::integer(&args[1])) {
                 (None, _) => not_an_integer(),
@@ -62,10 +69,31 @@ impl Session {
         self.transaction = None;
         self.watched.clear();
         self.read_only = false;
+        self.stop_monitoring();
         (self.mute, self.skip) = (false, 0);
         self.set_protocol(Protocol::V2);
         lock(&self.client.shown).name = Bytes::new();
         Reply::Simple("RESET".into())
+    }
+
+    fn monitor(&mut self) -> Reply {
+        let instruments = &self.port.instruments;
+        match instruments.monitors.add(self.client.id) {
+            Ok(feed) => self.feed = Some(feed),
+            Err(reason) => {
+                instruments.measures().hit(Limit::Monitor);
+                return Reply::error(reason);
+            }
+        }
+        lock(&self.client.shown).monitors = true;
+        Reply::ok()
+    }
+
+    pub(super) fn stop_monitoring(&mut self) {
+        if self.feed.take().is_some() {
+            self.port.instruments.monitors.remove(self.client.id);
+            lock(&self.client.shown).monitors = false;
+        }
     }
 
     fn set_protocol(&mut self, protocol: Protocol) {

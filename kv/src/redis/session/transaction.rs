@@ -2,12 +2,14 @@
 //! changed.
 
 use super::{Begun, Done, Phase, Session};
+use crate::redis::instruments::Request;
 use crate::redis::store::{Store, Unread};
 use bytes::Bytes;
 use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome};
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, InTransaction};
 use kv_redis::{Read, Reply};
+use raft::measure::Limit;
 use std::collections::BTreeMap;
 use world::clock::unix_ms;
 
@@ -49,6 +51,8 @@ type Local = (table::Local, &'static Command, Vec<Bytes>);
 #[derive(Default)]
 pub(super) struct Transaction {
     steps: Vec<Step>,
+    /// The request of each step, for the instruments.
+    requests: Vec<Request>,
     /// One of them was refused: EXEC refuses all.
     pub(super) broken: bool,
     pub(super) bytes: usize,
@@ -102,6 +106,7 @@ impl Session {
             .sum::<usize>();
         let step = step.and_then(|step| {
             if transaction.steps.len() >= MAX_BATCH || transaction.bytes > MAX_BATCH_BYTES {
+                self.port.instruments.measures().hit(Limit::Transaction);
                 return Err(Reply::error(format_args!(
                     "a transaction may have {MAX_BATCH} commands and {MAX_BATCH_BYTES} bytes"
                 )));
@@ -111,6 +116,10 @@ impl Session {
         match step {
             Ok(step) => {
                 transaction.steps.push(step);
+                transaction.requests.push(Request {
+                    command,
+                    words: copies,
+                });
                 Reply::Simple("QUEUED".into())
             }
             Err(error) => {
@@ -135,6 +144,7 @@ impl Session {
                 "EXECABORT Transaction discarded because of previous errors.".into(),
             ));
         }
+        self.calls.executes(transaction.requests);
         let mut ops: Vec<Op> = watched
             .versions
             .into_iter()
@@ -201,6 +211,7 @@ impl Session {
             .filter(|key| !self.watched.versions.contains_key(*key));
         if self.watched.versions.len() + added.count() > MAX_WATCHED {
             self.watched.refused = true;
+            self.port.instruments.measures().hit(Limit::Transaction);
             let text = format!("a connection may watch {MAX_WATCHED} keys");
             return self.now(Reply::error(text));
         }

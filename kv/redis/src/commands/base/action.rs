@@ -81,12 +81,18 @@ pub enum Local {
     Hello,
     /// The subcommand `HELP` of any command.
     Help,
+    /// `SLOWLOG`, `LATENCY`, and `CONFIG SET` for their settings.
+    Instrument(Instrument),
     /// `LASTSAVE`.
     LastSave,
+    /// `MONITOR`.
+    Monitor,
     /// `READONLY`.
     ReadOnly,
     /// `READWRITE`.
     ReadWrite,
+    /// `CONFIG RESETSTAT`.
+    ResetStat,
     /// `SELECT`.
     Select,
     /// `TIME`.
@@ -95,6 +101,31 @@ pub enum Local {
     Unwatch,
     /// `WAIT`.
     Wait,
+}
+
+/// What is asked of the instruments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Instrument {
+    /// `CONFIG SET`.
+    ConfigSet,
+    /// `LATENCY DOCTOR`.
+    LatencyDoctor,
+    /// `LATENCY GRAPH`.
+    LatencyGraph,
+    /// `LATENCY HISTOGRAM`.
+    LatencyHistogram,
+    /// `LATENCY HISTORY`.
+    LatencyHistory,
+    /// `LATENCY LATEST`.
+    LatencyLatest,
+    /// `LATENCY RESET`.
+    LatencyReset,
+    /// `SLOWLOG GET`.
+    SlowlogGet,
+    /// `SLOWLOG LEN`.
+    SlowlogLen,
+    /// `SLOWLOG RESET`.
+    SlowlogReset,
 }
 
 /// Subcommands of `CLIENT`.
@@ -212,12 +243,13 @@ pub enum Control {
 }
 
 impl Action {
-    /// Whether it changes how replies are sent, or shows or ends connections: the replies before it
-    /// must have been sent.
+    /// Whether it changes how replies are sent, shows or ends connections, or shows or resets what
+    /// was counted: the replies before it must have been sent.
     pub fn changes_replies(&self) -> bool {
         use {Control::*, Local::*};
         match self {
-            Action::Local(Hello | Client(_)) | Action::Control(Reset) => true,
+            Action::Local(Hello | Client(_) | Instrument(_) | Monitor | ResetStat)
+            | Action::Control(Reset) => true,
             Action::Local(
                 Auth | Command(_) | ConfigGet | Help | LastSave | ReadOnly | ReadWrite | Select
                 | Time | Unwatch | Wait,

@@ -1,0 +1,41 @@
+//! A connection that has sent MONITOR: the commands of others become its replies.
+
+use super::Served;
+use kv_redis::Reply;
+use raft::measure::Limit;
+use std::task::{Context, Poll};
+
+/// Bytes of lines that go to the outbox at once.
+const BATCH: usize = 64 << 10;
+
+impl Served<'_> {
+    /// Puts the next lines into the outbox, when all before them are sent. Returns false if the
+    /// connection has fallen behind, and must end.
+    pub(super) fn feed(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(feed) = self.session.feed() else {
+            return true;
+        };
+        let has_room = self.is_answered() && self.watch.stops.is_none();
+        match feed.poll(if has_room { BATCH } else { 0 }, cx) {
+            Poll::Ready(Some(lines)) => {
+                self.turn = self.turn.saturating_sub(BATCH >> 10);
+                for line in lines {
+                    self.put(&Reply::Simple(line.to_string()));
+                }
+            }
+            Poll::Ready(None) => {
+                self.port.instruments.measures().hit(Limit::Monitor);
+                tracing::warn!("a connection was closed: it does not keep up with MONITOR");
+                return false;
+            }
+            Poll::Pending => {}
+        }
+        true
+    }
+
+    /// The time after which this connection is closed if it is idle. A monitor never is.
+    pub(super) fn idle_timeout(&self) -> Option<std::time::Duration> {
+        let timeout = self.port.idle_timeout;
+        timeout.filter(|_| self.session.feed().is_none())
+    }
+}

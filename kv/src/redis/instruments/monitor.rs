@@ -1,0 +1,160 @@
+//! MONITOR: connections that are sent a line for each command of the port.
+//!
+//! No command waits for a monitor. One that falls behind is closed, because it could not tell which
+//! lines it has missed.
+
+use super::words::abridged;
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+use world::clock::unix_ms;
+use world::sync::lock;
+
+/// Monitors of one port. Beyond it, MONITOR is refused.
+const MAX_MONITORS: usize = 16;
+/// Bytes of lines that wait for one monitor. Beyond it, it is closed. Monitors share the lines.
+const MAX_BEHIND: usize = 4 << 20;
+/// Words of a line, and bytes of all of them, beyond which they are abridged.
+const LINE: (usize, usize) = (512, 64 << 10);
+
+/// The monitors of a port, by the ids of their connections.
+#[derive(Default)]
+pub(in crate::redis) struct Monitors {
+    any: AtomicBool,
+    feeds: Mutex<BTreeMap<u64, Feed>>,
+}
+
+/// The lines for one monitor. Clones share them.
+#[derive(Clone, Default)]
+pub(in crate::redis) struct Feed(Arc<Mutex<Lines>>);
+
+#[derive(Default)]
+struct Lines {
+    waiting: VecDeque<Arc<str>>,
+    /// Their bytes. Once they exceed the limit, they stay so.
+    bytes: usize,
+    waker: Option<Waker>,
+}
+
+impl Monitors {
+    /// The error says why there is no room.
+    pub(in crate::redis) fn add(&self, id: u64) -> Result<Feed, String> {
+        let mut feeds = lock(&self.feeds);
+        if feeds.len() >= MAX_MONITORS && !feeds.contains_key(&id) {
+            return Err(format!("a port has at most {MAX_MONITORS} monitors"));
+        }
+        self.any.store(true, Ordering::Relaxed);
+        Ok(feeds.entry(id).or_default().clone())
+    }
+
+    pub(in crate::redis) fn remove(&self, id: u64) {
+        let mut feeds = lock(&self.feeds);
+        feeds.remove(&id);
+        self.any.store(!feeds.is_empty(), Ordering::Relaxed);
+    }
+
+    pub(super) fn any(&self) -> bool {
+        self.any.load(Ordering::Relaxed)
+    }
+
+    /// Shows a command of the client at `peer` to all of them.
+    pub(super) fn show(&self, peer: &str, words: &[Bytes]) {
+        let line: Arc<str> = line(unix_ms(), peer, words).into();
+        for feed in lock(&self.feeds).values() {
+            feed.push(&line);
+        }
+    }
+}
+
+impl Feed {
+    fn push(&self, line: &Arc<str>) {
+        let mut lines = lock(&self.0);
+        lines.bytes = lines.bytes.saturating_add(line.len());
+        match lines.bytes > MAX_BEHIND {
+            true => lines.waiting = VecDeque::new(),
+            false => lines.waiting.push_back(line.clone()),
+        }
+        if let Some(waker) = lines.waker.take() {
+            waker.wake();
+        }
+    }
+
+    /// Takes lines until they have `most` bytes. `Ready(None)`: the monitor has fallen behind. The
+    /// task is woken by the next line in any case.
+    pub(in crate::redis) fn poll(
+        &self,
+        most: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Vec<Arc<str>>>> {
+        let mut lines = lock(&self.0);
+        if lines.bytes > MAX_BEHIND {
+            return Poll::Ready(None);
+        }
+        lines.waker = Some(cx.waker().clone());
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while bytes < most
+            && let Some(line) = lines.waiting.pop_front()
+        {
+            bytes += line.len();
+            taken.push(line);
+        }
+        lines.bytes -= bytes;
+        match taken.is_empty() {
+            true => Poll::Pending,
+            false => Poll::Ready(Some(taken)),
+        }
+    }
+}
+
+/// A line as Redis writes it: each word in quotes, and all but printable ASCII escaped.
+fn line(unix_ms: i64, peer: &str, words: &[Bytes]) -> String {
+    let mut line = format!("{}.{:03}000 [0 {peer}]", unix_ms / 1000, unix_ms % 1000);
+    let fits = words.iter().map(Bytes::len).sum::<usize>() <= LINE.1;
+    let longest = if fits {
+        LINE.1
+    } else {
+        LINE.1 / words.len().min(LINE.0)
+    };
+    for word in abridged(words, LINE.0, longest) {
+        line.push_str(" \"");
+        for byte in word {
+            match byte {
+                b'"' | b'\\' => line.extend(['\\', byte.into()]),
+                b'\n' => line.push_str("\\n"),
+                b'\r' => line.push_str("\\r"),
+                b'\t' => line.push_str("\\t"),
+                0x07 => line.push_str("\\a"),
+                0x08 => line.push_str("\\b"),
+                b' '..=b'~' => line.push(byte.into()),
+                _ => {
+                    let _ = write!(line, "\\x{byte:02x}");
+                }
+            }
+        }
+        line.push('"');
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_cannot_forge_a_line() {
+        let words = [&b"set"[..], b"a\"\\", b"\r\n+1\xff\x07"].map(Bytes::from_static);
+        let expected = r#"12.034000 [0 a:1] "set" "a\"\\" "\r\n+1\xff\a""#;
+        assert_eq!(line(12_034, "a:1", &words), expected);
+    }
+
+    #[test]
+    fn a_line_is_bounded() {
+        let long = vec![Bytes::from(vec![0; 1 << 20]); 3];
+        assert!(line(0, "a:1", &long).len() < 5 * LINE.1);
+        let many = vec![Bytes::from(vec![0; 200]); 10_000];
+        assert!(line(0, "a:1", &many).len() < 5 * LINE.1);
+    }
+}
