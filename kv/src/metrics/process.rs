@@ -1,8 +1,9 @@
-//! The metrics of the process, under the names that all exporters use.
+//! The metrics of the process, most under the names that all exporters use.
 
 use super::sheet::Sheet;
 use crate::http::Subject;
 use std::time::Duration;
+use world::net::credentials::installed_tls;
 use world::{memory, process};
 
 pub(super) fn add(sheet: &mut Sheet, subject: &Subject) {
@@ -14,6 +15,10 @@ pub(super) fn add(sheet: &mut Sheet, subject: &Subject) {
         sheet
             .counter("process_cpu_seconds", "Processor time.")
             .seconds(&[], user + system);
+    }
+    if let Some(certificate) = installed_tls().and_then(|tls| tls.certificate()) {
+        let name = "holdfast_tls_certificate_end_timestamp_seconds";
+        sheet.gauge(name, "When its certificate ends, since 1970.").whole(&[], certificate.ends());
     }
     let known = [
         (

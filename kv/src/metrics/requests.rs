@@ -60,6 +60,7 @@ pub(super) fn limits(sheet: &mut Sheet, subject: &Subject, measures: &Measures, 
         ("pipeline_memory", Limited::Pipeline),
         ("pipeline_length", Limited::LongPipeline),
         ("returned_values", Limited::Value),
+        ("connection_requests", Limited::Requests),
         ("slow_client", Limited::Slow),
         ("idle_timeout", Limited::Idle),
     ];

@@ -115,14 +115,16 @@ impl Mover {
     async fn propose(&self, command: Command) -> Result<Ack, String> {
         let entered = self.wakeup.door().enter(PROPOSE).await;
         let (_inside, left) = entered.ok_or("the group holds for a backup")?;
-        match self
-            .replica
-            .propose_typed(command.to_bytes(), Class::Own, left)
-            .await
-        {
-            Ok(reply) => Ok(reply.into_ack()),
-            Err(error) => Err(error.to_string()),
+        let bytes = command.to_bytes();
+        let length = bytes.len() as u64;
+        let proposed = self.replica.propose_typed(bytes, Class::Own, left).await;
+        let ack = proposed.map_err(|error| error.to_string())?.into_ack();
+        if let (Command::Install { chunk, .. }, Ack::Done) = (&command, &ack) {
+            let measures = self.replica.measures();
+            measures.shard_bytes_received.add(length);
+            measures.shards_received.add(chunk.next.is_none().into());
         }
+        Ok(ack)
     }
 
     /// Runs migration tasks until the future is dropped.

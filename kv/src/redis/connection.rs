@@ -24,6 +24,7 @@ use inbox::Inbox;
 use intake::Intake;
 use kv_redis::Reply;
 use outbox::Outbox;
+use raft::measure::Limit;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
@@ -296,7 +297,13 @@ impl<'a> Served<'a> {
             Some(request) => request,
             None => match self.inbox.next() {
                 Ok(request) => request?,
-                Err(error) => return Some(Err(Reply::error(error))),
+                Err(error) => {
+    use kv_redis::request::ProtocolError::{Count, Length, LongInline};
+    if matches!(error, Count | Length | LongInline) {
+        self.port.instruments.measures().hit(Limit::RequestSize);
+    }
+    return Some(Err(Reply::error(error)));
+}
             },
         };
         if open && self.is_under_way() && Session::changes_replies(&request) {

@@ -1,7 +1,9 @@
 //! The kind of a request and the outcome of a response, as the metrics have them.
 
-use kv_client::api::{Request, Response};
-use raft::measure::{Kind, Measures, Operation, Outcome, Port};
+use crate::machine::reply::Reply;
+use kv_client::api::{self, Request, Response};
+use raft::measure::{Kind, Limit, Measures, Operation, Outcome, Port};
+use raft::session::Refusal;
 
 /// Begins to time a request; see [`Operation::begin`].
 pub(super) fn begin<'a>(
@@ -27,10 +29,24 @@ pub(super) fn begin<'a>(
 pub(super) fn outcome(response: &Response) -> Outcome {
     match response {
         Response::WrongGroup { .. } | Response::NotLeader(_) => Outcome::Redirected,
+        Response::Refused(Refusal::Busy) => Outcome::Unavailable,
         Response::Refused(_) | Response::Invalid(_) | Response::Malformed(_) => Outcome::Invalid,
         Response::Busy => Outcome::Unavailable,
         Response::Unknown => Outcome::Unknown,
         Response::Full(_) => Outcome::Full,
         _ => Outcome::Ok,
+    }
+}
+
+/// Counts the limits that the state machine has refused a command for.
+pub(super) fn count_limits(measures: &Measures, reply: &Reply) {
+    let is_too_large = |outcome: &api::Outcome| matches!(outcome, api::Outcome::TooLarge(_));
+    let (Reply::Client(response) | Reply::Written(response, _)) = reply else {
+        return;
+    };
+    match response {
+        Response::Refused(Refusal::Busy) => measures.hit(Limit::Sessions),
+        Response::Written(all) if all.iter().any(is_too_large) => measures.hit(Limit::RequestSize),
+        _ => {}
     }
 }

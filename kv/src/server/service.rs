@@ -324,7 +324,10 @@ impl KvService {
             .replica
             .propose_typed_timed(bytes, class, deadline, watch);
         Served::from(match proposed.await {
-            Ok(reply) => return Served::Reply(reply),
+            Ok(reply) => {
+                measuring::count_limits(self.replica.measures(), &reply);
+                return Served::Reply(reply);
+            }
             Err(ProposeError::NotLeader { leader }) => self.not_leader(leader),
             Err(ProposeError::Busy) => Response::Busy,
             Err(ProposeError::Full(disk)) => self.full(disk),

@@ -7,6 +7,7 @@
 
 mod cluster;
 mod golden;
+mod http;
 mod load;
 mod machine;
 mod older;
@@ -30,6 +31,7 @@ mod kvctl;
 mod logs;
 mod memory;
 mod messages;
+mod monitoring;
 mod moves;
 mod ops;
 mod page;
@@ -37,6 +39,7 @@ mod pipelines;
 mod recover;
 mod redis;
 mod redis_commands;
+mod redis_instruments;
 mod redis_keys;
 mod redis_outage;
 mod released_data;

@@ -35,6 +35,8 @@ limits! {
     DiskFull = "disk_full",
     /// A request was refused for its length, or for the number of its operations.
     RequestSize = "request_size",
+    /// A session was refused, because its shard has too many that are active.
+    Sessions = "sessions",
     /// A read was refused, because too many replies are not sent yet.
     UnsentReplies = "unsent_replies",
     /// Reads were refused, because too many wait for entries to be applied.
@@ -47,6 +49,6 @@ limits! {
     RaftOutbox = "raft_outbox",
     /// A transaction was refused for its length, or for the number of watched keys.
     Transaction = "transaction",
-    /// A connection that watched the commands of others was closed, because it did not keep up.
+    /// A connection that watches the commands of others was refused, or did not keep up.
     Monitor = "monitor",
 }

@@ -49,6 +49,10 @@ pub struct Measures {
     pub snapshots_failed: Counter,
     /// Snapshots that have replaced this member's state.
     pub snapshots_installed: Counter,
+    /// Shards whose last rows this member has fetched and committed, as the leader of their group.
+    pub shards_received: Counter,
+    /// Bytes of the commands with the rows of shards that it has fetched.
+    pub shard_bytes_received: Counter,
     /// What took longer than a threshold.
     pub spikes: Spikes,
     limits: [Counter; Limit::ALL.len()],
@@ -76,6 +80,8 @@ impl Measures {
             snapshots_sent: Counter::default(),
             snapshots_failed: Counter::default(),
             snapshots_installed: Counter::default(),
+shards_received: Counter::default(),
+shard_bytes_received: Counter::default(),
             spikes: Spikes::default(),
             limits: Default::default(),
             is_on,

@@ -95,7 +95,7 @@ const CONVERSATIONS: &[&[&str]] = &[
     &["multi", "set r 1", "reset", "exec", "get r", "reset x", "client setname me", "reset", "client getname"],
     &["!readonly", "!readwrite", "!asking", "readonly x", "wait 0 0", "wait 0", "wait x 0", "wait 0 x", "wait 0 -1", "~time", "time x", "~lastsave"],
     &[
-        "~slowlog get", "~slowlog len", "slowlog reset", "slowlog foo", "!slowlog get x", "~slowlog help", "latency latest", "latency reset",
+        "~slowlog get", "~slowlog len", "slowlog reset", "slowlog foo", "slowlog get x", "~slowlog help", "latency latest", "latency reset",
         "latency history foo", "latency foo", "~latency doctor", "~latency help", "function flush", "function list", "script flush",
         "!script exists foo", "!function foo", "!script foo", "~info", "~info server", "info foo", "~lolwut",
     ],

@@ -232,6 +232,11 @@ impl Drop for Count {
 }
 
 impl Share {
+    /// How often the limits of the server were met.
+    pub(super) fn pressure(&self) -> &Pressure {
+        &self.pressure
+    }
+
     fn taken(&self) -> usize {
         self.taken
             .as_ref()

@@ -19,6 +19,8 @@ pub enum Limited {
     LongPipeline,
     /// A command waited for its turn to return a value that it changes.
     Value,
+    /// It was not read until some of its requests were answered.
+    Requests,
     /// It was closed: it did not finish a request, or did not take its replies.
     Slow,
     /// It was closed: it was idle for too long.
@@ -41,6 +43,7 @@ impl Limited {
                  replies (--connection-memory)"
             }
             Limited::Value => "a command that changes keys and returns values waits for its turn",
+            Limited::Requests => "a connection is not read until some of its requests are answered",
             Limited::Slow => {
                 "a connection was closed: its client did not finish a request or take its replies"
             }
@@ -61,7 +64,8 @@ impl Pressure {
         *count += 1;
         let (times, due) = (*count, backoff.is_due(now()));
         drop(kinds);
-        if due {
+        // Any client that sends faster than it is served meets the limit of requests.
+        if due && limited != Limited::Requests {
             warn!(times, "{}", limited.text());
         }
     }

@@ -143,7 +143,11 @@ impl Serving {
     /// Whether the next frame may be taken from the buffer. It may be a request, whose service
     /// takes memory too.
     fn may_accept(&mut self, cx: &mut Context<'_>) -> bool {
-        self.stopped = self.is_full();
+        let is_full = self.is_full();
+        if is_full && !self.stopped {
+            self.share.pressure().note(super::Limited::Requests);
+        }
+        self.stopped = is_full;
         if self.stopped || self.turn == 0 {
             return false;
         }
