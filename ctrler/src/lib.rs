@@ -12,6 +12,7 @@
 //! |---|---|
 //! | [`command`] | the program `ctrler`: flags, start, health checks |
 //! | [`server`] | answers requests, bootstraps the cluster, raises its level on request |
+//! | [`access`] | logins and rights, for the ports of all servers |
 //! | [`machine`] | the replicated state machine: commands, sessions, queries |
 //! | [`change`] | accepts or refuses a change, and computes its effect |
 //! | [`rebalance`] | assigns shards to groups: balanced, with the fewest moves |
@@ -32,6 +33,7 @@
 //! Requests, answers and the types of a configuration are in the package `ctrler-client`, which
 //! programs can use without compiling a server.
 
+pub mod access;
 pub mod change;
 pub mod command;
 pub mod history;

@@ -9,6 +9,7 @@
 //! | `c`…, `j`… | configurations; see [`crate::history`] |
 //! | `r` group | the record of a group ([`ctrler_client::config::Record`]) |
 //! | `s`… | client sessions |
+//! | `u` | the users ([`Users`]), once they have been changed |
 //!
 //! Queries are [`Request`]s. Replies to commands and queries are [`Response`]s.
 
@@ -17,6 +18,7 @@ use crate::history::{self, Version, damaged, decode_row, encode_row};
 use bytes::Bytes;
 use ctrler_client::api::{Change, Request, Response};
 use ctrler_client::config::{ConfigNum, GroupId, MembershipIndex, SHARDS};
+use ctrler_client::users::{Users, wire};
 use raft::machine::{LogPosition, Machine};
 use raft::session::{Seq, Table, Verdict};
 use raft::store::{Rows, StoreError};
@@ -52,24 +54,45 @@ pub enum CommandV1 {
     /// Like [`CommandV1::Bootstrap`], and the cluster begins at this level. The first two
     /// releases do not read it.
     BootstrapAt(ClusterInfo, u32),
+    /// Replaces the users, if they are still those of the change `after`. The reply is a
+    /// [`wire::Response`]. The first two releases do not read it.
+    Users {
+        /// The change whose table the new one was made from.
+        after: u128,
+        /// The new table.
+        users: Users,
+    },
 }
 
 /// The highest feature level that this build can read. New kinds of commands and new versions of
 /// rows belong to a higher level, and are proposed only after the cluster has reached it.
 ///
 /// The level of the controllers is that of the cluster, so it also rises when only groups gain
-/// something, as with level 3.
+/// something.
 pub const LEVEL: u32 = 3;
 
 /// The query for the level. The reply is an `Option<u32>`, `None` before the bootstrap. No
 /// [`Request`] has these bytes.
 pub(crate) const LEVEL_QUERY: &[u8] = b"\xfflevel";
 
+/// The feature level from which on a cluster can have users.
+pub(crate) const USERS_LEVEL: u32 = 3;
+
+/// Begins the query for the users. No [`Request`] has these bytes.
+const USERS_QUERY: &[u8] = b"\xffusers";
+
+/// The query for the users, unless they are those of the change `known`. The reply is a
+/// [`wire::Response`].
+pub(crate) fn users_query(known: Option<u128>) -> Bytes {
+    [USERS_QUERY, &encode(&known)].concat().into()
+}
+
 impl CommandV1 {
     /// The feature level to which the command belongs.
     fn level(&self) -> u32 {
         match self {
             CommandV1::Write(_, Change::Addresses { .. }) => 2,
+            CommandV1::Users { .. } => USERS_LEVEL,
             _ => 1,
         }
     }
@@ -97,6 +120,7 @@ const BOOTSTRAP: &[u8] = b"b";
 const LEVEL_ROW: &[u8] = b"l";
 const LATEST: &[u8] = b"n";
 const SESSIONS: &[u8] = b"s";
+const USERS: &[u8] = b"u";
 
 /// The state machine of the controllers.
 pub struct Controller {
@@ -107,6 +131,7 @@ pub struct Controller {
     records: Records,
     memberships: BTreeMap<GroupId, MembershipIndex>,
     level: u32,
+    users: Users,
 }
 
 struct Cluster {
@@ -125,6 +150,7 @@ impl Default for Controller {
             records: Records::new(),
             memberships: BTreeMap::new(),
             level: 1,
+            users: Users::default(),
         }
     }
 }
@@ -157,6 +183,9 @@ impl Machine for Controller {
             .ok_or_else(|| damaged("the latest number", 0, "is missing or does not decode"))?;
         self.records = of_groups(rows, b'r', "record")?;
         self.memberships = of_groups(rows, b'a', "the membership of the addresses")?;
+        if let Some(row) = rows.get(USERS)? {
+            self.users = decode_row(&row).ok_or_else(|| damaged("users", 0, "does not decode"))?;
+        }
         let latest = history::get(rows, num)?;
         self.remember(info, latest);
         Ok(())
@@ -202,6 +231,7 @@ impl Machine for Controller {
                 self.put_level(rows, to)?;
                 Ok(reply(&Response::Done(self.latest())))
             }
+            CommandV1::Users { after, users } => self.replace_users(rows, after, users),
             CommandV1::Open => {
                 self.sessions.expire(rows, at, EXPIRE_AT_ONCE)?;
                 Ok(reply(&match self.sessions.open(rows, at)? {
@@ -228,6 +258,12 @@ impl Machine for Controller {
     fn read(&self, rows: &Rows, _: u64, query: &[u8]) -> Result<Bytes, StoreError> {
         if query == LEVEL_QUERY {
             return Ok(encode(&self.cluster.as_ref().map(|_| self.level)));
+        }
+        if let Some(known) = query.strip_prefix(USERS_QUERY) {
+            return Ok(match decode(known) == Some(Some(self.users.change)) {
+                true => wire::Response::Unchanged.to_bytes(),
+                false => wire::Response::Users(self.users.clone()).to_bytes(),
+            });
         }
         let Some(request) = decode::<Request>(query) else {
             return Ok(reply(&malformed("a query")));
@@ -287,6 +323,21 @@ impl Controller {
         };
         observe(self.site, event);
         rows.put(LEVEL_ROW, &encode_row(&level))
+    }
+
+    fn replace_users(
+        &mut self,
+        rows: &mut Rows,
+        after: u128,
+        users: Users,
+    ) -> Result<Bytes, StoreError> {
+        if self.users.change == after {
+            rows.put(USERS, &encode_row(&users))?;
+            self.users = users;
+        } else if self.users.change != users.change {
+            return Ok(wire::Response::Outdated.to_bytes());
+        }
+        Ok(wire::Response::Replaced.to_bytes())
     }
 
     fn bootstrap(

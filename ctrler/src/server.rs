@@ -1,17 +1,21 @@
 //! A controller server: bootstraps the cluster, and answers requests from its replica.
 
 mod bootstrap;
+mod guarded;
 mod level;
 mod measuring;
+mod users;
 mod watched;
 
 pub use watched::{Watch, Watched};
 
+use crate::access::Guard;
 use crate::machine::{Command, CommandV1, Controller, LEVEL};
 use crate::report::{self, Reporter};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Request, Response};
 use ctrler_client::status_wire;
+use guarded::Guarded;
 use raft::measure::Stopwatch;
 use raft::replica::{
     ChangeError, Class, Fatal, FullDisk, Options, ProposeError, ReadError, Replica, TransferError,
@@ -91,7 +95,9 @@ async fn start(
         level: reads,
         ..options.replica
     };
-    let (replica, mut running) = Replica::start(own, disk, Controller::default()).await?;
+    let (replica, mut running) = Replica::start(own, disk.clone(), Controller::default()).await?;
+    let guard = Guard::open(disk, replica.identity().cluster.is_some());
+    let guard = guard.await.map_err(Fatal::Other)?;
     let node = replica.identity().node;
     info!(node, listen = %server.local_addr(), "controller started");
     if replica.is_catching_up() {
@@ -99,7 +105,8 @@ async fn start(
         replica.caught_up().await;
     }
 
-    let _shown = watch.show(replica.clone(), server.usage());
+    let _shown = watch.show(replica.clone(), server.usage(), guard.clone());
+    let mut following = Box::pin(users::follow(guard.clone(), replica.clone()));
     let listening = watch
         .port()
         .get()
@@ -108,13 +115,13 @@ async fn start(
         .chain([server.local_addr()]);
     let reporter = Arc::new(Reporter::new(replica.clone(), listening));
     let mut sampling = Box::pin(reporter.sample());
-    let service = Arc::new(CtrlerService {
+    let inner = CtrlerService {
         reporter: reporter.clone(),
         replica: replica.clone(),
         reads,
         watch: Stopwatch::default(),
-    });
-    let mut serving = Box::pin(server.serve(service));
+    };
+    let mut serving = Box::pin(server.serve(Arc::new(Guarded { guard, inner })));
     let mut bootstrap = Box::pin(bootstrap::run(replica.clone(), options.shards, reads));
     let mut bootstrapped = false;
     let ended = loop {
@@ -135,12 +142,14 @@ async fn start(
                 Ok(()) => bootstrapped = true,
                 Err(error) => break Err(error),
             },
+            reason = &mut following => break Err(Fatal::Other(reason)),
             () = &mut serving => break Err(Fatal::Other("the port was closed".into())),
             never = &mut sampling => match never {},
         }
     };
     // It may be changing the identity, and the replica waits for that.
     drop(bootstrap);
+    drop(following);
     // Closes all connections. Callers with a request in progress do not know its outcome, and
     // retry.
     drop(serving);

@@ -152,6 +152,7 @@
 //! The client is the crate [`kv_client`]; [`client`], [`api`] and [`slot`] are its deprecated
 //! forms. The manual is in `kv/docs`, and `interfaces.md` there says what is stable.
 
+mod access;
 pub mod backup;
 pub mod command;
 pub mod controller;

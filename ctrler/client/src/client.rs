@@ -1,5 +1,7 @@
 //! The client of the controllers: a method per request.
 
+mod users;
+
 use crate::api::{Change, Request, Response};
 use crate::config::{Config, ConfigNum, Group, GroupId, MembershipIndex, Record, ShardId};
 use crate::connection::{ControllerConn, Failure};

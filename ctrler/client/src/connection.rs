@@ -2,6 +2,7 @@
 //! hints to the leader, and records whether an attempt may have been executed without an answer.
 
 mod level;
+mod users;
 
 use crate::api::{CHANNEL, Request, Response};
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use world::clock::{Instant, now};
 use world::codec::{decode, encode};
+use world::net::credentials::DENIED;
 use world::net::{CallError, Hello, Limits, Link};
 use world::sync::lock;
 
@@ -261,6 +263,7 @@ impl ControllerConn {
         let why = match response {
             Response::Refused(refusal) if failure.in_doubt => refusal.to_string(),
             Response::Full(why) if failure.in_doubt => why,
+            Response::Invalid(why) if failure.in_doubt && why.starts_with(DENIED) => why,
             response => return Ok(response),
         };
         Err(Failure {

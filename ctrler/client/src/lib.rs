@@ -14,6 +14,7 @@ pub mod level;
 mod session;
 #[doc(hidden)]
 pub mod status_wire;
+pub mod users;
 
 pub use client::{Client, MAX_WAITING};
 pub use error::ClientError;

@@ -122,6 +122,7 @@ impl Session {
                 Ok(Response::Refused(refusal)) => {
                     return Err(ClientError::Unavailable(format!("no session: {refusal}")));
                 }
+                Ok(Response::Invalid(why)) => return Err(ClientError::Invalid(why)),
                 Ok(other) => return Err(unexpected(other)),
                 Err(Failure { reason, .. }) => return Err(ClientError::Unavailable(reason)),
             }

@@ -72,7 +72,12 @@ async fn raise(replica: &Replica<Controller>, to: u32, deadline: Duration) -> Re
 }
 
 fn not_leader(replica: &Replica<Controller>) -> Response {
+    Response::NotLeader(leader(replica))
+}
+
+/// The leader's address, unless this controller is the leader.
+pub(super) fn leader(replica: &Replica<Controller>) -> Option<String> {
     let own = replica.identity().node;
     let leader = replica.leader().0.filter(|leader| *leader != own);
-    Response::NotLeader(leader.and_then(|leader| replica.address(leader)))
+    leader.and_then(|leader| replica.address(leader))
 }

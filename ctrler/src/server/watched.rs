@@ -1,5 +1,6 @@
 //! Shows a running server to what watches it from the same process, such as its HTTP port.
 
+use crate::access::Guard;
 use raft::{Machine, Replica};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -12,6 +13,8 @@ pub struct Watched<M: Machine> {
     pub replica: Replica<M>,
     /// Its connections.
     pub usage: Usage,
+    /// Its users.
+    pub guard: Guard,
 }
 
 /// The place where a server shows itself. Clones share it.
@@ -51,8 +54,12 @@ impl<M: Machine> Watch<M> {
     }
 
     /// Shows a server until the result is dropped.
-    pub fn show(&self, replica: Replica<M>, usage: Usage) -> impl Drop + use<M> {
-        *lock(&self.server) = Some(Arc::new(Watched { replica, usage }));
+    pub fn show(&self, replica: Replica<M>, usage: Usage, guard: Guard) -> impl Drop + use<M> {
+        *lock(&self.server) = Some(Arc::new(Watched {
+            replica,
+            usage,
+            guard,
+        }));
         Shown(self.clone())
     }
 }

@@ -27,6 +27,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use world::clock::now;
 use world::net::address::check_address;
+use world::net::credentials::{Credentials, Login};
+use world::net::tls::Tls;
 use world::net::{Hello, Limits};
 
 /// Timeout of one operation, retries included, unless [`ClientBuilder::timeout`] sets another.
@@ -38,6 +40,7 @@ pub struct ClientBuilder {
     controllers: Vec<String>,
     timeout: Duration,
     hello: fn() -> Hello,
+    credentials: Credentials,
     limits: Limits,
 }
 
@@ -59,6 +62,34 @@ impl ClientBuilder {
     /// Sets the timeout of one operation, retries included. The default is [`DEFAULT_TIMEOUT`].
     pub fn timeout(mut self, timeout: Duration) -> ClientBuilder {
         self.timeout = timeout;
+        self
+    }
+
+    /// Uses TLS on all connections.
+    ///
+    /// ```no_run
+    /// use kv_client::Client;
+    /// use kv_client::tls::{Files, Mode, Tls};
+    ///
+    /// let files = Files { authority: "ca.crt".into(), own: None };
+    /// let client = Client::builder(["db1.example.org:7000"])
+    ///     .tls(Tls::load(files, Mode::Require)?)
+    ///     .login("shop", std::env::var("SHOP_PASSWORD")?)
+    ///     .build()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn tls(mut self, tls: Tls) -> ClientBuilder {
+        self.credentials.tls = Some(tls);
+        self
+    }
+
+    /// Logs in as this user. With a wrong password, operations are `Unavailable` after their
+    /// timeout, and say why. An operation for which the user lacks the right is `Invalid`.
+    pub fn login(mut self, user: impl Into<String>, password: impl AsRef<[u8]>) -> ClientBuilder {
+        self.credentials.login = Login::User {
+            name: user.into(),
+            password: Bytes::copy_from_slice(password.as_ref()),
+        };
         self
     }
 
@@ -90,6 +121,7 @@ impl ClientBuilder {
             self.controllers,
             self.timeout,
             self.hello,
+            self.credentials,
             self.limits,
             local,
         ))
@@ -128,6 +160,7 @@ pub struct Client {
 
 struct Inner {
     controllers: Vec<String>,
+    credentials: Credentials,
     router: Arc<Router>,
     writers: Writers,
 }
@@ -137,9 +170,15 @@ impl Client {
         controllers: Vec<String>,
         timeout: Duration,
         hello: fn() -> Hello,
+        credentials: Credentials,
         limits: Limits,
         local: Option<Weak<dyn LocalServer>>,
     ) -> Client {
+        let shown = credentials.clone();
+        let hello = move || Hello {
+            credentials: shown.clone(),
+            ..hello()
+        };
         let router = Router::new(controllers.clone(), limits, hello, local);
         Client {
             timeout,
@@ -147,6 +186,7 @@ impl Client {
                 writers: Writers::new(router.clone()),
                 router,
                 controllers,
+                credentials,
             }),
         }
     }
@@ -159,6 +199,7 @@ impl Client {
             controllers: controllers.into_iter().map(Into::into).collect(),
             timeout: DEFAULT_TIMEOUT,
             hello: Hello::client,
+            credentials: Credentials::default(),
             limits: Limits::default(),
         }
     }
@@ -187,6 +228,7 @@ impl Client {
             self.inner.controllers.clone(),
             self.timeout,
             Hello::client,
+            self.inner.credentials.clone(),
             Limits::default(),
             None,
         )

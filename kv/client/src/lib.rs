@@ -143,3 +143,8 @@ pub use client::{
     TimeToLive,
 };
 pub use error::{BuildError, ReadError, WriteError};
+
+/// Certificates for [`ClientBuilder::tls`].
+pub mod tls {
+    pub use world::net::tls::{Files, Mode, Tls};
+}

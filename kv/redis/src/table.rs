@@ -3,8 +3,8 @@
 use crate::Reply;
 use crate::commands::FAMILIES;
 pub use crate::commands::base::action::{
-    Action, AllKeys, Client, Cluster, Control, InTransaction, Instrument, Local, Parser, Query,
-    Remote,
+    Acl, Action, AllKeys, Client, Cluster, Control, InTransaction, Instrument, Local, Parser,
+    Query, Remote,
 };
 use crate::commands::base::arguments::wrong_number;
 pub use crate::commands::base::row::{Command, KeySpec, Subcommand};

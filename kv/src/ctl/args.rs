@@ -3,11 +3,13 @@
 mod data;
 mod inout;
 mod members;
+mod users;
 
 pub use super::values::GroupSpec;
 pub use data::{Batch, Cas, Count, Expire, Get, Incr, Json, Key, KeyValue, Mget, Put, Scan};
 pub use inout::{Export, Format, Import, RedisSource, Url};
 pub use members::{MemberCommand, Wait};
+pub use users::{NewPassword, UserCommand};
 
 use super::backup::args::{Backup, Restore};
 use super::values::{parse_servers, parse_share, parse_time, parse_value_size, whole_seconds};
@@ -173,6 +175,9 @@ pub enum Command {
     /// Show and change the members of a group, or the controllers
     #[command(subcommand)]
     Member(MemberCommand),
+    /// Show and change the users and their rights
+    #[command(subcommand)]
+    User(UserCommand),
     /// Finish an upgrade to a new release
     #[command(subcommand)]
     Upgrade(UpgradeCommand),
@@ -244,6 +249,7 @@ impl Command {
                 &with.common
             }
             Command::Member(MemberCommand::Replace(with)) => &with.common,
+            Command::User(command) => command.common(),
             Command::Upgrade(UpgradeCommand::Finish(with)) => &with.common,
             Command::Backup(with) => &with.common,
             Command::Restore(with) => &with.common,

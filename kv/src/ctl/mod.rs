@@ -26,6 +26,7 @@ pub mod status;
 pub(crate) mod table;
 pub mod transfer;
 mod upgrade;
+pub mod users;
 mod values;
 
 use args::{Command, Common};
@@ -226,6 +227,9 @@ pub async fn run(
             transfer::transfer(&client, common.deadline(), &with.own, io).await
         }
         Command::Member(command) => members::run(&client, common.deadline(), command, io).await,
+        Command::User(command) => {
+            users::run(client.ctrlers(), common.deadline(), command, io).await
+        }
         Command::Upgrade(command) => upgrade::run(&client, common.deadline(), command, io).await,
         Command::Backup(with) => backup::back_up(&client, common.deadline(), &with.own, io).await,
         Command::Restore(with) => backup::restore(&client, common.deadline(), &with.own, io).await,

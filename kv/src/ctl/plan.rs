@@ -47,6 +47,9 @@ pub struct Up {
     /// PORT + 10 G + M, and for clients of Redis 1000 and 2000 more [default: 7000, or as in DIR]
     #[arg(long, env = "KV_UP_PORT", value_name = "PORT", value_parser = within(1..=u16::MAX))]
     pub port: Option<u16>,
+    /// Turn TLS on, and add the user admin with a random password; DIR keeps both
+    #[arg(long, env = "KV_UP_SECURE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub secure: bool,
     /// Flags for the servers.
     #[command(flatten)]
     pub settings: Settings,

@@ -1,6 +1,7 @@
 //! Accepts HTTP connections, and bounds what they take. They do not count as clients, so a probe is
 //! answered also when `--max-clients` is reached.
 
+use super::login;
 use super::routes::route;
 use super::subject::Subject;
 use hyper::server::conn::http1;
@@ -12,11 +13,14 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tracing::{debug, info};
 use world::clock::{sleep, timeout};
-use world::net::socket::{Socket, prepare};
+use world::net::credentials::installed_tls;
+use world::net::socket::{Socket, close, prepare};
+use world::net::tls::{self, NotAccepted};
 
 /// Connections at once. Beyond it, the oldest is closed: idle ones cannot lock a probe out.
 pub(super) const MAX_CONNECTIONS: usize = 32;
@@ -28,6 +32,11 @@ const IDLE: Duration = Duration::from_secs(75);
 const LIFETIME: Duration = Duration::from_secs(600);
 /// It has this long to take that response.
 const LAST_RESPONSE: Duration = Duration::from_secs(10);
+/// Time for each step of the handshake of TLS.
+const HANDSHAKE: Duration = Duration::from_secs(5);
+/// The response to a request in plain text, where TLS is required.
+const NEEDS_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\n\
+    connection: close\r\ncontent-length: 39\r\n\r\nthis port takes only TLS: use https://\n";
 /// Pause after a failed accept, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -87,10 +96,24 @@ impl Drop for Listener {
 
 /// Serves one connection to its end.
 async fn connection(socket: Socket, peer: SocketAddr, subject: Arc<Subject>) {
+    let stream = match tls::accept(socket, installed_tls(), HANDSHAKE).await {
+        Ok(stream) => stream,
+        Err(NotAccepted::Plain(mut stream)) => {
+            let _ = stream.write_all(NEEDS_TLS).await;
+            return close(stream).await;
+        }
+        Err(NotAccepted::Failed(why)) => return debug!("{peer}: HTTP connection refused: {why}"),
+        Err(NotAccepted::Gone) => return,
+    };
     let answer = service_fn(move |request: hyper::Request<_>| {
         // No route takes a body.
         let (request, subject) = (request.into_parts().0, subject.clone());
-        async move { Ok::<_, Infallible>(route(&subject, &request).await) }
+        async move {
+            Ok::<_, Infallible>(match login::refusal(&subject, &request, peer.ip()).await {
+                Some(refusal) => refusal,
+                None => route(&subject, &request).await,
+            })
+        }
     });
     let serving = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -98,7 +121,7 @@ async fn connection(socket: Socket, peer: SocketAddr, subject: Arc<Subject>) {
         .max_buf_size(MAX_HEAD)
         // `echo GET … | nc` closes its direction before it has the response.
         .half_close(true)
-        .serve_connection(TokioIo::new(socket), answer);
+        .serve_connection(TokioIo::new(stream), answer);
     let mut serving = pin!(serving);
     match timeout(LIFETIME, serving.as_mut()).await {
         Ok(Ok(())) => {}

@@ -3,6 +3,7 @@
 
 mod flags;
 mod listener;
+mod login;
 mod ready;
 mod routes;
 mod subject;

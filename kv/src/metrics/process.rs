@@ -18,7 +18,9 @@ pub(super) fn add(sheet: &mut Sheet, subject: &Subject) {
     }
     if let Some(certificate) = installed_tls().and_then(|tls| tls.certificate()) {
         let name = "holdfast_tls_certificate_end_timestamp_seconds";
-        sheet.gauge(name, "When its certificate ends, since 1970.").whole(&[], certificate.ends());
+        sheet
+            .gauge(name, "When its certificate ends, since 1970.")
+            .whole(&[], certificate.ends());
     }
     let known = [
         (

@@ -3,9 +3,9 @@
 use super::sheet::Sheet;
 use crate::backup::History;
 use crate::machine::KvMachine;
-use futures_util::future::join;
 use crate::machine::inspect::inspect;
 use crate::machine::query::{Page, Query};
+use futures_util::future::join;
 use kv_client::api::ShardState;
 use raft::Replica;
 use std::time::Duration;
@@ -24,8 +24,15 @@ const STATES: [(&str, ShardState); 4] = [
 
 pub(super) async fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>) {
     let measures = replica.measures();
-    sheet.counter("holdfast_shards_received", "Shards that it has fetched as leader.").whole(&[], measures.shards_received.get());
-    sheet.counter("holdfast_shards_received_bytes", "Their rows, so far.").whole(&[], measures.shard_bytes_received.get());
+    sheet
+        .counter(
+            "holdfast_shards_received",
+            "Shards that it has fetched as leader.",
+        )
+        .whole(&[], measures.shards_received.get());
+    sheet
+        .counter("holdfast_shards_received_bytes", "Their rows, so far.")
+        .whole(&[], measures.shard_bytes_received.get());
     let page = inspect::<Page>(replica, Query::Page);
     let backups = inspect::<History>(replica, Query::Backups);
     let Ok((Some(page), Some(backups))) = timeout(PATIENCE, join(page, backups)).await else {
@@ -33,7 +40,9 @@ pub(super) async fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>) {
     };
     let help = "The moment of the last finished backup, since 1970; 0: there is none.";
     let last = Duration::from_millis(backups.last_backup_ms.unwrap_or(0));
-    sheet.gauge("holdfast_last_backup_timestamp_seconds", help).seconds(&[], last);
+    sheet
+        .gauge("holdfast_last_backup_timestamp_seconds", help)
+        .seconds(&[], last);
     sheet
         .gauge("holdfast_config_number", "The configuration of its group.")
         .whole(&[], page.config);

@@ -1,6 +1,8 @@
 //! The connections of a port, as CLIENT LIST and CLIENT KILL know them.
 
 use bytes::Bytes;
+use ctrler::access::Guard;
+use ctrler_client::users::DEFAULT;
 use kv_redis::{Protocol, Reply, number};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -24,6 +26,8 @@ pub(super) struct Client {
 #[derive(Clone, Default)]
 pub(super) struct Shown {
     pub(super) name: Bytes,
+    /// `None`: it has not logged in.
+    pub(super) user: Option<String>,
     pub(super) library: Bytes,
     pub(super) library_version: Bytes,
     pub(super) last_command: Option<&'static str>,
@@ -33,6 +37,12 @@ pub(super) struct Shown {
     pub(super) monitors: bool,
     /// Commands since MULTI, and their bytes.
     pub(super) queued: Option<(usize, usize)>,
+}
+
+impl Shown {
+    fn user(&self) -> &str {
+        self.user.as_deref().unwrap_or(DEFAULT)
+    }
 }
 
 /// The connections of a port.
@@ -100,14 +110,19 @@ impl Clients {
 
     /// CLIENT KILL address, or CLIENT KILL with filters that must all match. Returns the reply, and
     /// whether the connection that asks is among those found: it closes itself after the reply.
-    pub(super) fn kill(&self, filters: &[Bytes], asking: u64) -> Result<(Reply, bool), Reply> {
+    pub(super) fn kill(
+        &self,
+        filters: &[Bytes],
+        asking: u64,
+        guard: &Guard,
+    ) -> Result<(Reply, bool), Reply> {
         let found = match filters {
             [address] => {
                 let mut found = self.all();
                 found.retain(|client| client.peer.as_bytes() == address);
                 found
             }
-            _ => self.matching(filters, asking)?,
+            _ => self.matching(filters, asking, guard)?,
         };
         for client in found.iter().filter(|client| client.id != asking) {
             self.remove(client.id);
@@ -123,8 +138,15 @@ impl Clients {
 
     /// The connections that match the filters of CLIENT KILL. Of two filters of a kind the last one
     /// counts.
-    fn matching(&self, filters: &[Bytes], asking: u64) -> Result<Vec<Arc<Client>>, Reply> {
-        let (mut id, mut peer, mut local) = (None, None, None);
+    fn matching(
+        &self,
+        filters: &[Bytes],
+        asking: u64,
+        guard: &Guard,
+    ) -> Result<Vec<Arc<Client>>, Reply> {
+        let (mut id, mut peer, mut local, mut user) = (None, None, None, None);
+        let users = guard.users().unwrap_or_default();
+        let is_user = |name: &Bytes| name == DEFAULT || users.by_name.keys().any(|own| own == name);
         let (mut normal, mut skips, mut age) = (true, true, 0);
         let positive = |value: &[u8], name: &str| match number::integer(value) {
             Some(number @ 1..) => Ok(number as u64),
@@ -139,7 +161,7 @@ impl Clients {
                 (b"addr", Some(value)) => peer = Some(value),
                 (b"laddr", Some(value)) => local = Some(value),
                 (b"type", Some(value)) => normal = is_normal(value)?,
-                (b"user", Some(value)) if value == "default" => {}
+                (b"user", Some(value)) if is_user(value) => user = Some(value),
                 (b"user", Some(value)) => {
                     let user = value.escape_ascii();
                     return Err(Reply::error(format_args!("No such user '{user}'")));
@@ -156,6 +178,7 @@ impl Clients {
                 && id.is_none_or(|id| id == client.id)
                 && peer.is_none_or(|peer| *peer == client.peer)
                 && local.is_none_or(|local| *local == client.local)
+                && user.is_none_or(|user| user == lock(&client.shown).user())
                 && client.since.elapsed().as_secs() >= age
         });
         Ok(found)
@@ -198,13 +221,14 @@ impl Client {
             "id={} addr={} laddr={} fd=0 name={} age={age} idle={idle} flags={flags} db=0 sub=0 \
              psub=0 ssub=0 multi={multi} qbuf={received} qbuf-free=0 argv-mem={arguments} \
              multi-mem={queued} rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem={} events=r cmd={} \
-             user=default redir=-1 resp={resp} lib-name={} lib-ver={}\n",
+             user={} redir=-1 resp={resp} lib-name={} lib-ver={}\n",
             self.id,
             self.peer,
             self.local,
             text(&shown.name),
             received + arguments + queued,
             shown.last_command.unwrap_or("NULL"),
+            shown.user(),
             text(&shown.library),
             text(&shown.library_version),
         )

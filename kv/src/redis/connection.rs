@@ -57,6 +57,8 @@ pub(super) async fn serve(port: Arc<Port>, incoming: Incoming, running: Running)
     let Some(mut connection) = accepted else {
         return;
     };
+    // A new server learns this within a moment, and until then refuses all keys.
+    port.store.guard().heard(port.store.timeout()).await;
     {
         let local = connection.stream.local_addr().ok();
         let session = Session::new(port.clone(), connection.peer, local);
@@ -298,12 +300,12 @@ impl<'a> Served<'a> {
             None => match self.inbox.next() {
                 Ok(request) => request?,
                 Err(error) => {
-    use kv_redis::request::ProtocolError::{Count, Length, LongInline};
-    if matches!(error, Count | Length | LongInline) {
-        self.port.instruments.measures().hit(Limit::RequestSize);
-    }
-    return Some(Err(Reply::error(error)));
-}
+                    use kv_redis::request::ProtocolError::{Count, Length, LongInline};
+                    if matches!(error, Count | Length | LongInline) {
+                        self.port.instruments.measures().hit(Limit::RequestSize);
+                    }
+                    return Some(Err(Reply::error(error)));
+                }
             },
         };
         if open && self.is_under_way() && Session::changes_replies(&request) {

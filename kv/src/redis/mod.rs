@@ -12,6 +12,7 @@
 //! its outcome is known or its time is over (`timeouts`). If this server leads that group, the
 //! client calls it without the network.
 
+mod acl;
 mod all_keys;
 mod clients;
 mod cluster;

@@ -16,7 +16,9 @@ use super::topology::Topology;
 use crate::server::service::KvService;
 use bytes::Bytes;
 use cluster::OwnGroup;
+use ctrler::access::{Guard, Rights};
 use ctrler_client::config::ShardId;
+use ctrler_client::users::Right;
 use kv_client::api::{Op, Outcome};
 use kv_client::{Client, ShardSize, WriteError, slot};
 use kv_redis::{Read, Reply};
@@ -32,6 +34,8 @@ pub(super) struct Store {
     client: Client,
     topology: Arc<Topology>,
     time: CommandTime,
+    /// Scans leave out the keys that these do not let read.
+    rights: Rights,
 }
 
 /// Why a read has no reply yet.
@@ -62,6 +66,7 @@ impl Store {
             client,
             topology,
             time: CommandTime::PerStep(timeout),
+            rights: Rights::none(),
         }
     }
 
@@ -76,14 +81,20 @@ impl Store {
     }
 
     /// The same keys for a command that a connection begins now.
-    pub(super) fn within(&self, timeouts: &Arc<Timeouts>) -> Store {
+    pub(super) fn within(&self, timeouts: &Arc<Timeouts>, rights: Rights) -> Store {
         Store {
             kind: self.kind,
             service: self.service.clone(),
             client: self.client.clone(),
             topology: self.topology.clone(),
             time: CommandTime::Begun(timeouts.clone(), world::clock::now()),
+            rights,
         }
+    }
+
+    /// The server's users.
+    pub(super) fn guard(&self) -> &Guard {
+        &self.service.guard
     }
 
     /// The time that the next step may wait for a place, or the reply if it has none.
@@ -229,13 +240,15 @@ impl Store {
         from: u64,
         count: u32,
     ) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
-        self.told(match self.kind {
+        let (mut keys, next) = self.told(match self.kind {
             Kind::Cluster => {
                 let slot = slot::slots(shard, self.shards().await?).0;
                 self.own_group(slot, shard)?.scan(from, count).await
             }
             Kind::Proxy => self.any_group().scan(shard, from, count).await,
-        })
+        })?;
+        keys.retain(|key| self.rights.may(Right::Read, key));
+        Ok((keys, next))
     }
 }
 

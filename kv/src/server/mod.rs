@@ -3,6 +3,7 @@
 mod backup;
 mod expiry;
 mod forwarder;
+mod guarded;
 pub(crate) mod local;
 mod measuring;
 mod proposer;
@@ -17,12 +18,15 @@ use crate::machine::{KvMachine, level_1};
 use crate::mover::{Mover, Peers};
 use crate::redis::{RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
+use ctrler::access::Guard;
 use ctrler::report::Reporter;
 use ctrler::server::Watch;
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
+use ctrler_client::users::wire::HOLD;
 use forwarder::Forwarder;
 use futures_util::future::join;
+use guarded::Guarded;
 use proposer::Proposer;
 use raft::Replica;
 use raft::replica::{Fatal, Options};
@@ -116,9 +120,11 @@ async fn start(
         ..options.replica
     };
     let (replica, mut running) = Replica::start(own, disk.clone(), machine).await?;
+    let guard = Guard::open(disk.clone(), replica.identity().cluster.is_some());
+    let guard = guard.await.map_err(Fatal::Other)?;
     let node = replica.identity().node;
     info!(group, node, listen = %server.local_addr(), "kv server started");
-    let _shown = watch.show(replica.clone(), server.usage());
+    let _shown = watch.show(replica.clone(), server.usage(), guard.clone());
 
     let listening = redis.listening().chain(watch.port().get().copied());
     let reporter = Reporter::new(replica.clone(), listening.chain([server.local_addr()]));
@@ -127,6 +133,7 @@ async fn start(
         group,
         replica: replica.clone(),
         wakeup,
+        guard,
         disk,
         limits,
         reads,
@@ -171,6 +178,7 @@ struct Member {
     replica: Replica<KvMachine>,
     reporter: Arc<Reporter<KvMachine>>,
     wakeup: Arc<Wakeup>,
+    guard: Guard,
     disk: Disk,
     limits: Limits,
     /// The highest level that this member reads.
@@ -212,6 +220,7 @@ impl Member {
         let mut reporting = Box::pin(mover.report_addresses());
         let mut following = Box::pin(mover.follow_era());
         let mut rising = Box::pin(mover.follow_level(self.reads));
+        let mut guarding = Box::pin(follow_users(self.guard.clone(), ctrlers.clone()));
         let mut learning = Box::pin(remember_controllers(replica, ctrlers, flags));
         let mut expiring = Box::pin(expiry::run(
             self.replica.clone(),
@@ -221,7 +230,7 @@ impl Member {
         let mut keeping = Box::pin(self.wakeup.kept().run(self.disk.clone()));
         let mut sampling = Box::pin(self.reporter.sample());
         let mut redis = Box::pin(redis.serve(service.clone(), controllers, self.limits.clone()));
-        let mut serving = Box::pin(server.serve(Arc::new(service)));
+        let mut serving = Box::pin(server.serve(Arc::new(Guarded::new(service))));
         loop {
             tokio::select! {
                 biased;
@@ -237,6 +246,7 @@ impl Member {
                 () = &mut rising => return "the look-up of the level ended".to_owned(),
                 () = &mut serving => return "the port was closed".to_owned(),
                 () = &mut redis => return "a Redis port was closed".to_owned(),
+                reason = &mut guarding => return reason,
                 () = &mut learning => return "the look-up of controllers ended".to_owned(),
                 () = &mut expiring => return "the expiry of keys ended".to_owned(),
                 () = &mut keeping => return "the keeping of states for backups ended".to_owned(),
@@ -270,6 +280,7 @@ impl Member {
             wakeup: self.wakeup.clone(),
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
             forwarder: Arc::new(forwarder),
+            guard: self.guard.clone(),
             backups: Arc::new(backups),
             reporter: self.reporter.clone(),
             ports: Arc::new(redis.addresses()),
@@ -323,6 +334,12 @@ async fn stamp(replica: Replica<KvMachine>, ctrlers: Client, group: GroupId) -> 
         world::clock::sleep(STAMP_PAUSE).await;
     }
     Ok(())
+}
+
+/// Keeps the users up to date. Returns only if the disk fails, with the reason.
+async fn follow_users(guard: Guard, ctrlers: Client) -> String {
+    let watch = |known| ctrlers.watch_users(known, 2 * HOLD);
+    guard.follow(watch).await
 }
 
 /// Records where the controllers are, if the flags do not say it. All that the flags name may have

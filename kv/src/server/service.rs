@@ -15,6 +15,7 @@ use crate::machine::query::{Answer, Page, Query};
 use crate::machine::wakeup::Wakeup;
 use crate::mover::handler::MoveHandler;
 use bytes::Bytes;
+use ctrler::access::Guard;
 use ctrler::report::{self, Reporter};
 use ctrler_client::config::{GroupId, ShardId};
 use ctrler_client::level::{self, Build};
@@ -53,6 +54,7 @@ pub(crate) struct PortAddresses {
 pub(crate) struct KvService {
     pub(crate) group: GroupId,
     pub(crate) replica: Replica<KvMachine>,
+    pub(crate) guard: Guard,
     pub(crate) wakeup: Arc<Wakeup>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) forwarder: Arc<Forwarder>,

@@ -18,7 +18,9 @@ pub fn port(up: &Up, name: &str) -> u16 {
 /// Sends bytes, and returns all that comes back.
 pub fn exchange(port: u16, request: &str) -> Option<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(40))).ok()?;
+    stream
+        .set_read_timeout(Some(Duration::from_secs(40)))
+        .ok()?;
     stream.write_all(request.as_bytes()).ok()?;
     let mut response = Vec::new();
     // A server that refuses a request before its end resets the connection after its response.
@@ -47,7 +49,10 @@ impl Scrape {
     /// `a=b c=d`. `None` if there is none.
     pub fn find(&self, name: &str, labels: &str) -> Option<f64> {
         let value = |line: &str| {
-            let (has, value) = line.strip_prefix(name)?.strip_prefix('{')?.split_once("} ")?;
+            let (has, value) = line
+                .strip_prefix(name)?
+                .strip_prefix('{')?
+                .split_once("} ")?;
             let has = has.replace('"', "");
             let mut wanted = labels.split_whitespace();
             let fits = wanted.all(|label| has.split(',').any(|one| one == label));

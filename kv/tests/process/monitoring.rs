@@ -24,7 +24,9 @@ fn readiness(port: u16, status: u16, part: &str) {
 /// A controller that is alone in its group, and its HTTP port.
 fn controller(dir: &TempDir, ports: &Ports) -> (Server, u16) {
     let (own, http) = (ports.base, ports.base + 1);
-    let flags = format!("--id=1 --peers=1=127.0.0.1:{own} --listen=127.0.0.1:{own} --http=127.0.0.1:{http}");
+    let flags = format!(
+        "--id=1 --peers=1=127.0.0.1:{own} --listen=127.0.0.1:{own} --http=127.0.0.1:{http}"
+    );
     let flags = flags.split(' ').map(String::from).collect();
     (Server::new(dir.path(), "ctrler", CTRLER, flags), http)
 }
@@ -66,8 +68,14 @@ fn operations_are_counted_by_port_kind_and_outcome() {
     let timed = "holdfast_operation_duration_seconds_count";
     assert_eq!(scrape.sum(timed, "port=redis kind=read"), 3.0);
     assert!(scrape.sum(timed, "port=native kind=read") >= 1.0);
-    assert_eq!(scrape.sum("holdfast_limit_hits_total", "limit=transaction"), 1.0);
-    assert_eq!(scrape.sum("holdfast_keys", "group=1 node=1 state=serving"), 1.0);
+    assert_eq!(
+        scrape.sum("holdfast_limit_hits_total", "limit=transaction"),
+        1.0
+    );
+    assert_eq!(
+        scrape.sum("holdfast_keys", "group=1 node=1 state=serving"),
+        1.0
+    );
     assert!(scrape.sum("holdfast_connections", "peer=client") >= 1.0);
 
     // The stages add up to the whole, but for their rounding to microseconds.
@@ -93,13 +101,23 @@ fn is_described(scrape: &Scrape) {
     let rows = MANUAL.lines().filter_map(|line| line.strip_prefix("| `"));
     let cells = rows.filter_map(|row| row.split(" | ").next());
     let listed: BTreeSet<&str> = cells.flat_map(|cell| cell.split('`').step_by(2)).collect();
-    let types = scrape.0.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    let types = scrape
+        .0
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE "));
     let names: BTreeSet<&str> = types.filter_map(|line| line.split(' ').next()).collect();
-    let limits = scrape.0.split("limit=\"").skip(1).filter_map(|rest| rest.split('"').next());
+    let limits = scrape
+        .0
+        .split("limit=\"")
+        .skip(1)
+        .filter_map(|rest| rest.split('"').next());
     for name in names.iter().copied().chain(limits) {
         assert!(listed.contains(name), "the manual lacks {name}");
     }
-    for name in listed.iter().filter(|name| name.starts_with("holdfast_") && !name.contains("_tls_")) {
+    for name in listed
+        .iter()
+        .filter(|name| name.starts_with("holdfast_") && !name.contains("_tls_"))
+    {
         assert!(names.contains(name), "there is no {name}");
     }
 }
@@ -133,13 +151,18 @@ fn a_silent_follower_shows_as_lag_and_a_lost_majority_as_unready() {
     assert_eq!(redis.ask("set a 2"), "OK");
     signal("STOP", &[pids[other]]);
     let reply = redis.ask("set secret 3");
-    assert!(reply.starts_with("-UNKNOWN") || reply.starts_with("-CLUSTERDOWN"), "{reply}");
+    assert!(
+        reply.starts_with("-UNKNOWN") || reply.starts_with("-CLUSTERDOWN"),
+        "{reply}"
+    );
     readiness(port, 503, "not ready: no leader is known");
     assert_eq!(get(port, "/livez"), Some((200, "ok\n".into())));
     assert_eq!(Scrape::of(port).sum("holdfast_raft_has_leader", ""), 0.0);
     let log = || text_of(&up.data().join(format!("{leader}.log")));
     until("the command is logged", PATIENCE, || {
-        log().contains("slow command port=\"redis\" command=\"set\"").then_some(())
+        log()
+            .contains("slow command port=\"redis\" command=\"set\"")
+            .then_some(())
     });
     assert!(!log().contains("secret"));
 
@@ -159,15 +182,23 @@ fn slow_requests_are_logged_with_their_stages_once_a_second() {
     let log = || text_of(&up.data().join("kv-1-1.log"));
     let line = until("a line counts those before it", PATIENCE, || {
         redis.pipeline(&["setrange k 1000000 x"; 20]);
-        let is_wanted = |line: &&str| line.contains("slow request kind=\"write\"") && !line.ends_with("unlogged=0");
+        let is_wanted = |line: &&str| {
+            line.contains("slow request kind=\"write\"") && !line.ends_with("unlogged=0")
+        };
         log().lines().find(is_wanted).map(String::from)
     });
     let ms = |stage: &str| -> f64 {
         let (_, rest) = line.split_once(&format!(" {stage}_ms=")).expect(&line);
-        rest.split(' ').next().and_then(|ms| ms.parse().ok()).expect(&line)
+        rest.split(' ')
+            .next()
+            .and_then(|ms| ms.parse().ok())
+            .expect(&line)
     };
     let stages: f64 = ["queue", "sync", "replicate", "apply"].map(ms).iter().sum();
-    assert!((stages - ms("total")).abs() < 0.01 && ms("sync") > 0.0, "{line}");
+    assert!(
+        (stages - ms("total")).abs() < 0.01 && ms("sync") > 0.0,
+        "{line}"
+    );
 }
 
 #[test]
@@ -177,7 +208,9 @@ fn a_server_is_live_and_not_ready_while_it_opens_its_directory() {
     let (mut server, port) = controller(&dir, &ports);
     // To open a pipe waits for its other end, as for a disk that hangs.
     std::fs::create_dir(&server.data).expect("a directory");
-    let made = Command::new("mkfifo").arg(server.data.join(raft::identity::FILE)).status();
+    let made = Command::new("mkfifo")
+        .arg(server.data.join(raft::identity::FILE))
+        .status();
     assert!(made.is_ok_and(|status| status.success()));
     server.start();
     readiness(port, 503, "still opening its data directory");
@@ -194,15 +227,22 @@ fn bad_requests_and_idle_connections_do_not_keep_a_probe_out() {
     let (mut server, port) = controller(&dir, &ports);
     let taken = TcpListener::bind(("127.0.0.1", port)).expect("it is free");
     server.start();
-    let ended = server.ended_within(PATIENCE).and_then(|status| status.code());
+    let ended = server
+        .ended_within(PATIENCE)
+        .and_then(|status| status.code());
     assert_eq!(ended, Some(1));
-    assert!(server.said().contains(&format!("cannot listen on 127.0.0.1:{port}")));
+    assert!(
+        server
+            .said()
+            .contains(&format!("cannot listen on 127.0.0.1:{port}"))
+    );
     drop(taken);
     server.start();
     readiness(port, 200, "ok");
 
     let long = format!("GET /livez HTTP/1.0\r\nX: {}\r\n\r\n", "x".repeat(17_000));
-    let open = "GET /metrics HTTP/1.0\r\nAccept: application/openmetrics-text;version=1.0.0\r\n\r\n";
+    let open =
+        "GET /metrics HTTP/1.0\r\nAccept: application/openmetrics-text;version=1.0.0\r\n\r\n";
     for (request, part) in [
         ("GET /nothing HTTP/1.0\r\n\r\n", " 404 "),
         ("POST /livez HTTP/1.0\r\n\r\n", " 405 "),

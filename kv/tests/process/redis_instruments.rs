@@ -11,7 +11,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The value of a field in the text of INFO.
 fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    info.lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
 /// The calls of a command: all, the rejected and the failed.
@@ -29,9 +30,24 @@ fn info_counts_as_redis_does() {
         let mut redis = Redis::connect(port);
         redis.pipeline(&["flushall", "setrange long{k} 100000 x", "config resetstat"]);
         let commands = [
-            "set k text", "get k", "get absent", "get long{k}", "mget k x{k} y{k}", "exists k",
-            "incr k", "get", "nonsense", "mset a 1 b 2", "multi", "set k 1", "pfadd k x", "exec",
-            "multi", "set k 2", "discard", "info all",
+            "set k text",
+            "get k",
+            "get absent",
+            "get long{k}",
+            "mget k x{k} y{k}",
+            "exists k",
+            "incr k",
+            "get",
+            "nonsense",
+            "mset a 1 b 2",
+            "multi",
+            "set k 1",
+            "pfadd k x",
+            "exec",
+            "multi",
+            "set k 2",
+            "discard",
+            "info all",
         ];
         let info = redis.pipeline(&commands).pop().expect("a reply");
         for (command, expected) in [
@@ -67,7 +83,10 @@ fn info_counts_as_redis_does() {
         let number = |info: &str, name| field(info, name).and_then(|n| n.parse::<usize>().ok());
         let first = redis.ask("info stats");
         let second = redis.ask("info");
-        assert!(!second.contains("cmdstat_") && second.contains("errorstat_"), "{second}");
+        assert!(
+            !second.contains("cmdstat_") && second.contains("errorstat_"),
+            "{second}"
+        );
         let grown = |name| Some(number(&second, name)? - number(&first, name)?);
         assert_eq!(grown("total_net_input_bytes"), Some("info\r\n".len()));
         let sent = format!("${}\r\n{first}\r\n", first.len());
@@ -86,9 +105,15 @@ fn the_slow_log_has_commands_and_no_secrets() {
     let up = Up::start(1, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
     let client = redis.0.get_ref().local_addr().expect("an address");
-    assert_eq!(redis.ask("config get slowlog-l*"), "[slowlog-log-slower-than 10000]");
+    assert_eq!(
+        redis.ask("config get slowlog-l*"),
+        "[slowlog-log-slower-than 10000]"
+    );
     for (wrong, part) in [
-        ("slowlog-log-slower-than 5 slowlog-max-len 1025", "between 0 and 1024"),
+        (
+            "slowlog-log-slower-than 5 slowlog-max-len 1025",
+            "between 0 and 1024",
+        ),
         ("slowlog-log-slower-than soon", "couldn't be parsed"),
         ("slowlog-log-slower-than 5 maxmemory 1", "are its flags"),
         ("slowlog-log-slower-than 5 slowlog-max-len", "syntax error"),
@@ -96,21 +121,49 @@ fn the_slow_log_has_commands_and_no_secrets() {
         let reply = redis.ask(&format!("config set {wrong}"));
         assert!(reply.starts_with("-ERR") && reply.contains(part), "{reply}");
     }
-    assert_eq!(redis.ask("config get slowlog-l*"), "[slowlog-log-slower-than 10000]");
+    assert_eq!(
+        redis.ask("config get slowlog-l*"),
+        "[slowlog-log-slower-than 10000]"
+    );
 
     let long = format!("set k {}", "v".repeat(130));
-    redis.pipeline(&["client setname me", "config set slowlog-log-slower-than 0", &long]);
+    redis.pipeline(&[
+        "client setname me",
+        "config set slowlog-log-slower-than 0",
+        &long,
+    ]);
     let entry = redis.ask("slowlog get 1");
-    let words = format!("[set k {}... (2 more bytes)] {client} me]]", "v".repeat(128));
+    let words = format!(
+        "[set k {}... (2 more bytes)] {client} me]]",
+        "v".repeat(128)
+    );
     assert!(entry.ends_with(&words), "{entry}");
-    redis.pipeline(&["auth default hunter2", "hello 2 auth default hunter2", "multi", "incr n", "exec"]);
+    redis.pipeline(&[
+        "auth default hunter2",
+        "hello 2 auth default hunter2",
+        "multi",
+        "incr n",
+        "exec",
+    ]);
     let log = redis.ask("slowlog get -1");
     assert!(!log.contains("hunter2"), "{log}");
-    for words in ["[auth (redacted) (redacted)]", "[hello 2 auth (redacted) (redacted)]", "[MULTI incr n exec]"] {
+    for words in [
+        "[auth (redacted) (redacted)]",
+        "[hello 2 auth (redacted) (redacted)]",
+        "[MULTI incr n exec]",
+    ] {
         assert!(log.contains(words), "{log}");
     }
-    assert_eq!(redis.pipeline(&["config set slowlog-max-len 2", "ping", "slowlog len"])[2], "2");
-    let off = ["config set slowlog-log-slower-than -1", "slowlog reset", "incr n", "slowlog len"];
+    assert_eq!(
+        redis.pipeline(&["config set slowlog-max-len 2", "ping", "slowlog len"])[2],
+        "2"
+    );
+    let off = [
+        "config set slowlog-log-slower-than -1",
+        "slowlog reset",
+        "incr n",
+        "slowlog len",
+    ];
     assert_eq!(redis.pipeline(&off)[3], "0");
 }
 
@@ -124,21 +177,35 @@ fn latency_records_spikes_once_it_has_a_threshold() {
     assert_eq!(redis.ask("latency latest"), "[]");
     assert!(redis.ask("latency doctor").contains("disabled"));
     let histogram = redis.ask("latency histogram SETRANGE get");
-    assert!(histogram.starts_with("[setrange [calls 1 histogram_usec ["), "{histogram}");
+    assert!(
+        histogram.starts_with("[setrange [calls 1 histogram_usec ["),
+        "{histogram}"
+    );
     assert!(histogram.ends_with(" 1]]]"), "{histogram}");
 
     assert_eq!(redis.ask("config set latency-monitor-threshold 1"), "OK");
     until("a spike", PATIENCE, || {
         redis.pipeline(&slow);
-        redis.ask("latency latest").contains("[command ").then_some(())
+        redis
+            .ask("latency latest")
+            .contains("[command ")
+            .then_some(())
     });
     assert_eq!(redis.ask("config set latency-monitor-threshold 0"), "OK");
     assert!(redis.ask("latency history command").starts_with("[[1"));
-    assert!(redis.ask("latency graph command").starts_with("command - high "));
+    assert!(
+        redis
+            .ask("latency graph command")
+            .starts_with("command - high ")
+    );
     assert!(redis.ask("latency doctor").contains(". command: "));
     assert_eq!(redis.ask("latency reset command unknown"), "1");
     assert_eq!(redis.ask("latency history command"), "[]");
-    assert!(redis.ask("latency graph command").starts_with("-ERR No samples"));
+    assert!(
+        redis
+            .ask("latency graph command")
+            .starts_with("-ERR No samples")
+    );
 }
 
 #[test]
@@ -150,7 +217,13 @@ fn a_monitor_sees_commands_in_order_and_is_closed_when_it_falls_behind() {
     assert_eq!(monitor.ask("monitor"), "OK");
     assert!(redis.ask("client list").contains(" flags=O "));
     let commands = [
-        r#"set k "a\r\n\xff""#, "auth default hunter2", "get", "nonsense", "multi", "incr n", "exec",
+        r#"set k "a\r\n\xff""#,
+        "auth default hunter2",
+        "get",
+        "nonsense",
+        "multi",
+        "incr n",
+        "exec",
     ];
     redis.pipeline(&commands);
     for words in [
@@ -161,7 +234,10 @@ fn a_monitor_sees_commands_in_order_and_is_closed_when_it_falls_behind() {
         r#""exec""#,
     ] {
         let line = monitor.reply();
-        assert!(line.ends_with(&format!("000 [0 {client}] {words}")), "{line}");
+        assert!(
+            line.ends_with(&format!("000 [0 {client}] {words}")),
+            "{line}"
+        );
     }
     assert_eq!(monitor.ask("reset"), "RESET");
     redis.ask("ping");

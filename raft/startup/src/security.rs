@@ -110,6 +110,7 @@ pub fn is_loopback(listen: &str) -> bool {
     (listen.to_socket_addrs()).is_ok_and(|mut all| all.all(is_local))
 }
 
+#[allow(deprecated, reason = "only in the simulation, which never runs this")]
 async fn reload(tls: Tls, group: u64, address: String) {
     let mut complaint = None;
     loop {

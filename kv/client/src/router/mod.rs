@@ -87,7 +87,7 @@ impl Router {
     pub fn new(
         ctrlers: Vec<String>,
         limits: Limits,
-        own: fn() -> Hello,
+        own: impl Fn() -> Hello + Send + Sync + 'static,
         local: Option<Weak<dyn LocalServer>>,
     ) -> Arc<Router> {
         let cluster = Arc::<OnceLock<u128>>::default();

@@ -5,6 +5,7 @@
 
 pub(crate) mod base;
 
+pub mod acl;
 pub mod all_keys;
 pub mod bitfields;
 pub mod bits;
@@ -36,4 +37,5 @@ base::operation::families! {
     Connection: connection,
     Server: server,
     Cluster: cluster,
+    Acl: acl,
 }

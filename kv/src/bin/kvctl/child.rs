@@ -154,6 +154,12 @@ fn start(server: &Server, dir: &Disk) -> io::Result<(Child, Log)> {
         .env_remove("KV_HTTP")
         .env_remove("CTRLER_HTTP")
         .kill_on_drop(true);
+    // In the operator's shell these are kvctl's own.
+    for name in ["CA", "CERT", "KEY", "MODE"] {
+        command.env_remove(format!("KV_TLS_{name}"));
+        command.env_remove(format!("CTRLER_TLS_{name}"));
+    }
+    command.env_remove("KV_PASSWORD");
     // A process group of its own: Ctrl-C in the terminal reaches only this process, which then
     // stops the children in order. Lists of processes show them under the name of their program.
     #[cfg(unix)]

@@ -3,6 +3,7 @@
 mod child;
 mod http;
 mod manuals;
+mod secure;
 mod up;
 mod upgrade;
 

@@ -1,6 +1,7 @@
 //! `up`: a whole cluster on this machine, one child process per server.
 
 use crate::child::{News, watch};
+use crate::secure::{self, Secure};
 use crate::upgrade;
 use ctrler_client::config::{Group, GroupId};
 use ctrler_client::{Client, ClientError};
@@ -66,6 +67,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
         let text = serde_json::to_vec_pretty(&plan).map_err(|e| Failure::no(e.to_string()))?;
         dir.write_atomic(PLAN, &text).map_err(at(&dir.path(PLAN)))?;
     }
+    let secure = secure::prepare(&up.data, up.secure, &mut servers).map_err(Failure::no)?;
 
     let (sender, mut news) = mpsc::channel(64);
     let mut stops = Vec::new();
@@ -80,7 +82,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
     let result = tokio::select! {
         biased;
         () = shutdown => Ok(()),
-        failed = live(&plan, &servers, page, &dir, &mut news) => Err(failed),
+        failed = live(&plan, &servers, page, secure, &dir, &mut news) => Err(failed),
     };
     say("stopping");
     drop(stops);
@@ -175,12 +177,13 @@ async fn live(
     plan: &Plan,
     servers: &[Server],
     page: Option<String>,
+    secure: Option<Secure>,
     dir: &Disk,
     news: &mut mpsc::Receiver<News>,
 ) -> Failure {
     let mut pids: BTreeMap<usize, u32> = BTreeMap::new();
     let mut running: BTreeSet<usize> = BTreeSet::new();
-    let mut ready = Box::pin(join(plan.clone()));
+    let mut ready = Box::pin(join(plan.clone(), secure.clone()));
     let mut is_ready = false;
     let mut shown = false;
     loop {
@@ -222,9 +225,10 @@ async fn live(
                     say(format_args!("not running (see above): {}", down.join(", ")));
                 }
                 if let Some(page) = &page {
-                    say(format_args!("In a browser: http://{page}/"));
+                    let scheme = if secure.is_some() { "https" } else { "http" };
+                    say(format_args!("In a browser: {scheme}://{page}/"));
                 }
-                say_how(plan);
+                say_how(plan, secure.as_ref());
             }
         }
     }
@@ -249,12 +253,14 @@ fn show(servers: &[Server], pids: &BTreeMap<usize, u32>, dir: &Disk) {
 }
 
 /// Prints how to use the cluster.
-fn say_how(plan: &Plan) {
+fn say_how(plan: &Plan, secure: Option<&Secure>) {
     let ctrlers = plan.ctrlers().join(",");
     let set = match ctrlers == kv::ctl::args::DEFAULT_CTRLERS {
         true => String::new(),
         false => format!("  export KV_CTRLERS={ctrlers}\n"),
     };
+    let set = set + &secure.map(Secure::exports).unwrap_or_default();
+    let tls = secure.map_or("", |_| Secure::REDIS_CLI);
     for note in plan.frailty() {
         say(note);
     }
@@ -268,15 +274,15 @@ fn say_how(plan: &Plan) {
     let [cluster, proxy] = redis.unwrap_or_default().map(|address| port(&address));
     say(format_args!(
         "In another shell:\n{set}  kvctl put greeting hello\n  kvctl get greeting\n  kvctl status\n  \
-         redis-cli -c -p {cluster}      # for clients of Redis Cluster\n  \
-         redis-cli -p {proxy}         # for any client of Redis\n\
+         redis-cli{tls} -c -p {cluster}      # for clients of Redis Cluster\n  \
+         redis-cli{tls} -p {proxy}         # for any client of Redis\n\
          Ctrl-C stops the cluster; the same command starts it again with its data."
     ));
 }
 
 /// Lets the groups join that never did, waits until every member group serves, and finishes an
 /// upgrade.
-async fn join(plan: Plan) -> Result<(), Failure> {
+async fn join(plan: Plan, secure: Option<Secure>) -> Result<(), Failure> {
     let client = Client::new(plan.ctrlers(), Arc::new(Hello::operator));
     let quiet_until = now() + SLOW_START;
     while let Err(why) = client.query(None, QUESTION).await {
@@ -292,6 +298,10 @@ async fn join(plan: Plan) -> Result<(), Failure> {
         serves(*group, &info.servers, config.num).await;
     }
     upgrade::finish(&client).await;
+    if let Some(secure) = secure {
+        let added = secure.add_admin(&client, 6 * QUESTION).await;
+        added.map_err(|why| Failure::no(format!("cannot add the first user: {why}")))?;
+    }
     Ok(())
 }
 

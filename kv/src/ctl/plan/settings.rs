@@ -24,6 +24,9 @@ pub struct Settings {
     /// How long a command on a Redis port waits for other servers [default: 4s]
     #[arg(long, env = "KV_REDIS_TIMEOUT", value_name = "TIME", value_parser = checked(crate::redis::parse_timeout))]
     redis_timeout: Option<String>,
+    /// Whom TLS keeps out [default: require]
+    #[arg(long, value_name = "MODE", requires = "secure", value_parser = ["prefer", "require", "mutual"])]
+    tls_mode: Option<String>,
     /// Log requests that take this long, with their stages; 0: none [default: 500ms]
     #[arg(long, env = "KV_SLOW_REQUEST", value_name = "TIME", value_parser = checked(parse_duration))]
     slow_request: Option<String>,
@@ -62,6 +65,7 @@ impl Settings {
         let mut flags = vec![
             ("memory", &self.memory),
             ("slow-request", &self.slow_request),
+            ("tls-mode", &self.tls_mode),
         ];
         if group != 0 {
             flags.extend([

@@ -10,13 +10,14 @@ const BATCH: usize = 64 << 10;
 
 impl Served<'_> {
     /// Puts the next lines into the outbox, when all before them are sent. Returns false if the
-    /// connection has fallen behind, and must end.
+    /// connection has fallen behind, or lost its right, and must end.
     pub(super) fn feed(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(feed) = self.session.feed() else {
             return true;
         };
         let has_room = self.is_answered() && self.watch.stops.is_none();
         match feed.poll(if has_room { BATCH } else { 0 }, cx) {
+            Poll::Ready(Some(_)) if !self.session.is_admin() => return false,
             Poll::Ready(Some(lines)) => {
                 self.turn = self.turn.saturating_sub(BATCH >> 10);
                 for line in lines {

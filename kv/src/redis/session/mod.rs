@@ -1,5 +1,6 @@
 //! What a connection remembers, and what each request does with it.
 
+mod login;
 mod settings;
 mod transaction;
 
@@ -10,11 +11,14 @@ use super::port::Port;
 use super::store::{Flow, Store, Unread};
 use super::timeouts::{Place, Timeouts};
 use super::{all_keys, cluster, info, keys};
+use crate::access;
 use bytes::Bytes;
+use ctrler::access::Rights;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, Control, InTransaction, Remote};
 use kv_redis::{Protocol, Read, Reply};
-use std::net::SocketAddr;
+use login::{Login, noperm};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use transaction::{Change, Transaction, Watch};
@@ -111,6 +115,10 @@ impl Done {
 pub(super) struct Session {
     port: Arc<Port>,
     client: Arc<Client>,
+    from: IpAddr,
+    login: Option<Login>,
+    /// Those of the latest request.
+    rights: Rights,
     protocol: Protocol,
     /// CLIENT REPLY OFF was sent: the client wants no replies.
     mute: bool,
@@ -145,6 +153,9 @@ impl Session {
             feed: None,
             port,
             client,
+            from: peer.ip(),
+            login: None,
+            rights: Rights::none(),
             protocol: Protocol::V2,
             mute: false,
             skip: 0,
@@ -200,7 +211,7 @@ impl Session {
 
     /// The keys, for a command that is begun now.
     fn store(&self) -> Store {
-        self.port.store.within(&self.timeouts)
+        self.port.store.within(&self.timeouts, self.rights.clone())
     }
 
     /// Takes in what a command did. Returns what is sent, unless the client wants no reply.
@@ -279,6 +290,9 @@ impl Session {
             let mut shown = lock(&self.client.shown);
             shown.last_command = Some(command.name);
             shown.active = Some(at);
+        }
+        if let Some(instead) = self.admit(command, arguments) {
+            return instead;
         }
         if self.transaction.is_some() && command.in_transaction != InTransaction::AtOnce {
             return Begun::Now(Done::reply(self.enqueue(command, arguments)));
@@ -394,6 +408,9 @@ impl Session {
 
     /// A command on keys.
     fn run(&mut self, op: kv_redis::Op) -> Begun {
+        if let Err(why) = access::check_redis(&self.rights, &op) {
+            return self.now(noperm(why));
+        }
         let (store, flow, read_only) = (self.store(), self.flow.clone(), self.read_only);
         match op {
             kv_redis::Op::Read(read) => {

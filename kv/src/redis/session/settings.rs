@@ -4,7 +4,7 @@
 use super::Session;
 use crate::redis::errors::not_an_integer;
 use crate::redis::store::Kind;
-use crate::redis::{commands, info};
+use crate::redis::{acl, commands, info};
 use bytes::Bytes;
 use kv_redis::table::{Client, Command, Local};
 use kv_redis::{Protocol, Reply, number};
@@ -22,7 +22,11 @@ impl Session {
         match local {
             Local::Help => commands::help(command),
             Local::Hello => self.hello(args),
-            Local::Auth => auth(args),
+            Local::Auth => self.auth(args),
+            Local::Acl(asked) => {
+                let users = self.guard().users().unwrap_or_default();
+                acl::answer(asked, args, &users, self.user())
+            }
             Local::Select => match number::integer(&args[0]) {
                 None => not_an_integer(),
                 Some(0) => Reply::ok(),
@@ -68,6 +72,7 @@ impl Session {
     pub(super) fn reset(&mut self) -> Reply {
         self.transaction = None;
         self.watched.clear();
+        self.set_login(None);
         self.read_only = false;
         self.stop_monitoring();
         (self.mute, self.skip) = (false, 0);
@@ -101,7 +106,7 @@ impl Session {
         lock(&self.client.shown).protocol = protocol;
     }
 
-    fn hello(&mut self, args: &[Bytes]) -> Reply {
+    pub(super) fn hello(&mut self, args: &[Bytes]) -> Reply {
         let mut rest = args;
         let mut protocol = self.protocol;
         if let Some((version, options)) = rest.split_first() {
@@ -118,7 +123,7 @@ impl Session {
         while let Some(option) = rest.first() {
             rest = match (&option.to_ascii_lowercase()[..], &rest[1..]) {
                 (b"auth", [user, password, more @ ..]) => {
-                    match auth(&[user.clone(), password.clone()]) {
+                    match self.auth(&[user.clone(), password.clone()]) {
                         Reply::Error(error) => return Reply::Error(error),
                         _ => more,
                     }
@@ -210,7 +215,7 @@ impl Session {
                 let listed = self.port.clients.list(rest, (self.client.id, args));
                 listed.unwrap_or_else(|error| error)
             }
-            Client::Kill => match self.port.clients.kill(rest, self.client.id) {
+            Client::Kill => match self.port.clients.kill(rest, self.client.id, self.guard()) {
                 Ok((reply, itself)) => {
                     self.closing |= itself;
                     reply
@@ -233,19 +238,4 @@ impl Session {
 
 fn is_word(text: &[u8]) -> bool {
     text.len() <= MAX_NAME && text.iter().all(u8::is_ascii_graphic)
-}
-
-/// There are no users yet, so the default one has no password.
-fn auth(args: &[Bytes]) -> Reply {
-    match args {
-        [user, _] if user[..] == *b"default" => Reply::ok(),
-        [_, _] => {
-            Reply::Error("WRONGPASS invalid username-password pair or user is disabled.".into())
-        }
-        [_, _, ..] => Reply::error("syntax error"),
-        _ => Reply::error(
-            "AUTH <password> called without any password configured for the default user. Are you \
-             sure your configuration is correct?",
-        ),
-    }
 }

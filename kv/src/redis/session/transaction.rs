@@ -1,10 +1,13 @@
 //! MULTI, EXEC and WATCH: commands that take effect together, or not at all when a watched key has
 //! changed.
 
+use super::login::{Login, noperm};
 use super::{Begun, Done, Phase, Session};
+use crate::access;
 use crate::redis::instruments::Request;
 use crate::redis::store::{Store, Unread};
 use bytes::Bytes;
+use ctrler_client::users::Right;
 use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome};
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, InTransaction};
@@ -22,7 +25,7 @@ pub(super) struct Watch {
     /// Each key with the version that it had when it was first watched.
     versions: BTreeMap<Bytes, Option<u64>>,
     /// A WATCH was refused. A client that sends its commands at once has not seen that.
-    refused: bool,
+    pub(super) refused: bool,
 }
 
 impl Watch {
@@ -42,6 +45,8 @@ pub(super) enum Change {
     /// If the transaction was carried out, so are its commands about the connection. Each has its
     /// place in the reply.
     Commands(Vec<(usize, Local)>),
+    /// The connection is this user's. With the other arguments of HELLO, if that has logged in.
+    Login(Login, Option<Vec<Bytes>>),
 }
 
 /// A command that needs neither keys nor other servers, with its row and its request.
@@ -97,6 +102,7 @@ impl Session {
                 Ok(Step::Local((local, command, copies.clone())))
             }
         };
+        let step = step.and_then(|step| self.check_step(&step).map(|()| step));
         let Some(transaction) = &mut self.transaction else {
             return Reply::error("EXEC without MULTI");
         };
@@ -129,6 +135,15 @@ impl Session {
         }
     }
 
+    /// Checks the rights for a command of a transaction.
+    fn check_step(&self, step: &Step) -> Result<(), Reply> {
+        match step {
+            Step::Op(op) => access::check_redis(&self.rights, op).map_err(noperm),
+            Step::Local((_, command, _)) => self.check_command(command),
+            Step::Reply(_) => Ok(()),
+        }
+    }
+
     pub(super) fn exec(&mut self) -> Begun {
         let Some(transaction) = self.transaction.take() else {
             return self.now(Reply::error("EXEC without MULTI"));
@@ -143,6 +158,11 @@ impl Session {
             return self.now(Reply::Error(
                 "EXECABORT Transaction discarded because of previous errors.".into(),
             ));
+        }
+        // Rights may have been revoked since the commands were queued.
+        let mut steps = transaction.steps.iter();
+        if let Err(refusal) = steps.try_for_each(|step| self.check_step(step)) {
+            return self.now(refusal);
         }
         self.calls.executes(transaction.requests);
         let mut ops: Vec<Op> = watched
@@ -206,6 +226,11 @@ impl Session {
         if self.transaction.is_some() {
             return self.now(Reply::error("WATCH inside MULTI is not allowed"));
         }
+        let readable = |key: &Bytes| self.rights.check(Right::Read, key);
+        if let Err(why) = keys.iter().try_for_each(readable) {
+            self.watched.refused = true;
+            return self.now(noperm(why));
+        }
         let added = keys
             .iter()
             .filter(|key| !self.watched.versions.contains_key(*key));
@@ -253,6 +278,10 @@ impl Session {
                     replies[place] = self.answer(local, command, &request);
                 }
                 Reply::Array(replies)
+            }
+            (Some(Change::Login(login, hello)), reply) => {
+                self.set_login(Some(login));
+                hello.map_or(reply, |args| self.hello(&args))
             }
             (_, reply) => reply,
         }

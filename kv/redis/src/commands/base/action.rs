@@ -69,6 +69,8 @@ pub enum InTransaction {
 /// Commands that need the state of the connection or of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Local {
+    /// `ACL`.
+    Acl(Acl),
     /// `AUTH`.
     Auth,
     /// `CLIENT`.
@@ -126,6 +128,19 @@ pub enum Instrument {
     SlowlogLen,
     /// `SLOWLOG RESET`.
     SlowlogReset,
+}
+
+/// Subcommands of `ACL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acl {
+    /// `GETUSER`.
+    GetUser,
+    /// `LIST`.
+    List,
+    /// `USERS`.
+    Users,
+    /// `WHOAMI`.
+    WhoAmI,
 }
 
 /// Subcommands of `CLIENT`.
@@ -251,8 +266,8 @@ impl Action {
             Action::Local(Hello | Client(_) | Instrument(_) | Monitor | ResetStat)
             | Action::Control(Reset) => true,
             Action::Local(
-                Auth | Command(_) | ConfigGet | Help | LastSave | ReadOnly | ReadWrite | Select
-                | Time | Unwatch | Wait,
+                Acl(_) | Auth | Command(_) | ConfigGet | Help | LastSave | ReadOnly | ReadWrite
+                | Select | Time | Unwatch | Wait,
             )
             | Action::Control(Discard | Exec | Multi | Quit | Watch)
             | Action::Parse(_)

@@ -1,0 +1,106 @@
+//! Logs changes of users, members and groups with who made them, under the target `audit`.
+
+use super::Caller;
+use bytes::Bytes;
+use ctrler_client::users::Users;
+use raft::measure::{Kind, Measures, Operation, Outcome, Port};
+use tracing::info;
+use world::net::{BoxFuture, Hello};
+
+/// The sender of a hello in words: its user or server, its certificate and its address.
+pub fn who(peer: &Hello) -> String {
+    let mut who = match (Caller::of(peer), peer.group) {
+        (_, Some(group)) => format!("node {} of group {group}", peer.node),
+        (Caller::Server, None) => "a server".to_owned(),
+        (Caller::User(name, Some(_)), _) => format!("the user {name}"),
+        _ => "a client without a login".to_owned(),
+    };
+    if let Some(certificate) = &peer.origin.certificate {
+        who += &format!(
+            " with the certificate '{}'",
+            certificate.name().escape_debug()
+        );
+    }
+    if let Some(address) = peer.origin.address {
+        who += &format!(" at {}", address.ip().to_canonical());
+    }
+    who
+}
+
+/// A change that has been asked for. It is logged when this is dropped, unless it is known that it
+/// was not made. So a caller cannot avoid the log by hanging up.
+pub(crate) struct Entry {
+    by: String,
+    changes: Vec<String>,
+    /// `None`: it is not known.
+    pub(crate) is_done: Option<bool>,
+}
+
+impl Entry {
+    pub(crate) fn new(by: String, changes: Vec<String>) -> Entry {
+        let is_done = None;
+        Entry {
+            by,
+            changes,
+            is_done,
+        }
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        let outcome = match self.is_done {
+            Some(false) => return,
+            Some(true) => "done",
+            None => "unknown",
+        };
+        for change in &self.changes {
+            info!(target: "audit", by = self.by, outcome, "{change}");
+        }
+    }
+}
+
+/// The answer to a call that asks for `change`, which is logged. `is_done` reads in the answer
+/// whether the change was made; `None`: that is not known.
+pub fn logged(
+    peer: &Hello,
+    change: String,
+    answer: BoxFuture<Bytes>,
+    is_done: impl FnOnce(&[u8]) -> Option<bool> + Send + 'static,
+) -> BoxFuture<Bytes> {
+    let mut entry = Entry::new(who(peer), vec![change]);
+    Box::pin(async move {
+        let answer = answer.await;
+        entry.is_done = is_done(&answer);
+        drop(entry);
+        answer
+    })
+}
+
+/// Counts a call on a server's own port that was refused for lack of a right.
+pub fn count_denial(measures: &Measures) {
+    Operation::begin(measures, Some(Port::Native), Kind::Other, None).end(Outcome::Denied);
+}
+
+/// What differs between two tables, a line for each user and aspect.
+pub(crate) fn changes(before: &Users, after: &Users) -> Vec<String> {
+    let gone = |name: &&String| !after.by_name.contains_key(*name);
+    let gone = before.by_name.keys().filter(gone);
+    let mut lines: Vec<String> = gone.map(|name| format!("user {name}: removed")).collect();
+    for (name, user) in &after.by_name {
+        let Some(old) = before.by_name.get(name) else {
+            lines.push(format!("user {name}: added with [{}]", user.rights()));
+            continue;
+        };
+        if old.hash != user.hash {
+            lines.push(format!("user {name}: another password"));
+        }
+        if old.grants != user.grants {
+            let (old, new) = (old.rights(), user.rights());
+            lines.push(format!(
+                "user {name}: rights changed from [{old}] to [{new}]"
+            ));
+        }
+    }
+    lines
+}

@@ -1,0 +1,161 @@
+//! Checks passwords: fast for a pool of connections, and slowly for somebody who guesses.
+//!
+//! Argon2id runs once for each user and password. After that a keyed digest of the password decides.
+//! Attempts for one user from one address take turns, and each failure delays the next turn. A right
+//! password waits for its turn too, or a quick answer would tell it from a wrong one.
+
+use super::password;
+use super::rights::{Denied, ticket};
+use ctrler_client::users::{User, Users};
+use ring::hmac;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tracing::warn;
+use world::clock::{Instant, now, sleep_until, timeout};
+use world::disk::Disk;
+use world::sync::lock;
+
+/// Time that a failed login takes, and by which it delays the next.
+const PENALTY: Duration = Duration::from_millis(200);
+/// Longest wait for a turn. Then the login is refused.
+const PATIENCE: Duration = Duration::from_secs(4);
+/// Most pairs of address and user that take turns at once. Further ones are refused.
+const MAX_QUEUES: usize = 4096;
+/// Shortest time between two lines in the log. Failures in between are counted.
+const LOG_EVERY: Duration = Duration::from_secs(1);
+
+/// When the next attempt may begin. Whoever holds it has the turn.
+type Queue = Arc<tokio::sync::Mutex<Instant>>;
+/// By user: the ticket of a password that was right, and its digest.
+type Verified = Arc<Mutex<BTreeMap<String, (u128, hmac::Tag)>>>;
+
+pub(super) struct Logins {
+    /// Runs the blocking work.
+    disk: Disk,
+    key: hmac::Key,
+    verified: Verified,
+    /// One permit: Argon2id takes a core and 19 MiB.
+    hashing: Arc<Semaphore>,
+    /// All names that are no user's share the queue of the empty name.
+    queues: Mutex<BTreeMap<(Option<IpAddr>, String), Queue>>,
+    /// When a failure was last logged, and those since.
+    failures: Mutex<(Option<Instant>, u64)>,
+}
+
+impl Logins {
+    pub(super) fn new(disk: Disk) -> Logins {
+        let key = world::random::random_u128().to_le_bytes();
+        Logins {
+            disk,
+            key: hmac::Key::new(hmac::HMAC_SHA256, &key),
+            verified: Verified::default(),
+            hashing: Arc::new(Semaphore::new(1)),
+            queues: Mutex::default(),
+            failures: Mutex::default(),
+        }
+    }
+
+    /// The ticket, if the password is that of the user.
+    pub(super) async fn check(
+        &self,
+        from: Option<IpAddr>,
+        users: &Users,
+        name: &str,
+        password: &[u8],
+    ) -> Result<u128, Denied> {
+        let user = users.by_name.get(name);
+        // A name that is no user's may be a password in the wrong field, and is not logged.
+        let name = if user.is_some() { name } else { "" };
+        lock(&self.verified).retain(|name, _| users.by_name.contains_key(name));
+        let checked = self.in_turn(from, name, user, password).await;
+        if let Err(why) = checked {
+            self.log(from, name, why);
+        }
+        checked
+    }
+
+    async fn in_turn(
+        &self,
+        from: Option<IpAddr>,
+        name: &str,
+        user: Option<&User>,
+        password: &[u8],
+    ) -> Result<u128, Denied> {
+        let queue = self.queue(from, name).ok_or(Denied::Throttled)?;
+        let turn = timeout(PATIENCE, queue.lock()).await;
+        let mut next = turn.map_err(|_| Denied::Throttled)?;
+        if *next > now() {
+            sleep_until(*next).await;
+        }
+        // Before the check, so that it stays if the caller hangs up.
+        *next = now() + PENALTY;
+        if let Some(user) = user
+            && self.verify(name, user, password).await
+        {
+            *next = now();
+            return Ok(ticket(user));
+        }
+        sleep_until(*next).await;
+        Err(Denied::WrongPassword)
+    }
+
+    fn queue(&self, from: Option<IpAddr>, name: &str) -> Option<Queue> {
+        let (mut queues, key) = (lock(&self.queues), (from, name.to_owned()));
+        if queues.len() >= MAX_QUEUES && !queues.contains_key(&key) {
+            let is_due = |queue: &Queue| queue.try_lock().is_ok_and(|next| *next <= now());
+            queues.retain(|_, queue| Arc::strong_count(queue) > 1 || !is_due(queue));
+            if queues.len() >= MAX_QUEUES {
+                return None;
+            }
+        }
+        let queue = queues.entry(key).or_insert_with(|| Arc::new(now().into()));
+        Some(queue.clone())
+    }
+
+    async fn verify(&self, name: &str, user: &User, password: &[u8]) -> bool {
+        let Some(hash) = user.hash.clone() else {
+            return true;
+        };
+        let remembered = || {
+            let verified = lock(&self.verified);
+            let (_, digest) = verified.get(name).filter(|(of, _)| *of == ticket(user))?;
+            Some(hmac::verify(&self.key, password, digest.as_ref()).is_ok())
+        };
+        if let Some(is_right) = remembered() {
+            return is_right;
+        }
+        let permit = self.hashing.clone().acquire_owned().await;
+        if let Some(is_right) = remembered() {
+            return is_right;
+        }
+        let record = (ticket(user), hmac::sign(&self.key, password));
+        let (verified, name, password) =
+            (self.verified.clone(), name.to_owned(), password.to_vec());
+        // The job ends even if the caller has given up, and its next attempt is fast.
+        let check = move || {
+            let _permit = permit;
+            let is_right = password::verify(&hash, &password);
+            if is_right {
+                lock(&verified).insert(name, record);
+            }
+            is_right
+        };
+        self.disk.job(check).await
+    }
+
+    fn log(&self, from: Option<IpAddr>, name: &str, why: Denied) {
+        let (last, unlogged) = &mut *lock(&self.failures);
+        if last.is_some_and(|last| last.elapsed() < LOG_EVERY) {
+            *unlogged += 1;
+            return;
+        }
+        *last = Some(now());
+        let from = from.map(|from| from.to_canonical().to_string());
+        let user = if name.is_empty() { "(unknown)" } else { name };
+        let unlogged = std::mem::take(unlogged);
+        warn!(target: "audit", user, from, unlogged, "a login has failed: {why}");
+    }
+}

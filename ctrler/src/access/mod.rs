@@ -1,0 +1,136 @@
+//! Who may do what: the rules by which every port of every server judges its callers.
+//!
+//! A server's [`Guard`] has a copy of the controllers' [`Users`]. It checks a password once, at the
+//! login, and the rights at every request. So a change holds for open connections too.
+
+pub mod audit;
+mod file;
+mod logins;
+mod native;
+pub mod password;
+mod rights;
+pub mod sessions;
+
+pub use native::Refusal;
+pub use rights::{Caller, Denied, Rights};
+
+use ctrler_client::users::Users;
+use file::UsersFile;
+use logins::Logins;
+use std::future::Future;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tracing::info;
+use world::clock::{now, sleep};
+use world::disk::Disk;
+use world::sync::lock;
+
+/// Shortest time between two questions to the controllers that bring no news.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Time between two looks of [`Guard::heard`].
+const LOOK: Duration = Duration::from_millis(20);
+
+/// Judges the callers of one server. Cheap to clone.
+#[derive(Clone)]
+pub struct Guard(Arc<Inner>);
+
+struct Inner {
+    /// `None`: this server has never heard who the users are.
+    users: Mutex<Option<Arc<Users>>>,
+    logins: Logins,
+    file: UsersFile,
+}
+
+impl Guard {
+    /// Begins with the users that the server knew when it last ran. Must be called before the
+    /// server takes connections. `has_cluster`: its directory belongs to a cluster already.
+    pub async fn open(disk: Disk, has_cluster: bool) -> Result<Guard, String> {
+        let file = UsersFile::new(disk.clone());
+        let users = file.load(has_cluster).await?;
+        Ok(Guard(Arc::new(Inner {
+            users: Mutex::new(users.map(Arc::new)),
+            logins: Logins::new(disk),
+            file,
+        })))
+    }
+
+    /// The users, if this server has heard of them.
+    pub fn users(&self) -> Option<Arc<Users>> {
+        lock(&self.0.users).clone()
+    }
+
+    /// Waits until this server has heard who the users are, but at most `limit`.
+    pub async fn heard(&self, limit: Duration) {
+        let until = now() + limit;
+        while self.users().is_none() && now() < until {
+            sleep(LOOK).await;
+        }
+    }
+
+    /// Whether the cluster has users, as far as this server knows.
+    pub fn has_users(&self) -> bool {
+        self.users().is_some_and(|users| !users.by_name.is_empty())
+    }
+
+    /// Keeps the users up to date. `watch` is [`Client::watch_users`], or the same inside a
+    /// controller. Returns only if the disk fails, with the reason.
+    ///
+    /// [`Client::watch_users`]: ctrler_client::Client::watch_users
+    pub async fn follow<F, E>(self, watch: impl Fn(Option<u128>) -> F) -> String
+    where
+        F: Future<Output = Result<Option<Users>, E>>,
+    {
+        let mut is_saved = true;
+        loop {
+            let (known, began) = (self.users(), now());
+            let users = match watch(known.as_ref().map(|users| users.change)).await {
+                Ok(Some(users)) => Some(users),
+                // Controllers of a release without users.
+                Ok(None) if known.is_none() => Some(Users::default()),
+                Ok(None) | Err(_) => None,
+            };
+            match users {
+                Some(users) => {
+                    if users.change != 0 {
+                        info!(users = users.by_name.len(), "the users have changed");
+                    }
+                    // In memory first: a slow disk must not keep a revoked user in.
+                    *lock(&self.0.users) = Some(Arc::new(users));
+                    is_saved = false;
+                }
+                None => sleep(PAUSE.saturating_sub(began.elapsed())).await,
+            }
+            if !is_saved {
+                match self.0.file.save(self.users()).await {
+                    Ok(saved) => is_saved = saved,
+                    Err(reason) => return reason,
+                }
+            }
+        }
+    }
+
+    /// What a caller may do now.
+    pub fn rights(&self, caller: Caller<'_>) -> Result<Rights, Denied> {
+        match caller {
+            Caller::Server => Ok(Rights::all()),
+            _ => Rights::of(self.users().ok_or(Denied::NotYet)?, caller),
+        }
+    }
+
+    /// Checks a password. Returns the ticket for [`Caller::User`]; `None` while there is no user to
+    /// check it against. Slow after failures from the same address.
+    pub async fn log_in(
+        &self,
+        from: Option<IpAddr>,
+        name: &str,
+        password: &[u8],
+    ) -> Result<Option<u128>, Denied> {
+        let Some(users) = self.users().filter(|users| !users.by_name.is_empty()) else {
+            return Ok(None);
+        };
+        let checked = self.0.logins.check(from, &users, name, password);
+        checked.await.map(Some)
+    }
+}

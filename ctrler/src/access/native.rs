@@ -1,0 +1,81 @@
+//! The guard's rules for a server's own port, where the hello is the login.
+
+use super::{Caller, Denied, Guard, audit};
+use ctrler_client::users::Right;
+use world::net::credentials::{DENIED, Login};
+use world::net::{BoxFuture, Hello};
+
+/// Why a call is not served.
+pub enum Refusal {
+    /// For a moment. The caller asks again.
+    Busy,
+    /// For this reason.
+    Denied(String),
+}
+
+impl From<Denied> for Refusal {
+    fn from(denied: Denied) -> Refusal {
+        match denied {
+            // The connection of an unchecked login is about to end, and the next one is checked.
+            Denied::NotYet | Denied::Unchecked => Refusal::Busy,
+            denied => Refusal::Denied(format!("{DENIED}{denied}")),
+        }
+    }
+}
+
+impl Guard {
+    /// For [`Service::log_in`](world::net::Service::log_in).
+    pub fn admit(&self, peer: &Hello) -> BoxFuture<Result<Option<u128>, String>> {
+        let (guard, from) = (self.clone(), peer.origin.address.map(|from| from.ip()));
+        let (login, is_server) = (peer.credentials.login.clone(), peer.is_server());
+        Box::pin(async move {
+            let admitted = match login {
+                _ if is_server => Ok(None),
+                Login::User { name, password } => guard.log_in(from, &name, &password).await,
+                _ => match guard.rights(Caller::Anonymous) {
+                    Ok(_) | Err(Denied::NotYet) => Ok(None),
+                    Err(denied) => Err(denied),
+                },
+            };
+            admitted.map_err(|denied| match denied {
+                Denied::NoLogin => format!(
+                    "{denied}: name one in --user or KV_USER, and its password in --password-file \
+                     or KV_PASSWORD"
+                ),
+                _ => denied.to_string(),
+            })
+        })
+    }
+
+    /// For [`Service::is_logged_in`](world::net::Service::is_logged_in).
+    pub fn is_logged_in(&self, peer: &Hello) -> bool {
+        matches!(self.rights(Caller::of(peer)), Ok(_) | Err(Denied::NotYet))
+    }
+
+    /// Checks that a message which only a member of `group` sends comes from one. A cluster without
+    /// TLS and users believes everybody.
+    pub fn check_member(&self, peer: &Hello, group: u64) -> Result<(), String> {
+        if peer.group == Some(group) || !(peer.origin.encrypted || self.has_users()) {
+            return Ok(());
+        }
+        world::mark!("access: a message of a group comes from somebody else");
+        let sender = audit::who(peer);
+        Err(format!(
+            "{DENIED}only a member of group {group} may send this, and it comes from {sender}"
+        ))
+    }
+
+    /// Checks that the caller may see how the cluster is: everybody may who has got in.
+    pub fn check_user(&self, peer: &Hello) -> Result<(), Refusal> {
+        match self.rights(Caller::of(peer)) {
+            Ok(_) | Err(Denied::NotYet) => Ok(()),
+            Err(denied) => Err(denied.into()),
+        }
+    }
+
+    /// Checks that the caller has the right `admin`.
+    pub fn check_admin(&self, peer: &Hello) -> Result<(), Refusal> {
+        let rights = self.rights(Caller::of(peer))?;
+        rights.check(Right::Admin, b"").map_err(Refusal::Denied)
+    }
+}

@@ -1,0 +1,62 @@
+//! Passwords as Argon2id hashes. Both directions take about 19 MiB and some 20 ms.
+
+use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier};
+use ring::rand::{SecureRandom, SystemRandom};
+
+/// Most KiB and passes of a hash that is taken: every server must be able to check it.
+const MOST: (u32, u32) = (64 << 10, 8);
+
+/// Bytes from the system's generator for secrets.
+pub fn random<const N: usize>() -> Result<[u8; N], String> {
+    let mut bytes = [0; N];
+    let filled = SystemRandom::new().fill(&mut bytes);
+    filled.map_err(|_| "the system gives no random numbers")?;
+    Ok(bytes)
+}
+
+/// The hash of a password with a new salt, as a PHC string. Blocking.
+pub fn hash(password: &[u8]) -> Result<String, String> {
+    let hash = Argon2::default().hash_password_with_salt(password, &random::<16>()?);
+    Ok(hash.map_err(|error| error.to_string())?.to_string())
+}
+
+/// Whether `hash` is that of `password`. Blocking.
+pub(super) fn verify(hash: &str, password: &[u8]) -> bool {
+    let hash = PasswordHash::new(hash);
+    hash.is_ok_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
+}
+
+/// Checks that a text is a hash that servers can use.
+pub(crate) fn check(hash: &str) -> Result<(), String> {
+    let hash = PasswordHash::new(hash).ok();
+    let hash = hash.filter(|hash| hash.algorithm == Algorithm::Argon2id.ident());
+    let hash = hash.filter(|hash| hash.hash.is_some());
+    match hash.and_then(|hash| Params::try_from(&hash).ok()) {
+        Some(cost) if cost.m_cost() <= MOST.0 && cost.t_cost() <= MOST.1 => Ok(()),
+        _ => Err(format!(
+            "expected the Argon2id hash of a password, with at most {} KiB and {} passes",
+            MOST.0, MOST.1
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_is_salted_and_fits_its_password_only() {
+        let first = hash(b"secret").expect("a hash");
+        assert!(
+            first.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"),
+            "{first}"
+        );
+        assert_ne!(Ok(&first), hash(b"secret").as_ref());
+        assert!(verify(&first, b"secret") && !verify(&first, b"secreT"));
+        assert_eq!(check(&first), Ok(()));
+        let costly = first.replace("m=19456", "m=4000000");
+        for unfit in ["secret", &costly, &first.replace("argon2id", "argon2i")] {
+            assert!(check(unfit).is_err(), "{unfit}");
+        }
+    }
+}

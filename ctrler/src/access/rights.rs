@@ -1,0 +1,162 @@
+//! From a caller and the table of users to what the caller may do. Pure.
+
+use ctrler_client::users::{DEFAULT, Right, User, Users};
+use std::sync::Arc;
+use world::net::Hello;
+use world::net::credentials::{DENIED, Login};
+
+/// Most bytes of a key that a refusal repeats.
+const SHOWN: usize = 128;
+
+/// Who sends a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller<'a> {
+    /// A server of the cluster, or somebody with a server's certificate.
+    Server,
+    /// Somebody who has not logged in.
+    Anonymous,
+    /// A user, with the ticket of its login.
+    User(&'a str, Option<u128>),
+}
+
+impl<'a> Caller<'a> {
+    /// The sender of a hello that a server has taken.
+    pub fn of(peer: &'a Hello) -> Caller<'a> {
+        match &peer.credentials.login {
+            _ if peer.is_server() => Caller::Server,
+            Login::User { name, .. } => Caller::User(name, peer.origin.ticket),
+            _ => Caller::Anonymous,
+        }
+    }
+}
+
+/// Why a caller has no rights.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denied {
+    /// The server is new, and has not reached the controllers. Keys must wait.
+    #[error("this server has not heard from the controllers yet who the users are")]
+    NotYet,
+    /// The caller has not logged in.
+    #[error("this cluster takes only users who log in")]
+    NoLogin,
+    /// It has logged in before there were users, and must do so again.
+    #[error("the cluster has got users since this connection began: log in again")]
+    Unchecked,
+    /// Its login holds no more.
+    #[error("the user has been removed, or has got another password")]
+    LoggedOut,
+    /// The login has failed.
+    #[error("wrong user name or password")]
+    WrongPassword,
+    /// The login was not tried.
+    #[error("too many logins have failed: try again later")]
+    Throttled,
+}
+
+/// What a caller may do.
+#[derive(Clone, Debug)]
+pub struct Rights(Option<(Arc<Users>, Arc<str>)>);
+
+/// Stands for a user's present password: the end of its salted hash.
+pub(super) fn ticket(user: &User) -> u128 {
+    let end = user
+        .hash
+        .iter()
+        .flat_map(|hash| hash.bytes().rev().take(16));
+    end.fold(0, |ticket, byte| ticket << 8 | u128::from(byte))
+}
+
+impl Rights {
+    /// Those of a server, and of everybody in a cluster without users.
+    pub fn all() -> Rights {
+        Rights(None)
+    }
+
+    /// Those of nobody.
+    pub fn none() -> Rights {
+        Rights(Some(Default::default()))
+    }
+
+    pub(super) fn of(users: Arc<Users>, caller: Caller<'_>) -> Result<Rights, Denied> {
+        let (name, shown, denied) = match caller {
+            Caller::Server => return Ok(Rights::all()),
+            _ if users.by_name.is_empty() => return Ok(Rights::all()),
+            Caller::Anonymous => (DEFAULT, 0, Denied::NoLogin),
+            Caller::User(_, None) => return Err(Denied::Unchecked),
+            Caller::User(name, Some(shown)) => (name, shown, Denied::LoggedOut),
+        };
+        match users.by_name.get(name) {
+            Some(user) if ticket(user) == shown => Ok(Rights(Some((users, name.into())))),
+            _ => Err(denied),
+        }
+    }
+
+    /// The user's name and record, unless the caller is no user.
+    pub fn user(&self) -> Option<(&str, &User)> {
+        let (users, name) = self.0.as_ref()?;
+        Some((name, users.by_name.get(&**name)?))
+    }
+
+    /// Whether the caller has this right on `key`. The empty key stands for all keys.
+    pub fn may(&self, right: Right, key: &[u8]) -> bool {
+        let Some((users, name)) = &self.0 else {
+            return true;
+        };
+        (users.by_name.get(&**name)).is_some_and(|user| user.may(right, key))
+    }
+
+    /// The same, with the reason.
+    pub fn check(&self, right: Right, key: &[u8]) -> Result<(), String> {
+        if self.may(right, key) {
+            return Ok(());
+        }
+        let name = self.user().map_or("", |(name, _)| name);
+        let lacks = format!("{DENIED}the user {name} lacks the right {right}");
+        Err(match (right, &key[..key.len().min(SHOWN)]) {
+            (Right::Admin, _) => lacks,
+            (_, []) => format!("{lacks} on all keys"),
+            (_, key) => format!("{lacks} on the key '{}'", key.escape_ascii()),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(users: &[(&str, Option<&str>)]) -> Arc<Users> {
+        let mut table = Users::default();
+        for (name, hash) in users {
+            let grant = "read=a".parse().expect("a grant");
+            let user = User::new(hash.map(str::to_owned), [grant]);
+            table.by_name.insert(name.to_string(), user);
+        }
+        Arc::new(table)
+    }
+
+    #[test]
+    fn a_login_lasts_as_long_as_its_user_and_password() {
+        let before = table(&[("ann", Some("first"))]);
+        let ann = Caller::User("ann", Some(ticket(&before.by_name["ann"])));
+        let rights = Rights::of(before.clone(), ann).expect("logged in");
+        assert!(rights.may(Right::Read, b"ab") && !rights.may(Right::Read, b"b"));
+        for after in [[("ann", Some("second"))], [("bob", Some("first"))]] {
+            assert_eq!(
+                Rights::of(table(&after), ann).err(),
+                Some(Denied::LoggedOut)
+            );
+        }
+        let unchecked = Rights::of(before, Caller::User("ann", None));
+        assert_eq!(unchecked.err(), Some(Denied::Unchecked));
+    }
+
+    #[test]
+    fn without_a_login_there_are_only_the_rights_of_a_default_user_without_a_password() {
+        let of = |users| Rights::of(table(users), Caller::Anonymous);
+        assert!(of(&[]).expect("open").may(Right::Admin, b""));
+        let rights = of(&[(DEFAULT, None)]).expect("the default user");
+        assert!(rights.may(Right::Read, b"a") && !rights.may(Right::Write, b"a"));
+        assert_eq!(of(&[(DEFAULT, Some("x"))]).err(), Some(Denied::NoLogin));
+        assert_eq!(of(&[("ann", Some("x"))]).err(), Some(Denied::NoLogin));
+    }
+}

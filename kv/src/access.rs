@@ -1,0 +1,42 @@
+//! The rights that an operation on keys needs. The server's own port and both Redis ports ask here.
+
+use bytes::Bytes;
+use ctrler::access::Rights;
+use ctrler_client::users::Right;
+use kv_client::api::Op;
+use kv_redis::Read;
+
+/// Checks an operation of a write.
+pub(crate) fn check(rights: &Rights, op: &Op) -> Result<(), String> {
+    match op {
+        Op::Redis(op) => check_redis(rights, op),
+        Op::Expect { key, .. } => rights.check(Right::Read, key),
+        op => check_keys(rights, Right::Write, op.keys()),
+    }
+}
+
+/// Checks a command of Redis. One that writes needs that right on all its keys.
+pub(crate) fn check_redis(rights: &Rights, op: &kv_redis::Op) -> Result<(), String> {
+    match op {
+        // Without making a list of its keys.
+        _ if rights.may(Right::Write, b"") => Ok(()),
+        kv_redis::Op::Read(read) => check_read(rights, read),
+        op => check_keys(rights, Right::Write, op.keys()),
+    }
+}
+
+/// Checks a read. Everybody may know how many keys there are.
+pub(crate) fn check_read(rights: &Rights, read: &Read) -> Result<(), String> {
+    match read {
+        Read::Sizes => Ok(()),
+        read => check_keys(rights, Right::Read, read.keys()),
+    }
+}
+
+/// An operation that names no key, such as a flush, is about all of them.
+fn check_keys(rights: &Rights, right: Right, keys: Vec<&Bytes>) -> Result<(), String> {
+    match keys.is_empty() {
+        true => rights.check(right, b""),
+        false => keys.iter().try_for_each(|key| rights.check(right, key)),
+    }
+}

@@ -1,0 +1,183 @@
+//! `user`: adds, changes, removes and lists the users of a cluster.
+
+use super::args::{NewPassword, UserCommand};
+use super::certs::write_secret;
+use super::login::{password, password_from, password_in};
+use super::{Failure, Io, exit};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use ctrler::access::password::{hash, random};
+use ctrler_client::Client;
+use ctrler_client::users::{DEFAULT, Grant, User, Users};
+use serde_json::{Value, json};
+use std::io::IsTerminal;
+use std::path::Path;
+use std::time::Duration;
+
+/// Runs a command of `user`.
+pub(super) async fn run(
+    client: &Client,
+    deadline: Duration,
+    command: &UserCommand,
+    io: &mut Io<'_>,
+) -> Result<(), Failure> {
+    let (name, json) = command.name_and_json();
+    let Some(name) = name else {
+        return list(&client.users(deadline).await?, json, io);
+    };
+    let hash = match command {
+        UserCommand::Add(with) => new_hash(&with.own.password, name)?,
+        UserCommand::Passwd(with) => new_hash(&with.own.password, name)?,
+        _ => None,
+    };
+    let mut had_users = true;
+    let change = |users: &mut Users| {
+        had_users = !users.by_name.is_empty();
+        change(users, command, name, hash.clone())
+    };
+    let users = client.change_users(change, deadline).await?;
+    let user = users.by_name.get(name);
+    match user {
+        _ if json => io.done(format_args!("{:#}", to_json(name, user))),
+        Some(user) => io.done(format_args!("{name}: {}", rights(user))),
+        None => io.done(format_args!("{name} is removed")),
+    }
+    let is_pattern = |grant: &&Grant| grant.prefix.ends_with(b"*");
+    for grant in user.iter().flat_map(|user| &user.grants).filter(is_pattern) {
+        io.note(format_args!(
+            "warning: {grant} is a prefix and no pattern: the keys must have the * too"
+        ));
+    }
+    if !had_users {
+        if user.is_some_and(|user| user.hash.is_some()) {
+            io.note("From now on every client must log in: set KV_USER and KV_PASSWORD_FILE.");
+        }
+        if world::net::credentials::installed_tls().is_none() {
+            io.note(
+                "warning: without TLS, passwords cross the network in plain text, and whoever reaches \
+                 a server's own port can pose as a server",
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Does to the table what the command says. `hash`: that of the command's new password.
+fn change(
+    users: &mut Users,
+    command: &UserCommand,
+    name: &str,
+    hash: Option<String>,
+) -> Result<(), String> {
+    let is_last = users.by_name.len() == 1;
+    match (command, users.by_name.get_mut(name)) {
+        (UserCommand::List(_), _) => {}
+        (UserCommand::Add(with), Some(_)) if with.own.if_absent => {}
+        (UserCommand::Add(_), Some(_)) => {
+            return Err(format!(
+                "the user {name} exists: `kvctl user passwd` and `kvctl user grant` change it"
+            ));
+        }
+        (UserCommand::Add(with), None) => {
+            let user = User::new(hash, with.own.grant.clone());
+            users.by_name.insert(name.to_owned(), user);
+        }
+        (_, None) => return Err(format!("there is no user {name}")),
+        (UserCommand::Passwd(_), Some(user)) => user.hash = hash,
+        (UserCommand::Grant(with), Some(user)) => user.grants.extend(with.own.grants.clone()),
+        (UserCommand::Revoke(with), Some(user)) => {
+            let grants = &with.own.grants;
+            if let Some(grant) = grants.iter().find(|grant| !user.grants.contains(grant)) {
+                return Err(format!("{name} has not {grant}, but: {}", rights(user)));
+            }
+            user.grants.retain(|grant| !grants.contains(grant));
+        }
+        (UserCommand::Remove(with), Some(_)) if is_last && !with.own.open => {
+            return Err(format!(
+                "{name} is the last user, and without users everybody may do everything: to mean \
+                 that, add --open"
+            ));
+        }
+        (UserCommand::Remove(_), Some(_)) => drop(users.by_name.remove(name)),
+    }
+    Ok(())
+}
+
+/// The hash of the password that the flags lead to. `None`: there is to be no password.
+fn new_hash(source: &NewPassword, name: &str) -> Result<Option<String>, Failure> {
+    let read = match (&source.from_file, &source.generate) {
+        _ if source.no_password && name == DEFAULT => return Ok(None),
+        _ if source.no_password => Err(format!("only the user {DEFAULT} may have no password")),
+        (Some(path), _) => password_in(path),
+        (_, Some(path)) => generated(path),
+        _ if std::io::stdin().is_terminal() => ask(name),
+        _ => password_from(std::io::stdin()).map_err(|why| format!("standard input: {why}")),
+    };
+    let hashed = read.and_then(|password| hash(&password));
+    hashed.map(Some).map_err(|message| Failure {
+        message,
+        code: exit::USAGE,
+    })
+}
+
+/// The password in a file. If there is none, a random one is written to it first.
+pub fn generated(path: &Path) -> Result<Bytes, String> {
+    if !path.exists() {
+        // Not with a `-` in front, which other programs would take for a flag.
+        let text = format!("hf{}\n", URL_SAFE_NO_PAD.encode(random::<24>()?));
+        write_secret(path, &text)?;
+    }
+    password_in(path)
+}
+
+/// Asks for a password on the terminal, twice and unseen.
+fn ask(name: &str) -> Result<Bytes, String> {
+    let terminal = console::Term::stderr();
+    let read = |prompt: &str| {
+        let asked = terminal.write_str(prompt);
+        let line = asked.and_then(|()| terminal.read_secure_line());
+        line.map_err(|error| format!("cannot ask for a password: {error}"))
+    };
+    let first = read(&format!("New password of {name}: "))?;
+    match first == read("The same again: ")? {
+        true => password(first.as_bytes()),
+        false => Err("the two passwords differ".to_owned()),
+    }
+}
+
+fn rights(user: &User) -> String {
+    match user.grants.is_empty() {
+        true => "no rights".to_owned(),
+        false => user.rights(),
+    }
+}
+
+fn to_json(name: &str, user: Option<&User>) -> Value {
+    let Some(user) = user else {
+        return json!({ "name": name, "removed": true });
+    };
+    let grant = |grant: &Grant| {
+        let prefix = String::from_utf8_lossy(&grant.prefix);
+        json!({ "right": grant.right.to_string(), "prefix": prefix })
+    };
+    let grants: Vec<Value> = user.grants.iter().map(grant).collect();
+    json!({ "name": name, "has_password": user.hash.is_some(), "grants": grants })
+}
+
+fn list(users: &Users, json: bool, io: &mut Io<'_>) -> Result<(), Failure> {
+    let all = users.by_name.iter();
+    if json {
+        let all: Vec<Value> = all.map(|(name, user)| to_json(name, Some(user))).collect();
+        return Ok(io.json(&json!({ "users": all }))?);
+    }
+    if users.by_name.is_empty() {
+        io.note("There are no users: everybody may do everything.");
+    }
+    let width = users.by_name.keys().map(String::len).max().unwrap_or(0);
+    for (name, user) in all {
+        let note = user.hash.as_ref().map_or("  (no password)", |_| "");
+        writeln!(io.out, "{name:<width$}  {}{note}", rights(user))?;
+    }
+    Ok(io.out.flush()?)
+}

@@ -1,0 +1,65 @@
+//! Basic authentication, by the same rules as on the other ports.
+
+use super::routes::{Response, TEXT, respond};
+use super::subject::{Seen, Subject};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use ctrler::access::{Caller, Denied};
+use hyper::StatusCode;
+use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
+use std::net::IpAddr;
+
+/// Probes need no login.
+const OPEN: [&str; 2] = ["/livez", "/readyz"];
+
+/// The refusal of a request, unless its sender may see the state of the cluster. Every user may.
+pub(super) async fn refusal(subject: &Subject, request: &Parts, from: IpAddr) -> Option<Response> {
+    if OPEN.contains(&request.uri.path()) {
+        return None;
+    }
+    let denied = check(subject, request, from).await.err()?;
+    let status = match denied {
+        Denied::NotYet | Denied::Unchecked => StatusCode::SERVICE_UNAVAILABLE,
+        Denied::Throttled => StatusCode::TOO_MANY_REQUESTS,
+        Denied::NoLogin | Denied::LoggedOut | Denied::WrongPassword => StatusCode::UNAUTHORIZED,
+    };
+    let mut refusal = respond(status, TEXT, format!("{denied}\n"));
+    let challenge = HeaderValue::from_static("Basic realm=\"Holdfast\", charset=\"UTF-8\"");
+    if status == StatusCode::UNAUTHORIZED {
+        let headers = refusal.headers_mut();
+        headers.insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    Some(refusal)
+}
+
+async fn check(subject: &Subject, request: &Parts, from: IpAddr) -> Result<(), Denied> {
+    let guard = match &subject.seen {
+        Seen::Member(watch) => watch.get().map(|server| server.guard.clone()),
+        Seen::Controller(watch) => watch.get().map(|server| server.guard.clone()),
+    };
+    let rights = match (guard, login(request)) {
+        (None, _) => Err(Denied::NotYet),
+        (Some(guard), None) => guard.rights(Caller::Anonymous),
+        (Some(guard), Some((name, password))) => {
+            let ticket = guard.log_in(Some(from), &name, &password).await?;
+            guard.rights(Caller::User(&name, ticket))
+        }
+    };
+    match rights {
+        // A server that does not know the users yet shows only its own figures, which say why.
+        Err(Denied::NotYet) if request.uri.path() == "/metrics" => Ok(()),
+        rights => rights.map(drop),
+    }
+}
+
+/// The name and the password in a request.
+fn login(request: &Parts) -> Option<(String, Vec<u8>)> {
+    let header = request.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, text) = header.split_once(' ')?;
+    let text = scheme.eq_ignore_ascii_case("basic").then_some(text)?;
+    let both = BASE64_STANDARD.decode(text.trim()).ok()?;
+    let colon = both.iter().position(|byte| *byte == b':')?;
+    let name = String::from_utf8_lossy(&both[..colon]).into_owned();
+    Some((name, both[colon + 1..].to_vec()))
+}

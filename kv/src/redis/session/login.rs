@@ -1,0 +1,189 @@
+//! Who a connection is, and which requests it may send: AUTH, NOAUTH, NOPERM.
+
+use super::transaction::Change;
+use super::{Begun, Done, Phase, Session};
+use bytes::Bytes;
+use ctrler::access::{Caller, Denied, Guard, Rights};
+use ctrler_client::users::{DEFAULT, Right};
+use kv_redis::Reply;
+use kv_redis::table::{Action, AllKeys, Cluster, Command, Control, Local, Remote};
+use world::net::credentials::DENIED;
+use world::sync::lock;
+
+const WRONGPASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const HELLO_NOAUTH: &str = "NOAUTH HELLO needs a login first, or its option AUTH <user> <pass>";
+
+/// A user whose password was right, with the ticket of that login.
+#[derive(Clone)]
+pub(super) struct Login {
+    name: String,
+    ticket: Option<u128>,
+}
+
+/// The reply to a request for which the user lacks a right.
+pub(super) fn noperm(why: String) -> Reply {
+    let why = why.strip_prefix(DENIED).unwrap_or(&why);
+    Reply::Error(format!("NOPERM {why}").into())
+}
+
+/// What a command needs besides the rights on its keys, which are checked when they are known.
+fn needs(command: &Command) -> Option<Right> {
+    match command.action {
+        Action::Remote(Remote::AllKeys(AllKeys::Flush)) => Some(Right::Write),
+        Action::Remote(Remote::AllKeys(AllKeys::Random)) => Some(Right::Read),
+        // Clients send these by themselves, and they show nothing of other users.
+        Action::Answer(_)
+        | Action::Local(Local::ConfigGet)
+        | Action::Remote(Remote::Cluster(_)) => None,
+        _ => has_flag(command, "admin").then_some(Right::Admin),
+    }
+}
+
+fn has_flag(command: &Command, flag: &str) -> bool {
+    command.flags.split(' ').any(|own| own == flag)
+}
+
+/// Whether a server answers it that has not heard who the users are.
+fn is_harmless(command: &Command) -> bool {
+    let is_about_keys = matches!(
+        command.action,
+        Action::Parse(_)
+            | Action::Remote(Remote::AllKeys(_))
+            | Action::Remote(Remote::Cluster(
+                Cluster::GetKeysInSlot | Cluster::CountKeysInSlot
+            ))
+            | Action::Control(Control::Watch | Control::Exec)
+    );
+    !is_about_keys && needs(command).is_none()
+}
+
+impl Session {
+    pub(super) fn guard(&self) -> &Guard {
+        self.port.store.guard()
+    }
+
+    /// What this connection may do now.
+    fn present_rights(&self) -> Result<Rights, Denied> {
+        self.guard().rights(match &self.login {
+            Some(login) => Caller::User(&login.name, login.ticket),
+            None => Caller::Anonymous,
+        })
+    }
+
+    /// Whether this connection has the right `admin` now.
+    pub(in crate::redis) fn is_admin(&self) -> bool {
+        (self.present_rights()).is_ok_and(|rights| rights.may(Right::Admin, b""))
+    }
+
+    /// Looks up the rights for a request. Returns what becomes of it instead, if it is refused or
+    /// is a login.
+    pub(super) fn admit(&mut self, command: &Command, request: &[Bytes]) -> Option<Begun> {
+        if let Some(login) = self.log_in(command, request) {
+            return Some(login);
+        }
+        let is_hello = matches!(command.action, Action::Local(Local::Hello));
+        let refusal = match self.present_rights() {
+            Ok(rights) => {
+                self.rights = rights;
+                self.check_command(command).err()?
+            }
+            Err(Denied::NotYet) if is_harmless(command) => return None,
+            Err(denied @ Denied::NotYet) => self.port.store.unavailable(&denied.to_string()),
+            Err(_) if is_hello => Reply::Error(HELLO_NOAUTH.into()),
+            Err(_) if has_flag(command, "no_auth") => return None,
+            Err(Denied::NoLogin) => Reply::Error("NOAUTH Authentication required.".into()),
+            // Clients log in again when they connect again.
+            Err(denied) => {
+                let reply = Reply::Error(format!("NOAUTH {denied}").into());
+                return Some(Begun::Quit(Done::reply(reply)));
+            }
+        };
+        match command.action {
+            Action::Control(Control::Watch) => self.watched.refused = true,
+            Action::Control(Control::Exec) => {
+                self.transaction = None;
+                self.watched.clear();
+            }
+            _ => {}
+        }
+        Some(self.refuse(refusal))
+    }
+
+    /// Checks what a command [`needs`].
+    pub(super) fn check_command(&self, command: &Command) -> Result<(), Reply> {
+        if self.rights.may(Right::Admin, b"") {
+            return Ok(());
+        }
+        let check = |right| self.rights.check(right, b"").map_err(noperm);
+        needs(command).map_or(Ok(()), check)
+    }
+
+    /// Begins AUTH, or HELLO with its option AUTH, unless the cluster has no users.
+    fn log_in(&mut self, command: &Command, request: &[Bytes]) -> Option<Begun> {
+        let (name, password, hello) = match (command.action, &request[1..]) {
+            (Action::Local(Local::Auth), [password]) => (DEFAULT.as_bytes(), password, None),
+            (Action::Local(Local::Auth), [name, password]) => (&name[..], password, None),
+            (Action::Local(Local::Hello), args) => {
+                // Behind the version. SETNAME, the only other option, has one argument.
+                let is_auth = |at: &usize| args[*at].eq_ignore_ascii_case(b"auth");
+                let at = (1..args.len().saturating_sub(2)).step_by(2).find(is_auth)?;
+                let rest = [&args[..at], &args[at + 3..]].concat();
+                (&args[at + 1][..], &args[at + 2], Some(rest))
+            }
+            _ => return None,
+        };
+        match self.guard().users() {
+            Some(users) if users.by_name.is_empty() => return None,
+            Some(_) if self.transaction.is_none() => {}
+            Some(_) => {
+                return Some(self.refuse(Reply::error("Command not allowed inside a transaction")));
+            }
+            None => {
+                let reason = Denied::NotYet.to_string();
+                return Some(self.refuse(self.port.store.unavailable(&reason)));
+            }
+        }
+        let name = String::from_utf8_lossy(name).into_owned();
+        let (guard, from, password) = (self.guard().clone(), self.from, password.clone());
+        let check = async move {
+            let (change, reply) = match guard.log_in(Some(from), &name, &password).await {
+                Ok(ticket) => (
+                    Some(Change::Login(Login { name, ticket }, hello)),
+                    Reply::ok(),
+                ),
+                Err(Denied::WrongPassword) => (None, Reply::Error(WRONGPASS.into())),
+                Err(denied) => (None, Reply::error(denied)),
+            };
+            Done {
+                change,
+                counted: true,
+                ..Done::reply(reply)
+            }
+        };
+        Some(Begun::Later(Phase::Alone, Box::pin(check)))
+    }
+
+    /// From now on the connection is this user's, or nobody's.
+    pub(super) fn set_login(&mut self, login: Option<Login>) {
+        self.login = login;
+        lock(&self.client.shown).user = self.login.as_ref().map(|login| login.name.clone());
+    }
+
+    /// The name of this connection's user.
+    pub(super) fn user(&self) -> &str {
+        self.login.as_ref().map_or(DEFAULT, |login| &login.name)
+    }
+
+    /// AUTH in a cluster without users, where the default one has no password.
+    pub(super) fn auth(&self, args: &[Bytes]) -> Reply {
+        match args {
+            [_, _, _, ..] => Reply::error("syntax error"),
+            [user, _] if user == DEFAULT && !self.guard().has_users() => Reply::ok(),
+            [_, _] => Reply::Error(WRONGPASS.into()),
+            _ => Reply::error(
+                "AUTH <password> called without any password configured for the default user. Are \
+                 you sure your configuration is correct?",
+            ),
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Users and their rights: the same rules for kvctl, the Rust client and the Redis ports.
+
+use crate::cluster::{Up, kv_args, kvctl};
+use crate::machine::{signal, turn, until};
+use crate::program::{KV, Said, Server};
+use crate::redis::{Redis, proxy};
+use crate::secured::{PATIENCE, Visitor};
+use bytes::Bytes;
+use kv_client::api::{CHANNEL, Op, Request, Response};
+use kv_client::{Client, WriteError};
+use raft_api::{Refusal, Seq};
+use std::io::Read;
+use world::codec::{decode, encode};
+use world::net::Hello;
+use world::testing::block_on_test;
+
+/// Runs kvctl as a user whose password is its name and "-word".
+fn as_user(up: &Up, name: &str, args: &[&str], stdin: &str) -> Said {
+    let file = up.dir.path().join(format!("{name}.password"));
+    // As Notepad saves it.
+    std::fs::write(&file, format!("\u{feff}{name}-word\r\n")).expect("a file");
+    let file = file.to_str().expect("a plain path");
+    let args = [args, &["--user", name, "--password-file", file]].concat();
+    kvctl(&up.ctrlers, &args, stdin.as_bytes())
+}
+
+/// Adds the admin root, and ann, who writes `a:` and reads `r:`. Waits until group 1 knows them.
+fn add_users(up: &Up) {
+    let root = ["user", "add", "root", "--grant=admin"];
+    kvctl(&up.ctrlers, &root, b"root-word").ok();
+    let ann = ["user", "add", "ann", "--grant=write=a:", "--grant=read=r:"];
+    as_user(up, "root", &ann, "ann-word").ok();
+    logged_in(proxy(up, 1, 1), "ann");
+}
+
+fn logged_in(port: u16, name: &str) -> Redis {
+    let (mut redis, auth) = (Redis::connect(port), format!("auth {name} {name}-word"));
+    until("the server knows the user", PATIENCE, || {
+        (redis.ask(&auth) == "OK").then_some(())
+    });
+    redis
+}
+
+#[test]
+fn a_user_has_only_its_prefixes_on_the_redis_ports() {
+    let _turn = turn();
+    let up = Up::start(1, 1, 1);
+    let mut early = Redis::connect(proxy(&up, 1, 1));
+    assert_eq!(early.ask("acl whoami"), "default");
+    let sets = ["set r:{t} 1", "set secret{t} 2", "set a:{t} 3"];
+    assert_eq!(early.pipeline(&sets), ["OK"; 3]);
+    add_users(&up);
+    assert!(early.ask("get a:{t}").starts_with("-NOAUTH"));
+    assert!(early.ask("hello 2").starts_with("-NOAUTH"));
+    let hello = early.pipeline(&["hello 2 auth ann ann-word setname n", "client info"]);
+    assert!(hello[1].contains(" name=n ") && hello[1].contains(" user=ann "));
+    assert_eq!(early.ask("reset"), "RESET");
+    assert!(early.ask("ping").starts_with("-NOAUTH"));
+
+    for port in [proxy(&up, 1, 1), proxy(&up, 1, 1) - 1000] {
+        let mut ann = logged_in(port, "ann");
+        let allowed = ["acl whoami", "mget r:{t} a:{t}", "keys s*", "keys r*"];
+        assert_eq!(ann.pipeline(&allowed), ["ann", "[1 3]", "[]", "[r:{t}]"]);
+        let slot = ann.ask("cluster keyslot {t}");
+        let listed =
+            ann.ask("scan 0 count 1000") + &ann.ask(&format!("cluster getkeysinslot {slot} 9"));
+        assert!(
+            listed.contains("a:{t}") && !listed.contains("secret"),
+            "{listed}"
+        );
+        #[rustfmt::skip]
+        let refused = [
+            "get secret{t}", "set r:{t} 0", "del a:{t} r:other", "mget a:{t} secret{t}",
+            "copy secret{t} a:{t} replace", "rename a:{t} r:{t}", "watch secret{t}", "flushall",
+            "randomkey", "client list", "client kill id 1", "acl list", "slowlog get", "monitor",
+        ];
+        for command in refused {
+            let reply = ann.ask(command);
+            assert!(reply.starts_with("-NOPERM"), "{command}: {reply}");
+        }
+        ann.ask("unwatch");
+        let replies = ann.pipeline(&["multi", "set a:{t} 0", "get secret{t}", "exec"]);
+        assert!(replies[2].starts_with("-NOPERM") && replies[3].starts_with("-EXECABORT"));
+    }
+    let mut root = logged_in(proxy(&up, 1, 1), "root");
+    assert_eq!(root.ask("mget r:{t} secret{t} a:{t}"), "[1 2 3]");
+    let list = root.ask("acl list");
+    assert!(list.contains("user ann on %R~r:* ~a:* "), "{list}");
+    assert!(root.ask("acl getuser ann").contains("keys %R~r:* ~a:*"));
+    assert_eq!(root.ask("acl getuser bob"), "nil");
+
+    // A right that is taken between MULTI and EXEC, and one that is taken from a monitor.
+    let (mut ann, mut probe) = (logged_in(proxy(&up, 1, 1), "ann"), early);
+    assert_eq!(ann.pipeline(&["multi", "set a:{t} 9"]), ["OK", "QUEUED"]);
+    as_user(&up, "root", &["user", "revoke", "ann", "write=a:"], "").ok();
+    probe.ask("auth ann ann-word");
+    until("the right is gone", PATIENCE, || {
+        probe.ask("get a:{t}").starts_with("-NOPERM").then_some(())
+    });
+    assert!(ann.ask("exec").starts_with("-NOPERM"));
+    assert_eq!(root.ask("get a:{t}"), "3");
+    let change = |verb, probe: &mut Redis, is_denied| {
+        as_user(&up, "root", &["user", verb, "ann", "admin"], "").ok();
+        until("the change has arrived", PATIENCE, || {
+            (probe.ask("acl users").starts_with("-NOPERM") == is_denied).then_some(())
+        });
+    };
+    change("grant", &mut probe, false);
+    assert_eq!(ann.ask("monitor"), "OK");
+    change("revoke", &mut probe, true);
+    root.ask("get secret{t}");
+    let mut seen = String::new();
+    ann.0.read_to_string(&mut seen).expect("it is closed");
+    assert!(!seen.contains("secret"), "{seen}");
+}
+
+#[test]
+fn a_user_has_only_its_prefixes_and_its_sessions_on_the_native_port() {
+    let _turn = turn();
+    let up = Up::start_with(1, 1, 1, &["--shards=1"]);
+    up.kvctl(&["put", "secret", "1"]).ok();
+    let no_admin = kvctl(&up.ctrlers, &["user", "add", "x"], b"x");
+    no_admin.fails(1, "no user would have the right admin");
+    add_users(&up);
+    up.kvctl(&["get", "secret"])
+        .fails(1, "only users who log in");
+    as_user(&up, "bob", &["status"], "").fails(1, "wrong user name or password");
+    let ann = |args: &[&str]| as_user(&up, "ann", args, "");
+    ann(&["put", "a:1", "v"]).ok();
+    ann(&["status"]).ok();
+    assert_eq!(ann(&["scan"]).ok(), "a:1\n");
+    ann(&["get", "secret"]).fails(1, "lacks the right read on the key 'secret'");
+    ann(&["put", "r:1", "v"]).fails(1, "lacks the right write on the key 'r:1'");
+    for change in [
+        &["user", "list"][..],
+        &["user", "grant", "ann", "admin"],
+        &["move", "0", "1"],
+        &["member", "add", "1", "127.0.0.1:1"],
+    ] {
+        ann(change).fails(1, "the user ann lacks the right admin");
+    }
+
+    let (ctrlers, port) = (up.ctrlers.clone(), up.ports.base + 11);
+    block_on_test(async move {
+        let client = Client::builder([ctrlers]).timeout(PATIENCE);
+        let client = client.login("ann", "ann-word").build().expect("a client");
+        let refused = client.separate().put(b"secret", b"2").await;
+        assert!(
+            matches!(refused, Err(WriteError::Invalid(_))),
+            "{refused:?}"
+        );
+        assert!(client.put(b"r:1", b"2").await.is_err());
+        client.put(b"a:2", b"2").await.expect("the session goes on");
+
+        let ask = async |login, request: Request| {
+            let (files, login) = (None, Some(login));
+            let link = Visitor { files, login }.link(port, Hello::client());
+            let answer = link.call(CHANNEL, encode(&request), PATIENCE).await;
+            decode::<Response>(&answer.expect("an answer")).expect("a response")
+        };
+        let (root, ann) = (("root", "root-word"), ("ann", "ann-word"));
+        let Response::Session(session) = ask(root, Request::Open { shard: 0 }).await else {
+            panic!("no session");
+        };
+        let key = Bytes::from("a:1");
+        let write = Request::Write {
+            shard: 0,
+            seq: Seq {
+                session,
+                seq: 1,
+                acked: 0,
+            },
+            ops: vec![Op::Delete { key }],
+        };
+        let stolen = ask(ann, write.clone()).await;
+        assert_eq!(stolen, Response::Refused(Refusal::SessionExpired));
+        assert!(matches!(ask(root, write).await, Response::Written(_)));
+    });
+
+    let root = |args: &[&str], stdin| as_user(&up, "root", args, stdin);
+    let list = root(&["user", "list"], "").ok();
+    assert_eq!(list, "ann   read=r: write=a:\nroot  admin\n");
+    root(&["user", "remove", "root"], "").fails(1, "no user would have the right admin");
+    root(&["user", "passwd", "ann"], "other").ok();
+    until("the old password is void", PATIENCE, || {
+        (ann(&["get", "a:2"]).code == Some(1)).then_some(())
+    });
+    root(&["user", "remove", "ann"], "").ok();
+    root(&["user", "remove", "root"], "").fails(1, "--open");
+    root(&["user", "remove", "root", "--open"], "").ok();
+    until("the cluster is open", PATIENCE, || {
+        (up.kvctl(&["get", "secret"]).code == Some(0)).then_some(())
+    });
+}
+
+#[test]
+fn without_the_controllers_a_server_goes_on_with_the_users_that_it_knows() {
+    let _turn = turn();
+    let up = Up::start(1, 1, 1);
+    add_users(&up);
+    let server = |group: u16| {
+        let port = up.ports.base + 10 * group + 1;
+        let address = format!("127.0.0.1:{port}");
+        let mut args = kv_args(
+            group.into(),
+            1,
+            &format!("1={address}"),
+            &up.ctrlers,
+            &address,
+        );
+        args.push(format!("--redis-proxy=127.0.0.1:{}", port + 2000));
+        args.push("--redis-timeout=200ms".to_owned());
+        Server::new(up.dir.path(), &format!("own-{group}"), KV, args)
+    };
+    let restart = |server: &mut Server| {
+        let starts = server.said().matches("Redis ports").count();
+        server.kill();
+        server.start();
+        until("it listens", PATIENCE, || {
+            (server.said().matches("Redis ports").count() > starts).then_some(())
+        });
+    };
+    let (mut known, mut new) = (server(2), server(3));
+    restart(&mut known);
+    until("it has saved the users", PATIENCE, || {
+        let file = std::fs::read(known.data.join("USERS")).ok()?;
+        file.windows(3).any(|name| name == b"ann").then_some(())
+    });
+    signal("STOP", &[up.pids()["ctrler-1"]]);
+
+    restart(&mut known);
+    let mut redis = Redis::connect(proxy(&up, 2, 1));
+    assert!(redis.ask("ping").starts_with("-NOAUTH"));
+    assert!(redis.ask("auth ann wrong").starts_with("-WRONGPASS"));
+    assert_eq!(
+        redis.pipeline(&["auth ann ann-word", "ping"]),
+        ["OK", "PONG"]
+    );
+
+    // One that has never heard of them does not take that for a cluster without users.
+    std::fs::write(known.data.join("USERS"), "damaged").expect("the file");
+    for (server, group) in [(&mut known, 2), (&mut new, 3)] {
+        restart(server);
+        let reply = Redis::connect(proxy(&up, group, 1)).ask("get k");
+        assert!(
+            reply.contains("has not heard from the controllers"),
+            "{reply}"
+        );
+    }
+    signal("CONT", &[up.pids()["ctrler-1"]]);
+    logged_in(proxy(&up, 3, 1), "ann");
+}
