@@ -3,7 +3,7 @@
 use super::cut::{check_nobody_joined, newest_copies, participants};
 use super::groups::{ATTEMPT, Groups};
 use super::manifest::{FORMAT, Manifest, Part, Settings, Totals};
-use super::{BackupError, Progress, Report};
+use super::{BackupError, Progress, Report, users};
 use crate::machine::backup::{Held, Step, Stepped};
 use ctrler_client::config::GroupId;
 use futures_util::future::join_all;
@@ -161,6 +161,7 @@ async fn describe(
         hold_us: held.as_micros() as u64,
         version: versions.max().unwrap_or(0),
         settings,
+        users: users::saved(&groups.ctrlers.users(groups.deadline).await?),
         parts: parts.into_values().collect(),
     })
 }

@@ -2,6 +2,7 @@
 //! checksum of all that follows.
 
 use super::BackupError;
+use super::users::SavedUsers;
 use ctrler_client::config::{GroupId, SHARDS, ShardId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -37,6 +38,8 @@ pub struct Manifest {
     pub version: u64,
     /// The settings of the cluster.
     pub settings: Settings,
+    /// Its users, with their rights.
+    pub users: SavedUsers,
     /// The files with the keys.
     pub parts: Vec<Part>,
 }

@@ -14,7 +14,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`cut`] | whether holds make a cut, and which copy of each shard it takes; pure |
-//! | [`manifest`], [`part`] | the files |
+//! | [`manifest`], [`part`], [`users`] | the files |
 //! | [`wire`] | the messages |
 //! | `hold`, `copy`, `take` | the two halves of a backup, and its directory |
 
@@ -30,6 +30,7 @@ mod progress;
 mod restore;
 mod take;
 mod throttle;
+pub mod users;
 mod verify;
 pub mod wire;
 

@@ -4,6 +4,7 @@ use super::groups::Groups;
 use super::load::Loader;
 use super::manifest::{Manifest, Part};
 use super::throttle::Throttle;
+use super::users::add_missing;
 use super::verify::{Blocks, verify};
 use super::{BackupError, Progress, Report};
 use crate::machine::backup::{Loaded, Step};
@@ -47,6 +48,8 @@ pub struct Restored {
     pub manifest: Manifest,
     /// What became of its keys.
     pub keys: Loaded,
+    /// The number of its users that were added.
+    pub users: usize,
 }
 
 /// A number above every version and session id that a client can have: from the cluster of the
@@ -66,6 +69,8 @@ pub async fn restore(
 ) -> Result<Restored, BackupError> {
     let groups = Groups::find(client.ctrlers(), options.deadline).await?;
     groups.check_level().await?;
+    // Whoever may not restore is refused here, before anything has changed.
+    let mut users = groups.ctrlers.users(options.deadline).await?;
     let manifest = verify(disk, report).await?;
     let config = groups.ctrlers.query(None, options.deadline).await?;
     let owners: Option<Vec<GroupId>> = config.shards.iter().copied().collect();
@@ -78,6 +83,9 @@ pub async fn restore(
     }
     // The sessions of the backup's own cluster go on, and know which writes they have executed.
     let is_new = is_whole && groups.cluster != manifest.cluster;
+    if is_new {
+        add_missing(&manifest.users, &mut users).map_err(BackupError::Refused)?;
+    }
     let floor = version_floor(&manifest, world::clock::unix_ms().max(0) as u64);
     let restoring = Restoring {
         groups: &groups,
@@ -88,12 +96,16 @@ pub async fn restore(
         throttle: Throttle::new(options.rate),
         report,
     };
-    let keys = match is_whole {
+    let restored = match is_whole {
         true => restoring.everything(is_new).await,
-        false => restoring.load_keys().await,
+        false => restoring.load_keys().await.map(|keys| (keys, 0)),
     };
-    let keys = keys.map_err(|error| BackupError::Incomplete(Box::new(error)))?;
-    Ok(Restored { manifest, keys })
+    let (keys, users) = restored.map_err(|error| BackupError::Incomplete(Box::new(error)))?;
+    Ok(Restored {
+        manifest,
+        keys,
+        users,
+    })
 }
 
 /// Fails unless the cluster has no keys, or only an unfinished restore of this backup.
@@ -140,8 +152,8 @@ struct Restoring<'a> {
 }
 
 impl Restoring<'_> {
-    /// `is_new`: the cluster is not that of the backup, and so gets its settings.
-    async fn everything(&self, is_new: bool) -> Result<Loaded, BackupError> {
+    /// `is_new`: the cluster is not that of the backup, and so gets its settings and users.
+    async fn everything(&self, is_new: bool) -> Result<(Loaded, usize), BackupError> {
         let groups = self.groups;
         let begun = Step::Restoring(Some(self.manifest.id));
         groups.step_everywhere(&begun).await?;
@@ -154,7 +166,18 @@ impl Restoring<'_> {
         prepared.try_collect::<()>().await?;
         let keys = self.load_keys().await?;
         groups.step_everywhere(&Step::Restoring(None)).await?;
-        Ok(keys)
+        if !is_new {
+            return Ok((keys, 0));
+        }
+        // Last: a cluster that had no users then wants a login, which this program may not have.
+        let mut added = 0;
+        let add = |users: &mut _| add_missing(&self.manifest.users, users).map(|n| added = n);
+        if let Err(error) = groups.ctrlers.change_users(add, groups.deadline).await {
+            // So that the restore can be repeated, if the groups still listen.
+            let _ = groups.step_everywhere(&begun).await;
+            return Err(error.into());
+        }
+        Ok((keys, added))
     }
 
     /// Pins shards as in the old cluster, where their numbers and those of the groups allow it.

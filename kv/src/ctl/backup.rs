@@ -134,7 +134,11 @@ pub(super) async fn restore(
     let screen = Screen::new(io);
     let restored = backup::restore(client, &disk, &options, &|step| screen.show(step)).await;
     drop(screen);
-    let backup::Restored { manifest, keys } = restored?;
+    let backup::Restored {
+        manifest,
+        keys,
+        users,
+    } = restored?;
     if args.json.json {
         io.done(json!({
             "id": format!("{:032x}", manifest.id),
@@ -142,6 +146,7 @@ pub(super) async fn restore(
             "restored": keys.stored,
             "expired": keys.expired,
             "kept": keys.kept,
+            "users": users,
         }));
         return Ok(());
     }
@@ -157,6 +162,9 @@ pub(super) async fn restore(
         if number > 0 {
             line += &format!("; {number} {why}");
         }
+    }
+    if users > 0 {
+        line += &format!("\nadded {}; clients log in as before", count(users, "user"));
     }
     io.done(line);
     Ok(())
@@ -203,6 +211,7 @@ fn summary(dir: &Path, manifest: &Manifest) -> Value {
         "cluster": format!("{:032x}", manifest.cluster),
         "time_ms": manifest.time_ms,
         "hold_ms": manifest.hold_us as f64 / 1000.0,
+        "users": manifest.users.len(),
         "keys": totals.keys,
         "bytes": totals.bytes,
         "file_bytes": totals.file_bytes,

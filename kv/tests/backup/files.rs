@@ -52,6 +52,7 @@ fn written() -> (Disk, Manifest) {
             shards: 1,
             pins: [(0, 1)].into(),
         },
+        users: Default::default(),
         parts: vec![part(1), part(2)],
     };
     disk.write_atomic(FINISHED, &manifest.to_bytes()).unwrap();

@@ -336,6 +336,40 @@ fn an_interrupted_backup_and_an_interrupted_restore_are_completed() {
 }
 
 #[test]
+fn a_backup_needs_an_admin_and_brings_the_users_along() {
+    let _turn = turn();
+    let (old, new, dir) = (Up::start(1, 1, 1), Up::start(1, 1, 1), TempDir::new());
+    let (backup, password) = (dir.path().join("backup"), dir.path().join("password"));
+    fs::write(&password, "a long enough password").unwrap();
+    let run_as = |user: &str, mut command: Command| {
+        command
+            .env("KV_USER", user)
+            .env("KV_PASSWORD_FILE", &password);
+        crate::program::say(command, b"")
+    };
+    old.kvctl(&["put", "a:1", "v"]).ok();
+    run(&old, "user add root --grant=admin --from-file", &password).ok();
+    let add = command(&old, "user add app --grant=write=a: --from-file", &password);
+    run_as("root", add).ok();
+    let get = |up: &Up, key: &str| run_as("app", command(up, "get", Path::new(key)));
+    let is_closed = |up: &Up| {
+        until("the servers know the users", LONG, || {
+            (get(up, "a:1").code == Some(0) && up.kvctl(&["get", "a:1"]).code != Some(0))
+                .then_some(())
+        });
+    };
+    is_closed(&old);
+    run_as("app", command(&old, "backup", &backup)).fails(1, "admin");
+    run_as("root", command(&old, "backup", &backup)).ok();
+
+    assert_eq!(json(&new, "restore", &backup)["users"], 2);
+    is_closed(&new);
+    assert_eq!(get(&new, "a:1").ok(), "v\n");
+    run_as("app", command(&new, "restore --prefix=", &backup)).fails(1, "admin");
+    run_as("root", command(&new, "restore --prefix=", &backup)).ok();
+}
+
+#[test]
 fn rotation_removes_only_older_backups_of_the_cluster() {
     let _turn = turn();
     let (up, other, dir) = (Up::start(1, 1, 1), Up::start(1, 1, 1), TempDir::new());

@@ -238,6 +238,7 @@ pub const RARE: &[&str] = &[
     "append: dropped unread, the log in memory is full",
     "append: need-snapshot is answered",
     "apply: the overlay is at its hard limit",
+    "backup: a hold ends by itself",
     "backup: a hold refuses a command",
     "backup: a shard has two copies at the cut",
     "campaign: an upgrade cannot be finished yet",
