@@ -15,6 +15,7 @@ use kv_redis::{Protocol, Read, Reply};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::path::Path;
 use target::Target;
 use world::clock::unix_ms;
 
@@ -41,7 +42,8 @@ enum Stop {
 }
 
 pub(super) async fn export(client: &Client, args: &Export, io: &mut Io<'_>) -> Result<(), Failure> {
-    let path = args.file.as_deref().filter(|path| path.as_os_str() != "-");
+    let is_output = |path: &Path| path == "-" || path == "/dev/stdout";
+    let path = args.file.as_deref().filter(|path| !is_output(path));
     let is_resp = path.is_some_and(|path| path.extension().is_some_and(|end| end == "resp"));
     let by_name = if is_resp { Format::Resp } else { Format::Jsonl };
     let (prefix, format) = (bytes(&args.prefix), args.format.unwrap_or(by_name));

@@ -67,7 +67,8 @@ fn read(path: &Path) -> Result<String, String> {
     if bytes.len() as u64 > MAX_FILE {
         return Err(format!("expected at most {MAX_FILE} bytes of TOML"));
     }
-    decode(&bytes)
+    let text = decode(&bytes)?;
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// The text in UTF-8, or in UTF-16 with a byte order mark, which Windows PowerShell writes.
@@ -132,6 +133,7 @@ fn syntax(text: &str, error: &toml::de::Error) -> String {
         return format!("line {number}: {message}; a setting is written as key = \"value\"");
     };
     let hint = match value.trim_start().chars().next() {
+        _ if line.contains('\u{a0}') => "; the line has a no-break space",
         Some('"') if value.contains('\\') => "; text with backslashes goes in 'single quotes'",
         Some('"' | '\'' | '[' | '{') => "",
         _ if message.contains("duplicate") => "",

@@ -75,6 +75,9 @@ impl Source {
                 Err(why) => return Err(stop(Some(number), why)),
             }
         }
+        if input.line == 1 {
+            send(Item::Left(Left::Doubt("the input is empty".into())));
+        }
         match input.line < self.from_line {
             true => Err(stop(
                 None,
