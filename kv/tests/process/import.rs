@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
+use std::time::Duration;
 
 /// In the year 2100.
 const AT: i64 = 4_102_444_800_000;
@@ -89,7 +90,14 @@ fn the_last_line_for_a_key_wins_and_a_bad_line_stops_the_import() {
 
     import(&["--dry-run"]).fails(1, "line 3001");
     assert_eq!(exported(&up), BTreeSet::new());
-    let said = import(&[]);
+    // While the first round waits, the rest of the file gathers for the second.
+    let server = [up.pids()["kv-1-1"]];
+    signal("STOP", &server);
+    std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_secs(1));
+        signal("CONT", &server);
+    });
+    let said = import(&["--timeout=40"]);
     said.fails(1, "line 3001: column 2");
     said.fails(1, "All before line 3001 is written");
     assert_eq!(exported(&up), set_of(&lines((2997..3000).map(set))));
