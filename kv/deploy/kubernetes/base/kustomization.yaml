@@ -1,0 +1,18 @@
+# Three controllers and two groups of three, for Kubernetes 1.28 or newer: kubectl apply -k DIRECTORY
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+# The servers' addresses and certificates name it too.
+namespace: holdfast
+resources:
+  - cluster.yaml
+  - ctrler.yaml
+  - kv1.yaml
+  - kv2.yaml
+  - join.yaml
+  - backup.yaml
+labels:
+  - pairs: { app.kubernetes.io/name: holdfast }
+    includeSelectors: true
+images:
+  # Build the Dockerfile, push the image, and name it here.
+  - { name: holdfast, newName: holdfast, newTag: latest }

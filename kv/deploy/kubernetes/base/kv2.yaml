@@ -1,0 +1,113 @@
+# Group 2. To change `replicas` changes no membership: see kv/docs/members.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: kv2
+spec:
+  clusterIP: None
+  # Members become ready only by reaching each other.
+  publishNotReadyAddresses: true
+  selector: { app.kubernetes.io/component: kv, holdfast/group: "2" }
+  ports:
+    - { name: native, port: 7000 }
+    - { name: http, port: 10000 }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kv2
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/component: kv, holdfast/group: "2" }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: kv2
+  labels: { app.kubernetes.io/component: kv, holdfast/group: "2" }
+spec:
+  serviceName: kv2
+  replicas: 3
+  # A pod's number is its member's.
+  ordinals: { start: 1 }
+  # One member alone never becomes ready.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: { app.kubernetes.io/component: kv, holdfast/group: "2" }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/component: kv, holdfast/group: "2" }
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      terminationGracePeriodSeconds: 15
+      # Members of a group go to different machines where there are enough.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: { app.kubernetes.io/component: kv, holdfast/group: "2" }
+      containers:
+        - name: server
+          command: [kv]
+          image: holdfast
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          envFrom:
+            - configMapRef: { name: cluster }
+          env:
+            - { name: KV_GROUP, value: "2" }
+            - name: KV_ID
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+            - name: KV_PEERS
+              value: 1=kv2-1.kv2.holdfast.svc:7000,2=kv2-2.kv2.holdfast.svc:7000,3=kv2-3.kv2.holdfast.svc:7000
+            - { name: KV_DATA, value: /data/server }
+            - { name: KV_HTTP, value: ":10000" }
+            - { name: KV_LOG_FORMAT, value: json }
+            - { name: KV_REDIS_PROXY, value: ":6379" }
+            - { name: KV_REDIS, value: ":8000" }
+          ports:
+            - { name: native, containerPort: 7000 }
+            - { name: http, containerPort: 10000 }
+            - { name: redis, containerPort: 6379 }
+            - { name: redis-cluster, containerPort: 8000 }
+          # It answers while the server replays its log, and without a leader.
+          livenessProbe:
+            httpGet: { path: /livez, port: http }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          # The server sizes its caches by the limit.
+          resources:
+            requests: { cpu: 500m, memory: 1Gi }
+            limits: { memory: 1Gi }
+          volumeMounts:
+            - { name: data, mountPath: /data }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 10Gi }
