@@ -151,7 +151,7 @@ tests:
     input_series:
       - series: 'holdfast_shards{job="holdfast",instance="a",group="1",node="1",state="arriving"}'
         values: 1x40
-      - series: 'holdfast_shard_move_bytes_total{job="holdfast",instance="a",group="1",node="1",direction="in"}'
+      - series: 'holdfast_shards_received_bytes_total{job="holdfast",instance="a",group="1",node="1"}'
         values: 0x20 9+9x19
     promql_expr_test:
       - { expr: *firing, eval_time: 5m, exp_samples: [] }

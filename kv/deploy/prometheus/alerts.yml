@@ -109,7 +109,7 @@ groups:
       - alert: HoldfastMoveStuck
         expr: |
           max by (job, group) (holdfast_shards{state="arriving"}) > 0
-          unless on (job, group) rate(holdfast_shard_move_bytes_total{direction="in"}[5m]) > 0
+          unless on (job, group) rate(holdfast_shards_received_bytes_total[5m]) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
