@@ -51,6 +51,8 @@ pub enum Response {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Report {
+    /// When it was made, in milliseconds since 1970.
+    pub unix_ms: i64,
     /// Time since its replica started.
     pub uptime_ms: u64,
     /// Equal for servers under one kernel, whatever their containers and addresses are.

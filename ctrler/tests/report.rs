@@ -20,6 +20,7 @@ fn golden_bytes() {
     sample.failures = 6;
     let mut report = Report::default();
     (report.uptime_ms, report.machine, report.memory) = (7, Some(8), None);
+    report.unix_ms = 13;
     report.exposed = vec!["a".into()];
     report.tls = Some(Tls {
         required: true,
@@ -34,7 +35,7 @@ fn golden_bytes() {
     report.round_trips = vec![(2, Ok(10)), (3, Err("b".into()))];
     report.samples = vec![(11, sample)];
     let golden: [&[u8]; 7] = [
-        &[0, 2, 7, 1, 8, 0],
+        &[0, 2, 26, 7, 1, 8, 0],
         &[1, 1, b'a'],
         &[1, 1, 2, 4],
         &[1, 1, 12, 0],

@@ -24,11 +24,11 @@ pub(super) struct History {
 
 impl History {
     /// Ends a sample. `totals`: all that the server has done since its start.
-    pub(super) fn push(&mut self, totals: Activity, now: Instant) {
+    pub(super) fn push(&mut self, totals: Activity, end: Instant) {
         if self.samples.len() == MAX_SAMPLES {
             self.samples.pop_front();
         }
-        self.samples.push_back((now, totals.since(&self.totals)));
+        self.samples.push_back((end, totals.since(&self.totals)));
         self.totals = totals;
     }
 
@@ -48,5 +48,26 @@ impl History {
             all.add(&sample.syncs);
         }
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ring_keeps_the_differences_of_the_last_window() {
+        let (mut history, mut totals) = (History::default(), Activity::default());
+        let start = world::clock::now();
+        for number in 1..=200 {
+            totals.syncs.record((1, 2), number.into());
+            history.push(totals.clone(), start + PERIOD * number);
+        }
+        assert_eq!(history.syncs().count(), (51..=200).sum::<u64>());
+        let last = history.within(PERIOD * 2, start + PERIOD * 200);
+        let last = last
+            .iter()
+            .map(|(age, sample)| (*age, sample.syncs.count()));
+        assert_eq!(last.collect::<Vec<_>>(), [(2_000, 199), (0, 200)]);
     }
 }

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use world::clock::{Instant, now, sleep, unix_ms};
+use world::clock::{Instant, now, sleep_until, unix_ms};
 use world::net::Hello;
 use world::net::credentials::installed_tls;
 use world::net::tls::Mode;
@@ -45,9 +45,11 @@ impl<M: Machine> Reporter<M> {
             // A timer that fires a little early by the time of day must not end a second sample.
             let slack = period / 10;
             let left = period - (unix_ms() + slack).rem_euclid(period) + slack;
-            sleep(Duration::from_millis(left as u64)).await;
+            // Nor does a timer that is late move the sample into the next period.
+            let end = now() + Duration::from_millis(left as u64);
+            sleep_until(end).await;
             let totals = Activity::of(self.replica.measures());
-            lock(&self.history).push(totals, now());
+            lock(&self.history).push(totals, end);
         }
     }
 
@@ -80,6 +82,7 @@ impl<M: Machine> Reporter<M> {
         let (machine, memory) = (world::machine::id(), world::memory::resident());
         let history = lock(&self.history);
         Report {
+            unix_ms: unix_ms(),
             uptime_ms: now().saturating_duration_since(self.started).as_millis() as u64,
             machine,
             memory,

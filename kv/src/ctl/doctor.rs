@@ -1,7 +1,7 @@
 //! `doctor`: what is wrong with the cluster, and the commands that mend it.
 
 use super::args::{Common, Json};
-use super::table::{count, folded};
+use super::table::{WIDTH, count};
 use super::values::parse_lifetime;
 use super::{Failure, Io, exit};
 use crate::diagnosis::{Check, Expectations, Finding, STUCK, Severity, diagnose};
@@ -102,11 +102,12 @@ fn print(survey: &Survey, findings: &[Finding], io: &mut Io<'_>) -> std::io::Res
         };
         let check = finding.check.to_possible_value();
         let check = check.as_ref().map_or("", |check| check.get_name());
-        let problem = format!("{severity} [{check}] {}", finding.problem);
-        writeln!(io.out, "{}", folded("", &problem))?;
-        // All lines of the remedy are indented alike.
-        let remedy = folded("  ", &finding.remedy).replace("\n    ", "\n  ");
-        writeln!(io.out, "{remedy}\n      {}\n", finding.command)?;
+        let (problem, remedy) = (paragraph(&finding.problem), paragraph(&finding.remedy));
+        let command = &finding.command;
+        writeln!(
+            io.out,
+            "{severity} [{check}]\n{problem}\n{remedy}\n      {command}\n"
+        )?;
     }
     let found = match findings.len() {
         0 => "nothing is wrong".to_owned(),
@@ -115,4 +116,19 @@ fn print(survey: &Survey, findings: &[Finding], io: &mut Io<'_>) -> std::io::Res
     let servers = count(survey.servers().count(), "server");
     writeln!(io.out, "{found} ({servers} examined)")?;
     io.out.flush()
+}
+
+/// A text in indented lines of at most [`WIDTH`] columns.
+fn paragraph(text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.chars().count() < WIDTH => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            _ => lines.push(format!("  {word}")),
+        }
+    }
+    lines.join("\n")
 }

@@ -36,7 +36,7 @@ impl Table {
 }
 
 /// Columns of a line that [`folded`] keeps to.
-const WIDTH: usize = 100;
+pub const WIDTH: usize = 100;
 
 /// A text in lines of at most [`WIDTH`] columns, the later ones indented further. A line ends
 /// between sentences ("; ") if it can, else after a colon or a comma, else between words. It never

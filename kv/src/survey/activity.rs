@@ -44,7 +44,7 @@ impl Timeline {
         WINDOW.min(PERIOD * (periods as u32 + 8))
     }
 
-    /// Takes in the samples of a report that arrived at `unix_ms`.
+    /// Takes in the samples of a report that was made at `unix_ms`, by the surveyor's clock.
     pub(super) fn take_in(
         &mut self,
         (group, address): (GroupId, &str),

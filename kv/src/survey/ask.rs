@@ -26,8 +26,6 @@ pub(super) struct Heard {
     pub(super) answer: Answer,
     /// The members of its group, as it knows them.
     pub(super) members: Option<Members>,
-    /// When its report arrived, in milliseconds since 1970.
-    pub(super) unix_ms: i64,
 }
 
 /// Asks the member of `group` at `address`, also for the samples of the last `history`. The error
@@ -48,15 +46,10 @@ pub(super) async fn ask(
     link.look_up(LOOKUP_DEADLINE).await;
     let mut answer = status(&link, group).await?;
     answer.clock = clock(&link).await;
-    let report = async { (report(&link, history).await, unix_ms()) };
-    let (members, build, (report, unix_ms)) =
-        tokio::join!(members(&link, group), build(&link), report);
+    let (members, build, report) =
+        tokio::join!(members(&link, group), build(&link), report(&link, history));
     (answer.build, answer.report) = (build, report);
-    Ok(Heard {
-        answer,
-        members,
-        unix_ms,
-    })
+    Ok(Heard { answer, members })
 }
 
 async fn call(link: &Link, channel: u8, body: Bytes) -> Result<Bytes, String> {

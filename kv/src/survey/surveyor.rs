@@ -145,7 +145,7 @@ impl Surveyor {
                 (address, heard)
             }
         };
-        let mut answers = Answers::from_iter(join_all(known.iter().cloned().map(&ask)).await);
+        let mut answers = Answers::from_iter(join_all(known.iter().cloned().map(ask)).await);
         let mut others = BTreeSet::new();
         for member in members(&answers) {
             // The surveyor may reach a member at another address than its group does.
@@ -153,7 +153,7 @@ impl Surveyor {
                 others.extend(member.address.filter(|at| !answers.contains_key(at)));
             }
         }
-        answers.extend(join_all(others.into_iter().map(&ask)).await);
+        answers.extend(join_all(others.into_iter().map(ask)).await);
         answers
     }
 
@@ -161,12 +161,14 @@ impl Surveyor {
     fn take_in(&mut self, id: GroupId, answers: Answers) -> Group {
         let mut servers = servers(&answers);
         for server in &mut servers {
-            let report = server.answer.as_mut().ok().and_then(|a| a.report.as_mut());
-            let samples = report.map(|report| std::mem::take(&mut report.samples));
-            if let (Some(timeline), Some(samples), Some(Ok(heard))) =
-                (&mut self.timeline, samples, answers.get(&server.address))
+            if let (Some(timeline), Ok(said)) = (&mut self.timeline, &mut server.answer)
+                && let Some(report) = &mut said.report
             {
-                timeline.take_in((id, &server.address), heard.unix_ms, &samples);
+                // A clock is taken for right unless it is certainly wrong.
+                let ahead = said.clock.map_or(0, |(least, most)| most.min(least.max(0)));
+                let made = report.unix_ms.saturating_sub(ahead);
+                let samples = std::mem::take(&mut report.samples);
+                timeline.take_in((id, &server.address), made, &samples);
             }
         }
         let known = self.known.entry(id).or_default();
