@@ -81,7 +81,7 @@ pub(super) fn records(line: u64, words: &[Bytes]) -> Result<Vec<Record>, String>
         (b"SET", _) => return Err(SET.into()),
         (b"SETEX", [key, time, value]) => vec![(key, set(value, lifetime(b"EX", time)?))],
         (b"PSETEX", [key, time, value]) => vec![(key, set(value, lifetime(b"PX", time)?))],
-        (b"MSET", [_, ..]) if arguments.len() % 2 == 0 => {
+        (b"MSET", [_, ..]) if arguments.len().is_multiple_of(2) => {
             let pairs = arguments.chunks(2);
             pairs
                 .map(|pair| (&pair[0], set(&pair[1], Lifetime::Unlimited)))
