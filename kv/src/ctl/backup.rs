@@ -28,7 +28,7 @@ struct Screen<'a, 'b> {
 
 impl<'a, 'b> Screen<'a, 'b> {
     fn new(io: &'a mut Io<'b>) -> Self {
-        let template = "{msg:9} [{bar:30}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
+        let template = "{msg:9} [{wide_bar}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
         let style = ProgressStyle::with_template(template).expect("a valid template");
         let bar = ProgressBar::no_length().with_style(style.progress_chars("=> "));
         let io = Mutex::new(io);
