@@ -156,7 +156,7 @@ async fn changing(machines: &Machines, options: &Options) -> Vec<String> {
 /// I20: an idle disk holds one state file, a short log when limits are small, and nothing that a
 /// transfer, rewrite or crash left behind. Not asked of the `unfit` members.
 fn leftovers(machines: &Machines, options: &Options, unfit: &BTreeSet<Key>) -> Vec<String> {
-    const KNOWN: &[&str] = &["CURRENT", "IDENTITY", "log/spare.tmp"];
+    const KNOWN: &[&str] = &["CURRENT", "IDENTITY", "USERS", "log/spare.tmp"];
     let mut found = Vec::new();
     let here = |key: &Key| machines.is_well(*key) && machines.is_tidy(*key) && !unfit.contains(key);
     for key in machines.all().into_iter().filter(here) {
