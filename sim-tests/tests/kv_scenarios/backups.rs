@@ -27,10 +27,14 @@ const OPTIONS: BackupOptions = BackupOptions {
 const KEYS: u64 = 40;
 
 async fn cluster() -> KvCluster {
+    with_shards(4).await
+}
+
+async fn with_shards(shards: u32) -> KvCluster {
     let options = KvOptions {
         ctrlers: 1,
         groups: 2,
-        shards: 4,
+        shards,
         adjust: Arc::new(small),
         ..KvOptions::default()
     };
@@ -239,10 +243,14 @@ async fn a_leader_or_the_backup_may_die_in_the_hold() {
 
 #[madsim::test]
 async fn another_member_continues_and_a_lost_cut_is_made_again() {
-    let (cluster, recorder) = (cluster().await, Recorder::default());
-    fill(&cluster, &recorder, |n| Call::Put(value(n))).await;
+    // Each group is read in many batches, over about ten seconds.
+    let (cluster, recorder) = (with_shards(24).await, Recorder::default());
+    fill(&cluster, &recorder, |n| {
+        Call::Put(vec![n as u8; 500].into())
+    })
+    .await;
     let options = BackupOptions {
-        rate: NonZeroU64::new(20_000),
+        rate: NonZeroU64::new(2000),
         ..OPTIONS
     };
     for (members, expected_cuts) in [(2, 1), (3, 2)] {
