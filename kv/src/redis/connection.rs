@@ -178,7 +178,7 @@ impl<'a> Served<'a> {
                 return Poll::Ready(Ok(None));
             }
             let (keep, stats) = (self.held_back(), &self.port.instruments.stats);
-            stats.note_buffers([self.inbox.held() + self.inbox.backlog(), self.outbox.held()]);
+            stats.note_buffers([0, self.outbox.held()]);
             let written = self.outbox.write(self.socket, keep, cx)?;
             let mut again = written > 0;
             if again {

@@ -81,6 +81,7 @@ fn info_counts_as_redis_does() {
         assert!(info.contains("latency_percentiles_usec_set:p50="), "{info}");
 
         let number = |info: &str, name| field(info, name).and_then(|n| n.parse::<usize>().ok());
+        assert!(number(&info, "client_recent_max_input_buffer") > Some(0));
         let first = redis.ask("info stats");
         let second = redis.ask("info");
         assert!(

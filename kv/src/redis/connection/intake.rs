@@ -67,6 +67,7 @@ impl Served<'_> {
                 let stats = &self.port.instruments.stats;
                 stats.tick(self.watch.active);
                 stats.received.add(bytes as u64);
+                stats.note_buffers([self.inbox.held() + self.inbox.backlog(), 0]);
                 self.turn = self.turn.saturating_sub(bytes >> 10);
                 // A backlog has a limit, so this does not excuse a client forever.
                 if self.inbox.backlog() > 0 {

@@ -6,6 +6,7 @@ mod typed;
 use super::events::Asked;
 use super::reads::MAX_WAITING_READS;
 use super::*;
+use crate::measure::Limit;
 use crate::replica::options::Options;
 use crate::replica::shared::Receivers;
 use crate::replica::test_fixtures::{NoopMachine, disk, options, shared};
@@ -173,6 +174,7 @@ fn a_second_install_does_not_take_away_the_first() {
             switched.await.expect("the snapshot is there");
             assert_eq!(shared.apply.applied(), snapshot.stamp.index);
         }
+        assert_eq!(shared.measures.snapshots_installed.get(), 2);
         shared.apply.send(Apply::Stop);
         task.await.unwrap().unwrap();
     });
@@ -300,6 +302,7 @@ fn reads_without_a_client_make_space_for_others() {
         assert_eq!(applier.waiting, MAX_WAITING_READS);
         assert_eq!(late[0].try_recv(), Ok(Err(ReadError::NoLeader)));
         assert!(answers[0].try_recv().is_err(), "it still waits");
+        assert_eq!(applier.shared.measures.hits(Limit::WaitingReads), 1);
     });
 }
 
@@ -329,6 +332,7 @@ fn entries_applied_during_a_flush_are_flushed_next() {
         let limit = IDLE / 2;
         let flushed = world::clock::timeout(limit, durable).await;
         assert!(flushed.is_ok(), "not flushed within {limit:?}");
+        assert!(shared.measures.flushes.read().count() >= 1);
         shared.apply.send(Apply::Stop);
         task.await.unwrap().unwrap();
     });
@@ -386,6 +390,7 @@ fn replies_that_wait_to_be_sent_are_bounded() {
         let third = ask(&mut applier, false);
         assert!(third.is_ok(), "{third:?}");
         drop((second, third));
+        assert_eq!(shared.measures.hits(Limit::UnsentReplies), 4);
         assert_eq!(shared.flow.replies().bytes(), 0);
     });
 }
@@ -492,6 +497,8 @@ fn short_commands_with_long_rows_wait_for_the_flush_within_a_batch() {
         assert_eq!(applier.store.applied_index(), 100);
         let memory = applier.store.memory();
         assert!(memory <= limit + 110_000, "{memory} bytes in memory");
+        let stalls = shared.measures.stalls.read().count();
+        assert!(stalls > 0 && stalls == shared.measures.hits(Limit::Unflushed));
 
         // When nothing more may be applied, the Raft task can see it, and a flush has begun.
         let budget = || shared.apply.budget();

@@ -42,6 +42,9 @@ impl Leader {
         while left > 0 {
             if let Some(Apply::Entries(batch)) = self.applies.recv().await {
                 left -= batch.len();
+                for waiter in batch.iter().filter_map(|c| c.waiter.as_ref()) {
+                    (self.shared.measures).wrote(&waiter.watch, world::clock::now());
+                }
                 let bytes = batch.iter().map(|c| c.entry.size()).sum();
                 self.shared.raft.notify(Internal::Applied { bytes });
             }
@@ -55,7 +58,7 @@ impl Leader {
         let waiter = Waiter {
             reply,
             typed: None,
-            watch: Default::default(),
+            watch: self.shared.measures.stopwatch(),
             _admitted: admitted.expect("there is space"),
         };
         let command = wrap(&vec![7; bytes]);
@@ -182,5 +185,32 @@ fn long_commands_are_written_some_at_a_time() {
             leader.carry_out(write).await;
         }
         assert!(leader.write().await.is_some(), "the others follow");
+    });
+}
+
+/// A command waits for a flush, and then for the disk. Each wait shows in its own stage.
+#[test]
+fn a_wait_is_counted_in_the_stage_that_waits() {
+    block_on_test(async {
+        const WAIT: Duration = Duration::from_millis(50);
+        let mut leader = leader().await;
+        leader.shared.apply.publish_budget(0);
+        leader.propose(1).await;
+        world::clock::sleep(WAIT).await;
+        leader.shared.apply.publish_budget(1 << 20);
+        loop {
+            let write = leader.write().await.expect("the command is proposed");
+            world::clock::sleep(WAIT).await;
+            leader.carry_out(&write).await;
+            if !write.entries.is_empty() {
+                break;
+            }
+        }
+        let measures = &leader.shared.measures;
+        let stages = measures.write_stages().map(|(_, times)| times.read().sum());
+        let stages: Vec<Duration> = stages.collect();
+        assert!(stages[0] >= WAIT && stages[1] >= WAIT, "{stages:?}");
+        assert_eq!(stages[2], Duration::ZERO, "it has no followers");
+        assert_eq!(measures.elections.get(), 1);
     });
 }
