@@ -34,6 +34,7 @@ fn peer() -> Hello {
         next: 0,
         registered: false,
         first_release: false,
+        ..Hello::server()
     }
 }
 
