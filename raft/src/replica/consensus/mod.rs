@@ -54,7 +54,7 @@ pub(super) struct Consensus {
     internal: mpsc::UnboundedReceiver<Internal>,
     /// Clients of the commands in the log that are not applied: the term and index of each command.
     waiters: BTreeMap<Index, (Term, Waiter)>,
-    /// Batches of reads that the core has not answered, by the id given to the core, and since when.
+    /// Batches of reads that the core has not answered, by their id there, and since when.
     reads: BTreeMap<u64, (Vec<Query>, Instant)>,
     next_read: u64,
     /// Commands that are not proposed yet.
