@@ -58,7 +58,6 @@ impl Guard {
         if peer.group == Some(group) || !(peer.origin.encrypted || self.has_users()) {
             return Ok(());
         }
-        world::mark!("access: a message of a group comes from somebody else");
         let sender = audit::who(peer);
         Err(format!(
             "{DENIED}only a member of group {group} may send this, and it comes from {sender}"

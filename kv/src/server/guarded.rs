@@ -180,7 +180,6 @@ fn limited(
 
 /// A refusal in the protocol of a channel.
 fn refusal(channel: u8, why: Refusal) -> Bytes {
-    world::mark!("access: a call is not served");
     match (channel, why) {
         (GROUP_CHANNEL, Refusal::Busy) => MoveReply::Busy.to_bytes(),
         (GROUP_CHANNEL, Refusal::Denied(why)) => MoveReply::Refused(why).to_bytes(),

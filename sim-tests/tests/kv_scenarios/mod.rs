@@ -12,3 +12,4 @@ mod moves;
 mod one_group;
 mod power;
 mod upgrades;
+mod users;

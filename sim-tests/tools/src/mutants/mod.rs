@@ -9,10 +9,11 @@
 //!   R replication, Q reads, L log, S snapshots, C sessions, H shards, B controllers.
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
-//!   leadership), U (upgrades), A (backups) and X: bugs that this code base had, and shortcuts that
-//!   would lose data or availability in this design. Instead of a reference they name the
-//!   consequence or the broken rule.
+//!   leadership), U (upgrades), A (backups), G (users and TLS) and X: bugs that this code base had,
+//!   and shortcuts that would lose data or availability in this design. Instead of a reference they
+//!   name the consequence or the broken rule.
 
+mod access;
 mod backups;
 mod controller;
 mod election;
@@ -61,6 +62,13 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         "the campaign never continues a group without its majority, which may lose writes",
         &["M20", "M27", "M28", "M31", "M32", "M34"],
     ),
+    (
+        "the campaign has neither users nor TLS",
+        &[
+            "G01", "G02", "G03", "G04", "G05", "G06", "G07", "G08", "G09", "G10", "G11", "G12",
+            "G13",
+        ],
+    ),
     ("the campaign never restores", &["A13", "A14", "A15"]),
     (
         "the bug costs only refusals that clients may get for other reasons",
@@ -95,6 +103,7 @@ const FAMILIES: &[&[Mutant]] = &[
     membership::MUTANTS,
     upgrades::MUTANTS,
     backups::MUTANTS,
+    access::MUTANTS,
 ];
 
 /// All known bugs, in the order of the table.

@@ -1,0 +1,274 @@
+//! Users and rights among faults. TLS is tested on real sockets.
+
+use ctrler::access::password::hash;
+use ctrler_client::ClientError;
+use ctrler_client::users::{User, Users};
+use kv_client::{Client, WriteError};
+use kv_redis::Reply;
+use sim_tests::sim::faults::{between, reliable, unreliable};
+use sim_tests::sim::kv_cluster::small;
+use sim_tests::sim::redis::{Connection, command, redis_address};
+use sim_tests::sim::{KvCluster, KvOptions, RedisPort};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use world::net::Hello;
+
+const LONG: Duration = Duration::from_secs(60);
+const SECOND: Duration = Duration::from_secs(1);
+const MEMBERS: [(u64, u64); 6] = [(1, 1), (1, 2), (1, 3), (2, 1), (2, 2), (2, 3)];
+
+/// Runs `test` on a cluster of two groups with the users root, an admin, and ann, who writes `a`.
+/// Both have the password "word".
+async fn with_users<F: Future<Output = ()> + Send>(
+    test: impl FnOnce(KvCluster) -> F + Send + 'static,
+) {
+    let options = KvOptions {
+        groups: 2,
+        adjust: Arc::new(small),
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.settled().await;
+    let at = cluster.clone();
+    let body = async move {
+        let hash = hash(b"word").expect("a hash");
+        change(&at, |users| {
+            for (name, grant) in [("root", "admin"), ("ann", "write=a")] {
+                let user = User::new(Some(hash.clone()), [grant.parse().expect("a grant")]);
+                users.by_name.insert(name.to_owned(), user);
+            }
+        })
+        .await;
+        sleep(SECOND).await;
+        test(at).await;
+    };
+    cluster.nodes.run(body).await;
+    cluster.nodes.finish().await;
+}
+
+/// A client of the controllers with all rights.
+fn operator(cluster: &KvCluster) -> ctrler_client::Client {
+    ctrler_client::Client::new(cluster.ctrlers(), Arc::new(Hello::server))
+}
+
+/// Makes a change that may be made twice.
+async fn change(cluster: &KvCluster, change: impl Fn(&mut Users)) {
+    let (operator, change) = (operator(cluster), |users: &mut Users| {
+        change(users);
+        Ok(())
+    });
+    while operator.change_users(change, LONG).await.is_err() {}
+}
+
+async fn grant(cluster: &KvCluster, grant: &str) {
+    change(cluster, |users| {
+        let ann = users.by_name.get_mut("ann").expect("a user");
+        ann.grants = [grant.parse().expect("a grant")].into();
+    })
+    .await;
+}
+
+async fn connect((group, node): (u64, u64)) -> Connection {
+    let address = redis_address(RedisPort::Proxy, group, node);
+    loop {
+        match Connection::open(&address).await {
+            Ok(connection) => return connection,
+            Err(_) => sleep(Duration::from_millis(50)).await,
+        }
+    }
+}
+
+/// The first word of the error, or "OK".
+async fn ask(connection: &mut Connection, line: &str) -> String {
+    let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+    let text = match connection
+        .exchange(&[command(&words)], LONG)
+        .await
+        .remove(0)
+    {
+        Ok(Reply::Error(text)) => text,
+        Ok(_) => "OK".to_owned(),
+        Err(failure) => return format!("{failure:?}"),
+    };
+    text.split(' ').next().unwrap_or_default().to_owned()
+}
+
+#[madsim::test]
+async fn a_change_reaches_every_open_connection_within_a_second() {
+    with_users(async |cluster| {
+        let mut connections = Vec::new();
+        for member in MEMBERS {
+            let mut connection = connect(member).await;
+            assert_eq!(ask(&mut connection, "auth ann word").await, "OK");
+            assert_eq!(ask(&mut connection, "set a 1").await, "OK");
+            connections.push(connection);
+        }
+        // Whichever controller a server waits at may be the one that is lost.
+        for (node, right, reply) in [
+            (1, "read=a", "NOPERM"),
+            (2, "write", "OK"),
+            (3, "read", "NOPERM"),
+        ] {
+            cluster.nodes.isolate(cluster.key(0, node));
+            sleep(5 * SECOND).await;
+            grant(&cluster, right).await;
+            sleep(SECOND).await;
+            for connection in &mut connections {
+                assert_eq!(ask(connection, "set a 2").await, reply);
+            }
+            cluster.nodes.rejoin(cluster.key(0, node));
+            sleep(5 * SECOND).await;
+        }
+        let other = hash(b"other").expect("a hash");
+        change(&cluster, |users| {
+            users.by_name.get_mut("ann").expect("a user").hash = Some(other.clone());
+        })
+        .await;
+        sleep(SECOND).await;
+        for connection in &mut connections {
+            assert_eq!(ask(connection, "get a").await, "NOAUTH");
+        }
+        let mut again = connect((1, 1)).await;
+        assert_eq!(ask(&mut again, "auth ann word").await, "WRONGPASS");
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn without_controllers_a_server_keeps_its_users_and_a_new_one_serves_no_keys() {
+    with_users(async |cluster| {
+        grant(&cluster, "read=a").await;
+        sleep(SECOND).await;
+        cluster.kill_group(0);
+        cluster.start_joining(1, 7);
+        for member in MEMBERS {
+            cluster.nodes.restart(cluster.key(member.0, member.1));
+            let mut connection = connect(member).await;
+            assert_eq!(ask(&mut connection, "get a").await, "NOAUTH");
+            assert_eq!(ask(&mut connection, "auth ann word").await, "OK");
+            assert_eq!(ask(&mut connection, "set a 1").await, "NOPERM");
+        }
+        for _ in 0..2 {
+            let reply = ask(&mut connect((1, 7)).await, "get a").await;
+            assert!(
+                reply.contains("has not heard from the controllers"),
+                "{reply}"
+            );
+            cluster.nodes.restart(cluster.key(1, 7));
+        }
+        cluster.start_group(0);
+        sleep(5 * SECOND).await;
+        assert_eq!(ask(&mut connect((1, 7)).await, "get a").await, "NOAUTH");
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn admins_who_change_users_at_once_lose_no_change_and_make_none_twice() {
+    with_users(async |cluster| {
+        unreliable();
+        let admin = async |operator: ctrler_client::Client, admin: u32| {
+            let mut done = Vec::new();
+            for name in (0..8).map(|n| format!("user-{admin}-{n}")) {
+                let add = |users: &mut Users| {
+                    let copy = users.by_name["ann"].clone();
+                    match users.by_name.insert(name.clone(), copy) {
+                        Some(_) => Err("it exists".to_owned()),
+                        None => Ok(()),
+                    }
+                };
+                match operator.change_users(add, LONG).await {
+                    Ok(_) => done.push(name),
+                    Err(ClientError::Unknown(_)) => {}
+                    Err(error) => panic!("{name}: {error}"),
+                }
+            }
+            done
+        };
+        let admins: Vec<_> = (0..4)
+            .map(|n| tokio::spawn(admin(operator(&cluster), n)))
+            .collect();
+        let mut done = Vec::new();
+        for admin in admins {
+            done.extend(admin.await.expect("it ends"));
+        }
+        reliable();
+        // The state is loaded again, from the store and from the log.
+        cluster.kill_group(0);
+        cluster.start_group(0);
+        let users = operator(&cluster).users(LONG).await.expect("the users");
+        assert!(done.len() >= 8, "{done:?}");
+        done.retain(|name| !users.by_name.contains_key(name));
+        assert!(done.is_empty(), "lost: {done:?}");
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_write_that_is_refused_for_a_revoked_right_has_no_effect() {
+    with_users(async |cluster| {
+        let client = |name| {
+            let builder = Client::builder(cluster.ctrlers()).timeout(LONG);
+            builder.login(name, "word").build().expect("a client")
+        };
+        let (ann, at) = (client("ann"), cluster.clone());
+        unreliable();
+        let flipping = tokio::spawn(async move {
+            for right in ["read=a", "write=a"].into_iter().cycle() {
+                sleep(between(100, 1500)).await;
+                grant(&at, right).await;
+            }
+        });
+        let (mut done, mut refused) = (Vec::new(), Vec::new());
+        while done.len() < 30 || refused.len() < 30 {
+            let token = format!("<{}>", done.len() + refused.len());
+            match ann.append(b"a", token.as_bytes()).await {
+                Ok(_) => done.push(token),
+                Err(WriteError::Invalid(_)) => refused.push(token),
+                Err(error) => panic!("{token}: {error}"),
+            }
+            sleep(between(0, 50)).await;
+        }
+        flipping.abort();
+        reliable();
+        let value = client("root").get(b"a").await.expect("a value");
+        assert_eq!(value.unwrap_or_default(), done.concat());
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn guesses_take_turns_and_a_pool_does_not_wait_for_them() {
+    with_users(async |_| {
+        let log_in = |line: &'static str| {
+            tokio::spawn(async move {
+                let reply = ask(&mut connect((1, 1)).await, line).await;
+                (reply, Instant::now())
+            })
+        };
+        let began = Instant::now();
+        let guesses: Vec<_> = (0..10).map(|_| log_in("auth root guess")).collect();
+        let pool: Vec<_> = (0..100).map(|_| log_in("auth ann word")).collect();
+        sleep(Duration::from_millis(100)).await;
+        let right = log_in("auth root word");
+        for login in pool {
+            let (reply, at) = login.await.expect("it ends");
+            assert!(
+                reply == "OK" && at - began < SECOND,
+                "{reply} after {:?}",
+                at - began
+            );
+        }
+        for guess in guesses {
+            assert_eq!(guess.await.expect("it ends").0, "WRONGPASS");
+        }
+        let (reply, at) = right.await.expect("it ends");
+        assert!(
+            reply == "OK" && at - began >= 2 * SECOND,
+            "{reply} after {:?}",
+            at - began
+        );
+    })
+    .await;
+}
