@@ -6,6 +6,7 @@
 use super::subject::{Seen, Subject};
 use crate::machine::level_1::LEVEL_1;
 use crate::machine::query::Query;
+use ctrler::access::Denied;
 use ctrler_client::api::Request;
 use raft::{Machine, ReadError, Replica};
 use std::time::Duration;
@@ -33,6 +34,9 @@ pub(super) async fn obstacles(subject: &Subject) -> Vec<String> {
             }
             if replica.is_catching_up() {
                 reasons.push("the group has been recovered, and still catches up".into());
+            }
+            if server.guard.users().is_none() {
+                reasons.push(Denied::NotYet.to_string());
             }
             let read = replica.read_typed(Query::Page, READ);
             reasons.extend(unreadable(replica, read).await);

@@ -90,7 +90,7 @@ impl MoveHandler<'_> {
                 plan::pulled(reply, *shard, ask.num).map_err(|_| MoveReply::Busy)
             }
             MoveRequest::Arrived { .. } => {
-                // Nothing is deleted because of this message: its sender is not authenticated. It
+                // Nothing is deleted because of this message: without TLS anybody can send it. It
                 // only makes the mover ask the new owner, at the address that the controllers have.
                 let leaving: Vec<ShardId> = self.query(&query).await?;
                 if !leaving.is_empty() {
