@@ -33,8 +33,8 @@ impl UsersFile {
 
     /// The users that were last saved.
     ///
-    /// A directory gets this file before it gets a cluster. So one that has a cluster and no file is
-    /// of a release without users.
+    /// A directory gets this file before it gets a cluster. So one that has a cluster and no file
+    /// is of a release without users.
     pub(super) async fn load(&self, has_cluster: bool) -> Result<Option<Users>, String> {
         let disk = self.disk.clone();
         let read = self.disk.job(move || disk.read(FILE, 2 * MAX_BYTES)).await;

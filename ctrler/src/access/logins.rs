@@ -1,8 +1,8 @@
 //! Checks passwords: fast for a pool of connections, and slowly for somebody who guesses.
 //!
-//! Argon2id runs once for each user and password. After that a keyed digest of the password decides.
-//! Attempts for one user from one address take turns, and each failure delays the next turn. A right
-//! password waits for its turn too, or a quick answer would tell it from a wrong one.
+//! Argon2id runs once for each user and password. After that a keyed digest of the password
+//! decides. Attempts for one user from one address take turns, and each failure delays the next
+//! turn. A right password waits for its turn too, or a quick answer would tell it from a wrong one.
 
 use super::password;
 use super::rights::{Denied, ticket};

@@ -2,6 +2,7 @@
 
 use crate::net_common::hello;
 use bytes::BytesMut;
+use world::net::credentials::Login;
 use world::net::{Frame, FrameError, HEADER, Head, Hello, Kind, common_protocol, header, take};
 
 fn request() -> Vec<u8> {
@@ -47,6 +48,7 @@ fn golden_hello() {
         next: 5,
         registered: true,
         first_release: true,
+        ..Hello::client()
     };
     // Variant 0, then the fields in order, encoded as postcard's variable-length numbers.
     let first = [
@@ -57,9 +59,19 @@ fn golden_hello() {
     let fourth = [&third[..], &[1]].concat();
     let golden = [&fourth[..], &[1]].concat();
     assert_eq!(full.to_bytes()[..], golden);
-    // Fields appended by a newer build are ignored.
-    let newer = [&golden[..], &[1, 2, 3]].concat();
-    assert_eq!(Hello::from_bytes(&newer).as_ref(), Ok(&full));
+    let (name, password) = ("u".to_owned(), "pw".into());
+    for (login, bytes) in [
+        (Login::Server, &[1][..]),
+        (Login::User { name, password }, &[2, 1, b'u', 2, b'p', b'w']),
+    ] {
+        let mut hello = full.clone();
+        hello.credentials.login = login;
+        let golden = [&golden, bytes].concat();
+        assert_eq!(hello.to_bytes()[..], golden);
+        // Fields appended by a newer build are ignored.
+        let newer = [&golden[..], &[1, 2, 3]].concat();
+        assert_eq!(Hello::from_bytes(&newer), Ok(hello));
+    }
     for cut in 0..golden.len() {
         let fourth = (cut == fourth.len()).then(|| Hello {
             first_release: false,

@@ -147,7 +147,7 @@ pub fn hello(cluster: u128, group: u64, node: u64) -> Hello {
         era: 0,
         next: 0,
         registered: false,
-        first_release: false,
+        ..Hello::client()
     }
 }
 

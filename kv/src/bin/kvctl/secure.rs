@@ -1,5 +1,4 @@
-//! `up --secure`: an authority, a certificate for each server and a first user, all in the cluster's
-//! directory.
+//! `up --secure`: an authority, certificates and a first user, all in the cluster's directory.
 
 use ctrler::access::password::hash;
 use ctrler_client::Client;
@@ -26,8 +25,8 @@ pub struct Secure {
     is_asked: bool,
 }
 
-/// Lets this process act as a server of the cluster in `data`. If that has TLS or is to get it, makes
-/// the certificates that are missing, and adds them to the flags of the servers.
+/// Lets this process act as a server of the cluster in `data`. If that has TLS or is to get it,
+/// makes the certificates that are missing, and adds them to the flags of the servers.
 pub fn prepare(
     data: &Path,
     is_asked: bool,

@@ -55,7 +55,7 @@ pub fn hello(node: u64) -> Hello {
         era: 0,
         next: 0,
         registered: false,
-        first_release: false,
+        ..Hello::client()
     }
 }
 
