@@ -119,6 +119,7 @@ async fn connection(socket: Socket, peer: SocketAddr, subject: Arc<Subject>) {
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE)
         .max_buf_size(MAX_HEAD)
+        .max_header_size(MAX_HEAD)
         // `echo GET … | nc` closes its direction before it has the response.
         .half_close(true)
         .serve_connection(TokioIo::new(stream), answer);

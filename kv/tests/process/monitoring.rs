@@ -239,6 +239,10 @@ fn bad_requests_and_idle_connections_do_not_keep_a_probe_out() {
     drop(taken);
     server.start();
     readiness(port, 200, "ok");
+    // Only probes and metrics are answered before the server knows whether there are users.
+    until("it needs no login", PATIENCE, || {
+        get(port, "/nothing").filter(|(status, _)| *status != 503)
+    });
 
     let long = format!("GET /livez HTTP/1.0\r\nX: {}\r\n\r\n", "x".repeat(17_000));
     let open =
