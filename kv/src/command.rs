@@ -152,7 +152,8 @@ async fn start(args: Args) -> Result<(), String> {
     let listens = [&listen]
         .into_iter()
         .chain(&args.redis)
-        .chain(&args.redis_proxy);
+        .chain(&args.redis_proxy)
+        .chain(&args.monitoring.http);
     startup::watch_tls(tls, args.group, &peers.0[&id], listens)?;
     let shutdown = startup::shutdown(args.exit_with_stdin)?;
     let connections = args

@@ -4,6 +4,8 @@ use super::Caller;
 use bytes::Bytes;
 use ctrler_client::users::Users;
 use raft::measure::{Kind, Measures, Operation, Outcome, Port};
+use raft::protocol::Goal;
+use raft_api::MemberChange;
 use tracing::info;
 use world::net::{BoxFuture, Hello};
 
@@ -75,6 +77,29 @@ pub fn logged(
         drop(entry);
         answer
     })
+}
+
+/// A change of the members of a group, in words.
+pub fn members(group: u64, change: &MemberChange) -> String {
+    let what = match change {
+        MemberChange::Promote(node) => format!("promote node {node}"),
+        MemberChange::Remove(node) => format!("remove node {node}"),
+        MemberChange::Add { address, goal } => {
+            let at = address.as_deref().unwrap_or("the same address");
+            match goal {
+                Some(Goal::Replace(node)) => format!("replace node {node}, at {at:?}"),
+                Some(Goal::Vote) => format!("add a voter at {at:?}"),
+                None => format!("add a learner at {at:?}"),
+            }
+        }
+    };
+    format!("members of group {group}: {what}")
+}
+
+/// A transfer of the leadership of a group, in words.
+pub fn transfer(group: u64, to: Option<u64>) -> String {
+    let to = to.map_or("any member".to_owned(), |node| format!("node {node}"));
+    format!("leader of group {group}: transfer to {to}")
 }
 
 /// Counts a call on a server's own port that was refused for lack of a right.

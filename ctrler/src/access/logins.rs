@@ -3,18 +3,20 @@
 //! Argon2id runs once for each user and password. After that a keyed digest of the password
 //! decides. Attempts for one user from one address take turns, and each failure delays the next
 //! turn. A right password waits for its turn too, or a quick answer would tell it from a wrong one.
+//! To repeat a wrong password tells nothing new, and delays nobody else: clients that still have an
+//! old one must not lock the others out.
 
 use super::password;
 use super::rights::{Denied, ticket};
 use ctrler_client::users::{User, Users};
 use ring::hmac;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tracing::warn;
-use world::clock::{Instant, now, sleep_until, timeout};
+use world::clock::{Instant, now, sleep, sleep_until, timeout};
 use world::disk::Disk;
 use world::sync::lock;
 
@@ -27,8 +29,19 @@ const MAX_QUEUES: usize = 4096;
 /// Shortest time between two lines in the log. Failures in between are counted.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
-/// When the next attempt may begin. Whoever holds it has the turn.
-type Queue = Arc<tokio::sync::Mutex<Instant>>;
+/// Wrong passwords that a queue remembers.
+const REMEMBERED: usize = 4;
+
+/// Whoever holds it has the turn.
+type Queue = Arc<tokio::sync::Mutex<Turns>>;
+
+struct Turns {
+    /// When the next attempt may begin.
+    next: Instant,
+    /// Digests of the latest wrong passwords, each with the ticket of the one that was right then.
+    wrong: VecDeque<(Option<u128>, hmac::Tag)>,
+}
+
 /// By user: the ticket of a password that was right, and its digest.
 type Verified = Arc<Mutex<BTreeMap<String, (u128, hmac::Tag)>>>;
 
@@ -86,33 +99,45 @@ impl Logins {
     ) -> Result<u128, Denied> {
         let queue = self.queue(from, name).ok_or(Denied::Throttled)?;
         let turn = timeout(PATIENCE, queue.lock()).await;
-        let mut next = turn.map_err(|_| Denied::Throttled)?;
-        if *next > now() {
-            sleep_until(*next).await;
+        let mut turns = turn.map_err(|_| Denied::Throttled)?;
+        let present = user.map(ticket);
+        let is_this = |(of, digest): &(Option<u128>, hmac::Tag)| {
+            *of == present && hmac::verify(&self.key, password, digest.as_ref()).is_ok()
+        };
+        if turns.wrong.iter().any(is_this) {
+            drop(turns);
+            sleep(PENALTY).await;
+            return Err(Denied::WrongPassword);
+        }
+        if turns.next > now() {
+            sleep_until(turns.next).await;
         }
         // Before the check, so that it stays if the caller hangs up.
-        *next = now() + PENALTY;
+        turns.next = now() + PENALTY;
         if let Some(user) = user
             && self.verify(name, user, password).await
         {
-            *next = now();
+            turns.next = now();
             return Ok(ticket(user));
         }
-        sleep_until(*next).await;
+        turns.wrong.truncate(REMEMBERED - 1);
+        (turns.wrong).push_front((present, hmac::sign(&self.key, password)));
+        sleep_until(turns.next).await;
         Err(Denied::WrongPassword)
     }
 
     fn queue(&self, from: Option<IpAddr>, name: &str) -> Option<Queue> {
         let (mut queues, key) = (lock(&self.queues), (from, name.to_owned()));
         if queues.len() >= MAX_QUEUES && !queues.contains_key(&key) {
-            let is_due = |queue: &Queue| queue.try_lock().is_ok_and(|next| *next <= now());
+            let is_due = |queue: &Queue| queue.try_lock().is_ok_and(|turns| turns.next <= now());
             queues.retain(|_, queue| Arc::strong_count(queue) > 1 || !is_due(queue));
             if queues.len() >= MAX_QUEUES {
                 return None;
             }
         }
-        let queue = queues.entry(key).or_insert_with(|| Arc::new(now().into()));
-        Some(queue.clone())
+        let (next, wrong) = (now(), VecDeque::new());
+        let new = || Arc::new(Turns { next, wrong }.into());
+        Some(queues.entry(key).or_insert_with(new).clone())
     }
 
     async fn verify(&self, name: &str, user: &User, password: &[u8]) -> bool {

@@ -140,8 +140,8 @@ fn audited(request: &Request) -> Option<String> {
         Request::Write(_, Change::Addresses { group, info, at }) if at.is_none() => {
             format!("addresses: group {group} at {:?}", info.servers)
         }
-        Request::ChangeMembers(change) => format!("members of the controllers: {change:?}"),
-        Request::Transfer(to) => format!("transfer: the controllers to {to:?}"),
+        Request::ChangeMembers(change) => audit::members(0, change),
+        Request::Transfer(to) => audit::transfer(0, *to),
         _ => return None,
     })
 }

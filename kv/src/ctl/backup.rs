@@ -164,7 +164,10 @@ pub(super) async fn restore(
         }
     }
     if users > 0 {
-        line += &format!("\nadded {}; clients log in as before", count(users, "user"));
+        line += &format!(
+            "\nadded {}; clients must log in here as they did there",
+            count(users, "user")
+        );
     }
     io.done(line);
     Ok(())

@@ -8,8 +8,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use ctrler::access::password::{hash, random};
-use ctrler_client::Client;
 use ctrler_client::users::{DEFAULT, Grant, User, Users};
+use ctrler_client::{Client, ClientError};
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::path::Path;
@@ -26,17 +26,35 @@ pub(super) async fn run(
     let Some(name) = name else {
         return list(&client.users(deadline).await?, json, io);
     };
-    let hash = match command {
-        UserCommand::Add(with) => new_hash(&with.own.password, name)?,
-        UserCommand::Passwd(with) => new_hash(&with.own.password, name)?,
+    let source = match command {
+        UserCommand::Add(with) => Some(&with.own.password),
+        UserCommand::Passwd(with) => Some(&with.own.password),
         _ => None,
     };
+    let file = source.and_then(|source| source.generate.as_deref());
+    let new_file = file.filter(|file| !file.exists());
+    if let (UserCommand::Passwd(_), Some(file), None) = (command, file, new_file) {
+        return Err(Failure::no(format!(
+            "{} exists: name a new file for a new password, or use --from-file",
+            file.display()
+        )));
+    }
+    let hash = source.map_or(Ok(None), |source| new_hash(source, name))?;
     let mut had_users = true;
     let change = |users: &mut Users| {
         had_users = !users.by_name.is_empty();
         change(users, command, name, hash.clone())
     };
-    let users = client.change_users(change, deadline).await?;
+    let changed = client.change_users(change, deadline).await;
+    let is_unused = match &changed {
+        Ok(users) => users.by_name.get(name).is_none_or(|user| user.hash != hash),
+        Err(error) => !matches!(error, ClientError::Unknown(_)),
+    };
+    if let Some(file) = new_file.filter(|_| is_unused) {
+        // Its password is nobody's.
+        let _ = std::fs::remove_file(file);
+    }
+    let users = changed?;
     let user = users.by_name.get(name);
     match user {
         _ if json => io.done(format_args!("{:#}", to_json(name, user))),
@@ -89,7 +107,10 @@ fn change(
         (UserCommand::Revoke(with), Some(user)) => {
             let grants = &with.own.grants;
             if let Some(grant) = grants.iter().find(|grant| !user.grants.contains(grant)) {
-                return Err(format!("{name} has not {grant}, but: {}", rights(user)));
+                return Err(format!(
+                    "{name} was not granted {grant}; it has: {}",
+                    rights(user)
+                ));
             }
             user.grants.retain(|grant| !grants.contains(grant));
         }

@@ -6,7 +6,7 @@
 use super::subject::{Seen, Subject};
 use crate::machine::level_1::LEVEL_1;
 use crate::machine::query::Query;
-use ctrler::access::Denied;
+use ctrler::access::{Denied, Guard};
 use ctrler_client::api::Request;
 use raft::{Machine, ReadError, Replica};
 use std::time::Duration;
@@ -35,9 +35,7 @@ pub(super) async fn obstacles(subject: &Subject) -> Vec<String> {
             if replica.is_catching_up() {
                 reasons.push("the group has been recovered, and still catches up".into());
             }
-            if server.guard.users().is_none() {
-                reasons.push(Denied::NotYet.to_string());
-            }
+            reasons.extend(unheard(&server.guard));
             let read = replica.read_typed(Query::Page, READ);
             reasons.extend(unreadable(replica, read).await);
             reasons
@@ -47,12 +45,17 @@ pub(super) async fn obstacles(subject: &Subject) -> Vec<String> {
                 return starting();
             };
             let read = server.replica.read(encode(&Request::Cluster), READ);
-            unreadable(&server.replica, read)
-                .await
+            let unreadable = unreadable(&server.replica, read).await;
+            unheard(&server.guard)
                 .into_iter()
+                .chain(unreadable)
                 .collect()
         }
     }
+}
+
+fn unheard(guard: &Guard) -> Option<String> {
+    guard.users().is_none().then(|| Denied::NotYet.to_string())
 }
 
 /// Why a replica does not answer `read`.

@@ -122,10 +122,8 @@ impl Guarded {
             Request::Status | Request::Identify | Request::Doors | Request::Members => {
                 return self.guard.check_user(peer).map(|()| pass(body));
             }
-            Request::Transfer { to } => format!("transfer: group {} to {to:?}", self.inner.group),
-            Request::ChangeMembers(change) => {
-                format!("members of group {}: {change:?}", self.inner.group)
-            }
+            Request::Transfer { to } => audit::transfer(self.inner.group, *to),
+            Request::ChangeMembers(change) => audit::members(self.inner.group, change),
             _ if may_all => return Ok(pass(body)),
             _ => return limited(rights?, request, pass).map_err(Refusal::Denied),
         };

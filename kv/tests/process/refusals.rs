@@ -9,6 +9,7 @@ use kv::ctl::certs::{Authority, Holder, Validity};
 use kv::mover::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use kv_client::api::{self, GROUP_CHANNEL};
 use raft_api::Seq;
+use rcgen::{CertificateParams, Issuer, KeyPair};
 use tokio::runtime::Runtime;
 use world::codec::{decode, encode};
 use world::net::{Hello, Link};
@@ -246,8 +247,19 @@ fn a_hello_is_believed_only_as_far_as_its_certificate_goes() {
         address: "127.0.0.2:1".to_owned(),
         ..member(1, 2, 12)
     };
+    // Plain openssl makes such a one: a host, and no usages.
+    let read = |name| text_of(&cluster.certs.join(name));
+    let key = KeyPair::from_pem(&read("ca.key")).expect("a key");
+    let issuer = Issuer::from_ca_cert_pem(&read("ca.crt"), key).expect("the authority");
+    let key = KeyPair::generate().expect("a key");
+    let bare = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a host");
+    let bare = bare.signed_by(&key, &issuer).expect("a certificate");
+    for (name, text) in [("bare.crt", bare.pem()), ("bare.key", key.serialize_pem())] {
+        std::fs::write(cluster.certs.join(name), text).expect("a file");
+    }
     #[rustfmt::skip]
     let forged = [
+        (Some("bare"), Hello::client(), "only users who log in"),
         (None, member(1, 2, 12), "has shown no certificate"),
         (None, Hello::server(), "has shown no certificate"),
         (Some("client"), member(1, 2, 12), "is a client's"),

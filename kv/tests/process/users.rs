@@ -10,6 +10,7 @@ use kv_client::api::{CHANNEL, Op, Request, Response};
 use kv_client::{Client, WriteError};
 use raft_api::{Refusal, Seq};
 use std::io::Read;
+use std::path::Path;
 use world::codec::{decode, encode};
 use world::net::Hello;
 use world::testing::block_on_test;
@@ -181,7 +182,14 @@ fn a_user_has_only_its_prefixes_and_its_sessions_on_the_native_port() {
     let list = root(&["user", "list"], "").ok();
     assert_eq!(list, "ann   read=r: write=a:\nroot  admin\n");
     root(&["user", "remove", "root"], "").fails(1, "no user would have the right admin");
-    root(&["user", "passwd", "ann"], "other").ok();
+    let [old, new] = ["ann.password", "new"].map(|name| up.dir.path().join(name));
+    let generate = |verb, file: &Path| {
+        let file = file.to_str().expect("a plain path");
+        root(&["user", verb, "ann", "--generate", file], "")
+    };
+    generate("passwd", &old).fails(1, "name a new file");
+    generate("add", &new).fails(1, "the user ann exists");
+    generate("passwd", &new).ok();
     until("the old password is void", PATIENCE, || {
         (ann(&["get", "a:2"]).code == Some(1)).then_some(())
     });

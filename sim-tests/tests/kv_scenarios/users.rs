@@ -239,16 +239,19 @@ async fn a_write_that_is_refused_for_a_revoked_right_has_no_effect() {
 }
 
 #[madsim::test]
-async fn guesses_take_turns_and_a_pool_does_not_wait_for_them() {
+async fn guesses_take_turns_and_a_pool_waits_neither_for_them_nor_for_an_old_password() {
     with_users(async |_| {
-        let log_in = |line: &'static str| {
+        let log_in = |line: &str| {
+            let line = line.to_owned();
             tokio::spawn(async move {
-                let reply = ask(&mut connect((1, 1)).await, line).await;
+                let reply = ask(&mut connect((1, 1)).await, &line).await;
                 (reply, Instant::now())
             })
         };
         let began = Instant::now();
-        let guesses: Vec<_> = (0..10).map(|_| log_in("auth root guess")).collect();
+        let guesses = (0..10).map(|n| log_in(&format!("auth root guess-{n}")));
+        let stale = (0..50).map(|_| log_in("auth ann old-word"));
+        let guesses: Vec<_> = guesses.chain(stale).collect();
         let pool: Vec<_> = (0..100).map(|_| log_in("auth ann word")).collect();
         sleep(Duration::from_millis(100)).await;
         let right = log_in("auth root word");

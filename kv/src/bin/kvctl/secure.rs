@@ -6,6 +6,8 @@ use ctrler_client::users::{Grant, Right, User, Users};
 use kv::ctl::certs::{AUTHORITY_DAYS, Authority, DAYS, Holder, Validity};
 use kv::ctl::plan::Server;
 use kv::ctl::users::generated;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use world::net::credentials::{Credentials, Login, install};
@@ -39,6 +41,11 @@ pub fn prepare(
         is_asked,
     };
     let secure = (is_asked || Authority::exists(&secure.certs)).then_some(secure);
+    if is_asked {
+        // The servers' files have the hashes of passwords.
+        let closed = std::fs::set_permissions(&data, Permissions::from_mode(0o700));
+        closed.map_err(|error| format!("{}: {error}", data.display()))?;
+    }
     let tls = secure.as_ref().map(|secure| secure.certify(servers));
     install(Credentials {
         tls: tls.transpose()?,

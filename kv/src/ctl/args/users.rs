@@ -36,7 +36,7 @@ pub struct NewPassword {
     /// Read the new password from this file
     #[arg(long, value_name = "FILE")]
     pub from_file: Option<PathBuf>,
-    /// The same, but if the file is absent, write a random password to it first
+    /// Write a random password to this file; `add` takes the one that is there, if it exists
     #[arg(long, value_name = "FILE")]
     pub generate: Option<PathBuf>,
     /// For the user `default`: clients that do not log in get its rights

@@ -23,7 +23,7 @@ pub(super) struct Login {
 /// The reply to a request for which the user lacks a right.
 pub(super) fn noperm(why: String) -> Reply {
     let why = why.strip_prefix(DENIED).unwrap_or(&why);
-    Reply::Error(format!("NOPERM {why}").into())
+    Reply::Error(format!("NOPERM {why}"))
 }
 
 /// What a command needs besides the rights on its keys, which are checked when they are known.
@@ -94,7 +94,7 @@ impl Session {
             Err(Denied::NoLogin) => Reply::Error("NOAUTH Authentication required.".into()),
             // Clients log in again when they connect again.
             Err(denied) => {
-                let reply = Reply::Error(format!("NOAUTH {denied}").into());
+                let reply = Reply::Error(format!("NOAUTH {denied}"));
                 return Some(Begun::Quit(Done::reply(reply)));
             }
         };

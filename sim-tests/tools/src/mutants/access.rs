@@ -94,8 +94,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "guesses are as fast as connections",
         edits: &[edit(
             "ctrler::in_turn",
-            "*next = now() + PENALTY;",
-            "*next = now();",
+            "turns.next = now() + PENALTY;",
+            "turns.next = now();",
         )],
         tests: &["sim-tests/kv_scenarios::users::guesses_take_turns"],
     },

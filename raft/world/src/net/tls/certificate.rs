@@ -72,7 +72,7 @@ impl Certificate {
             name: name.unwrap_or_default().to_owned(),
             hosts,
             uris,
-            may_serve: usage.is_none_or(|usage| usage.value.server_auth),
+            may_serve: usage.is_some_and(|usage| usage.value.server_auth),
             ends: parsed.validity().not_after.timestamp(),
         })))
     }
@@ -107,8 +107,8 @@ impl Certificate {
         let name = self.name();
         if !self.is_server() {
             return Err(format!(
-                "the certificate {name:?} is a client's: a server's names its host, and allows the \
-                 usages \"server auth\" and \"client auth\""
+                "the certificate {name:?} is a client's: a server's names its host, and has the \
+                 extended key usages \"server auth\" and \"client auth\""
             ));
         }
         if let Some(group) = group {

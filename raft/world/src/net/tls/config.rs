@@ -118,6 +118,9 @@ impl Loaded {
                     rustls::Error::InconsistentKeys(_) => {
                         at(key_path)(format!("this is not the key of {}", path.display()))
                     }
+                    rustls::Error::InvalidCertificate(why) => at(path)(format!(
+                        "expected a certificate of X.509 version 3, with extensions: {why}"
+                    )),
                     error => at(key_path)(error.to_string()),
                 };
                 let client = client.with_client_auth_cert(chain.clone(), key.clone_key());
