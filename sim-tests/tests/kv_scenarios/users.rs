@@ -11,7 +11,8 @@ use sim_tests::sim::redis::{Connection, command, redis_address};
 use sim_tests::sim::{KvCluster, KvOptions, RedisPort};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
+use world::clock::now;
 use world::net::Hello;
 
 const LONG: Duration = Duration::from_secs(60);
@@ -245,10 +246,10 @@ async fn guesses_take_turns_and_a_pool_waits_neither_for_them_nor_for_an_old_pas
             let line = line.to_owned();
             tokio::spawn(async move {
                 let reply = ask(&mut connect((1, 1)).await, &line).await;
-                (reply, Instant::now())
+                (reply, now())
             })
         };
-        let began = Instant::now();
+        let began = now();
         let guesses = (0..10).map(|n| log_in(&format!("auth root guess-{n}")));
         let stale = (0..50).map(|_| log_in("auth ann old-word"));
         let guesses: Vec<_> = guesses.chain(stale).collect();
