@@ -57,8 +57,6 @@ pub(super) async fn serve(port: Arc<Port>, incoming: Incoming, running: Running)
     let Some(mut connection) = accepted else {
         return;
     };
-    // A new server learns this within a moment, and until then refuses all keys.
-    port.store.guard().heard(port.store.timeout()).await;
     {
         let local = connection.stream.local_addr().ok();
         let session = Session::new(port.clone(), connection.peer, local);
@@ -99,6 +97,8 @@ struct Served<'a> {
     next: Option<(Phase, BoxFuture<Done>)>,
     /// A request that must not be begun before that.
     request: Option<Vec<Bytes>>,
+    /// On a new server: until it has heard who the users are, commands about keys wait for this.
+    hearing: Option<BoxFuture<()>>,
     /// A long reply. It goes to the outbox when that is empty: a connection that waits for memory
     /// with replies unsent would block others.
     long: Option<Long>,
@@ -119,6 +119,7 @@ impl<'a> Served<'a> {
     fn new(port: &'a Port, session: Session, connection: &'a mut Connection) -> Served<'a> {
         Served {
             port,
+            hearing: session.hearing(),
             session,
             socket: &mut connection.stream,
             memory: &mut connection.memory,
@@ -165,6 +166,7 @@ impl<'a> Served<'a> {
     /// when the connection ends.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<LongRead>>> {
         self.turn = TURN;
+        (self.hearing).take_if(|hearing| hearing.as_mut().poll(cx).is_ready());
         loop {
             // All replies that are ready leave in one write.
             while self.turn > 0 && (self.collect(cx) | self.begin() | self.read(cx)?) {
@@ -308,7 +310,8 @@ impl<'a> Served<'a> {
                 }
             },
         };
-        if open && self.is_under_way() && Session::changes_replies(&request) {
+        let is_early = self.hearing.is_some() && Session::needs_users(&request);
+        if open && (is_early || self.is_under_way() && Session::changes_replies(&request)) {
             self.request = Some(request);
             return None;
         }

@@ -42,6 +42,12 @@ fn operations_are_counted_by_port_kind_and_outcome() {
     // `b` is in the first group, and `a` in the second.
     up.kvctl(&["put", "b", "1"]).ok();
     up.kvctl(&["get", "b"]).ok();
+    // Before the proxy port is used: on a new server, that calls the native port too.
+    let writes = "port=native kind=write outcome=ok";
+    assert_eq!(
+        Scrape::of(port).sum("holdfast_operations_total", writes),
+        1.0
+    );
     let long = format!("get {}{{b}}", "k".repeat(65_000));
     let mut cluster = Redis::connect(up.ports.base + 1011);
     let replies = cluster.pipeline(&["set b x", "incr b", "get b", "get a", "ping", &long]);
@@ -53,7 +59,6 @@ fn operations_are_counted_by_port_kind_and_outcome() {
 
     let scrape = Scrape::of(port);
     for (labels, count) in [
-        ("port=native kind=write outcome=ok", 1),
         ("port=redis kind=write outcome=ok", 1),
         ("port=redis kind=write outcome=invalid", 2),
         ("port=redis kind=read outcome=ok", 2),

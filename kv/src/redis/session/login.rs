@@ -6,7 +6,8 @@ use bytes::Bytes;
 use ctrler::access::{Caller, Denied, Guard, Rights};
 use ctrler_client::users::{DEFAULT, Right};
 use kv_redis::Reply;
-use kv_redis::table::{Action, AllKeys, Cluster, Command, Control, Local, Remote};
+use kv_redis::table::{self, Action, AllKeys, Cluster, Command, Control, Local, Remote};
+use world::net::BoxFuture;
 use world::net::credentials::DENIED;
 use world::sync::lock;
 
@@ -35,12 +36,8 @@ fn needs(command: &Command) -> Option<Right> {
         Action::Answer(_)
         | Action::Local(Local::ConfigGet)
         | Action::Remote(Remote::Cluster(_)) => None,
-        _ => has_flag(command, "admin").then_some(Right::Admin),
+        _ => command.has("admin").then_some(Right::Admin),
     }
-}
-
-fn has_flag(command: &Command, flag: &str) -> bool {
-    command.flags.split(' ').any(|own| own == flag)
 }
 
 /// Whether a server answers it that has not heard who the users are.
@@ -60,6 +57,25 @@ fn is_harmless(command: &Command) -> bool {
 impl Session {
     pub(super) fn guard(&self) -> &Guard {
         self.port.store.guard()
+    }
+
+    /// Resolves when the server has heard who the users are, or after the time of a command.
+    /// `None`: it has heard.
+    pub(in crate::redis) fn hearing(&self) -> Option<BoxFuture<()>> {
+        if self.guard().users().is_some() {
+            return None;
+        }
+        let (guard, limit) = (self.guard().clone(), self.port.store.timeout());
+        Some(Box::pin(async move { guard.heard(limit).await }))
+    }
+
+    /// Whether the reply to a request depends on who the users are.
+    pub(in crate::redis) fn needs_users(request: &[Bytes]) -> bool {
+        let is_auth = |word: &Bytes| word.eq_ignore_ascii_case(b"auth");
+        table::named(request).is_some_and(|command| match command.action {
+            Action::Local(Local::Auth | Local::Hello) => request.iter().any(is_auth),
+            _ => !is_harmless(command),
+        })
     }
 
     /// What this connection may do now.
@@ -90,7 +106,7 @@ impl Session {
             Err(Denied::NotYet) if is_harmless(command) => return None,
             Err(denied @ Denied::NotYet) => self.port.store.unavailable(&denied.to_string()),
             Err(_) if is_hello => Reply::Error(HELLO_NOAUTH.into()),
-            Err(_) if has_flag(command, "no_auth") => return None,
+            Err(_) if command.has("no_auth") => return None,
             Err(Denied::NoLogin) => Reply::Error("NOAUTH Authentication required.".into()),
             // Clients log in again when they connect again.
             Err(denied) => {
