@@ -1,0 +1,172 @@
+//! Reads keys, and proposes the commands that write them.
+
+use super::KvService;
+use crate::machine::command::Command;
+use crate::machine::query::{Answer, Query};
+use crate::server::measuring;
+use crate::server::proposer::Unfit;
+use crate::server::served::Served;
+use ctrler_client::config::ShardId;
+use kv_client::api::Response;
+use raft::measure::{Kind, Limit, Operation, Stopwatch};
+use raft::replica::{Charge, Class, FullDisk, ProposeError, ReadError};
+use std::time::Duration;
+use world::clock::{now, sleep, unix_ms};
+
+/// How long a follower waits for its leader to expire a key whose time of day has come by its own
+/// clock, and how often it looks. Then it answers: its clock may be ahead.
+const EXPIRY_WAIT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(20));
+
+impl KvService {
+    /// Reads keys. If one of them has expired by the leader's clocks, but not yet by those of the
+    /// state, this first advances them with a command and reads again. Otherwise the key could be
+    /// absent here and come back under the next leader.
+    pub(super) async fn read_keys(
+        &self,
+        shard: ShardId,
+        query: Query,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        let start = now();
+        loop {
+            let left = (start + deadline).saturating_duration_since(now());
+            let (expires, served) = match self.read(query.clone(), left, watch).await {
+                Ok((Answer::Timed(Some(expires), response), charge)) => {
+                    (expires, Served::Read(response, charge))
+                }
+                other => return Served::of_read(other),
+            };
+            let Some(log_ms) = self.replica.log_time() else {
+                let is_due = expires.unix_ms.is_some_and(|date| date as i64 <= unix_ms());
+                if !is_due || start.elapsed() >= EXPIRY_WAIT.0.min(deadline / 2) {
+                    return served;
+                }
+                sleep(EXPIRY_WAIT.1).await;
+                continue;
+            };
+            let has_come = |date| self.replica.time_of_day().is_some_and(|now| date <= now);
+            if expires.log_ms > log_ms && !expires.unix_ms.is_some_and(has_come) {
+                return served;
+            }
+            world::mark!("read: a key has expired since the last command");
+            self.proposer.expire(shard, left).await;
+        }
+    }
+
+    pub(super) async fn read(
+        &self,
+        query: Query,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Result<(Answer, Charge), Response> {
+        if self.replica.is_catching_up() {
+            return Err(Response::Busy);
+        }
+        let error = match self.replica.read_typed_timed(query, deadline, watch).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => error,
+        };
+        Err(match error {
+            ReadError::NoLeader => {
+                let (leader, _) = self.replica.leader();
+                let own = self.replica.identity().node;
+                self.not_leader(leader.filter(|leader| *leader != own))
+            }
+            // A read has no effect, so the client may repeat it in any case.
+            ReadError::Busy | ReadError::Deadline | ReadError::Stopped => Response::Busy,
+        })
+    }
+
+    /// Proposes a client's command. `grows`: it may make the state grow, so a full disk refuses it.
+    pub(super) async fn write(
+        &self,
+        command: Command,
+        grows: bool,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        let Some((_inside, deadline)) = self.wakeup.door().enter(deadline).await else {
+            return Response::Busy.into();
+        };
+        let bytes = match self.proposer.encode(command, deadline).await {
+            Ok(bytes) => bytes,
+            Err(Unfit::NotLeader) if self.replica.is_elected() => return Response::Busy.into(),
+            Err(Unfit::NotLeader) => return self.not_the_leader().into(),
+            // The answer of an older build. The caller sends the older form, if there is one.
+            Err(Unfit::TooNew { needs, level }) => {
+                let group = self.group;
+                let reason =
+                    format!("it needs feature level {needs}, and group {group} has {level}");
+                return Response::Malformed(reason).into();
+            }
+        };
+        if self.replica.is_catching_up() {
+            return Response::Busy.into();
+        }
+        let class = if grows { Class::Growing } else { Class::Plain };
+        let proposed = self
+            .replica
+            .propose_typed_timed(bytes, class, deadline, watch);
+        Served::from(match proposed.await {
+            Ok(reply) => {
+                measuring::count_limits(self.replica.measures(), &reply);
+                return Served::Reply(reply);
+            }
+            Err(ProposeError::NotLeader { leader }) => self.not_leader(leader),
+            Err(ProposeError::Busy) => Response::Busy,
+            Err(ProposeError::Full(disk)) => self.full(disk),
+            Err(error @ ProposeError::TooLarge { .. }) => Response::Invalid(error.to_string()),
+            Err(ProposeError::Unknown(_) | ProposeError::Stopped) => Response::Unknown,
+        })
+    }
+
+    /// The refusal of a request that exceeds a limit.
+    pub(super) fn too_large(&self, reason: String) -> Served {
+        self.replica.measures().hit(Limit::RequestSize);
+        Response::Invalid(reason).into()
+    }
+
+    /// The refusal of a write because a disk is nearly full. Only the leader knows the disks of all
+    /// members, so the others refer to it.
+    fn full(&self, disk: FullDisk) -> Response {
+        let own = self.replica.identity().node;
+        let (leader, _) = self.replica.leader();
+        if leader != Some(own) {
+            return self.not_leader(leader);
+        }
+        world::mark!("write: refused, a disk is nearly full");
+        Response::Full(format!(
+            "the disk of node {} of group {} is nearly full: {} bytes are free, and the last are kept \
+             for deletions; delete keys or add disk space",
+            disk.node, self.group, disk.free
+        ))
+    }
+
+    /// Executes a command of a client without a session. `grows`: it may make the state grow.
+    pub(crate) async fn execute(
+        &self,
+        command: &Command,
+        grows: bool,
+        deadline: Duration,
+    ) -> Response {
+        let mut command = command.clone();
+        // Decided before it is proposed, so that the commands of a pipeline keep their order.
+        if let Command::Execute { ops, .. } = &mut command
+            && let Some(older) = kv_client::older::ops(ops)
+            && matches!(self.proposer.level(deadline).await, Ok(..3))
+        {
+            *ops = older;
+        }
+        let shard = match &command {
+            Command::Execute { shard, .. } => Some(*shard),
+            _ => None,
+        };
+        let operation = Operation::begin(self.replica.measures(), None, Kind::Write, shard);
+        let served = self
+            .write(command, grows, deadline, operation.watch())
+            .await;
+        operation.end(served.outcome());
+        served.into_response()
+    }
+}
