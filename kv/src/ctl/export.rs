@@ -6,6 +6,7 @@ mod target;
 use super::args::{Export, Format};
 use super::data::{bytes, put_bytes};
 use super::import::{counted, progress, runs};
+use super::login::lacks_right;
 use super::{Failure, Io, exit};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -18,6 +19,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use target::Target;
 use world::clock::unix_ms;
+use world::net::credentials::DENIED;
 
 /// Keys of one read, which has two commands for each.
 const READ_KEYS: usize = MAX_BATCH / 2;
@@ -41,6 +43,44 @@ enum Stop {
     Signal,
 }
 
+/// Which of the keys with a prefix the user may read. Servers leave the others out of a scan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Readable {
+    All,
+    /// Whether there are others is not told.
+    Part,
+}
+
+impl Readable {
+    /// A right on the prefix itself, taken as a key, is one on all keys that begin with it.
+    async fn ask(client: &Client, prefix: &[u8]) -> Result<Readable, ReadError> {
+        let read = client.read(vec![Read::Length(Bytes::copy_from_slice(prefix))]);
+        match read.await {
+            Err(ReadError::Invalid(why)) if lacks_right(&why) => Ok(Readable::Part),
+            read => read.map(|_| Readable::All),
+        }
+    }
+
+    fn warn(self, prefix: &[u8], io: &mut Io<'_>) {
+        if self == Readable::Part {
+            let lacks = lacks_read(prefix);
+            io.note(format_args!(
+                "warning: {lacks}; the export has only those that it may read"
+            ));
+        }
+    }
+}
+
+fn lacks_read(prefix: &[u8]) -> String {
+    match prefix {
+        [] => "the user may not read all keys".to_owned(),
+        _ => format!(
+            "the user may not read all keys that begin with '{}'",
+            prefix.escape_ascii()
+        ),
+    }
+}
+
 pub(super) async fn export(client: &Client, args: &Export, io: &mut Io<'_>) -> Result<(), Failure> {
     let is_output = |path: &Path| path == "-" || path == "/dev/stdout";
     let path = args.file.as_deref().filter(|path| !is_output(path));
@@ -50,7 +90,10 @@ pub(super) async fn export(client: &Client, args: &Export, io: &mut Io<'_>) -> R
     let mut keys = 0;
     let Some(path) = path else {
         return match copy(client, prefix, format, io.out, &mut keys, false).await {
-            Ok(()) => Ok(()),
+            Ok(readable) => {
+                readable.warn(prefix, io);
+                Ok(())
+            }
             Err(Stop::Write(error)) => Err(error.into()),
             Err(stop) => Err(failure(
                 stop,
@@ -61,8 +104,8 @@ pub(super) async fn export(client: &Client, args: &Export, io: &mut Io<'_>) -> R
     let signal = startup::shutdown(false).map_err(Failure::no)?;
     let work = async {
         let mut target = Target::create(path).map_err(Stop::Write)?;
-        copy(client, prefix, format, target.file(), &mut keys, true).await?;
-        target.finish().map_err(Stop::Write)
+        let readable = copy(client, prefix, format, target.file(), &mut keys, true).await?;
+        target.finish().map(|()| readable).map_err(Stop::Write)
     };
     let result = tokio::select! {
         biased;
@@ -70,9 +113,11 @@ pub(super) async fn export(client: &Client, args: &Export, io: &mut Io<'_>) -> R
         result = work => result,
     };
     let path = path.display();
-    result.map_err(|stop| failure(stop, &format!("no export was written to {path}")))?;
+    let readable =
+        result.map_err(|stop| failure(stop, &format!("no export was written to {path}")))?;
+    readable.warn(prefix, io);
     match args.json.json {
-        true => io.done(json!({ "keys": keys })),
+        true => io.done(json!({ "keys": keys, "limited_by_rights": readable == Readable::Part })),
         false => io.done(format_args!("exported {} to {path}", counted(keys, "key"))),
     }
     Ok(())
@@ -91,7 +136,8 @@ fn failure(stop: Stop, consequence: &str) -> Failure {
     Failure { message, code }
 }
 
-/// Writes all keys that have the prefix, and counts them in `count`.
+/// Writes all keys that have the prefix, and counts them in `count`. Fails if there are none, and
+/// the user's rights may be the reason.
 async fn copy(
     client: &Client,
     prefix: &[u8],
@@ -99,7 +145,8 @@ async fn copy(
     out: &mut (dyn Write + Send),
     count: &mut u64,
     shows_progress: bool,
-) -> Result<(), Stop> {
+) -> Result<Readable, Stop> {
+    let mut readable = Readable::ask(client, prefix).await.map_err(Stop::Read)?;
     let progress = shows_progress.then(progress);
     let mut pages = client.keys(prefix);
     while let Some(page) = pages.next().await.map_err(Stop::Read)? {
@@ -116,7 +163,18 @@ async fn copy(
         }
         progress.iter().for_each(|bar| bar.set_position(*count));
     }
-    out.flush().map_err(Stop::Write)
+    if readable == Readable::All {
+        // A right may have been revoked meanwhile.
+        readable = Readable::ask(client, prefix).await.map_err(Stop::Read)?;
+    }
+    if readable == Readable::Part && *count == 0 {
+        let why = format!(
+            "{DENIED}{}, and there is none that it may",
+            lacks_read(prefix)
+        );
+        return Err(Stop::Read(ReadError::Invalid(why)));
+    }
+    out.flush().map(|()| readable).map_err(Stop::Write)
 }
 
 /// Divides keys into reads, by their shards and the lengths of their values.

@@ -67,8 +67,11 @@ pub(super) async fn import(
                 Item::End(result) => end = Some(result.map_or_else(End::Source, |()| End::Done)),
             }
         }
-        let round = round::write(client, records).await;
+        let round = round::write(client, records, args.skip_bad).await;
         report.add(&round.written);
+        for (record, why) in round.denied {
+            progress.suspend(|| report.deny(record, &why, io));
+        }
         if let Some(failed) = round.failed {
             break End::Cluster(failed);
         }

@@ -6,7 +6,7 @@ use clap::Args;
 use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
-use world::net::credentials::{Credentials, Login, install};
+use world::net::credentials::{Credentials, DENIED, Login, install};
 use world::net::tls::{Files, Mode, Tls};
 
 /// Longest password, in bytes.
@@ -107,4 +107,9 @@ pub(super) fn password(text: &[u8]) -> Result<Bytes, String> {
             "expected a password: one line of 1 to {MAX_PASSWORD} bytes"
         )),
     }
+}
+
+/// Whether this is a server's refusal of a user who is logged in, and has too few rights.
+pub(super) fn lacks_right(refusal: &str) -> bool {
+    refusal.starts_with(DENIED) && refusal.contains(" lacks the right ")
 }

@@ -41,7 +41,8 @@ pub struct Import {
     /// Only the keys that begin with this, any bytes
     #[arg(long, default_value = "", hide_default_value = true)]
     pub prefix: OsString,
-    /// Leave out bad lines, and keys of Redis that Holdfast cannot hold; name them and exit with 0
+    /// Leave out bad lines, keys that the user may not write, and keys of Redis that Holdfast
+    /// cannot hold; name them and exit with 0
     #[arg(long)]
     pub skip_bad: bool,
     /// Begin at this line, to continue an import that stopped

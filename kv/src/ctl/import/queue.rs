@@ -25,7 +25,8 @@ pub(super) enum Item {
 pub(super) enum Left {
     /// A bad line, and what is wrong with it.
     Line(u64, String),
-    /// A key that Holdfast cannot hold, with its type or the limit that it exceeds.
+    /// A key that Holdfast cannot hold, with its type or the limit that it exceeds; or one that
+    /// the user may not write.
     Key { key: Bytes, kind: String },
     /// Another database of the server, with its number of keys.
     Database(i64, u64),

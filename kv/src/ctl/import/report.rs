@@ -95,6 +95,17 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// Leaves out a key that the user may not write. Other keys of its line may be written.
+    pub fn deny(&mut self, Record { line, key, .. }: Record, why: &str, io: &mut Io<'_>) {
+        if line > 0 {
+            io.note(format_args!(
+                "warning: a key of line {line} is left out: {why}"
+            ));
+        }
+        let kind = "denied".to_owned();
+        self.leave_out(Left::Key { key, kind }, io);
+    }
+
     pub fn finish(self, end: End, io: &mut Io<'_>) -> Result<(), Failure> {
         let is_file = self.args.source.redis.is_none();
         let from = match &end {

@@ -2,6 +2,7 @@
 
 use super::record::{Change, Record};
 use super::runs;
+use crate::ctl::login::lacks_right;
 use futures_util::{StreamExt, stream};
 use kv_client::api::{MAX_BATCH, Outcome};
 use kv_client::{Client, WriteError, slot};
@@ -17,6 +18,8 @@ const SHARDS: usize = 128;
 /// What became of the records of a round.
 pub(super) struct Round {
     pub written: Vec<Record>,
+    /// Those that were skipped for a lack of rights, each with the refusal, by rising lines.
+    pub denied: Vec<(Record, String)>,
     pub failed: Option<Failed>,
 }
 
@@ -34,12 +37,18 @@ pub(super) struct Failed {
 #[derive(Default)]
 struct Lane {
     written: Vec<Record>,
+    denied: Vec<(Record, String)>,
     not_written: Vec<Record>,
     unknown: Vec<Record>,
 }
 
-/// Without a client, all records count as written.
-pub(super) async fn write(client: Option<&Client>, records: Vec<Record>) -> Round {
+/// Without a client, all records count as written. `skips_denied`: a key that the user may not
+/// write is no failure.
+pub(super) async fn write(
+    client: Option<&Client>,
+    records: Vec<Record>,
+    skips_denied: bool,
+) -> Round {
     let first_error = OnceLock::new();
     let mut all = Lane::default();
     match client.filter(|_| !records.is_empty()) {
@@ -56,10 +65,13 @@ pub(super) async fn write(client: Option<&Client>, records: Vec<Record>) -> Roun
                     by_shard.entry(shard).or_default().push(record);
                 }
                 let lanes = by_shard.into_values();
-                let lanes: Vec<_> = lanes.map(|of| lane(client, of, &first_error)).collect();
+                let lanes: Vec<_> = lanes
+                    .map(|of| lane(client, of, skips_denied, &first_error))
+                    .collect();
                 let mut lanes = stream::iter(lanes).buffer_unordered(SHARDS);
                 while let Some(lane) = lanes.next().await {
                     all.written.extend(lane.written);
+                    all.denied.extend(lane.denied);
                     all.not_written.extend(lane.not_written);
                     all.unknown.extend(lane.unknown);
                 }
@@ -71,7 +83,9 @@ pub(super) async fn write(client: Option<&Client>, records: Vec<Record>) -> Roun
         lines.sort_unstable();
         lines
     };
+    all.denied.sort_by_key(|(record, _)| record.line);
     Round {
+        denied: all.denied,
         failed: first_error.into_inner().map(|error| Failed {
             error,
             not_written: lines(&all.not_written),
@@ -82,7 +96,12 @@ pub(super) async fn write(client: Option<&Client>, records: Vec<Record>) -> Roun
 }
 
 /// Writes the records of one shard in their order, until a write of any shard has failed.
-async fn lane(client: &Client, records: Vec<Record>, first_error: &OnceLock<WriteError>) -> Lane {
+async fn lane(
+    client: &Client,
+    records: Vec<Record>,
+    skips_denied: bool,
+    first_error: &OnceLock<WriteError>,
+) -> Lane {
     let mut lane = Lane::default();
     let mut batches = VecDeque::from(runs(records, MAX_BATCH, BATCH_BYTES, Record::bytes));
     while first_error.get().is_none()
@@ -91,8 +110,15 @@ async fn lane(client: &Client, records: Vec<Record>, first_error: &OnceLock<Writ
         let error = match client.batch(batch.iter().map(Record::op).collect()).await {
             // The values that it replaces are too long together.
             Ok(outcomes) if outcomes.iter().any(Outcome::fails) && batch.len() > 1 => {
-                batches.push_front(batch.split_off(batch.len() / 2));
-                batches.push_front(batch);
+                halve(batch, &mut batches);
+                continue;
+            }
+            // One such key makes the server refuse all of the batch.
+            Err(WriteError::Invalid(why)) if skips_denied && lacks_right(&why) => {
+                match batch.len() {
+                    1 => lane.denied.push((without_value(batch.remove(0)), why)),
+                    _ => halve(batch, &mut batches),
+                }
                 continue;
             }
             Ok(outcomes) => {
@@ -119,6 +145,12 @@ async fn lane(client: &Client, records: Vec<Record>, first_error: &OnceLock<Writ
     lane
 }
 
+/// Puts a batch back at the front, as two.
+fn halve(mut batch: Vec<Record>, batches: &mut VecDeque<Vec<Record>>) {
+    batches.push_front(batch.split_off(batch.len() / 2));
+    batches.push_front(batch);
+}
+
 fn refusal(outcome: Outcome) -> Option<String> {
     match outcome {
         Outcome::TooLarge(why) | Outcome::Reply(Reply::Error(why)) => Some(why),
@@ -128,7 +160,7 @@ fn refusal(outcome: Outcome) -> Option<String> {
     }
 }
 
-/// Frees the memory of a value that is written.
+/// Frees the memory of a value that is not needed any more.
 fn without_value(mut record: Record) -> Record {
     if let Change::Set(value, _) = &mut record.change {
         *value = bytes::Bytes::new();
