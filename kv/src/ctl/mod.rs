@@ -200,7 +200,7 @@ pub async fn run(
     for hint in command.members().into_iter().filter_map(wildcard_hint) {
         io.note(format_args!("warning: {hint}"));
     }
-    reach::controllers(&client, &common).await?;
+    let was_admitted = reach::controllers(&client, &common).await?;
     let result = match command {
         Command::Get(with) => data::get(&client, &with.own, io).await,
         Command::Mget(with) => data::mget(&client, &with.own, io).await,
@@ -239,7 +239,10 @@ pub async fn run(
         Command::Bench(with) => bench::bench(&client, &with.own, io).await,
     };
     client.close(CLOSE_TIMEOUT).await;
-    result
+    match result {
+        Err(failure) if was_admitted => Err(reach::explain(&client, failure).await),
+        result => result,
+    }
 }
 
 /// Why an answer is not the one that its request asks for.

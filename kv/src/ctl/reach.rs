@@ -1,5 +1,6 @@
 //! Checks before each command that a controller can be reached. Nothing has been sent for the
-//! command yet, so a failure here certainly had no effect.
+//! command yet, so a failure here certainly had no effect. After a command that was not done in
+//! time, checks whether the login was the reason.
 
 use super::args::Common;
 use super::{Failure, exit};
@@ -14,28 +15,44 @@ use world::net::credentials::DENIED;
 const GRACE: u32 = 5;
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Time for the controllers to refuse a login, which they do slowly.
+const REFUSAL: Duration = Duration::from_secs(1);
 
 /// Fails early if no controller can answer, because nothing or something else listens at every
-/// address. If an address is merely silent, the command itself has to find out.
-pub(super) async fn controllers(client: &Client, common: &Common) -> Result<(), Failure> {
+/// address. If an address is merely silent, the command itself has to find out. Returns whether a
+/// controller has answered.
+pub(super) async fn controllers(client: &Client, common: &Common) -> Result<bool, Failure> {
     let grace = common.deadline() / GRACE;
     let end = now() + grace;
     loop {
         // With only the rest of the time, the last attempt would take a refusal for silence.
         let Err(errors) = client.ctrlers().reach(grace).await else {
-            return Ok(());
+            return Ok(true);
         };
         if let Some(denial) = errors.iter().find(|error| is_denial(error)) {
             return Err(Failure::no(denial.to_string()));
         }
         let strangers = errors.iter().all(is_refusal);
         if !strangers && !errors.iter().all(|e| is_refusal(e) || nobody_listens(e)) {
-            return Ok(());
+            return Ok(false);
         }
         if strangers || now() + PAUSE >= end {
             return Err(failure(&errors, strangers));
         }
         world::clock::sleep(PAUSE).await;
+    }
+}
+
+/// Turns "not done in time" into a refusal, if the controllers no longer let the user in. A client
+/// repeats a login that is refused, because a server may not have heard of a new user yet.
+pub(super) async fn explain(client: &Client, failure: Failure) -> Failure {
+    if failure.code != exit::UNAVAILABLE {
+        return failure;
+    }
+    let errors = client.ctrlers().reach(REFUSAL).await.err();
+    match errors.iter().flatten().find(|error| is_denial(error)) {
+        Some(denial) => Failure::no(format!("{denial}\n{}", failure.message).trim_end()),
+        None => failure,
     }
 }
 

@@ -2,15 +2,16 @@
 
 use crate::cluster::{Up, kv_args, kvctl};
 use crate::machine::{signal, turn, until};
-use crate::program::{KV, Said, Server};
+use crate::program::{KV, KVCTL, Said, Server, bare};
 use crate::redis::{Redis, proxy};
 use crate::secured::{PATIENCE, Visitor};
 use bytes::Bytes;
 use kv_client::api::{CHANNEL, Op, Request, Response};
 use kv_client::{Client, WriteError};
 use raft_api::{Refusal, Seq};
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
+use std::process::Stdio;
 use world::codec::{decode, encode};
 use world::net::Hello;
 use world::testing::block_on_test;
@@ -199,6 +200,71 @@ fn a_user_has_only_its_prefixes_and_its_sessions_on_the_native_port() {
     until("the cluster is open", PATIENCE, || {
         (up.kvctl(&["get", "secret"]).code == Some(0)).then_some(())
     });
+}
+
+#[test]
+fn an_export_and_an_import_say_what_the_rights_leave_out() {
+    let _turn = turn();
+    let up = Up::start_with(1, 1, 1, &["--shards=1"]);
+    up.kvctl(&["put", "secret", "1"]).ok();
+    add_users(&up);
+    let ann = |args: &[&str], stdin| as_user(&up, "ann", args, stdin);
+    let text = "set a:1 old\nset r:1 v\nmset a:2 v secret v\nset a:1 new\n";
+    ann(&["import"], "set r:1 v").fails(1, "lacks the right write");
+    let said = ann(&["import", "--skip-bad"], text);
+    said.fails(0, "a key of line 2 is left out: access denied");
+    said.fails(0, "a key of line 3 is left out: access denied");
+    assert_eq!(
+        said.ok(),
+        "imported 3 keys\n2 keys: left out (denied), such as r:1\n"
+    );
+    assert_eq!(ann(&["get", "a:1"], "").ok(), "new\n");
+
+    let file = up.dir.path().join("keys.jsonl");
+    let name = file.to_str().expect("a plain path");
+    ann(&["export", "--prefix=s", name], "").fails(1, "may not read all keys that begin with 's'");
+    assert!(!file.exists());
+    ann(&["export", "--prefix=s"], "").fails(1, "access denied");
+    let part = ann(&["export", "--json", name], "");
+    part.fails(0, "warning: the user may not read all keys");
+    assert_eq!(part.ok(), "{\"keys\":2,\"limited_by_rights\":true}\n");
+    for (prefix, keys) in [("--prefix=a:", 2), ("--prefix=r:", 0)] {
+        let whole = ann(&["export", prefix], "");
+        assert_eq!(whole.err, "");
+        assert_eq!(whole.ok().lines().count(), keys);
+    }
+}
+
+#[test]
+fn a_command_whose_user_is_removed_after_its_start_is_refused() {
+    let _turn = turn();
+    let up = Up::start(1, 1, 1);
+    add_users(&up);
+    let mut import = bare(KVCTL)
+        .args(["import", "--skip-bad", "--timeout=3", "--user=ann"])
+        .envs([("KV_CTRLERS", &*up.ctrlers), ("KV_PASSWORD", "ann-word")])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("kvctl starts");
+    let mut input = import.stdin.take().expect("a pipe");
+    let mut errors = BufReader::new(import.stderr.take().expect("a pipe"));
+    // It names a bad line only after the controllers have let it in.
+    let mut said = String::new();
+    writeln!(input, "nonsense").expect("it reads");
+    errors.read_line(&mut said).expect("text");
+    assert!(said.contains("line 1 is left out"), "{said}");
+
+    as_user(&up, "root", &["user", "remove", "ann"], "").ok();
+    until("the server knows it", PATIENCE, || {
+        (Redis::connect(proxy(&up, 1, 1)).ask("auth ann ann-word") != "OK").then_some(())
+    });
+    writeln!(input, "set a:1 v").expect("it reads");
+    drop(input);
+    errors.read_to_string(&mut said).expect("text");
+    assert_eq!(import.wait().expect("it ends").code(), Some(1), "{said}");
+    assert!(said.contains("wrong user name or password"), "{said}");
 }
 
 #[test]
