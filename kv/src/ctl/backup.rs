@@ -1,6 +1,7 @@
 //! `backup`, `backup verify` and `restore`.
 
 pub mod args;
+mod destination;
 mod rotation;
 mod utc;
 
@@ -11,6 +12,7 @@ use crate::backup::manifest::Manifest;
 use crate::backup::{self, BackupError, BackupOptions, Progress, RestoreOptions};
 use args::{Backup, Restore, Verify};
 use bytes::Bytes;
+use destination::Destination;
 use indicatif::{ProgressBar, ProgressStyle};
 use kv_client::Client;
 use serde_json::{Value, json};
@@ -63,23 +65,24 @@ pub(super) async fn back_up(
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
     let given = args.dir.as_deref().expect("required without a subcommand");
-    let dir = match args.rotate {
-        Some(_) => given.join(utc::compact(world::clock::unix_ms().max(0) as u64)),
-        None => given.to_owned(),
+    let destination = match args.rotate {
+        Some(_) => Destination::dated(given).await,
+        None => Destination::open(given),
     };
-    let disk = private_directory(&dir).map_err(BackupError::from)?;
+    let destination = destination.map_err(BackupError::from)?;
+    let Destination { dir, disk, .. } = &destination;
     let options = BackupOptions {
         deadline,
         max_hold: args.max_hold,
         rate: args.rate.limit(),
     };
     let screen = Screen::new(io);
-    let taken = backup::take(client.ctrlers(), &disk, options, &|step| screen.show(step)).await;
+    let taken = backup::take(client.ctrlers(), disk, options, &|step| screen.show(step)).await;
     drop(screen);
-    let taken = taken?;
+    let taken = taken.inspect_err(|_| destination.remove_if_unused())?;
     let held = taken.manifest.hold_us as f64 / 1000.0;
     if args.json.json {
-        let mut result = summary(&dir, &taken.manifest);
+        let mut result = summary(dir, &taken.manifest);
         result["continued"] = taken.continued.into();
         io.done(result);
     } else {
@@ -91,7 +94,7 @@ pub(super) async fn back_up(
         ));
     }
     if let Some(keep) = args.rotate {
-        rotation::remove_older(given, &dir, &taken.manifest, keep as usize, io);
+        rotation::remove_older(given, dir, &taken.manifest, keep as usize, io);
     }
     Ok(())
 }
@@ -171,18 +174,6 @@ pub(super) async fn restore(
     }
     io.done(line);
     Ok(())
-}
-
-/// Opens a directory. One that is created here only its owner can read: it gets all data.
-fn private_directory(dir: &Path) -> std::io::Result<Disk> {
-    let is_new = !dir.exists();
-    let disk = Disk::real(dir)?;
-    #[cfg(unix)]
-    if is_new {
-        use std::os::unix::fs::PermissionsExt;
-        std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700))?;
-    }
-    Ok(disk)
 }
 
 fn existing_directory(dir: &Path) -> Result<Disk, BackupError> {
