@@ -238,7 +238,7 @@ pub async fn history(ctrlers: &Client, deadline: Duration) -> Result<History, Ba
     let mut all = History::default();
     for (_, Standing { history, .. }) in looks.into_iter().flatten() {
         all.last_backup_ms = all.last_backup_ms.max(history.last_backup_ms);
-        all.restoring = all.restoring.or(history.restoring);
+        all.restoring = all.restoring.or(history.unfinished());
     }
     Ok(all)
 }

@@ -7,7 +7,7 @@ use super::throttle::Throttle;
 use super::users::add_missing;
 use super::verify::{Blocks, verify};
 use super::{BackupError, Progress, Report};
-use crate::machine::backup::{Loaded, Step};
+use crate::machine::backup::{History, Loaded, Step};
 use crate::machine::record::{BATCH_BYTES, Record};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
@@ -78,9 +78,8 @@ pub async fn restore(
         BackupError::Refused("the cluster has no groups: add some with `kvctl join`".to_owned())
     })?;
     let is_whole = options.prefix.is_none();
-    if is_whole {
-        check_empty(client, &groups, &manifest).await?;
-    }
+    let receipt = History::receipt(manifest.id, users.change);
+    let has_keys = is_whole && has_all_keys(client, &groups, &manifest, receipt).await?;
     // The sessions of the backup's own cluster go on, and know which writes they have executed.
     let is_new = is_whole && groups.cluster != manifest.cluster;
     if is_new {
@@ -97,6 +96,11 @@ pub async fn restore(
         report,
     };
     let restored = match is_whole {
+        true if has_keys => {
+            let note = "an earlier restore has stored all keys; adding the users";
+            report(Progress::Note(note.to_owned()));
+            restoring.add_users().await.map(|n| (Loaded::default(), n))
+        }
         true => restoring.everything(is_new).await,
         false => restoring.load_keys().await.map(|keys| (keys, 0)),
     };
@@ -108,22 +112,26 @@ pub async fn restore(
     })
 }
 
-/// Fails unless the cluster has no keys, or only an unfinished restore of this backup.
-async fn check_empty(
+/// Whether a restore of this backup lacks only its users, and so has left `receipt`. Fails if the
+/// cluster has keys, unless they are from an unfinished restore of this backup.
+async fn has_all_keys(
     client: &Client,
     groups: &Groups<'_>,
     manifest: &Manifest,
-) -> Result<(), BackupError> {
+    receipt: u128,
+) -> Result<bool, BackupError> {
     let ask = |group: GroupId| {
         groups.patiently(move |_| async move {
             let found = groups.find_leader(group).await;
             found.map_err(BackupError::Unavailable)
         })
     };
-    let mut other = "";
+    let (mut other, mut has_receipt) = ("", false);
     for found in join_all(groups.all().into_iter().map(ask)).await {
-        match found?.1.restoring {
-            Some(id) if id == manifest.id => return Ok(()),
+        let (_, history) = found?;
+        has_receipt |= history.restoring == Some(receipt);
+        match history.unfinished() {
+            Some(id) if id == manifest.id => return Ok(false),
             Some(_) => other = ", from an unfinished restore of another backup",
             None => {}
         }
@@ -132,7 +140,8 @@ async fn check_empty(
     let sizes = client.sizes(&shards).await;
     let sizes = sizes.map_err(|error| BackupError::Unavailable(error.to_string()))?;
     match sizes.iter().map(|size| size.keys).sum::<u64>() {
-        0 => Ok(()),
+        0 => Ok(false),
+        _ if has_receipt && other.is_empty() => Ok(true),
         keys => Err(BackupError::Refused(format!(
             "the cluster has keys ({keys}{other}): expected an empty one. To bring keys back into \
              a cluster that is in use, give --prefix; '' is all keys"
@@ -165,19 +174,38 @@ impl Restoring<'_> {
         let prepared = shards.buffer_unordered(PREPARATIONS);
         prepared.try_collect::<()>().await?;
         let keys = self.load_keys().await?;
-        groups.step_everywhere(&Step::Restoring(None)).await?;
-        if !is_new {
+        let receipt = match is_new {
+            true => self.receipt().await?,
+            false => None,
+        };
+        groups.step_everywhere(&Step::Restoring(receipt)).await?;
+        if receipt.is_none() {
             return Ok((keys, 0));
         }
         // Last: a cluster that had no users then wants a login, which this program may not have.
-        let mut added = 0;
-        let add = |users: &mut _| add_missing(&self.manifest.users, users).map(|n| added = n);
-        if let Err(error) = groups.ctrlers.change_users(add, groups.deadline).await {
-            // So that the restore can be repeated, if the groups still listen.
+        let added = self.add_users().await;
+        if added.is_err() {
+            // So that `doctor` names it, if the groups still listen.
             let _ = groups.step_everywhere(&begun).await;
-            return Err(error.into());
         }
-        Ok((keys, added))
+        Ok((keys, added?))
+    }
+
+    /// What lets a repeat add the users. `None`: the cluster lacks none of them.
+    async fn receipt(&self) -> Result<Option<u128>, BackupError> {
+        let mut users = self.groups.ctrlers.users(self.groups.deadline).await?;
+        let missing =
+            add_missing(&self.manifest.users, &mut users).map_err(BackupError::Refused)?;
+        Ok((missing > 0).then(|| History::receipt(self.manifest.id, users.change)))
+    }
+
+    /// Returns the number of users that were added.
+    async fn add_users(&self) -> Result<usize, BackupError> {
+        (self.report)(Progress::Stage("users", 0));
+        let (groups, mut added) = (self.groups, 0);
+        let add = |users: &mut _| add_missing(&self.manifest.users, users).map(|n| added = n);
+        groups.ctrlers.change_users(add, groups.deadline).await?;
+        Ok(added)
     }
 
     /// Pins shards as in the old cluster, where their numbers and those of the groups allow it.

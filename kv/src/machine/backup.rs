@@ -53,7 +53,8 @@ pub enum Step {
         /// It is finished, and this is the time of day of its cut.
         finished_ms: Option<u64>,
     },
-    /// Notes the backup that the cluster is being filled from; `None`: that is over.
+    /// Notes the backup that the cluster is being filled from. `None`, or a
+    /// [`History::receipt`]: that is over.
     Restoring(Option<u128>),
     /// Prepares a shard for keys from a backup, and opens a session for them.
     Prepare {
@@ -161,8 +162,25 @@ impl std::ops::AddAssign for Loaded {
 pub struct History {
     /// The time of day of the last finished backup's cut, milliseconds since 1970.
     pub last_backup_ms: Option<u64>,
-    /// The id of a backup whose restore was begun, and has not finished.
+    /// The id of a backup whose restore was begun, and has not finished. In a group it may also be
+    /// a [`History::receipt`].
     pub restoring: Option<u128>,
+}
+
+impl History {
+    /// What a group notes when it has all keys of a backup whose users are still to be added.
+    /// Nothing can be noted after them: the cluster may then want a login. So the receipt names the
+    /// last change of the users, and is void with the next.
+    ///
+    /// Its upper half is 0, which tells it from the random id of a backup.
+    pub fn receipt(backup: u128, users_change: u128) -> u128 {
+        u128::from((backup ^ users_change) as u64)
+    }
+
+    /// The id of a backup of which keys are still missing.
+    pub fn unfinished(&self) -> Option<u128> {
+        self.restoring.filter(|id| id >> 64 != 0)
+    }
 }
 
 /// The row of a group about backups.

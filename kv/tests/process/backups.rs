@@ -5,6 +5,7 @@ use crate::machine::{TempDir, signal, text_of, turn, until};
 use crate::program::{KVCTL, Running, bare};
 use crate::redis::{Redis, proxy};
 use futures_util::future::join_all;
+use kv::backup::{Progress, RestoreOptions};
 use kv_client::Client;
 use kv_client::api::{Op, Request, Response};
 use kv_redis::Reply;
@@ -16,6 +17,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
+use world::disk::Disk;
 use world::testing::block_on_test;
 
 const LONG: Duration = Duration::from_secs(60);
@@ -359,7 +361,10 @@ fn a_backup_needs_an_admin_and_brings_the_users_along() {
         });
     };
     is_closed(&old);
-    run_as("app", command(&old, "backup", &backup)).fails(1, "admin");
+    for args in ["backup", "backup --rotate=1"] {
+        run_as("app", command(&old, args, &backup.join("inner"))).fails(1, "admin");
+        assert!(!backup.exists(), "{args}");
+    }
     run_as("root", command(&old, "backup", &backup)).ok();
 
     assert_eq!(json(&new, "restore", &backup)["users"], 2);
@@ -367,6 +372,35 @@ fn a_backup_needs_an_admin_and_brings_the_users_along() {
     assert_eq!(get(&new, "a:1").ok(), "v\n");
     run_as("app", command(&new, "restore --prefix=", &backup)).fails(1, "admin");
     run_as("root", command(&new, "restore --prefix=", &backup)).ok();
+    run_as("root", command(&new, "restore", &backup)).fails(1, "expected an empty one");
+    drop(new);
+
+    // A restore that ends after its keys and before its users.
+    let (new, disk) = (Up::start(2, 1, 1), Disk::real(&backup).unwrap());
+    with_client(&new.ctrlers, async move |client| {
+        let options = RestoreOptions {
+            deadline: LONG,
+            prefix: None,
+            keep_existing: false,
+            rate: None,
+        };
+        let at_users = tokio::sync::Notify::new();
+        let report = |step| {
+            if let Progress::Stage("users", _) = step {
+                at_users.notify_one();
+            }
+        };
+        tokio::select! {
+            biased;
+            () = at_users.notified() => {}
+            ended = kv::backup::restore(&client, &disk, &options, &report) => panic!("{ended:?}"),
+        }
+    });
+    new.kvctl(&["doctor", "--ignore=sync,disk,link"]).ok();
+    new.kvctl(&["put", "a:1", "later"]).ok();
+    assert_eq!(json(&new, "restore", &backup)["users"], 2);
+    is_closed(&new);
+    assert_eq!(get(&new, "a:1").ok(), "later\n");
 }
 
 #[test]
@@ -386,6 +420,14 @@ fn rotation_removes_only_older_backups_of_the_cluster() {
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 5);
     let newest = Path::new(newest["dir"].as_str().expect("a path"));
     assert_eq!(json(&up, "backup verify", newest)["keys"], 1);
+
+    // Backups within one second.
+    let quick = dir.path().join("quick");
+    let start = |_| Running::start(command(&up, "backup --rotate=3", &quick));
+    for running in [(); 3].map(start) {
+        running.ends().ok();
+    }
+    assert_eq!(fs::read_dir(&quick).unwrap().count(), 3);
 }
 
 /// Runs `kvctl` to its end, and returns the most memory that it was seen to have had, in KiB.

@@ -50,7 +50,7 @@ impl KvService {
             let history: crate::backup::History = inspect(&self.replica, Query::Backups).await?;
             Some(report::Backups {
                 last: history.last_backup_ms,
-                restoring: history.restoring.is_some(),
+                restoring: history.unfinished().is_some(),
             })
         };
         self.reporter.answer(body, backups).await
