@@ -71,13 +71,15 @@ pub(crate) struct Page(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// Made for the first viewer.
-    surveyor: Option<Surveyor>,
+    /// Made for the first viewer, and again when the server has learnt other addresses: all that
+    /// it knew may have been replaced while nobody looked.
+    surveyor: Option<(Start, Surveyor)>,
     /// The last data, and until when they are served.
     cached: Option<(Bytes, Instant)>,
 }
 
 /// Where a survey begins.
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Start {
     /// The addresses of the controllers.
     pub(crate) ctrlers: Vec<String>,
@@ -101,9 +103,11 @@ impl Page {
 
 impl State {
     async fn refresh(&mut self, start: Start) -> Bytes {
-        let surveyor = self.surveyor.get_or_insert_with(|| {
-            let surveyor = Surveyor::new(start.ctrlers, Hello::server, CTRLERS_DEADLINE);
-            surveyor.knowing(start.own.0, start.own.1).with_timeline()
+        self.surveyor.take_if(|(before, _)| *before != start);
+        let (_, surveyor) = self.surveyor.get_or_insert_with(|| {
+            let Start { ctrlers, own } = start.clone();
+            let surveyor = Surveyor::new(ctrlers, Hello::server, CTRLERS_DEADLINE);
+            (start, surveyor.knowing(own.0, own.1).with_timeline())
         });
         let survey = surveyor.take().await;
         let findings = diagnose(&survey, Expectations::default());

@@ -59,3 +59,33 @@ fn the_document_loads_nothing_and_makes_no_markup_of_text() {
         assert!(!document.contains(part), "{part}");
     }
 }
+
+#[test]
+fn a_shard_that_moves_is_counted_once() {
+    let bytes = |survey: &_| {
+        let view = view::view(survey, &[], None, LEAST_PAUSE);
+        [1, 2].map(|group| view["groups"][group]["bytes"].as_u64().unwrap())
+    };
+    let mut survey = made_up::healthy(2, 2);
+    made_up::start_move(&mut survey, 0, 2);
+    let [moving, other] = bytes(&survey);
+    made_up::arrive(&mut survey, 0);
+    assert_eq!(bytes(&survey), [0, moving + other]);
+}
+
+#[test]
+fn addresses_that_the_server_learns_after_the_first_viewer_are_asked() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    world::testing::block_on_test(async move {
+        let start = |members| Start {
+            ctrlers: Vec::new(),
+            own: (1, members),
+        };
+        let mut state = State::default();
+        state.refresh(start(Vec::new())).await;
+        let data = state.refresh(start(vec![address.clone()])).await;
+        let view: Value = serde_json::from_slice(&data).unwrap();
+        assert_eq!(view["groups"][1]["servers"][0]["address"], address);
+    });
+}

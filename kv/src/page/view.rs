@@ -2,7 +2,7 @@
 
 use crate::ctl::table::ranges;
 use crate::diagnosis::Finding;
-use crate::survey::{Group, Move, Server, Survey, Timeline};
+use crate::survey::{Group, Move, Phase, Server, Survey, Timeline};
 use ctrler::report::{Activity, Latencies, PERIOD};
 use ctrler_client::config::GroupId;
 use kv_client::api::{ShardState, ShardStatus};
@@ -58,8 +58,14 @@ fn group(survey: &Survey, group: &Group, last: Option<&Activity>) -> Value {
         .iter()
         .flat_map(|config| (0..).zip(&config.shards));
     let owned = owners.filter_map(|(shard, owner)| (*owner == Some(group.id)).then_some(shard));
-    // A shard that moves counts where it is complete.
-    let is_whole = |copy: &&ShardStatus| copy.state != ShardState::Arriving;
+    // A shard that moves counts once: at its old owner, until the new one has all of it.
+    let has_arrived = |shard| {
+        let at = survey.moves.binary_search_by_key(&shard, |one| one.shard);
+        let way = at.map(|at| &survey.moves[at]);
+        way.is_ok_and(|way| way.from == group.id && way.phase == Phase::Releasing)
+    };
+    let is_whole =
+        |copy: &&ShardStatus| copy.state != ShardState::Arriving && !has_arrived(copy.shard);
     let copies = || Some(group.speaker()?.shards.iter().filter(is_whole));
     let leader = group.leader();
     let servers = group.servers.iter().map(|member| {

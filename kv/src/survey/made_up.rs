@@ -140,6 +140,17 @@ pub(crate) fn start_move(survey: &mut Survey, shard: ShardId, to: GroupId) {
     survey.moves = super::moves::moves(survey.config.as_ref(), &survey.groups);
 }
 
+/// Lets the new owner of a moving shard serve it, while the old one still has its copy.
+pub(crate) fn arrive(survey: &mut Survey, shard: ShardId) {
+    let to = survey.config.as_ref().unwrap().shards[shard as usize].unwrap();
+    set_copy(
+        survey,
+        to,
+        copy(shard, ShardState::Serving, None, false, 90 << 20),
+    );
+    survey.moves = super::moves::moves(survey.config.as_ref(), &survey.groups);
+}
+
 impl Survey {
     pub(crate) fn server_mut(&mut self, group: GroupId, node: u64) -> &mut Server {
         &mut self.groups[group as usize].servers[node as usize - 1]
