@@ -13,9 +13,8 @@ pub use history::{PERIOD, WINDOW};
 pub use reporter::Reporter;
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use world::codec::{decode, encode};
+use world::codec::{decode_versioned, encode_versioned};
 
 /// The channel of a server's port that takes [`Request`]s.
 pub const CHANNEL: u8 = 6;
@@ -94,38 +93,27 @@ pub struct Backups {
     pub restoring: bool,
 }
 
-/// A message on the wire. Its first byte is the version. Releases before this channel answer with
-/// the `Malformed` of their own protocol, which begins with 12: no version may take that number.
-#[derive(Serialize, Deserialize)]
-enum Wire<T> {
-    V1(T),
-}
-
-fn from_wire<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    decode(bytes).map(|Wire::V1(message)| message)
-}
-
 impl Request {
     /// The body of a call.
     pub fn to_bytes(&self) -> Bytes {
-        encode(&Wire::V1(self))
+        encode_versioned(self)
     }
 
     /// Decodes the body of a call. `None`: this version does not know it.
     pub fn from_bytes(bytes: &[u8]) -> Option<Request> {
-        from_wire(bytes)
+        decode_versioned(bytes)
     }
 }
 
 impl Response {
     /// The body of a reply.
     pub fn to_bytes(&self) -> Bytes {
-        encode(&Wire::V1(self))
+        encode_versioned(self)
     }
 
     /// Decodes the body of a reply. `None`: the server does not know this channel.
     pub fn from_bytes(bytes: &[u8]) -> Option<Response> {
-        from_wire(bytes)
+        decode_versioned(bytes)
     }
 }
 

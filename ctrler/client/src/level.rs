@@ -7,11 +7,10 @@
 //! Messages are encoded with postcard: the order of variants and fields is the wire format.
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use world::codec::{decode, encode};
+use world::codec::{decode_versioned, encode_versioned};
 use world::net::{Hello, HelloSource, Limits, Link};
 use world::sync::lock;
 
@@ -85,38 +84,27 @@ pub enum Response {
     Unknown,
 }
 
-/// A message on the wire. Its first byte is the version. Releases before this channel answer with
-/// the `Malformed` of their own protocol, which begins with 12: no version may take that number.
-#[derive(Serialize, Deserialize)]
-enum Wire<T> {
-    V1(T),
-}
-
-fn from_wire<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    decode(bytes).map(|Wire::V1(message)| message)
-}
-
 impl Request {
     /// The body of a call.
     pub fn to_bytes(&self) -> Bytes {
-        encode(&Wire::V1(self))
+        encode_versioned(self)
     }
 
     /// Decodes the body of a call. `None`: this version does not know it.
     pub fn from_bytes(bytes: &[u8]) -> Option<Request> {
-        from_wire(bytes)
+        decode_versioned(bytes)
     }
 }
 
 impl Response {
     /// The body of a reply.
     pub fn to_bytes(&self) -> Bytes {
-        encode(&Wire::V1(self))
+        encode_versioned(self)
     }
 
     /// Decodes the body of a reply. `None`: the server does not know this channel.
     pub fn from_bytes(bytes: &[u8]) -> Option<Response> {
-        from_wire(bytes)
+        decode_versioned(bytes)
     }
 }
 

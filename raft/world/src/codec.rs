@@ -51,6 +51,24 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     try_decode(bytes).ok()
 }
 
+/// A message of a channel that has versions. Its first byte is the version. A release without the
+/// channel answers with the `Malformed` of its own protocol, which begins with 12: no version may
+/// take that number.
+#[derive(Serialize, Deserialize)]
+enum Versioned<T> {
+    V1(T),
+}
+
+/// Encodes a message of a channel that has versions.
+pub fn encode_versioned<T: Serialize>(message: &T) -> Bytes {
+    encode(&Versioned::V1(message))
+}
+
+/// Decodes what [`encode_versioned`] has made. `None`: this build does not know it.
+pub fn decode_versioned<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    decode(bytes).map(|Versioned::V1(message)| message)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

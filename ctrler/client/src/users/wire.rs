@@ -5,7 +5,7 @@ use super::Users;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use world::codec::{decode, encode};
+use world::codec::{decode_versioned, encode_versioned};
 
 /// The channel of a controller's port that takes [`Request`]s.
 pub const CHANNEL: u8 = 5;
@@ -50,33 +50,26 @@ pub enum Response {
     Unknown,
 }
 
-/// A message on the wire. Its first byte is the version. Releases before this channel answer with
-/// the `Malformed` of their own protocol, which begins with 12: no version may take that number.
-#[derive(Serialize, Deserialize)]
-enum Wire<T> {
-    V1(T),
-}
-
 impl Request {
     /// The body of a call.
     pub fn to_bytes(&self) -> Bytes {
-        encode(&Wire::V1(self))
+        encode_versioned(self)
     }
 
     /// Decodes the body of a call. `None`: this version does not know it.
     pub fn from_bytes(bytes: &[u8]) -> Option<Request> {
-        decode(bytes).map(|Wire::V1(request)| request)
+        decode_versioned(bytes)
     }
 }
 
 impl Response {
     /// The body of a reply.
     pub fn to_bytes(&self) -> Bytes {
-        encode(&Wire::V1(self))
+        encode_versioned(self)
     }
 
     /// Decodes the body of a reply. `None`: the controller does not know this channel.
     pub fn from_bytes(bytes: &[u8]) -> Option<Response> {
-        decode(bytes).map(|Wire::V1(response)| response)
+        decode_versioned(bytes)
     }
 }
