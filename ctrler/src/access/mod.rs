@@ -17,10 +17,12 @@ pub use rights::{Caller, Denied, Rights};
 use ctrler_client::users::Users;
 use file::UsersFile;
 use logins::Logins;
+use std::convert::Infallible;
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tracing::info;
 use world::clock::{now, sleep};
 use world::disk::Disk;
@@ -28,6 +30,9 @@ use world::sync::lock;
 
 /// Shortest time between two questions to the controllers that bring no news.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// Time between two attempts to save the users on a full disk.
+const FULL_DISK: Duration = Duration::from_secs(1);
 
 /// Time between two looks of [`Guard::heard`].
 const LOOK: Duration = Duration::from_millis(20);
@@ -82,7 +87,19 @@ impl Guard {
     where
         F: Future<Output = Result<Option<Users>, E>>,
     {
-        let mut is_saved = true;
+        // Side by side: a slow disk must not keep a revoked user in.
+        let changed = Notify::new();
+        tokio::select! {
+            biased;
+            never = self.listen(watch, &changed) => match never {},
+            reason = self.save_changes(&changed) => reason,
+        }
+    }
+
+    async fn listen<F, E>(&self, watch: impl Fn(Option<u128>) -> F, changed: &Notify) -> Infallible
+    where
+        F: Future<Output = Result<Option<Users>, E>>,
+    {
         loop {
             let (known, began) = (self.users(), now());
             let users = match watch(known.as_ref().map(|users| users.change)).await {
@@ -91,20 +108,25 @@ impl Guard {
                 Ok(None) if known.is_none() => Some(Users::default()),
                 Ok(None) | Err(_) => None,
             };
-            match users {
-                Some(users) => {
-                    if users.change != 0 {
-                        info!(users = users.by_name.len(), "the users have changed");
-                    }
-                    // In memory first: a slow disk must not keep a revoked user in.
-                    *lock(&self.0.users) = Some(Arc::new(users));
-                    is_saved = false;
-                }
-                None => sleep(PAUSE.saturating_sub(began.elapsed())).await,
+            let Some(users) = users else {
+                sleep(PAUSE.saturating_sub(began.elapsed())).await;
+                continue;
+            };
+            if users.change != 0 {
+                info!(users = users.by_name.len(), "the users have changed");
             }
-            if !is_saved {
+            *lock(&self.0.users) = Some(Arc::new(users));
+            changed.notify_one();
+        }
+    }
+
+    async fn save_changes(&self, changed: &Notify) -> String {
+        loop {
+            changed.notified().await;
+            loop {
                 match self.0.file.save(self.users()).await {
-                    Ok(saved) => is_saved = saved,
+                    Ok(true) => break,
+                    Ok(false) => sleep(FULL_DISK).await,
                     Err(reason) => return reason,
                 }
             }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 use world::clock::now;
+use world::disk::SimDiskOptions;
 use world::net::Hello;
 
 const LONG: Duration = Duration::from_secs(60);
@@ -132,6 +133,27 @@ async fn a_change_reaches_every_open_connection_within_a_second() {
         }
         let mut again = connect((1, 1)).await;
         assert_eq!(ask(&mut again, "auth ann word").await, "WRONGPASS");
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_disk_that_hangs_holds_up_no_change_of_rights() {
+    with_users(async |cluster| {
+        let mut connection = connect((1, 1)).await;
+        assert_eq!(ask(&mut connection, "auth ann word").await, "OK");
+        let disk = cluster.nodes.disk(cluster.key(1, 1));
+        let sound = disk.options();
+        disk.set_options(SimDiskOptions {
+            latency: (LONG, LONG),
+            ..sound.clone()
+        });
+        for right in ["read=a", "read=b"] {
+            grant(&cluster, right).await;
+            sleep(SECOND).await;
+        }
+        assert_eq!(ask(&mut connection, "get a").await, "NOPERM");
+        disk.set_options(sound);
     })
     .await;
 }

@@ -9,9 +9,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a server does not save the users",
         seen: "after a restart without controllers it has lost them",
         edits: &[edit(
-            "ctrler::follow",
-            "is_saved = false;",
-            "is_saved = true;",
+            "ctrler::listen",
+            "changed.notify_one();",
+            "let _ = changed;",
         )],
         tests: &["sim-tests/kv_scenarios::users::without_controllers"],
     },
