@@ -5,12 +5,14 @@ use crate::common::{group, join};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Change, Request, Response};
 use ctrler_client::config::Config;
+use ctrler_client::users::{Users, wire};
 use ctrler_client::{Client, ClientError};
 use raft::session::{Refusal, Seq};
 use raft_api::{Member, MemberKind, Members};
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use world::codec::encode;
 use world::net::{BoxFuture, Hello, Limits, Server, Service};
 
 const SOON: Duration = Duration::from_millis(400);
@@ -393,5 +395,53 @@ fn older_controllers_are_asked_for_the_next_configuration() {
         asked.retain(|request| *request != Request::Members);
         let next = Request::Next { group: 3, after: 5 };
         assert_eq!(asked, [next, Request::Query(Some(6))]);
+    });
+}
+
+/// Gives every call the same answer.
+struct Parrot(Bytes);
+
+impl Service for Parrot {
+    fn welcome(&self, _: &Hello) -> Result<Hello, String> {
+        Ok(Hello {
+            group: Some(0),
+            node: 1,
+            ..Hello::client()
+        })
+    }
+
+    fn mail(&self, _: &Hello, _: u8, _: Bytes) {}
+
+    fn call(&self, _: &Hello, _: u8, _: Duration, _: Bytes) -> BoxFuture<Bytes> {
+        Box::pin(std::future::ready(self.0.clone()))
+    }
+}
+
+async fn parrot(answer: Bytes) -> String {
+    let server = Server::bind("127.0.0.1:0", Limits::default()).await;
+    let server = server.unwrap();
+    let address = server.local_addr().to_string();
+    tokio::spawn(server.serve(Arc::new(Parrot(answer))));
+    address
+}
+
+#[test]
+fn a_cluster_is_without_users_only_if_no_newer_controller_answers() {
+    run(async {
+        let users = Users {
+            change: 7,
+            ..Users::default()
+        };
+        let older = parrot(encode(&Response::Malformed("channel 5".into()))).await;
+        let newer = parrot(wire::Response::Users(users.clone()).to_bytes()).await;
+        let busy = parrot(wire::Response::Busy.to_bytes()).await;
+        let unknown = parrot(Bytes::from_static(&[1, 0])).await;
+        let ask = async |servers: &[&str], wait| client(servers).watch_users(None, wait).await;
+        assert_eq!(ask(&[&older], LONG).await, Ok(None));
+        for order in [[&older[..], &newer], [&newer, &older]] {
+            assert_eq!(ask(&order, LONG).await, Ok(Some(users.clone())));
+        }
+        assert!(ask(&[&busy, &older], SOON).await.is_err());
+        assert!(ask(&[&unknown], SOON).await.is_err());
     });
 }

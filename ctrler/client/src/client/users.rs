@@ -19,7 +19,7 @@ impl Client {
     }
 
     /// For Holdfast's own servers: the users, as soon as they are not those of the change `known`.
-    /// `None`: they still are, or the controller is of a release without users.
+    /// `None`: they still are, or the controllers are of a release without users.
     #[doc(hidden)]
     pub async fn watch_users(
         &self,
