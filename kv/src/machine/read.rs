@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardState, ShardStatus};
 use kv_client::slot;
-use kv_redis::Reply;
+use kv_redis::{Keyspace, Reply};
 use raft::store::{Rows, StoreError};
 use world::{Event, observe};
 
@@ -47,18 +47,24 @@ impl KvMachine {
             Query::Converted => Answer::Size(level_1::converted(rows)?),
             Query::Get { shard, ref key } => {
                 let get = [kv_redis::Read::Get(key.clone())];
-                self.read_keys(rows, now_ms, shard, &get, |mut replies| {
-                    match replies.pop() {
+                self.read_keys(
+                    rows,
+                    now_ms,
+                    shard,
+                    (&get, u64::MAX),
+                    |mut replies| match replies.pop() {
                         Some(Reply::Bulk(value)) => Response::Value(Some(value)),
                         _ => Response::Value(None),
-                    }
-                })?
+                    },
+                )?
             }
             Query::Read {
                 shard,
                 ref reads,
                 limit,
-            } => self.read_keys(rows, now_ms, shard, reads, |replies| within(replies, limit))?,
+            } => self.read_keys(rows, now_ms, shard, (reads, limit), |replies| {
+                within(replies, limit)
+            })?,
             Query::Scan { shard, from, count } => {
                 Answer::Response(self.scan(rows, now_ms, shard, from, count)?)
             }
@@ -124,13 +130,14 @@ impl KvMachine {
         Ok(here)
     }
 
-    /// Executes reads on one state. `respond` makes the response from their replies.
+    /// Executes reads on one state. `respond` makes the response from their replies. A single
+    /// value of more than `limit` bytes is not read.
     fn read_keys(
         &self,
         rows: &Rows,
         now_ms: u64,
         shard: ShardId,
-        reads: &[kv_redis::Read],
+        (reads, limit): (&[kv_redis::Read], u64),
         respond: impl FnOnce(Vec<Reply>) -> Response,
     ) -> Result<Answer, StoreError> {
         let refused = |response| Ok(Answer::Timed(None, response));
@@ -147,6 +154,16 @@ impl KvMachine {
         }
         let target = self.target(shard, here, now_ms, here.counters.more.created);
         let mut view = View::of(rows, target);
+        if let [kv_redis::Read::Get(key)] = reads {
+            match view.stat(key) {
+                Ok(Some(stat)) if stat.len as u64 > limit => {
+                    let bytes = Reply::Null.size() + stat.len;
+                    return refused(Response::Long(bytes as u64));
+                }
+                Err(Failure::Store(error)) => return Err(error),
+                _ => {}
+            }
+        }
         let mut replies = Vec::with_capacity(reads.len());
         for read in reads {
             match read.execute(&mut view) {
