@@ -428,10 +428,8 @@ async fn parrot(answer: Bytes) -> String {
 #[test]
 fn a_cluster_is_without_users_only_if_no_newer_controller_answers() {
     run(async {
-        let users = Users {
-            change: 7,
-            ..Users::default()
-        };
+        let mut users = Users::default();
+        users.change = 7;
         let older = parrot(encode(&Response::Malformed("channel 5".into()))).await;
         let newer = parrot(wire::Response::Users(users.clone()).to_bytes()).await;
         let busy = parrot(wire::Response::Busy.to_bytes()).await;
