@@ -5,8 +5,11 @@
 use super::machines::Machines;
 use crate::campaign::plan::Options;
 use crate::history::Call;
+use crate::sim::RedisPort;
 use crate::sim::redis::RecordingRedis;
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_client::slot;
 use raft::protocol::Role;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -17,7 +20,8 @@ const LIFE_MS: u64 = 2500;
 const LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(200);
 
-/// Sets a key of this shard with a deadline, and waits until the shard is as small as before.
+/// Sets a key of this shard with a deadline, and waits until it has expired, and the shard stores
+/// only keys that live. (A write of unknown outcome may still add one meanwhile.)
 ///
 /// # Panics
 /// When that does not happen in time, or the log time stood still until then.
@@ -40,8 +44,15 @@ pub(super) async fn deletes(
         sleep(Duration::from_millis(LIFE_MS)).await;
         loop {
             sleep(POLL).await;
+            let servers = super::health::well(machines);
+            let mut scanner = machines.cluster.redis_of(RedisPort::Proxy, &servers);
+            let Ok(living) = scanner.scan(1000).await else {
+                continue;
+            };
+            let is_here = |key: &&Bytes| slot::shard(key, options.shards) == shard;
+            let here = living.iter().filter(is_here).count() as u64;
             let after = owner(machines, shard).await;
-            if after.keys <= before.keys && after.applied > before.applied {
+            if !living.contains(&key[..]) && after.keys <= here {
                 return after.applied - before.applied;
             }
         }
