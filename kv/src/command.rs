@@ -162,6 +162,7 @@ async fn start(args: Args) -> Result<(), String> {
     let mut replica =
         Options::new(args.group, id, peers.0).fit(startup::memory(args.memory), connections)?;
     replica.limits = startup::limits(replica.limits, args.max_clients)?;
+    replica.store.open_files += startup::spare_files(&replica.limits);
     args.monitoring.tune(&mut replica);
     let disk = Disk::real(args.data).map_err(|e| e.to_string())?;
     let options = ServerOptions {

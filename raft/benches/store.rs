@@ -61,13 +61,14 @@ async fn write_all(disk: &Disk) -> u64 {
             false => rng.below(KEYS),
         };
         let step_begun = now();
-        let value = [n as u8; VALUE_BYTES];
+        let value: [u8; VALUE_BYTES] = std::array::from_fn(|_| rng.next_u64() as u8);
         store.rows_mut().put(&key(id), &value).unwrap();
         step(&mut store);
         store.maybe_flush(false);
         worst = worst.max(step_begun.elapsed());
 
         while store.full() {
+            store.maybe_flush(true);
             store.done().await.unwrap();
         }
         if n % 64 == 0 {

@@ -26,7 +26,7 @@ pub const FILE: &str = "IDENTITY";
 const MAX_FILE_BYTES: usize = 1 << 20;
 /// The directory of the log's segments.
 const LOG: &str = "log";
-/// Prefix of the names of snapshot files that were being sent.
+/// Prefix of the names of the snapshot files that earlier releases leave behind.
 const SPOOL: &str = "spool-";
 const MAGIC: [u8; 8] = *b"HFIDENTY";
 const FORMAT_VERSION: u32 = 1;

@@ -50,7 +50,7 @@
 //! | a member votes, or sends a new term | term and vote, in its log |
 //! | a member acknowledges entries | those entries, in its log |
 //! | `propose` returns a reply | the entry, on a majority and on the member that replies |
-//! | a part of the log is removed | the rows that it produced, in the state file |
+//! | a part of the log is removed | the rows that it produced, in the state files |
 //!
 //! Applied rows stay in memory until the next flush. After a crash a replica loads the last flushed
 //! state and applies the log behind it again.

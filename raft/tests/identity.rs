@@ -276,7 +276,7 @@ fn an_unfinished_state_file_is_removed_before_anything_is_written() {
             assert_eq!(opened.is_ok(), removed);
             let has = |name: &str| disk.files().iter().any(|(file, _)| file == name);
             assert_eq!(has("state-2.redb"), !removed);
-            assert!(has("state-1.redb"));
+            assert!(disk.files().iter().any(|(file, _)| file.ends_with(".run")));
         }
     });
 }

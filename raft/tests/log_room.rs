@@ -64,7 +64,7 @@ fn a_small_disk_is_enough_for_a_log_that_is_cut() {
 }
 
 /// Deletions go on while a disk is nearly full, and each takes a sector of the log. Compacted
-/// entries must give their space back: the rewrite of the state needs it.
+/// entries must give their space back: a merge of the state needs it.
 #[test]
 fn compacted_entries_do_not_use_up_a_nearly_full_disk() {
     block_on_test(async {

@@ -34,6 +34,8 @@ fn a_range_stops_on_its_limits() {
     assert_eq!(keys("", "", 0, 99), "");
     assert_eq!(keys("d", "a", 9, 99), "");
     assert_eq!(keys("a", "a", 9, 99), "");
+    let last = rows.range_backwards(b"", b"d", 1, 99).unwrap();
+    assert_eq!(last, [("c".into(), "12345".into())]);
 }
 
 #[test]
@@ -159,7 +161,7 @@ fn after_a_failed_sync_nothing_is_retried() {
         let Err(error) = store.done().await else {
             panic!("the flush must fail")
         };
-        assert!(error.to_string().contains("state-1.redb"), "{error}");
+        assert!(error.to_string().contains(".run"), "{error}");
         assert_eq!(store.durable().index, 1);
         assert!(!store.maybe_flush(true));
         drop(store);
@@ -186,7 +188,7 @@ fn a_full_disk_is_an_error_with_a_path_and_loses_nothing() {
         step(&mut store);
         let error = flush(&mut store).await.unwrap_err();
         assert!(
-            error.is_full() && error.to_string().contains("state-1.redb"),
+            error.is_full() && error.to_string().contains(".run"),
             "{error}"
         );
 
@@ -256,7 +258,7 @@ fn members_that_apply_the_same_rows_flush_in_turn() {
 
 #[test]
 fn threads_apply_while_the_disk_flushes() {
-    // With real files and threads, because the simulation has no concurrency within a commit.
+    // With real files and threads, because the simulation has no concurrency within a job.
     let root = std::env::temp_dir().join(format!("store-{}", std::process::id()));
     let path = root.clone();
     block_on_test(async move {

@@ -299,7 +299,7 @@ fn reads_and_writes_of_any_shape_agree_with_plain_bytes() {
             paged = ChecksummedFile::open(&sim.disk(), "f").unwrap();
         }
     }
-    assert_eq!(paged.scrub(0, u64::MAX).unwrap().checked, blocks);
+    assert_eq!(paged.blocks().unwrap(), blocks);
 }
 
 #[test]
@@ -348,37 +348,6 @@ fn torn_sums_never_make_synced_blocks_unreadable() {
             }
         }
     }
-}
-
-#[test]
-fn the_scrub_tells_damage_from_what_a_crash_left() {
-    let sim = sim(6);
-    let paged = ChecksummedFile::open(&sim.disk(), "f").unwrap();
-    paged.set_len(200 * BLOCK as u64).unwrap();
-    paged.write(10 * BLOCK as u64, &[1; 100 * BLOCK]).unwrap();
-    paged.sync_data().unwrap();
-    let clean = paged.scrub(0, 150).unwrap();
-    assert_eq!(
-        (clean.checked, clean.next, clean.damaged.len()),
-        (150, Some(150), 0)
-    );
-    assert_eq!(paged.scrub(150, 150).unwrap().next, None);
-
-    // Damage in a block that matched before is certain.
-    assert!(sim.flip_bit("f", (3 + 20) * BLOCK as u64, 1));
-    assert_eq!(paged.scrub(0, u64::MAX).unwrap().damaged, [20]);
-    assert!(paged.damage().get().unwrap().contains("block 20 "));
-
-    // After another open the same block is only suspect. A read is an error.
-    let paged = ChecksummedFile::open(&sim.disk(), "f").unwrap();
-    let found = paged.scrub(0, u64::MAX).unwrap();
-    assert_eq!((found.damaged.len(), found.suspect), (0, vec![20]));
-    assert_eq!(paged.damage().get(), None);
-    assert!(paged.read(20 * BLOCK as u64, &mut [0; BLOCK]).is_err());
-
-    // Writing the block repairs it.
-    paged.write(20 * BLOCK as u64, &[2; BLOCK]).unwrap();
-    assert_eq!(paged.scrub(0, u64::MAX).unwrap().suspect, []);
 }
 
 #[test]

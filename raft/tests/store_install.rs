@@ -1,23 +1,8 @@
 //! Snapshots, and installing them.
 
 use crate::store_common::*;
-use raft::store::{Done, Store, StoreError, StoreOptions};
-use std::io::ErrorKind;
-use world::disk::{DiskOp, SimDisk};
+use raft::store::{Done, StoreError, StoreOptions};
 use world::testing::block_on_test;
-
-/// A store with a running rewrite.
-async fn rewriting(sim: &SimDisk) -> Box<Store> {
-    let options = StoreOptions {
-        rewrite_min_bytes: 1000,
-        ..options()
-    };
-    let mut store = open_with(sim, options).await;
-    apply(&mut store, &[("a", "1")]);
-    flush(&mut store).await.unwrap();
-    store.maybe_flush(false);
-    store
-}
 
 #[test]
 fn an_install_replaces_and_does_not_merge() {
@@ -37,7 +22,7 @@ fn an_install_replaces_and_does_not_merge() {
         sim.power_fail();
         let mut store = open(&sim).await;
         assert_eq!((store.stamp(), content(store.rows())), (stamp, expected));
-        assert_eq!(state_files(&sim), ["state-2.redb"]);
+        assert!(is_tidy(&sim));
         apply(&mut store, &[("goes", "on")]);
         flush(&mut store).await.unwrap();
     });
@@ -51,27 +36,26 @@ fn the_old_state_is_removed_when_a_switch_returns() {
         let mut store = receiver(&sim).await;
         let (snapshot, _, _) = donor(1, 50).await;
         let installed = fill(&mut store, &snapshot).await.unwrap();
-        assert_eq!(state_files(&sim), ["state-1.redb", "state-2.redb"]);
+        assert_eq!(state_files(&sim).len(), 2);
         assert!(store.switch(installed).await.unwrap());
-        assert_eq!(state_files(&sim), ["state-2.redb"]);
+        assert!(is_tidy(&sim));
     });
 }
 
-/// An install without enough disk space is repeated, each time with a new generation number. None
-/// of the attempts leaves a file.
+/// An install without enough disk space is repeated. None of the attempts leaves a file.
 #[test]
 fn an_install_without_room_leaves_no_file() {
     block_on_test(async {
         let sim = sim_disk("a", 1);
         let mut store = receiver(&sim).await;
         let (snapshot, expected, _) = donor(1, 50).await;
-        for left in [0, 1, 100, 4096, 10_000, 20_000] {
+        for left in [0, 1, 100, 4096, 10_000] {
             let mut options = sim.options();
             options.capacity = sim.used() + left;
             sim.set_options(options);
             let tried = fill(&mut store, &snapshot).await;
             assert!(tried.is_err_and(|e| e.is_full()), "with room for {left}");
-            assert_eq!(state_files(&sim), ["state-1.redb"]);
+            assert!(is_tidy(&sim));
         }
         sim.set_options(Default::default());
         let installed = fill(&mut store, &snapshot).await.unwrap();
@@ -112,15 +96,14 @@ fn current_never_moves_to_a_lower_stamp() {
             let (snapshot, _, _) = donor(1, index).await;
             let installed = fill(&mut store, &snapshot).await.unwrap();
             assert!(!store.switch(installed).await.unwrap());
-            assert_eq!(state_files(&sim), ["state-1.redb"]);
+            assert!(is_tidy(&sim));
             sim.power_fail();
             assert_eq!(open(&sim).await.stamp().index, 5);
         }
     });
 }
 
-/// A snapshot covers index 6. A flush of the old generation reaches 7, so the log may be purged
-/// through
+/// A snapshot covers index 6. A flush of the old state reaches 7, so the log may be purged through
 /// 7. A switch back to 6 would lose entry 7.
 #[test]
 fn a_flush_that_overtakes_an_install_keeps_it_from_switching() {
@@ -140,7 +123,7 @@ fn a_flush_that_overtakes_an_install_keeps_it_from_switching() {
 }
 
 #[test]
-fn a_flush_in_flight_does_not_leak_into_an_installed_generation() {
+fn a_flush_in_flight_does_not_leak_into_an_installed_state() {
     block_on_test(async {
         let sim = sim_disk("a", 3);
         let mut store = receiver(&sim).await;
@@ -167,19 +150,19 @@ fn an_abandoned_install_leaves_no_file() {
         let before = store.stamp();
         let (snapshot, _, _) = donor(1, 60).await;
         let mut install = store.install(snapshot.stamp.clone(), 0).await.unwrap();
-        install.add(0, &chunk(&snapshot, 0).unwrap()).unwrap();
+        (0..3).for_each(|n| install.add(n, &chunk(&snapshot, n).unwrap()).unwrap());
         assert_eq!(state_files(&sim).len(), 2);
         drop(install);
         drop(fill(&mut store, &snapshot).await.unwrap());
-        assert_eq!(state_files(&sim), ["state-1.redb"]);
+        assert!(is_tidy(&sim));
 
         // The next start removes the file of an install that a crash interrupted.
         let mut install = store.install(snapshot.stamp.clone(), 0).await.unwrap();
-        install.add(0, &chunk(&snapshot, 0).unwrap()).unwrap();
+        (0..3).for_each(|n| install.add(n, &chunk(&snapshot, n).unwrap()).unwrap());
         sim.process_kill();
         assert_eq!(state_files(&sim).len(), 2);
         assert_eq!(open(&sim).await.stamp(), before);
-        assert_eq!(state_files(&sim), ["state-1.redb"]);
+        assert!(is_tidy(&sim));
     });
 }
 
@@ -270,13 +253,6 @@ fn a_snapshot_has_the_rows_of_one_index_while_the_store_continues() {
                 "at 7"
             }
         );
-        assert!(
-            state_files(&sim)
-                .iter()
-                .any(|name| name.starts_with("spool-"))
-        );
-        drop(snapshot);
-        assert_eq!(state_files(&sim), ["state-1.redb"]);
     });
 }
 
@@ -316,34 +292,25 @@ fn an_empty_state_has_a_snapshot() {
 }
 
 #[test]
-fn an_install_cancels_a_rewrite() {
+fn a_merge_of_the_old_state_does_not_outlast_a_switch() {
     block_on_test(async {
         let sim = sim_disk("a", 9);
-        let mut store = rewriting(&sim).await;
+        let options = StoreOptions {
+            merge_min_bytes: 0,
+            ..options()
+        };
+        let mut store = open_with(&sim, options).await;
+        for value in ["1", "2"] {
+            apply(&mut store, &[("a", value)]);
+            flush(&mut store).await.unwrap();
+        }
+        let own = snapshot(&mut store).await.unwrap();
         let (snapshot, expected, _) = donor(1, 60).await;
         let installed = fill(&mut store, &snapshot).await.unwrap();
         store.maybe_flush(false);
         assert!(store.switch(installed).await.unwrap());
-        assert_eq!(content(store.rows()), expected);
+        assert!(chunk(&own, 0).unwrap_err().is_full() && is_tidy(&sim));
         store.close().await.unwrap();
-        assert_eq!(state_files(&sim).len(), 1, "{:?}", state_files(&sim));
         assert_eq!(content(open(&sim).await.rows()), expected);
-    });
-}
-
-/// An install may have to wait for another job. When that job fails the server must stop, not only
-/// the transfer.
-#[test]
-fn a_job_that_fails_under_an_install_fails_the_store() {
-    block_on_test(async {
-        let sim = sim_disk("a", 10);
-        let mut store = rewriting(&sim).await;
-        apply(&mut store, &[("a", "2")]);
-        store.give_way();
-        let (snapshot, ..) = donor(1, 60).await;
-        assert!(!store.has_failed());
-        sim.fail_nth(DiskOp::Sync, 1, ErrorKind::Other);
-        assert!(fill(&mut store, &snapshot).await.is_err());
-        assert!(store.has_failed());
     });
 }

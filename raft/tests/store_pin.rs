@@ -1,8 +1,8 @@
 //! Pins: the rows of one moment, while the store goes on.
 
 use crate::store_common::*;
-use raft::store::{Done, Pin, Shortage, Store, StoreOptions};
-use world::disk::{SimDisk, SimDiskOptions};
+use raft::store::{Pin, Store, StoreOptions};
+use world::disk::SimDisk;
 use world::testing::block_on_test;
 
 /// Overwrites 200 rows of 1000 bytes each, and flushes them.
@@ -16,7 +16,8 @@ async fn overwrite(store: &mut Store, with: u8) {
 
 async fn pinned(sim: &SimDisk) -> (Box<Store>, Pin) {
     let options = StoreOptions {
-        rewrite_min_bytes: 1 << 20,
+        merge_min_bytes: 1000,
+        reserve_bytes: 100_000,
         ..options()
     };
     let mut store = open_with(sim, options).await;
@@ -53,41 +54,58 @@ fn a_pin_has_the_rows_of_all_layers_and_no_later_change() {
 }
 
 #[test]
-fn a_pin_outlasts_a_rewrite_until_the_disk_is_short() {
+fn a_pin_keeps_its_runs_until_it_has_cost_half_of_the_free_space() {
     block_on_test(async {
         let sim = sim_disk("a", 1);
         let (mut store, pin) = pinned(&sim).await;
         let expected = content(store.rows());
-        for with in 1..15 {
+        for with in 1..5 {
             overwrite(&mut store, with).await;
+            merge(&mut store).await.unwrap();
         }
-        store.rest();
-        store.maybe_flush(false);
-        assert!(matches!(store.done().await, Ok(Done::Rewritten)));
-        assert_eq!(pin.read(content), Some(expected));
-        store.spare_room(Shortage::Short);
-        assert!(pin.is_closed());
+        assert!(!is_tidy(&sim) && sim.used() < 2 * store.bytes() + 20_000);
+        for (free, is_closed) in [(250_000, false), (150_000, true)] {
+            assert_eq!(pin.read(content).as_ref(), Some(&expected));
+            leave(&sim, free);
+            apply(&mut store, &[("small", "row")]);
+            flush(&mut store).await.unwrap();
+            assert_eq!(pin.is_closed(), is_closed, "with {free} bytes");
+        }
+        assert!(is_tidy(&sim));
     });
 }
 
 #[test]
-fn a_pin_costs_at_most_half_of_the_free_space() {
+fn the_log_gets_the_space_of_a_pin_if_that_keeps_any() {
     block_on_test(async {
         let sim = sim_disk("a", 1);
         let (mut store, pin) = pinned(&sim).await;
-        let leave = |free: u64| {
-            sim.set_options(SimDiskOptions {
-                capacity: sim.used() + free,
-                ..sim.options()
-            });
-        };
-        for (free, is_closed) in [(100 << 20, false), (60 << 20, false), (49 << 20, true)] {
-            leave(free);
-            overwrite(&mut store, 1).await;
-            assert_eq!(pin.is_closed(), is_closed, "with {free} bytes");
-        }
-        let pin = store.rows_mut().pin();
         store.make_room().await.unwrap();
-        assert!(pin.is_closed(), "the log needs the space");
+        assert!(!pin.is_closed());
+        overwrite(&mut store, 1).await;
+        merge(&mut store).await.unwrap();
+        store.make_room().await.unwrap();
+        assert!(pin.is_closed() && is_tidy(&sim));
+    });
+}
+
+/// On a disk that is nearly full of data, a write during a transfer must not end it: the next
+/// transfer would fare no better.
+#[test]
+fn a_snapshot_needs_no_space_and_outlives_writes_on_a_full_disk() {
+    block_on_test(async {
+        let sim = sim_disk("a", 1);
+        let (mut store, _) = pinned(&sim).await;
+        leave(&sim, 90_000);
+        let before = sim.stats().bytes_written;
+        let snapshot = snapshot(&mut store).await.unwrap();
+        assert_eq!(sim.stats().bytes_written, before);
+        for number in 0..snapshot.chunks {
+            if number % 20 == 0 {
+                apply(&mut store, &[("small", "row")]);
+                flush(&mut store).await.unwrap();
+            }
+            chunk(&snapshot, number).unwrap();
+        }
     });
 }

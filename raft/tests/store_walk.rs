@@ -1,18 +1,20 @@
 //! A random walk over a store, compared with a model, with crashes. And a crash during each disk
-//! operation of a run with flushes, an install and a rewrite.
+//! operation of a run with flushes, an install and merges.
 
 use crate::store_common::*;
 use bytes::Bytes;
 use raft::store::{Done, Install, Installed, Snapshot, Stamp, Store, StoreError, StoreOptions};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use world::disk::SimDisk;
+use world::disk::{DiskOp, SimDisk};
 use world::rng::Rng;
 use world::testing::block_on_test;
 
 fn walk_options() -> StoreOptions {
     StoreOptions {
-        rewrite_min_bytes: 60_000,
+        part_bytes: 6_000,
+        merge_min_bytes: 9_000,
+        compress: true,
         ..options()
     }
 }
@@ -145,15 +147,17 @@ impl Walk {
             1 + self.rng.below(20) as usize,
             self.rng.below(3000) as usize,
         );
-        let found = self.store.rows().range(&from, &to, most, bytes)?;
+        let rows = self.model.rows.iter();
+        let mut rows: Vec<_> = rows.filter(|(k, _)| **k >= from && **k < to).collect();
+        let found = if self.rng.one_in(2) {
+            self.store.rows().range(&from, &to, most, bytes)?
+        } else {
+            rows.reverse();
+            self.store.rows().range_backwards(&from, &to, most, bytes)?
+        };
         let mut expected = Vec::new();
         let mut sum = 0;
-        for (key, value) in self
-            .model
-            .rows
-            .iter()
-            .filter(|(k, _)| **k >= from && **k < to)
-        {
+        for (key, value) in rows {
             sum += key.len() + value.len();
             if expected.len() == most || (sum > bytes && !expected.is_empty()) {
                 break;
@@ -177,12 +181,12 @@ impl Walk {
         };
         match done? {
             Done::Flushed => self.count("flushed"),
-            Done::Rewritten => self.count("rewritten"),
+            Done::Rewritten => self.count("merged"),
             Done::SnapshotTaken(snapshot) => {
                 let (stamp, rows) = self.model.past.get(&snapshot.stamp.index).expect("durable");
                 assert_eq!(&snapshot.stamp, stamp);
                 self.snapshots.push((snapshot, rows.clone()));
-                self.count("spooled");
+                self.count("snapshot");
             }
         }
         self.model.see(&self.store);
@@ -241,14 +245,16 @@ impl Walk {
                 if self.rng.one_in(2) {
                     self.sim.crash_at(1 + self.rng.below(60));
                 } else if self.rng.one_in(3) {
-                    self.check_spools().await?;
+                    self.check_snapshots().await?;
                 }
             }
         }
         Ok(())
     }
 
-    async fn check_spools(&mut self) -> Result<(), StoreError> {
+    async fn check_snapshots(&mut self) -> Result<(), StoreError> {
+        // A switch closes them.
+        self.snapshots.retain(|(snapshot, _)| !snapshot.is_closed());
         for (snapshot, rows) in std::mem::take(&mut self.snapshots) {
             let sim = sim_disk("copy", self.rng.next_u64());
             let mut copy = open(&sim).await;
@@ -270,6 +276,7 @@ impl Walk {
         self.snapshots.clear();
         self.store = open_with(&self.sim, walk_options()).await;
         self.model.reopened(&self.store);
+        assert!(is_tidy(&self.sim));
         self.count("restart");
     }
 }
@@ -305,20 +312,13 @@ fn a_walk_agrees_with_the_model() {
     }
     println!("{total:?}");
     for what in [
-        "apply",
-        "flushed",
-        "rewritten",
-        "spooled",
-        "switched",
-        "refused",
-        "crash",
-        "restart",
+        "apply", "flushed", "merged", "snapshot", "switched", "refused", "crash", "restart",
     ] {
         assert!(total.contains_key(what), "no walk came to: {what}");
     }
 }
 
-/// A run with flushes, an install and a rewrite. At each moment the model has every state that a
+/// A run with flushes, an install and merges. At each moment the model has every state that a
 /// restart may find.
 async fn run(sim: &SimDisk, model: &mut Model) -> Result<(), StoreError> {
     let mut store = match Store::open(&sim.disk(), walk_options()).await? {
@@ -354,8 +354,7 @@ async fn run(sim: &SimDisk, model: &mut Model) -> Result<(), StoreError> {
             model.remember(&store);
             flush(&mut store).await?;
             model.see(&store);
-            store.maybe_flush(false);
-            assert!(matches!(store.done().await?, Done::Rewritten));
+            assert!(merge(&mut store).await? > 0);
             model.see(&store);
         }
     }
@@ -401,4 +400,25 @@ fn a_crash_inside_every_disk_operation_loses_nothing() {
     }
     println!("{crashes} crashes");
     assert!(crashes > 100, "only {crashes} operations");
+}
+
+/// The process is killed inside a flush, and the power fails after the next start. What that start
+/// has reported as durable must stay.
+#[test]
+fn a_start_makes_durable_what_it_reports() {
+    for seed in seeds(20) {
+        block_on_test(async move {
+            let sim = sim_disk("a", seed);
+            let mut store = receiver(&sim).await;
+            apply(&mut store, &[("own", "newer")]);
+            // Of the run, the directory, the manifest, and the directory after the rename.
+            sim.fail_nth(DiskOp::Sync, 4, std::io::ErrorKind::Other);
+            flush(&mut store).await.unwrap_err();
+            sim.process_kill();
+            let reported = open(&sim).await.durable();
+            assert_eq!(reported.index, 6);
+            sim.power_fail();
+            assert_eq!(open(&sim).await.durable(), reported);
+        });
+    }
 }

@@ -8,6 +8,7 @@ pub mod bench;
 pub mod certs;
 pub mod data;
 pub mod doctor;
+pub mod downgrade;
 mod export;
 pub mod groups;
 pub mod histogram;

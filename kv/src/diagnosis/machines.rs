@@ -47,7 +47,7 @@ fn disk(group: &Group, server: &Server) -> Option<Finding> {
         Some(why) => format!("Writes are {why}."),
         None if status.disk_short => "Below 8 MiB, the group refuses writes.".to_owned(),
         None if status.free_bytes < status.disk_bytes => format!(
-            "That is less than its {} of files, of which a rewrite or a snapshot makes a copy.",
+            "That is less than its {} of files, of which a received snapshot makes a copy.",
             size(status.disk_bytes)
         ),
         None if status.free_bytes < LEAST_FREE => "It will soon be full.".to_owned(),

@@ -82,7 +82,7 @@ fn log(sheet: &mut Sheet, status: &ReplicaStatus, measures: &Measures) {
     sheet
         .gauge(
             "holdfast_raft_flushed_index",
-            "Last entry in the state file.",
+            "Last entry in the state files.",
         )
         .whole(&[], status.durable);
     sheet
@@ -122,7 +122,7 @@ fn times(sheet: &mut Sheet, measures: &Measures) {
         ),
         (
             "holdfast_flush_duration_seconds",
-            "Writing the changed rows to the state file.",
+            "Writing the changed rows to the state files.",
             &measures.flushes,
         ),
         (

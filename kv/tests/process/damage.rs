@@ -121,21 +121,22 @@ fn damaged_files_are_recovered_from_or_named() {
 }
 
 #[test]
-fn a_flipped_bit_in_the_header_of_the_state_is_recovered_from() {
+fn a_flipped_bit_in_the_index_of_a_run_is_recovered_from() {
     let _turn = turn();
     let mut small = Small::start();
-    for (byte, bit) in [(9, 1), (9, 4), (64, 1), (192, 2), (16, 1), (22, 0x10)] {
-        let what = format!("byte {byte}, bit {bit}");
+    for from_end in [1, 9, 20] {
+        let what = format!("byte {from_end} from the end");
         small.put("k", &what);
         small.caught_up(2, &what);
         let member = &mut small.members.servers[2];
         member.stop();
         let files = fs::read_dir(&member.data).expect("its data").flatten();
         let mut paths = files.map(|entry| entry.path());
-        let path = paths.find(|path| path.extension().is_some_and(|e| e == "redb"));
+        let path = paths.find(|path| path.extension().is_some_and(|e| e == "run"));
         let path = path.expect("a state");
         let mut bytes = fs::read(&path).expect("a file");
-        bytes[3 * 4096 + byte] ^= bit;
+        let at = bytes.len() - from_end;
+        bytes[at] ^= 4;
         fs::write(&path, bytes).expect("damage");
         member.start();
         small.caught_up(2, &what);

@@ -105,6 +105,23 @@ impl Golden {
         self.servers.iter_mut().for_each(Server::start);
     }
 
+    /// Stops all servers, runs `kvctl downgrade` on each directory, and starts them again. Returns
+    /// for each the exit code, and whether it had a state file of the former format then.
+    pub fn downgrade(&mut self) -> Vec<(Option<i32>, bool)> {
+        let run = |server: &Server| {
+            let data = server.data.display().to_string();
+            kvctl("127.0.0.1:1", &["downgrade", "--data", &data], b"").code
+        };
+        assert_eq!(run(&self.servers[0]), Some(1), "its server runs");
+        for server in &mut self.servers {
+            server.stop();
+        }
+        let outcome = |server: &Server| (run(server), server.data.join("state-1.redb").exists());
+        let outcomes = self.servers.iter().map(outcome).collect();
+        self.servers.iter_mut().for_each(Server::start);
+        outcomes
+    }
+
     /// Of the members of a group; 0: the controllers.
     pub fn addresses(&self, group: u16) -> Vec<String> {
         addresses(self.base, group)

@@ -14,13 +14,13 @@ const SHARDS: u32 = 10;
 const DEADLINE: Duration = Duration::from_secs(20);
 /// Longest pause of a shard that does not move.
 const UNDISTURBED: Duration = Duration::from_secs(1);
-/// Most bytes that may remain in the state file of a group that left: a shorter file is not
-/// rewritten (`StoreOptions::rewrite_min_bytes`). The group held several times as much.
-const STATE_LEFT: u64 = 8 << 20;
+/// Most bytes that may remain in the state of a group that left: a MiB of dead rows is not
+/// merged (`StoreOptions::merge_min_bytes`). The group held several times as much.
+const STATE_LEFT: u64 = 2 << 20;
 /// The same for its log: 16 MiB for members that lag (`Options::keep_log_bytes`), which may span
 /// two segments of 16 MiB, the segment that is written to, and a spare one.
 const LOG_LEFT: u64 = 4 * (16 << 20);
-/// Time limit for this. An idle server flushes and rewrites its state file after ten seconds.
+/// Time limit for this. An idle server flushes and merges its state after ten seconds.
 const GONE: Duration = Duration::from_secs(60);
 /// Number of tasks that write [`BULK`].
 const WRITERS: usize = 16;

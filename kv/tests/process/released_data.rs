@@ -15,16 +15,17 @@ use world::testing::block_on_test;
 #[test]
 fn directories_of_level_1_are_converted_and_reach_the_newest_level() {
     let _turn = turn();
-    upgrade(Golden::start(1));
+    upgrade(1);
 }
 
 #[test]
 fn directories_of_level_2_open_and_reach_the_newest_level() {
     let _turn = turn();
-    upgrade(Golden::start(2));
+    upgrade(2);
 }
 
-fn upgrade(mut golden: Golden) {
+fn upgrade(level: u16) {
+    let mut golden = Golden::start(level);
     // The move that the release had begun.
     settle(&mut golden, [1, 2, 1, 1]);
     is_whole(&mut golden);
@@ -38,6 +39,12 @@ fn upgrade(mut golden: Golden) {
         [0; 0],
         "the level has risen at a start"
     );
+
+    if level == 2 {
+        assert_eq!(golden.downgrade(), [(Some(0), true); 9]);
+        settle(&mut golden, [1, 2, 1, 1]);
+        is_whole(&mut golden);
+    }
 
     // It is refused until the servers have heard of each other's builds.
     until("the upgrade is finished", PATIENCE, || {
@@ -55,6 +62,7 @@ fn upgrade(mut golden: Golden) {
     is_whole(&mut golden);
     continue_sessions(&mut golden, 4);
     assert_eq!(at_level_3(&golden), [0, 1, 2, 3], "the level is lost");
+    assert_eq!(golden.downgrade(), [(Some(1), false); 9]);
 }
 
 fn list(value: &Value) -> &[Value] {

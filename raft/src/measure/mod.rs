@@ -35,7 +35,7 @@ pub struct Measures {
     pub log_syncs: Histogram,
     /// Bytes of the entries in these batches.
     pub log_bytes: Counter,
-    /// Writing the rows in memory to the state file.
+    /// Writing the rows in memory to the state files.
     pub flushes: Histogram,
     /// The times during which nothing was applied, until a flush was complete.
     pub stalls: Histogram,

@@ -17,7 +17,7 @@ use crate::replica::members::bootstrap::initial_membership;
 use crate::replica::net::wire::unwrap;
 use crate::replica::shared::Shared;
 use crate::replica::trace;
-use crate::store::{Done, Install, Installed, Stamp, Store, StoreError};
+use crate::store::{Done, Installed, Store};
 use bytes::Bytes;
 use events::{Apply, Committed, Query, Waiter};
 use raft_protocol::{Body, Entry, Index, Membership, SnapshotMeta};
@@ -30,8 +30,8 @@ use world::{Event, observe};
 
 /// Pauses for back-pressure are saved up until they are this long, because timers are coarse.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(4);
-/// After this long without an entry, the rows in memory are flushed, and a state file that contains
-/// much free space is rewritten. So deleted data also leaves the disk of an idle server.
+/// After this long without an entry, the rows in memory are flushed, and parts with many dead
+/// rows are merged. So deleted data also leaves the disk of an idle server.
 ///
 /// On a short disk entries do not put that off. A client that retries a refused write adds one each
 /// time, and would keep the deletions that it waits for from being flushed.
@@ -172,7 +172,7 @@ impl<M: Machine> Applier<M> {
                 stamp,
                 bytes,
                 reply,
-            } => self.install(stamp, bytes, reply).await?,
+            } => drop(reply.send(self.store.install(stamp, bytes).await)),
             Apply::Filled(installed) => {
                 let meta = installed.stamp.meta();
                 self.received.push(installed);
@@ -184,7 +184,11 @@ impl<M: Machine> Applier<M> {
                 let before = self.store.durable().index;
                 self.store.make_room().await?;
                 let _ = reply.send(());
-                self.flushed_since(before);
+                // A flush may have ended meanwhile, and one may have waited for the merge.
+                match self.store.durable().index > before {
+                    true => self.done(Done::Flushed),
+                    false => self.next_job(),
+                }
             }
             Apply::Stop => {}
         }
@@ -228,9 +232,6 @@ impl<M: Machine> Applier<M> {
         self.pause += self
             .backpressure
             .pause(before, self.store.pressure(), overlay);
-        if self.unflushed >= self.longest_unflushed() / 2 {
-            self.store.give_way();
-        }
         self.flush(force);
         self.waiting_reads()?;
         if self.pause >= SHORTEST_PAUSE {
@@ -296,7 +297,7 @@ impl<M: Machine> Applier<M> {
     /// Takes in that a job of the store is done.
     fn done(&mut self, done: Done) {
         match done {
-            Done::Flushed | Done::Rewritten => {
+            Done::Flushed => {
                 self.in_flush = 0;
                 // If the store itself has begun a flush, `in_flush` did not have its entries.
                 if !self.store.is_behind() {
@@ -309,14 +310,10 @@ impl<M: Machine> Applier<M> {
                     self.shared.measures.spikes.note("flush", since.elapsed());
                 }
                 self.trace();
-                self.publish();
                 self.durable();
-                // The entries applied during the flush may fill the log. Then no further entry
-                // arrives that would lead to their flush.
-                if self.flush_due() {
-                    self.flush(true);
-                }
+                self.next_job();
             }
+            Done::Rewritten => self.next_job(),
             Done::SnapshotTaken(mut snapshot) => {
                 // The state was flushed before this member knew the initial members. Later ones may
                 // be in force by now, but not at that index.
@@ -329,31 +326,11 @@ impl<M: Machine> Applier<M> {
         }
     }
 
-    /// Prepares a state file for a snapshot that another member sends.
-    async fn install(
-        &mut self,
-        stamp: Stamp,
-        bytes: u64,
-        reply: oneshot::Sender<Result<Install, StoreError>>,
-    ) -> Result<(), Fatal> {
-        let before = self.store.durable().index;
-        match self.store.install(stamp, bytes).await {
-            // `install` waits for a running job, and that one has failed. The error ends this
-            // replica; it is not an answer for the sender.
-            Err(error) if self.store.has_failed() => return Err(error.into()),
-            install => {
-                let _ = reply.send(install);
-            }
-        }
-        self.flushed_since(before);
-        Ok(())
-    }
-
-    /// Takes in a flush that ended while the store did something else.
-    fn flushed_since(&mut self, before: Index) {
-        if self.store.durable().index > before {
-            self.done(Done::Flushed);
-        }
+    /// Starts the flush or the merge that is due after a job. The entries applied meanwhile may
+    /// fill the log, and then no further entry arrives that would lead to their flush.
+    fn next_job(&mut self) {
+        self.publish();
+        self.flush(self.flush_due());
     }
 
     /// Makes a received snapshot the state.
@@ -388,8 +365,7 @@ impl<M: Machine> Applier<M> {
         self.waiting_reads()
     }
 
-    /// Drops the received snapshots that the state has passed. The store rewrites no state file
-    /// while one exists.
+    /// Drops the received snapshots that the state has passed.
     async fn drop_passed(&mut self) {
         let applied = self.store.applied_index();
         let is_passed = |i: &mut Installed| i.stamp.index <= applied;
@@ -433,6 +409,7 @@ impl<M: Machine> Applier<M> {
         shared.apply.publish_applied(&store.stamp());
         shared.apply.publish_budget(self.budget());
         shared.space.unflushed(store.memory());
+        shared.space.withhold(store.merge_reserve());
         shared
             .apply
             .publish_durable(store.durable().index, store.bytes());

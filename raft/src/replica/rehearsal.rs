@@ -7,7 +7,7 @@ use super::start::{open_identity, open_log};
 use crate::identity::{self, Identity, IdentityError};
 use crate::log::LogError;
 use crate::machine::Machine;
-use crate::store::{Opened, Store, StoreError};
+use crate::store::{Opened, Store, StoreError, former_stamp};
 use raft_protocol::Body;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -43,10 +43,19 @@ async fn open(
     check: impl Fn(&[u8]) -> Result<(), StoreError>,
 ) -> Result<Identity, Fatal> {
     let (identity, _lock) = open_identity(options, disk).await?;
-    let opened = Store::open(disk, options.store.clone()).await?;
-    let (Opened::Ready(store) | Opened::Lost(store, _)) = opened;
-    machine.load(store.rows())?;
-    let (_, recovered) = open_log(options, disk, &identity, &store.stamp()).await?;
+    // A conversion would keep the whole state in memory. This build knows the levels of all builds
+    // that wrote the former format.
+    let overlay = disk.clone();
+    let stamp = match disk.job(move || former_stamp(&overlay)).await? {
+        Some(stamp) => stamp,
+        None => {
+            let opened = Store::open(disk, options.store.clone()).await?;
+            let (Opened::Ready(store) | Opened::Lost(store, _)) = opened;
+            machine.load(store.rows())?;
+            store.stamp()
+        }
+    };
+    let (_, recovered) = open_log(options, disk, &identity, &stamp).await?;
     for entry in &recovered.entries {
         if let Body::Command(payload) = &entry.body
             && let Some((_, command)) = unwrap(&payload.0)

@@ -49,7 +49,6 @@ impl Options {
         for (size, least) in [
             (&mut self.store.overlay_bytes, 0),
             (&mut self.store.overlay_limit, 0),
-            (&mut self.store.cache_bytes, 0),
             (&mut self.cache_log_bytes, 0),
             (&mut self.max_uncommitted_bytes, 0),
             (&mut self.max_unapplied_bytes, 0),
@@ -81,12 +80,11 @@ mod tests {
         Options::new(1, 1, [(1, "a:1".into())].into())
     }
 
-    fn sizes(options: &Options) -> [u64; 15] {
+    fn sizes(options: &Options) -> [u64; 14] {
         let (store, limits) = (&options.store, &options.limits);
         [
             store.overlay_bytes,
             store.overlay_limit,
-            store.cache_bytes,
             options.cache_log_bytes,
             options.max_uncommitted_bytes,
             options.max_unapplied_bytes,
@@ -126,8 +124,8 @@ mod tests {
             assert!(options.max_mail_bytes > options.limits.max_frame);
             above = now;
         }
-        let in_mib = above[..14].iter().map(|size| size / MIB);
-        let least = [4, 8, 4, 1, 4, 8, 1, 24, 12, 4, 8, 16, 12, 8];
+        let in_mib = above[..13].iter().map(|size| size / MIB);
+        let least = [4, 8, 1, 4, 8, 1, 24, 12, 4, 8, 16, 12, 8];
         assert_eq!(in_mib.collect::<Vec<_>>(), least);
     }
 
@@ -144,8 +142,11 @@ mod tests {
         let options = fitted(512 * MIB, Some(320 << 20));
         assert_eq!(options.limits.memory, 320 << 20);
         assert_eq!(options.max_reply_bytes, 80 << 20);
-        assert_eq!(options.store.cache_bytes, 8 << 20);
-        assert_eq!(fitted(128 * MIB, Some(1 << 30)).store.cache_bytes, 4 << 20);
-        assert_eq!(fitted(8 << 30, Some(1 << 30)).store.cache_bytes, 32 << 20);
+        assert_eq!(options.store.overlay_bytes, 8 << 20);
+        assert_eq!(
+            fitted(128 * MIB, Some(1 << 30)).store.overlay_bytes,
+            4 << 20
+        );
+        assert_eq!(fitted(8 << 30, Some(1 << 30)).store.overlay_bytes, 32 << 20);
     }
 }

@@ -1,132 +1,136 @@
-//! A reader's view of one generation file.
+//! The rows on disk, as of one manifest: parts, each a stack of runs.
 
-use super::generation::{Generation, Place};
-use super::header::Commit;
-use super::schema::{META, META_KEY, Meta, ROWS};
+use super::current::{Current, Manifest, PartEntry};
+use super::runs::{Directory, Merged, Row, Run, Span};
+use super::stamp::Meta;
+use super::totals::HashedKey;
 use super::{Stamp, StoreError, Totals};
 use bytes::Bytes;
-use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase};
-use std::path::PathBuf;
 use std::sync::Arc;
-use world::codec::try_decode;
 
-/// A view of what was committed when it was created: one read transaction, kept from one flush to
-/// the next. A transaction per read would double the cost of a read, and one held longer would keep
-/// redb from reusing pages.
-#[derive(Clone)]
+/// The rows from a key up to the start of the next part. The first part has all keys before too.
+#[derive(Clone, Default)]
+pub(super) struct Part {
+    pub(super) start: Bytes,
+    /// The [`row_bytes`](super::runs::row_bytes) of the rows that no newer run hides.
+    pub(super) live: u64,
+    /// Oldest first.
+    pub(super) runs: Vec<Arc<Run>>,
+}
+
+impl Part {
+    /// The rows and deletion markers of a span in the runs from number `oldest` on.
+    pub(super) fn read<'a>(&'a self, oldest: usize, span: Span<'a>) -> Merged<'a> {
+        let newest_first = self.runs[oldest..].iter().rev();
+        Merged::new(newest_first.map(|run| run.read(span)), span)
+    }
+}
+
+/// A state on disk. It never changes, and its files stay while it exists. Dropping it may remove
+/// files, which blocks.
+#[derive(Default)]
 pub(super) struct Base {
-    pub(super) generation: Generation,
-    read: Arc<ReadTransaction>,
-    table: Arc<ReadOnlyTable<&'static [u8], &'static [u8]>>,
+    pub(super) stamp: Stamp,
+    pub(super) totals: Totals,
+    /// In key order. None is without runs.
+    pub(super) parts: Vec<Part>,
 }
 
 impl Base {
-    /// Views the last commit.
-    pub(super) fn view(generation: Generation) -> Result<Base, StoreError> {
-        let place = &generation.place;
-        let (read, table) = place.guarded(|| {
-            let read = generation.database.begin_read();
-            let read = read.map_err(|e| place.redb(e))?;
-            let table = read.open_table(ROWS).map_err(|e| place.redb(e))?;
-            Ok((read, table))
-        })?;
+    /// Opens the runs of a manifest.
+    pub(super) fn load(directory: &Directory, manifest: Manifest) -> Result<Base, StoreError> {
+        let (stamp, totals) = manifest.meta.split();
+        let mut parts = Vec::new();
+        for PartEntry { start, live, runs } in manifest.parts {
+            let open = |entry| Run::open(directory, entry).map(Arc::new);
+            let runs = runs.into_iter().map(open).collect::<Result<_, _>>()?;
+            parts.push(Part { start, live, runs });
+        }
         Ok(Base {
-            generation,
-            read: Arc::new(read),
-            table: Arc::new(table),
+            stamp,
+            totals,
+            parts,
         })
     }
 
-    /// Opens an existing generation and returns what it covers.
-    pub(super) fn load(
-        place: &Place,
-        cache_bytes: usize,
-    ) -> Result<(Base, Stamp, Totals), StoreError> {
-        place.must_exist()?;
-        let base = Base::view(place.open(cache_bytes)?)?;
-        let (stamp, totals) = base.stamp()?;
-        if base.generation.commit == Commit::Previous {
-            base.verify(totals)?;
-        }
-        Ok((base, stamp, totals))
-    }
-
-    /// Reads all rows and checks that they add up to `expected`.
-    fn verify(&self, expected: Totals) -> Result<(), StoreError> {
-        let mut totals = Totals::default();
-        for row in self.range(&[], &[])? {
-            let (key, value) = row?;
-            totals.add(&key, &value);
-        }
-        let place = &self.generation.place;
-        match totals == expected {
-            true => Ok(()),
-            false => Err(place.damaged("its rows are not those of its stamp")),
-        }
-    }
-
-    /// The stamp that was committed with these rows.
-    pub(super) fn stamp(&self) -> Result<(Stamp, Totals), StoreError> {
-        let place = &self.generation.place;
-        let found = place.guarded(|| {
-            let table = self.read.open_table(META).map_err(|e| place.redb(e))?;
-            let found = table.get(META_KEY).map_err(|e| place.redb(e))?;
-            Ok(found.map(|bytes| bytes.value().to_vec()))
-        })?;
-        let Some(bytes) = found else {
-            return Err(place.damaged("it has no stamp"));
+    /// Makes this the state that a start finds, in the place of `old`. Its runs must be synced.
+    /// Those that only `old` has are removed with their last reader.
+    pub(super) fn commit(&self, directory: &Directory, old: &Base) -> Result<(), StoreError> {
+        let entry = |part: &Part| PartEntry {
+            start: part.start.clone(),
+            live: part.live,
+            runs: part.runs.iter().map(|run| run.entry).collect(),
         };
-        if let Some(&variant @ Meta::VARIANTS..0x80) = bytes.first() {
-            return Err(StoreError::unknown_format(&place.path(), variant + 1));
-        }
-        let meta: Meta = try_decode(&bytes)
-            .map_err(|e| place.damaged(format_args!("its stamp does not decode: {e}")))?;
-        Ok(meta.split())
-    }
-
-    pub(super) fn path(&self) -> PathBuf {
-        self.generation.place.path()
-    }
-
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let place = &self.generation.place;
-        place.guarded(|| match self.table.get(key) {
-            Ok(found) => Ok(found.map(|value| Bytes::copy_from_slice(value.value()))),
-            Err(error) => Err(place.redb(error)),
-        })
-    }
-
-    /// Rows with `from <= key < to` in key order; an empty `to` means to the end. `from` must not
-    /// be above `to`.
-    pub(super) fn range(
-        &self,
-        from: &[u8],
-        to: &[u8],
-    ) -> Result<impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> + use<>, StoreError> {
-        use std::ops::Bound::{Excluded, Included, Unbounded};
-        let upper = if to.is_empty() {
-            Unbounded
-        } else {
-            Excluded(to)
+        let manifest = Manifest {
+            meta: Meta::new(self.stamp.clone(), self.totals),
+            parts: self.parts.iter().map(entry).collect(),
         };
-        let place = self.generation.place.clone();
-        let mut rows = Some(place.guarded(|| {
-            let rows = self.table.range::<&[u8]>((Included(from), upper));
-            rows.map_err(|e| place.redb(e))
-        })?);
-        Ok(std::iter::from_fn(move || {
-            let row = place.guarded(|| {
-                let Some(row) = rows.as_mut().and_then(Iterator::next) else {
-                    return Ok(None);
-                };
-                let (key, value) = row.map_err(|e| place.redb(e))?;
-                let copy = Bytes::copy_from_slice;
-                Ok(Some((copy(key.value()), copy(value.value()))))
-            });
-            if row.is_err() {
-                rows = None;
+        // After an error a start may find either manifest, so the runs of both stay.
+        self.runs().for_each(|run| run.set_listed(true));
+        Current::V2(manifest).write(&directory.disk)?;
+        let kept: std::collections::BTreeSet<u64> = self.runs().map(|run| run.entry.id).collect();
+        let replaced = old.runs().filter(|run| !kept.contains(&run.entry.id));
+        replaced.for_each(|run| run.set_listed(false));
+        Ok(())
+    }
+
+    pub(super) fn runs(&self) -> impl Iterator<Item = &Arc<Run>> {
+        self.parts.iter().flat_map(|part| &part.runs)
+    }
+
+    /// Length of all files.
+    pub(super) fn bytes(&self) -> u64 {
+        self.runs().map(|run| run.entry.bytes).sum()
+    }
+
+    /// Length of the files that only readers of this state keep on the disk.
+    pub(super) fn replaced_bytes(&self) -> u64 {
+        let replaced = self.runs().filter(|run| !run.is_listed());
+        replaced.map(|run| run.entry.bytes).sum()
+    }
+
+    /// The number of the part of a key; 0 if there is no part.
+    pub(super) fn part_of(&self, key: &[u8]) -> usize {
+        let before = self.parts.partition_point(|part| *part.start <= *key);
+        before.saturating_sub(1)
+    }
+
+    pub(super) fn get(&self, key: HashedKey<'_>) -> Result<Option<Bytes>, StoreError> {
+        let Some(part) = self.parts.get(self.part_of(key.bytes)) else {
+            return Ok(None);
+        };
+        for run in part.runs.iter().rev() {
+            if let Some(found) = run.get(key)? {
+                return Ok(found);
             }
-            row.transpose()
-        }))
+        }
+        Ok(None)
+    }
+
+    /// The rows and deletion markers of a span.
+    pub(super) fn read<'a>(
+        &'a self,
+        span: Span<'a>,
+    ) -> impl Iterator<Item = Result<Row, StoreError>> + 'a {
+        let last = match span.to {
+            [] => usize::MAX,
+            to => self.part_of(to),
+        };
+        let end = last.saturating_add(1).min(self.parts.len());
+        let mut parts = self.part_of(span.from)..end;
+        std::iter::from_fn(move || span.next(&mut parts))
+            .flat_map(move |number| self.parts[number].read(0, span))
+    }
+
+    /// The rows from a key on.
+    pub(super) fn rows_from<'a>(
+        &'a self,
+        from: &'a [u8],
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> + 'a {
+        let rows = self.read(Span {
+            from,
+            ..Span::default()
+        });
+        rows.filter_map(|row| row.map(|(key, value)| Some((key, value?))).transpose())
     }
 }

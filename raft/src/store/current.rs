@@ -1,7 +1,10 @@
-//! The file `CURRENT`, which names the generation in use, and `CONDEMNED`, which names a damaged
-//! one.
+//! The file `CURRENT`, which says what the state consists of, and `CONDEMNED`, which names a
+//! damaged file of it.
 
 use super::StoreError;
+use super::runs::{RunEntry, name_of};
+use super::stamp::Meta;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use world::codec::try_decode;
@@ -9,22 +12,48 @@ use world::disk::Disk;
 
 pub(super) const CURRENT: &str = "CURRENT";
 const CONDEMNED: &str = "CONDEMNED";
-/// The most bytes that either file may have.
-const MAX_BYTES: usize = 4096;
+/// The most bytes of `CURRENT`.
+const MAX_BYTES: usize = 64 << 20;
+/// The most bytes of `CONDEMNED`.
+const MAX_NOTE: usize = 4096;
 
 /// The contents of `CURRENT`. In the file, their CRC-32 follows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "one for each read or write")]
 pub(super) enum Current {
-    /// Format 1.
+    /// No state, or one in the [former](super::former) format.
     V1 {
-        /// Number of the generation. 0: none was ever complete.
+        /// Number of its file. 0: no state was ever complete.
         generation: u64,
         /// The index it covered when it became current. It never covers less.
         index: u64,
     },
+    /// A state in runs.
+    V2(Manifest),
+}
+
+/// The runs of a state, and what they cover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    pub(super) meta: Meta,
+    pub(super) parts: Vec<PartEntry>,
+}
+
+/// A [`Part`](super::base::Part) in the manifest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PartEntry {
+    pub(super) start: Bytes,
+    pub(super) live: u64,
+    pub(super) runs: Vec<RunEntry>,
 }
 
 impl Current {
+    /// That of a directory in which no state was ever complete.
+    pub(super) const FRESH: Current = Current::V1 {
+        generation: 0,
+        index: 0,
+    };
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = postcard::to_stdvec(self).expect("plain data encodes into memory");
         let sum = crc32fast::hash(&bytes);
@@ -36,11 +65,23 @@ impl Current {
         try_decode(intact(bytes)?).ok()
     }
 
+    /// The files of the state: the number by which `CONDEMNED` knows each, and its name.
+    pub(super) fn files(&self) -> Vec<(u64, String)> {
+        match self {
+            Current::V1 { generation: 0, .. } => Vec::new(),
+            Current::V1 { generation, .. } => vec![(*generation, former_name(*generation))],
+            Current::V2(manifest) => {
+                let runs = manifest.parts.iter().flat_map(|part| &part.runs);
+                runs.map(|run| (run.id, name_of(run.id))).collect()
+            }
+        }
+    }
+
     /// Reads `CURRENT`. `Ok(None)` when it is absent; an inner error when it is damaged.
     pub(super) fn read(disk: &Disk) -> Result<Option<Result<Current, String>>, StoreError> {
         match disk.read(CURRENT, MAX_BYTES) {
             Ok(bytes) => {
-                if let Some(&[variant @ 1..0x80, ..]) = intact(&bytes) {
+                if let Some(&[variant @ 2..0x80, ..]) = intact(&bytes) {
                     return Err(StoreError::unknown_format(&disk.path(CURRENT), variant + 1));
                 }
                 let current = Current::decode(&bytes);
@@ -54,17 +95,31 @@ impl Current {
         }
     }
 
-    /// Replaces `CURRENT` durably, after making the name of the generation's file durable.
-    pub(super) fn write(disk: &Disk, generation: u64, index: u64) -> Result<(), StoreError> {
+    /// Replaces `CURRENT` durably, after making the names of its files durable.
+    pub(super) fn write(&self, disk: &Disk) -> Result<(), StoreError> {
         let io = |e| StoreError::from_io(&disk.path(CURRENT), e);
         disk.sync_dir("").map_err(io)?;
-        disk.write_atomic(CURRENT, &Current::V1 { generation, index }.encode())
-            .map_err(io)?;
-        if disk.remove(CONDEMNED).is_ok() {
-            disk.sync_dir("").map_err(io)?;
-        }
-        Ok(())
+        disk.write_atomic(CURRENT, &self.encode()).map_err(io)
     }
+
+    /// The damage that was noted about one of its files, if any.
+    pub(super) fn condemned(&self, disk: &Disk) -> Option<String> {
+        let note = String::from_utf8(disk.read(CONDEMNED, MAX_NOTE).ok()?).ok()?;
+        let (number, reason) = note.split_once('\n')?;
+        let is_meant = |(own, _): &(u64, String)| number.parse() == Ok(*own);
+        self.files().iter().any(is_meant).then(|| reason.to_owned())
+    }
+}
+
+/// The names of the files that a `CURRENT` with these contents lists. `None`: it is damaged.
+pub fn listed_files(current: &[u8]) -> Option<Vec<String>> {
+    let files = Current::decode(current)?.files().into_iter();
+    Some(files.map(|(_, name)| name).collect())
+}
+
+/// The name of a state file in the former format.
+pub(super) fn former_name(generation: u64) -> String {
+    format!("state-{generation}.redb")
 }
 
 /// The bytes before the checksum, if that matches.
@@ -73,18 +128,15 @@ fn intact(bytes: &[u8]) -> Option<&[u8]> {
     (crc32fast::hash(body).to_le_bytes() == *sum).then_some(body)
 }
 
-/// Notes that a generation is damaged, as far as the disk allows. The server stops with the same
-/// error in any case.
-pub(super) fn condemn(disk: &Disk, generation: u64, reason: &str) {
-    let mut note = format!("{generation}\n{reason}");
-    note.truncate(note.floor_char_boundary(MAX_BYTES));
+/// Notes that a file is damaged, as far as the disk allows. The server stops with the same error in
+/// any case.
+pub(super) fn condemn(disk: &Disk, number: u64, reason: &str) {
+    let mut note = format!("{number}\n{reason}");
+    note.truncate(note.floor_char_boundary(MAX_NOTE));
     let _ = disk.write_atomic(CONDEMNED, note.as_bytes());
 }
 
-/// The damage that was noted about a generation, if any.
-pub(super) fn condemned(disk: &Disk, generation: u64) -> Option<String> {
-    let note = disk.read(CONDEMNED, MAX_BYTES).ok()?;
-    let note = String::from_utf8(note).ok()?;
-    let (number, reason) = note.split_once('\n')?;
-    (number.parse() == Ok(generation)).then(|| reason.to_string())
+/// Removes the note, when the file that it names is not in the state any more.
+pub(super) fn acquit(disk: &Disk) {
+    let _ = disk.remove(CONDEMNED);
 }

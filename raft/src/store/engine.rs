@@ -1,25 +1,25 @@
 //! The store as its owner sees it. The owner calls [`Store::maybe_flush`] after applying entries,
 //! and waits for [`Store::done`] in its loop.
 //!
-//! One job at a time changes generations: a flush, a rewrite or a switch. A snapshot may be spooled
-//! beside it, on a read transaction of its own. Every job is a task of its own, so a dropped future
-//! loses nothing: the next call of [`Store::done`] takes over its result.
+//! One job at a time changes the state on disk: a flush, a merge or a switch. So each one begins
+//! with the newest manifest. Every job is a task of its own, so a dropped future loses nothing: the
+//! next call of [`Store::done`] takes over its result.
 
-use super::current::Current;
-use super::direct::Readers;
-use super::generation::Place;
+use super::base::Base;
 use super::install::{Install, Installed};
-use super::open::{State, find, remove_lost};
+use super::jobs::free_bytes;
+use super::open::{Lost, find, remove};
 use super::options::{Shortage, StoreOptions};
+use super::plan::Shape;
 use super::rows::Rows;
 use super::running::{Outcome, Running, wait};
+use super::runs::Directory;
 use super::scrub::Pass;
 use super::snapshot::Snapshot;
-use super::{Stamp, StoreError, Totals};
+use super::{Stamp, StoreError};
 use raft_protocol::Membership;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
-use tokio::task::JoinHandle;
 use world::clock::{Instant, now};
 use world::disk::Disk;
 
@@ -30,9 +30,29 @@ pub enum Done {
     Flushed,
     /// The snapshot that [`Store::start_snapshot`] asked for.
     SnapshotTaken(Snapshot),
-    /// Another generation file is in use, with the same rows. (With other rows if the future of a
+    /// A merge ended or was put off, and the rows are the same. (They are others if the future of a
     /// [`Store::switch`] was dropped before it ended.)
     Rewritten,
+}
+
+/// Sums over the runs of the state.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sizes {
+    files: u64,
+    indexes: usize,
+    /// About the bytes that a merge of the largest part writes.
+    pub(super) largest_merge: u64,
+}
+
+impl Sizes {
+    pub(super) fn of(base: &Base) -> Sizes {
+        let merges = base.parts.iter().map(|part| Shape::of(part).merge_cost());
+        Sizes {
+            files: base.bytes(),
+            indexes: base.runs().map(|run| run.memory()).sum(),
+            largest_merge: merges.max().unwrap_or(0),
+        }
+    }
 }
 
 /// What [`Store::open`] found.
@@ -48,102 +68,85 @@ pub enum Opened {
 /// The store of one replica. The task that applies entries owns it. Methods that use the disk run
 /// their own jobs.
 pub struct Store {
-    pub(super) disk: Disk,
+    pub(super) directory: Directory,
     pub(super) options: StoreOptions,
     pub(super) rows: Rows,
     /// What the rows in memory cover. Digest and row count are outdated: see [`Store::stamp`].
     pub(super) applied: Stamp,
-    pub(super) durable: Stamp,
-    /// Number of the next generation.
-    pub(super) next: u64,
-    /// The job that changes generations.
+    /// The job that changes the state on disk.
     pub(super) running: Option<Running<Outcome>>,
-    /// The job that writes a snapshot file.
-    pub(super) spooling: Option<Running<Option<Snapshot>>>,
-    /// A step of the scrub. Returns the generation's number and where the pass continues.
-    pub(super) scrubbing: Option<Running<(u64, Pass)>>,
+    /// A step of the scrub.
+    pub(super) scrubbing: Option<Running<Pass>>,
     /// Where the scrub continues.
-    pub(super) scrub_at: (u64, Pass),
+    pub(super) scrub_at: Pass,
     /// When the scrub continues.
     pub(super) scrub_due: Instant,
     /// A snapshot is asked for that covers at least this index.
     pub(super) wanted: Option<u64>,
-    /// Snapshots that are read from a state file.
-    pub(super) readers: Readers,
     /// Alive while an install is in progress.
     pub(super) installing: Weak<()>,
-    /// Generations of a lost state, to be removed at the latest when another one is current.
-    pub(super) leftover: Vec<Place>,
-    /// Removes what a switch or rewrite has replaced.
-    pub(super) cleaning: Option<JoinHandle<()>>,
+    /// Files of a lost state, to be removed at the latest when another one is current.
+    pub(super) lost: Option<Vec<String>>,
     /// The last flush started when it was due, so the next one keeps its distance from those of the
     /// other members.
     pub(super) in_turn: bool,
     /// The last flush was of a full overlay, and entries have not ceased since.
     pub(super) loaded: bool,
+    /// Something has changed since a merge was last found not due, or put off.
+    pub(super) may_merge: bool,
     /// A job failed. Nothing is started after that.
     pub(super) failed: bool,
-    /// Bytes of the current generation file.
-    pub(super) file_bytes: u64,
-    /// Bytes flushed since the file was last rewritten.
-    pub(super) flushed_bytes: u64,
-    /// The last rewrite gave way to a flush.
-    pub(super) gave_way: bool,
+    pub(super) sizes: Sizes,
+    /// Bytes of a usual part, as of the last flush.
+    pub(super) part_bytes: u64,
     pub(super) shortage: Shortage,
-    /// Bytes of the file and of its rows just after the last rewrite or install: how small a file
-    /// of such rows can be.
-    pub(super) fresh: Option<(u64, u64)>,
 }
 
 impl Store {
-    /// Opens the current generation of `disk` and removes files that earlier runs left unfinished.
+    /// Opens the state on `disk` and removes files that earlier runs left unfinished. A state in
+    /// the format of an earlier release is converted.
     ///
     /// # Errors
     ///
-    /// The disk failed. A damaged or missing state is not an error, but [`Opened::Lost`].
+    /// The disk failed, or has no space for the conversion. A damaged or missing state is not an
+    /// error, but [`Opened::Lost`].
     pub async fn open(disk: &Disk, options: StoreOptions) -> Result<Opened, StoreError> {
-        let (place, cache) = (disk.clone(), options.cache_bytes);
-        let found = disk.job(move || find(&place, cache)).await?;
-        let (base, applied, totals, file_bytes, lost) = match found.state {
-            State::Ready {
-                base,
-                stamp,
-                totals,
-                bytes,
-            } => (Some(base), stamp, totals, bytes, None),
-            State::Fresh => (None, Stamp::default(), Totals::default(), 0, None),
-            State::Lost(reason) => (None, Stamp::default(), Totals::default(), 0, Some(reason)),
+        let directory = Directory::new(disk, options.open_files, options.compress);
+        let (place, wanted) = (directory.clone(), options.clone());
+        let work = move || Ok::<_, StoreError>((find(&place, &wanted)?, free_bytes(&place.disk)?));
+        let (found, free) = disk.job(work).await?;
+        let (base, lost, reason) = match found {
+            Ok(base) => (base, None, None),
+            Err(Lost { reason, files }) => (Base::default(), Some(files), Some(reason)),
         };
         let store = Box::new(Store {
-            disk: disk.clone(),
+            directory,
+            applied: base.stamp.clone(),
+            sizes: Sizes::of(&base),
+            part_bytes: options.part_bytes_on(base.totals.bytes, free.saturating_add(base.bytes())),
+            rows: Rows::new(Arc::new(base)).named(disk),
             options,
-            rows: Rows::new(base, totals),
-            durable: applied.clone(),
-            applied,
-            next: found.next,
             running: None,
-            spooling: None,
             scrubbing: None,
-            scrub_at: (0, Pass::default()),
+            scrub_at: Pass::default(),
             scrub_due: now(),
             wanted: None,
-            readers: Readers::default(),
             installing: Weak::new(),
-            leftover: found.leftover,
-            cleaning: None,
+            lost,
             in_turn: false,
             loaded: false,
+            may_merge: true,
             failed: false,
-            file_bytes,
-            flushed_bytes: 0,
-            gave_way: false,
             shortage: Shortage::None,
-            fresh: None,
         });
-        Ok(match lost {
+        Ok(match reason {
             None => Opened::Ready(store),
             Some(reason) => Opened::Lost(store, reason),
         })
+    }
+
+    pub(super) fn disk(&self) -> &Disk {
+        &self.directory.disk
     }
 
     /// The rows, for reading.
@@ -182,14 +185,19 @@ impl Store {
         self.applied.index
     }
 
-    /// What the current generation covers durably.
+    /// What the state on disk covers durably.
     pub fn durable(&self) -> Stamp {
-        self.durable.clone()
+        self.rows.base.stamp.clone()
     }
 
-    /// Length of the current generation file.
+    /// Length of the files of the state.
     pub fn bytes(&self) -> u64 {
-        self.file_bytes
+        self.sizes.files
+    }
+
+    /// Bytes of memory that the indexes and filters of these files take.
+    pub fn index_memory(&self) -> usize {
+        self.sizes.indexes
     }
 
     /// True when a job has failed. The store does nothing more, and its server must stop.
@@ -198,9 +206,9 @@ impl Store {
     }
 
     /// Asks for a snapshot that covers at least what is applied. [`Store::done`] returns it.
-    /// Ignored while another one is being written, and when nothing is applied yet.
+    /// Ignored while another one is asked for, and when nothing is applied yet.
     pub fn start_snapshot(&mut self) {
-        if self.wanted.is_none() && self.spooling.is_none() && self.applied.index > 0 {
+        if self.wanted.is_none() && self.applied.index > 0 {
             self.wanted = Some(self.applied.index);
             self.advance_snapshot();
         }
@@ -214,6 +222,9 @@ impl Store {
     /// A job failed. The store does nothing more.
     pub async fn done(&mut self) -> Result<Done, StoreError> {
         loop {
+            if let Some(snapshot) = self.take_snapshot() {
+                return Ok(Done::SnapshotTaken(snapshot));
+            }
             tokio::select! {
                 biased;
                 ended = wait(&mut self.running) => {
@@ -229,151 +240,104 @@ impl Store {
                 () = world::clock::sleep_until(self.scrub_due), if self.may_scrub() => {
                     self.start_scrub();
                 }
-                ended = wait(&mut self.spooling) => {
-                    self.spooling = None;
-                    let taken = ended.inspect_err(|_| self.failed = true)?;
-                    let Some(snapshot) = taken else { continue };
-                    self.wanted = None;
-                    self.readers.add(snapshot.reader());
-                    return Ok(Done::SnapshotTaken(snapshot));
-                }
             }
         }
     }
 
-    /// Creates a new generation for a snapshot that covers `stamp`, if the disk has space for its
-    /// `bytes` bytes. Cancels a running rewrite. A lost state is removed first, to make space.
+    /// Begins the runs of a snapshot that covers `stamp`, if the disk has `bytes` bytes free for
+    /// them. A lost state, and what pins keep, are removed first.
     pub async fn install(&mut self, stamp: Stamp, bytes: u64) -> Result<Install, StoreError> {
         let token = Arc::new(());
         self.installing = Arc::downgrade(&token);
-        if self.cancel_rewrite() {
-            world::mark!("store: a rewrite is cancelled by an install");
-            self.settle().await?;
-        }
-        self.close_pins().await;
-        let place = self.new_place();
-        // An install may use as much of the reserve as a rewrite: it makes space when the old state
-        // goes.
-        let room = (self.options.reserve_bytes / 4, self.options.cache_bytes);
-        let (leftover, disk) = (self.leftover.clone(), self.disk.clone());
+        let (directory, options) = (self.directory.clone(), self.options.clone());
+        let (lost, readers) = (self.lost.clone(), self.rows.pins.readers());
+        let own = self.bytes();
         let work = move || {
-            remove_lost(&disk, &leftover)?;
-            Install::create(place, stamp, bytes, room, token)
+            readers.close_if(|kept| kept > 0);
+            remove(&directory.disk, &lost.unwrap_or_default())?;
+            let disk = free_bytes(&directory.disk)?.saturating_add(own);
+            let part_bytes = options.part_bytes_on(bytes, disk);
+            // It may use as much of the reserve as a merge: it makes space when the old state goes.
+            let reserve = options.reserve_bytes / 4;
+            Install::create(&directory, stamp, (bytes, reserve), part_bytes, token)
         };
-        self.disk.job(work).await
+        self.disk().job(work).await
     }
 
-    /// Makes an installed generation current, durably, and drops the overlay. False, with nothing
-    /// changed, when its stamp is not above what is applied here. The old generation's file is
-    /// removed when this returns: the log starts anew next, and may need its space.
+    /// Makes an installed state current, durably, and drops the overlay. False, with nothing
+    /// changed, when its stamp is not above what is applied here. The old state's files are removed
+    /// when this returns: the log starts anew next, and may need their space.
     pub async fn switch(&mut self, installed: Installed) -> Result<bool, StoreError> {
-        // A flush belongs to the generation it started in, and one job at a time writes `CURRENT`.
-        self.cancel_rewrite();
+        // A flush or a merge belongs to the state that it started from.
         self.settle().await?;
         if self.failed {
             return Err(StoreError::Io {
-                path: self.disk.path(""),
+                path: self.disk().path(""),
                 source: std::io::Error::other("an earlier write failed"),
             });
         }
         if installed.stamp.index <= self.applied.index {
             world::mark!("store: a switch is refused, the state is past it");
-            self.disk.job(move || drop(installed)).await;
+            self.disk().job(move || drop(installed)).await;
             return Ok(false);
         }
-        let disk = self.disk.clone();
+        let (directory, old) = (self.directory.clone(), self.rows.base.clone());
         let work = move |_: &AtomicBool| {
-            let (stamp, totals) = installed.check()?;
-            let base = installed.keep();
-            let bytes = base.generation.place.bytes()?;
-            Current::write(&disk, base.generation.place.number, stamp.index)?;
-            Ok(Outcome::Switched {
-                base,
-                stamp,
-                totals,
-                bytes,
-            })
+            installed.base.commit(&directory, &old)?;
+            Ok(Outcome::Switched(*installed.base))
         };
-        self.running = Some(Running::start(&self.disk, false, work));
+        self.running = Some(Running::start(self.disk(), false, work));
         self.settle().await?;
-        self.cleaned().await;
+        self.end_scrub().await?;
         Ok(true)
     }
 
     /// Flushes everything and closes the files.
     pub async fn close(mut self) -> Result<(), StoreError> {
         self.wanted = None;
-        self.cancel_rewrite();
-        if let Some(spooling) = &self.spooling {
-            spooling.cancel();
-        }
         self.settle().await?;
         if self.is_behind() && !self.failed {
             self.start_flush();
             self.settle().await?;
         }
-        let snapshot = match &mut self.spooling {
-            Some(_) => wait(&mut self.spooling).await?,
-            None => None,
-        };
-        if self.scrubbing.is_some() {
-            wait(&mut self.scrubbing).await?;
-        }
-        self.cleaned().await;
-        let (rows, readers) = (self.rows, self.readers);
-        self.disk
-            .job(move || {
-                readers.close();
-                drop(snapshot);
-                drop(rows);
-            })
-            .await;
+        self.end_scrub().await?;
+        let (disk, rows) = (self.disk().clone(), self.rows);
+        disk.job(move || drop(rows)).await;
         Ok(())
     }
 
-    /// Frees what copies of the state take of the disk: a running rewrite is cancelled, and files
-    /// that were replaced are removed when this returns.
+    /// Frees what copies of rows take of the disk: a running merge is cancelled, and pins that keep
+    /// replaced runs are closed.
     pub async fn make_room(&mut self) -> Result<(), StoreError> {
-        self.cancel_rewrite();
         self.settle().await?;
-        self.close_pins().await;
-        self.cleaned().await;
+        let readers = self.rows.pins.readers();
+        if readers.keep_space() {
+            let close = move || readers.close_if(|kept| kept > 0);
+            self.disk().job(close).await;
+        }
         Ok(())
     }
 
-    /// Closes the pins that keep space of the disk.
-    async fn close_pins(&mut self) {
-        let pins = self.rows.pins.on_disk();
-        if !pins.is_empty() {
-            self.disk.job(move || pins.close_except(None)).await;
+    /// Waits for a step of the scrub, which keeps the runs that it began with.
+    async fn end_scrub(&mut self) -> Result<(), StoreError> {
+        if self.scrubbing.is_some() {
+            let ended = wait(&mut self.scrubbing).await;
+            self.scrubbing = None;
+            self.scrub_at = ended.inspect_err(|_| self.failed = true)?;
         }
+        Ok(())
     }
 
-    /// Waits until the old generation's file is removed.
-    async fn cleaned(&mut self) {
-        if let Some(cleaning) = self.cleaning.take() {
-            let _ = cleaning.await;
-        }
-    }
-
-    /// Waits until no job changes generations.
+    /// Cancels a merge, and waits until no job changes the state on disk.
     async fn settle(&mut self) -> Result<(), StoreError> {
-        while self.running.is_some() {
+        while let Some(running) = &self.running {
+            if running.is_merge {
+                running.cancel();
+            }
             let ended = wait(&mut self.running).await;
             self.running = None;
             self.take_over(ended)?;
         }
         Ok(())
-    }
-
-    /// Cancels a running rewrite. False when there is none.
-    fn cancel_rewrite(&self) -> bool {
-        match &self.running {
-            Some(running) if running.rewrite => {
-                running.cancel();
-                true
-            }
-            _ => false,
-        }
     }
 }

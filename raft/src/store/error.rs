@@ -1,4 +1,4 @@
-//! Why a store cannot be used, and how errors of redb and of the disk map to that.
+//! Why a store cannot be used, and how errors of the disk map to that.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -75,29 +75,6 @@ impl StoreError {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
         matches!(self, StoreError::Io { source, .. }
             if matches!(source.kind(), StorageFull | QuotaExceeded))
-    }
-
-    /// Maps an error of redb: damaged contents to `Damaged`, all else to `Io`.
-    pub(super) fn from_redb(path: &Path, error: redb::Error) -> StoreError {
-        use redb::Error;
-        match error {
-            Error::Io(source) => StoreError::from_io(path, source),
-            // An intact header of another version does not reach redb.
-            Error::Corrupted(_)
-            | Error::UpgradeRequired(_)
-            | Error::TableTypeMismatch { .. }
-            | Error::TableIsMultimap(_)
-            | Error::TableIsNotMultimap(_)
-            | Error::TypeDefinitionChanged { .. }
-            | Error::TableDoesNotExist(_) => StoreError::Damaged {
-                path: path.to_path_buf(),
-                reason: error.to_string(),
-            },
-            other => StoreError::Io {
-                path: path.to_path_buf(),
-                source: io::Error::other(other.to_string()),
-            },
-        }
     }
 
     /// An intact file in a format that this build does not know. That is no damage: another build

@@ -2,7 +2,7 @@
 //! variant of the enum.
 
 use super::current::Current;
-use super::schema::Meta;
+use super::stamp::Meta;
 use super::*;
 use raft_protocol::Membership;
 
@@ -69,4 +69,31 @@ fn the_digest_keeps_its_definition() {
     totals.add(b"key", b"value");
     totals.add(b"", b"");
     assert_eq!(totals.digest, 6_126_099_300_240_480_628);
+}
+
+/// A `CURRENT` and its run, with one plain and one compressed block.
+#[test]
+fn a_state_in_runs_keeps_its_bytes() {
+    const CURRENT: &str =
+        "0100ac0207e807020105020600000902902001036b6579962001f1c4d5d8e7928dd0d701427e27295044";
+    const RUN: (&str, &str) = (
+        "state-d7a034967b156271.run",
+        "03066b657976616c756500a31c4aff1b3af9880b1000008f0485206c6f6e67070100ffffffffffffffff\
+         fffffffffffffff96007070707070701cd0a7d16f7b872e7046b65796c0203000413046c6f6e67029620\
+         200104000000024000000100040001200008002000c0000000000400040000200100fbaf194a8b183846",
+    );
+    let disk = world::disk::SimDisk::new("a", 1, Default::default()).disk();
+    let directory = runs::Directory::new(&disk, 1, true);
+    for (name, hex) in [("CURRENT", CURRENT), RUN] {
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+        let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+        disk.write_atomic(name, &bytes).unwrap();
+    }
+    let Ok(Ok(base)) = open::find(&directory, &StoreOptions::default()) else {
+        panic!("it does not open");
+    };
+    assert_eq!(base.stamp, stamp());
+    let rows = Rows::new(base.into());
+    assert_eq!(rows.get(b"key").unwrap().unwrap(), "value");
+    assert_eq!(rows.get(b"long").unwrap().unwrap(), vec![7; 4100]);
 }

@@ -7,7 +7,7 @@
 //! The table uses the hash of the key that the digest needs anyway. That one is not secret, but
 //! clients do not choose these keys, and [`MAX_ROWS`] bounds a search.
 
-use super::layer::{Key, ROW_OVERHEAD};
+use super::layer::{Hides, Key, ROW_OVERHEAD};
 use super::totals::{HashedKey, Summand};
 use bytes::Bytes;
 use indexmap::IndexMap;
@@ -34,8 +34,7 @@ pub(super) struct HotRow {
     pub(super) value: ShortValue,
     /// [`Summand::hash`] of the row.
     pub(super) hash: u64,
-    /// No layer below has the row.
-    pub(super) new: bool,
+    pub(super) hides: Hides,
 }
 
 impl HotRow {
@@ -95,12 +94,12 @@ impl HotRows {
     }
 
     /// Adds a row whose key is not in the table.
-    pub(super) fn insert(&mut self, key: HashedKey<'_>, value: &[u8], hash: u64, new: bool) {
+    pub(super) fn insert(&mut self, key: HashedKey<'_>, value: &[u8], hash: u64, hides: Hides) {
         let row = HotRow {
             key: Key::from_slice(key.bytes),
             value: ShortValue::from_slice(value),
             hash,
-            new,
+            hides,
         };
         self.bytes += row.bytes();
         self.order = Order::default();
@@ -144,7 +143,11 @@ impl HotRows {
     }
 
     /// Rows with `from <= key < to` in key order; an empty `to` means to the end.
-    pub(super) fn range(&self, from: &[u8], to: &[u8]) -> impl Iterator<Item = (Bytes, Bytes)> {
+    pub(super) fn range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+    ) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> {
         let before_end = |key: &[u8]| to.is_empty() || key < to;
         let positions = if self.order.reads.fetch_add(1, Ordering::Relaxed) < SCANS {
             self.sort(|key| from <= key && before_end(key))

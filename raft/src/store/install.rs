@@ -1,47 +1,63 @@
-//! Installing a snapshot: its chunks fill a new generation, which then may become current.
+//! Installing a snapshot: its chunks fill new runs, which then may become the state.
 
 use super::base::Base;
 use super::chunk::open_chunk;
+use super::error::check_free;
 use super::filling::Filling;
-use super::generation::Place;
+use super::runs::{Directory, Room};
 use super::{Stamp, StoreError, Totals};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The most bytes that a key or a value may have. A longer one is refused as damage.
 const MAX_FIELD: usize = 64 << 20;
 
-/// A generation that is being filled from a snapshot's chunks. Dropping it removes its file.
+/// A state that is being filled from a snapshot's chunks. Dropping it removes its files.
 pub struct Install {
     /// What it will cover.
     pub stamp: Stamp,
     filling: Filling,
+    path: PathBuf,
+    totals: Totals,
+    last_key: Option<Vec<u8>>,
     /// Number of the next chunk.
     next: u64,
+    /// Bytes of the chunks so far.
+    received: u64,
     /// The beginning of a row whose rest is in the next chunk.
     carry: BytesMut,
-    cache_bytes: usize,
-    /// The store starts no rewrite while this exists.
+    /// Tells the store that an install is in progress.
     token: Arc<()>,
 }
 
 impl Install {
+    /// Refused when the disk has no space for `bytes` and the `reserve`.
     pub(super) fn create(
-        place: Place,
+        directory: &Directory,
         stamp: Stamp,
-        bytes: u64,
-        (reserve, cache_bytes): (u64, usize),
+        (bytes, reserve): (u64, u64),
+        part_bytes: u64,
         token: Arc<()>,
     ) -> Result<Install, StoreError> {
-        let filling = Filling::create(place, (reserve, cache_bytes), bytes)?;
+        let path = directory.disk.path("");
+        check_free(&directory.disk, &path, reserve.saturating_add(bytes))?;
         Ok(Install {
             stamp,
-            filling,
+            filling: Filling::new(directory, Room::Leaving(reserve), part_bytes),
+            path,
+            totals: Totals::default(),
+            last_key: None,
             next: 0,
+            received: 0,
             carry: BytesMut::new(),
-            cache_bytes,
             token,
         })
+    }
+
+    /// The share of the chunks' bytes that their rows have taken of the disk so far.
+    pub fn density(&self) -> f64 {
+        self.filling.file_bytes() as f64 / self.received.max(1) as f64
     }
 
     /// Number of the next chunk, where an interrupted transfer resumes.
@@ -61,6 +77,7 @@ impl Install {
         }
         let piece = open_chunk(number, chunk).map_err(|reason| self.refused(reason))?;
         self.next += 1;
+        self.received += chunk.len() as u64;
         self.carry.extend_from_slice(piece);
         while let Some((lengths, _)) = self.carry.split_first_chunk::<8>() {
             let (mut key, mut value) = lengths.split_at(4);
@@ -72,21 +89,22 @@ impl Install {
                 break;
             }
             self.carry.advance(8);
-            // Copied, because a slice would keep the whole chunk in memory.
             let row = self.carry.split_to(key + value);
             let (key, value) = row.split_at(key);
-            let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-            if !self.filling.add(key, value)? {
+            if self.last_key.as_deref().is_some_and(|last| last >= key) {
                 return Err(self.refused("its rows are not in order".to_string()));
             }
+            key.clone_into(self.last_key.get_or_insert_default());
+            self.totals.add(key, value);
+            self.filling.add(key, value)?;
         }
         Ok(())
     }
 
-    /// Checks digest and number of rows against the stamp and commits durably. Blocks. Pass the
+    /// Checks digest and number of rows against the stamp and syncs the runs. Blocks. Pass the
     /// result to [`super::Store::switch`].
     pub fn finish(self) -> Result<Installed, StoreError> {
-        let totals = self.filling.totals;
+        let totals = self.totals;
         if !self.carry.is_empty() {
             return Err(self.refused("it ends in the middle of a row".to_string()));
         }
@@ -96,58 +114,31 @@ impl Install {
                 totals.rows, totals.digest, self.stamp.rows, self.stamp.digest
             )));
         }
-        let base = self.filling.finish(&self.stamp, self.cache_bytes)?;
+        let base = Base {
+            stamp: self.stamp.clone(),
+            totals,
+            parts: self.filling.finish()?,
+        };
         Ok(Installed {
             stamp: self.stamp,
-            base: Some(base),
+            base: Box::new(base),
             _token: self.token,
         })
     }
 
     /// The peer sent it, so it is not noted as damage of this disk.
     fn refused(&self, reason: String) -> StoreError {
-        let path = self.filling.place.path();
         StoreError::Damaged {
-            path,
+            path: self.path.clone(),
             reason: format!("snapshot at {}: {reason}", self.stamp.index),
         }
     }
 }
 
-/// A complete generation that is not current yet. Dropping it removes its file.
+/// A complete state that is not current yet. Dropping it removes its files.
 pub struct Installed {
     /// What it covers.
     pub stamp: Stamp,
-    base: Option<Base>,
+    pub(super) base: Box<Base>,
     _token: Arc<()>,
-}
-
-impl Installed {
-    /// Reads the stamp back from the file and compares it.
-    pub(super) fn check(&self) -> Result<(Stamp, Totals), StoreError> {
-        let base = self.base.as_ref().expect("taken only by value");
-        let (stamp, totals) = base.stamp()?;
-        if stamp != self.stamp {
-            return Err(base
-                .generation
-                .place
-                .damaged("its stamp is not that of the snapshot"));
-        }
-        Ok((stamp, totals))
-    }
-
-    /// Takes the generation for use.
-    pub(super) fn keep(mut self) -> Base {
-        self.base.take().expect("taken once, by value")
-    }
-}
-
-impl Drop for Installed {
-    fn drop(&mut self) {
-        if let Some(base) = self.base.take() {
-            let place = base.generation.place.clone();
-            drop(base);
-            place.remove();
-        }
-    }
 }

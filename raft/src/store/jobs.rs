@@ -1,258 +1,224 @@
 //! The jobs of a store: what each one does on the disk, and what its result changes.
 
+use super::StoreError;
 use super::base::Base;
-use super::chunk::HEADER;
-use super::current::Current;
-use super::direct::Readers;
-use super::engine::{Done, Store};
-use super::generation::{Place, commit_layer};
-use super::layer::Layer;
-use super::rewrite::rewrite;
+use super::current::acquit;
+use super::engine::{Done, Sizes, Store};
+use super::flush::flush;
+use super::merge::Merger;
+use super::open::remove;
+use super::plan::{Policy, Shape, plan};
 use super::rows::Rows;
 use super::running::{Outcome, Running};
-use super::schema::Meta;
-use super::scrub::{Pass, scrub};
-use super::snapshot::{read_directly, spool};
-use super::{Stamp, StoreError, Totals};
+use super::runs::Room;
+use super::scrub::scrub;
+use super::snapshot::Snapshot;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use world::clock::now;
+use world::disk::Disk;
+
+/// Bytes that a merge leaves for the manifest, and for the last pages of its files.
+const MANIFEST_ROOM: u64 = 8 << 10;
+
+/// The free bytes of a disk.
+pub(super) fn free_bytes(disk: &Disk) -> Result<u64, StoreError> {
+    let free = disk.free();
+    free.map_err(|e| StoreError::from_io(&disk.path(""), e))
+}
 
 impl Store {
-    /// Starts the next job for the snapshot that is asked for, if any: a flush until the index it
-    /// must cover is durable, then the spool. Without space for a spool, the snapshot is read from
-    /// the state file itself.
+    /// The snapshot that is asked for, if what it must cover is durable.
+    pub(super) fn take_snapshot(&mut self) -> Option<Snapshot> {
+        let durable = self.rows.base.stamp.index;
+        self.wanted.take_if(|wanted| *wanted <= durable)?;
+        Some(Snapshot::of(&mut self.rows, self.options.chunk_bytes))
+    }
+
+    /// Starts the flush that a snapshot waits for, if any.
     pub(super) fn advance_snapshot(&mut self) {
-        let Some(wanted) = self.wanted else { return };
-        if self.failed || self.spooling.is_some() {
-            return;
-        }
-        match &self.rows.base {
-            Some(base) if self.durable.index >= wanted => {
-                // A view of its own, because the next flush replaces the store's view.
-                let generation = base.generation.clone();
-                let chunk_bytes = self.options.chunk_bytes.max(HEADER + 1);
-                let sizes = (chunk_bytes, self.options.reserve_bytes);
-                let work = move |cancel: &AtomicBool| {
-                    let base = Base::view(generation)?;
-                    match spool(&base, sizes, cancel) {
-                        Err(error) if error.is_full() => {
-                            world::mark!("store: no room for a spool");
-                            read_directly(base, chunk_bytes).map(Some)
-                        }
-                        written => written,
-                    }
-                };
-                self.spooling = Some(Running::start(&self.disk, false, work));
-            }
-            _ if self.running.is_none() => self.start_flush(),
-            _ => {}
+        let waits = self.wanted > Some(self.rows.base.stamp.index);
+        if waits && !self.failed && self.running.is_none() {
+            self.start_flush();
         }
     }
 
-    /// Freezes the overlay and commits it to the current generation, or to a first one.
+    /// Freezes the overlay and writes it to new runs.
     pub(super) fn start_flush(&mut self) {
-        let make_way = self.make_way();
-        let due = self.flush_at();
-        self.in_turn = (due..=due + due / 4).contains(&self.rows.overlay_weight());
-        let stamp = self.stamp();
-        let meta = Meta::new(stamp.clone(), self.rows.totals);
+        let (due, cost) = (self.flush_at(), self.flush_cost() as u64);
+        self.in_turn = (due..=due + due / 4).contains(&self.rows.overlay_bytes());
+        let (stamp, totals) = (self.stamp(), self.rows.totals);
         let frozen = self.rows.freeze();
-        self.loaded = frozen.weight() >= due;
+        self.loaded = frozen.bytes() >= due;
         // Under load the next overlay gets as large, and a table that grows is copied.
         if self.loaded {
             self.rows.overlay.reserve(frozen.rows());
         }
-        let cache = self.options.cache_bytes;
-        let current = self.rows.base.as_ref().map(|base| base.generation.clone());
-        let place = match &current {
-            Some(generation) => generation.place.clone(),
-            None => self.new_place(),
-        };
+        let (old, readers) = (self.rows.base.clone(), self.rows.pins.readers());
+        let (directory, options) = (self.directory.clone(), self.options.clone());
         let work = move |_: &AtomicBool| {
-            make_way();
-            let generation = match current {
-                Some(generation) => {
-                    commit_layer(&generation, &frozen, &meta)?;
-                    generation
-                }
-                None => {
-                    // The first generation, or the first after a loss: complete, then current.
-                    place.remove();
-                    let generation = place.open(cache)?;
-                    commit_layer(&generation, &frozen, &meta)?;
-                    Current::write(&place.disk, place.number, stamp.index)?;
-                    generation
+            let free = free_bytes(&directory.disk)?;
+            readers.make_way(free.saturating_sub(cost), options.reserve_bytes);
+            let part_bytes = options.part_bytes_on(totals.bytes, free.saturating_add(old.bytes()));
+            let base = Base {
+                stamp,
+                totals,
+                parts: flush(&directory, &old, &frozen, part_bytes)?,
+            };
+            base.commit(&directory, &old)?;
+            Ok(Outcome::Flushed(base, part_bytes))
+        };
+        self.running = Some(Running::start(self.disk(), false, work));
+    }
+
+    /// Merges the parts that `policy` and the free space allow.
+    pub(super) fn start_merge(&mut self, shapes: Vec<Shape>, mut policy: Policy) {
+        let (old, directory) = (self.rows.base.clone(), self.directory.clone());
+        let (readers, reserve) = (self.rows.pins.readers(), self.options.reserve_bytes);
+        let work = move |cancel: &AtomicBool| {
+            readers.make_way(free_bytes(&directory.disk)?, reserve);
+            // Only a merge frees space. If it insisted on more than is left, none would be freed.
+            let free = free_bytes(&directory.disk)?;
+            let left = (reserve / 4).min(free / 2).max(MANIFEST_ROOM);
+            policy.room = free.saturating_sub(left);
+            let merger = Merger {
+                directory: &directory,
+                room: Room::Leaving(left),
+                part_bytes: policy.part_bytes,
+                cancel,
+            };
+            let merges = plan(&shapes, policy);
+            let merged = match merges.is_empty() || free < left {
+                true => None,
+                false => Some(merger.merge(&old, &merges)),
+            };
+            let parts = match merged {
+                Some(Ok(Some(parts))) => parts,
+                Some(Ok(None)) => return Ok(Outcome::PutOff),
+                Some(Err(error)) if !error.is_full() => return Err(error),
+                // Not a failure: the old runs stay in use.
+                _ => {
+                    world::mark!("store: no room for a merge");
+                    return Ok(Outcome::PutOff);
                 }
             };
-            drop(frozen);
-            let bytes = place.bytes()?;
-            let base = Base::view(generation)?;
-            Ok(Outcome::Flushed { base, stamp, bytes })
+            let base = Base {
+                stamp: old.stamp.clone(),
+                totals: old.totals,
+                parts,
+            };
+            // An error stops the server, even if the disk is full: it is unknown which manifest a
+            // start finds.
+            base.commit(&directory, &old)?;
+            Ok(Outcome::Merged(base))
         };
-        self.running = Some(Running::start(&self.disk, false, work));
-    }
-
-    /// Closes snapshots and pins that are read from the state file, if the next flush leaves the
-    /// disk too little space with them.
-    fn make_way(&self) -> impl FnOnce() + Send + use<> {
-        let (readers, disk) = (self.readers.clone(), self.disk.clone());
-        let (cost, reserve) = (self.flush_cost() as u64, self.options.reserve_bytes);
-        let pins = self.rows.pins.on_disk();
-        move || {
-            if !pins.is_empty()
-                && let Ok(free) = disk.free()
-            {
-                pins.yield_to_flush(free, cost, reserve);
-            }
-            if readers.are_open()
-                && let Ok(free) = disk.free()
-            {
-                readers.make_way(free.saturating_sub(cost), reserve);
-            }
-        }
-    }
-
-    /// Copies the current generation into a new one.
-    pub(super) fn start_rewrite(&mut self) {
-        let Some(base) = self.rows.base.clone() else {
-            return;
-        };
-        let place = self.new_place();
-        let room = (self.options.reserve_bytes / 4, self.options.cache_bytes);
-        let work = move |cancel: &AtomicBool| match rewrite(&base, place, room, cancel)? {
-            Some(base) => Ok(Outcome::Rewritten {
-                bytes: base.generation.place.bytes()?,
-                totals: base.stamp()?.1,
-                base,
-            }),
-            None => Ok(Outcome::Cancelled),
-        };
-        self.running = Some(Running::start(&self.disk, true, work));
+        self.running = Some(Running::start(self.disk(), true, work));
     }
 
     pub(super) fn may_scrub(&self) -> bool {
         self.scrubbing.is_none() && !self.failed
     }
 
-    /// Verifies the next blocks of the current generation.
+    /// Verifies the next blocks. Also makes pins yield while no other job does.
     pub(super) fn start_scrub(&mut self) {
         self.scrub_due = now() + self.options.scrub_pause;
-        let Some(base) = &self.rows.base else { return };
-        let generation = base.generation.clone();
-        let number = generation.place.number;
-        let pass = match std::mem::take(&mut self.scrub_at) {
-            (of, pass) if of == number => pass,
-            _ => Pass::default(),
+        if self.rows.base.parts.is_empty() && !self.rows.pins.readers().keep_space() {
+            return;
+        }
+        let (base, pass, make_way) = (self.rows.base.clone(), self.scrub_at, self.make_way());
+        let work = move |_: &AtomicBool| {
+            make_way();
+            scrub(&base, pass)
         };
-        let work = move |_: &AtomicBool| Ok((number, scrub(&generation, pass)?));
-        self.scrubbing = Some(Running::start(&self.disk, false, work));
+        self.scrubbing = Some(Running::start(self.disk(), false, work));
     }
 
-    pub(super) fn new_place(&mut self) -> Place {
-        let place = Place::new(&self.disk, self.next);
-        self.next += 1;
-        place
+    /// Closes the pins whose space is needed.
+    fn make_way(&self) -> impl FnOnce() + Send + use<> {
+        let (readers, disk) = (self.rows.pins.readers(), self.disk().clone());
+        let reserve = self.options.reserve_bytes;
+        let merge_reserve = self.merge_reserve();
+        move || {
+            if readers.keep_space()
+                && let Ok(free) = disk.free()
+            {
+                readers.make_way(free.saturating_sub(merge_reserve), reserve);
+            }
+        }
     }
 
-    /// Takes over the result of a job that changes generations. `None` when the job was cancelled.
+    /// Takes over the result of a job that changes the state on disk. `None` if that job has only
+    /// removed files.
     pub(super) fn take_over(
         &mut self,
         ended: Result<Outcome, StoreError>,
     ) -> Result<Option<Done>, StoreError> {
         let done = match ended.inspect_err(|_| self.failed = true)? {
-            Outcome::Flushed { base, stamp, bytes } => {
-                self.flushed(base, stamp, bytes);
-                Some(Done::Flushed)
-            }
-            Outcome::Rewritten {
-                base,
-                totals,
-                bytes,
-            } => {
-                world::mark!("store: the state file is rewritten");
-                let old = self.rows.base.replace(base);
-                self.clean(old, None);
-                self.refreshed(bytes, totals);
-                Some(Done::Rewritten)
-            }
-            Outcome::Switched {
-                base,
-                stamp,
-                totals,
-                bytes,
-            } => {
-                world::mark!("store: the generation is switched by an install");
-                let old = std::mem::replace(&mut self.rows, Rows::new(Some(base), totals));
-                self.applied = stamp.clone();
-                self.durable = stamp;
-                self.clean(old.base, Some(old.overlay));
-                self.refreshed(bytes, totals);
-                Some(Done::Rewritten)
-            }
-            Outcome::Cancelled => {
-                self.flushed_bytes = 0;
-                // Appliers that wait for the overlay wait for a flush, and nothing else starts one.
-                let urgent = self.full() || self.gave_way;
-                if urgent && self.is_behind() {
-                    self.start_flush();
+            Outcome::Flushed(base, part_bytes) => {
+                debug_assert!(base.stamp.index > self.rows.base.stamp.index);
+                if self.installing.strong_count() > 0 {
+                    world::mark!("store: a flush ends during an install");
                 }
-                None
+                self.part_bytes = part_bytes;
+                let old = (self.replace(base), self.rows.frozen.take());
+                match self.lost.is_none() {
+                    // Freeing a hundred thousand rows takes milliseconds, so another thread does.
+                    true => {
+                        let disk = self.disk().clone();
+                        tokio::spawn(async move { disk.job(move || drop(old)).await });
+                    }
+                    false => self.clean(old),
+                }
+                Done::Flushed
             }
+            Outcome::Merged(base) => {
+                world::mark!("store: runs are merged");
+                let old = self.replace(base);
+                self.clean(old);
+                return Ok(None);
+            }
+            Outcome::Switched(base) => {
+                world::mark!("store: an install replaces the state");
+                self.applied = base.stamp.clone();
+                let replaced = self.replace(base);
+                let rows = Rows::new(self.rows.base.clone()).named(self.disk());
+                let old = std::mem::replace(&mut self.rows, rows);
+                self.clean((replaced, old));
+                return Ok(None);
+            }
+            Outcome::PutOff => {
+                self.may_merge = false;
+                Done::Rewritten
+            }
+            Outcome::Cleaned => Done::Rewritten,
         };
         self.advance_snapshot();
-        Ok(done)
+        Ok(Some(done))
     }
 
-    fn flushed(&mut self, base: Base, stamp: Stamp, bytes: u64) {
-        debug_assert!(stamp.index > self.durable.index);
-        if self.installing.strong_count() > 0 {
-            world::mark!("store: a flush ends during an install");
-        }
-        self.rows.base = Some(base);
-        self.durable = stamp;
-        self.file_bytes = bytes;
-        if let Some(frozen) = self.rows.frozen.take() {
-            self.flushed_bytes += frozen.bytes() as u64;
-            // Freeing a hundred thousand rows takes milliseconds, so another thread does it.
-            let disk = self.disk.clone();
-            tokio::spawn(async move { disk.job(move || drop(frozen)).await });
-        }
-        if !self.leftover.is_empty() {
-            self.clean(None, None);
-        }
+    /// Reads from `base` from now on. Returns the base before it.
+    fn replace(&mut self, base: Base) -> Arc<Base> {
+        (self.sizes, self.may_merge) = (Sizes::of(&base), true);
+        std::mem::replace(&mut self.rows.base, Arc::new(base))
     }
 
-    /// Frees the old generation and overlay, and removes old files, in the background. Called when
-    /// another generation is current.
-    fn clean(&mut self, old: Option<Base>, overlay: Option<Layer>) {
-        let mut places = std::mem::take(&mut self.leftover);
-        places.extend(old.as_ref().map(|base| base.generation.place.clone()));
-        // It would keep the space of the old file.
-        let readers = match old {
-            Some(_) => std::mem::take(&mut self.readers),
-            None => Readers::default(),
+    /// Drops what a job has replaced, which removes its files, and those of a lost state. The next
+    /// job waits for that, because it may need the space.
+    fn clean(&mut self, old: impl Send + 'static) {
+        let (disk, lost) = (self.disk().clone(), self.lost.take());
+        let make_way = self.make_way();
+        let work = move |_: &AtomicBool| {
+            drop(old);
+            make_way();
+            if let Some(lost) = lost {
+                acquit(&disk);
+                remove(&disk, &lost)?;
+            }
+            // Otherwise a power failure might bring files back, to a disk without space for them.
+            let synced = disk.sync_dir("");
+            synced.map_err(|e| StoreError::from_io(&disk.path(""), e))?;
+            Ok(Outcome::Cleaned)
         };
-        let disk = self.disk.clone();
-        let root = disk.clone();
-        self.cleaning = Some(tokio::spawn(async move {
-            let work = move || {
-                readers.close();
-                drop((overlay, old));
-                places.iter().for_each(Place::remove);
-                // Otherwise a power failure might bring the files back, to a disk without space for
-                // them. The next start removes those that do come back.
-                let _ = root.sync_dir("");
-            };
-            disk.job(work).await;
-        }));
-    }
-
-    /// The generation is a fresh file of `bytes` bytes. `inside` counts the rows in it; the overlay
-    /// may have deleted some of them since.
-    fn refreshed(&mut self, bytes: u64, inside: Totals) {
-        self.file_bytes = bytes;
-        self.flushed_bytes = 0;
-        self.gave_way = false;
-        self.fresh = Some((bytes, inside.bytes));
+        self.running = Some(Running::start(self.disk(), false, work));
     }
 }

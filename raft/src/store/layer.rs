@@ -21,20 +21,14 @@ use world::sync::lock;
 /// allocation. A read of a range adds a second copy of the key, which is not counted.
 pub(super) const ROW_OVERHEAD: usize = 128;
 
-/// A value of this many bytes is long: it takes pages of its own in the state file, up to twice its
-/// length.
-const LONG: usize = 4 << 10;
-
-/// Long values count this many times in [`Layer::weight`]. They share no pages, so a large flush
-/// saves nothing. It costs more: redb holds half of its cache as changed pages, and writes those
-/// beyond that twice. And clients may have to wait until it ends.
-const LONG_WEIGHT: usize = 4;
-
 /// The key of a row. Up to 40 bytes need no allocation.
 pub type Key = SmallVec<[u8; 40]>;
 
 /// The key of a changed row, and its value. `None`: the row is removed.
 pub(super) type Change<'a> = (&'a [u8], Option<&'a Value>);
+
+/// The length of the value in the layers below that a change hides. `None`: they have no such row.
+pub(super) type Hides = Option<u32>;
 
 /// A change of one row.
 #[derive(Clone)]
@@ -43,8 +37,8 @@ struct Slot {
     value: Option<Value>,
     /// [`Summand::hash`] of the row. With it, a value can be replaced without being read.
     hash: u64,
-    /// No layer below has the row, so removing it leaves no slot.
-    new: bool,
+    /// If it hides nothing, removing the row leaves no slot.
+    hides: Hides,
 }
 
 /// Changes that hide the rows of the layers below.
@@ -57,8 +51,6 @@ pub(super) struct Layer {
     /// The keys at the first `sorted.len()` positions of `map`. A flush does not lock it.
     sorted: Mutex<BTreeSet<Key>>,
     bytes: usize,
-    /// The part of `bytes` that is in long values.
-    long_bytes: usize,
 }
 
 impl Layer {
@@ -103,7 +95,6 @@ impl Layer {
             map: self.map.clone(),
             hasher: self.hasher.clone(),
             bytes: self.bytes,
-            long_bytes: self.long_bytes,
             ..Layer::default()
         }
     }
@@ -118,20 +109,15 @@ impl Layer {
         self.bytes + self.arena.excess()
     }
 
-    /// What decides when a flush is due: its bytes, and more for long values.
-    pub(super) fn weight(&self) -> usize {
-        self.bytes() + (LONG_WEIGHT - 1) * self.long_bytes
-    }
-
     /// Number of changed rows.
     pub(super) fn rows(&self) -> usize {
         self.map.len()
     }
 
     /// All changes in key order. Each call sorts them.
-    pub(super) fn iter(&self) -> impl Iterator<Item = Change<'_>> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Change<'_>, Hides)> {
         let all = self.sort_from(0);
-        all.map(|(key, slot)| (&key[..], slot.value.as_ref()))
+        all.map(|(key, slot)| ((&key[..], slot.value.as_ref()), slot.hides))
     }
 
     /// A view for reading ranges. Sorts the keys that were added since the last call.
@@ -160,13 +146,11 @@ impl Layer {
 
     /// Replaces the value of a slot.
     fn replace(&mut self, position: usize, value: Option<Bytes>) {
-        let long = |len: usize| if len >= LONG { len } else { 0 };
         let added = value.as_ref().map_or(0, Bytes::len);
         let place = &mut self.map[position].value;
         let removed = place.as_ref().map_or(0, |old| old.len());
         self.arena.assign(place, value);
         self.bytes = self.bytes + added - removed;
-        self.long_bytes = self.long_bytes + long(added) - long(removed);
     }
 
     /// Removes a slot without a value. The last one takes its position.
@@ -199,7 +183,11 @@ pub(super) struct Ordered<'a> {
 impl Ordered<'_> {
     /// Changes with `from <= key < to` in key order; an empty `to` means to the end. `from` must
     /// not be above `to`.
-    pub(super) fn range(&self, from: &[u8], to: &[u8]) -> impl Iterator<Item = Change<'_>> {
+    pub(super) fn range(
+        &self,
+        from: &[u8],
+        to: &[u8],
+    ) -> impl DoubleEndedIterator<Item = Change<'_>> {
         use std::ops::Bound::{Excluded, Included, Unbounded};
         let upper = match to {
             [] => Unbounded,
@@ -234,45 +222,44 @@ impl LayerEntry<'_> {
         })
     }
 
-    /// Sets the row, whose [`Summand::hash`] is `hash`. `new`: there was no such row, here or
-    /// below.
-    pub(super) fn set(mut self, value: Bytes, hash: u64, new: bool) {
-        // In a slot that exists, `new` stays as it is: a removed row may still exist below.
-        let position = self.position.unwrap_or_else(|| self.insert(new));
+    /// Sets the row, whose [`Summand::hash`] is `hash`. `hides` counts only if there is no slot:
+    /// below a removed row there may still be one.
+    pub(super) fn set(mut self, value: Bytes, hash: u64, hides: Hides) {
+        let position = self.position.unwrap_or_else(|| self.insert(hides));
         self.layer.map[position].hash = hash;
         self.layer.replace(position, Some(value));
     }
 
     /// Removes the row, which must exist here or below. Returns the value that this layer had.
-    pub(super) fn remove(mut self) -> Option<Bytes> {
-        let position = self.position.unwrap_or_else(|| self.insert(false));
+    pub(super) fn remove(mut self, hides: Hides) -> Option<Bytes> {
+        let position = self.position.unwrap_or_else(|| self.insert(hides));
         let old = self.layer.map[position].value.as_ref().map(Value::to_bytes);
         self.layer.replace(position, None);
-        if self.layer.map[position].new {
+        if self.layer.map[position].hides.is_none() {
             self.layer.remove_slot(position);
         }
         old
     }
 
-    /// Removes the slot, because the row becomes hot. Returns whether no layer below has the row,
-    /// or `None` if there was no slot.
-    pub(super) fn vacate(self) -> Option<bool> {
+    /// Removes the slot, because the row becomes hot. Returns what it hid, or `None` if there was
+    /// no slot.
+    pub(super) fn vacate(self) -> Option<Hides> {
         let position = self.position?;
-        let new = self.layer.map[position].new;
+        let hides = self.layer.map[position].hides;
         self.layer.replace(position, None);
         self.layer.remove_slot(position);
-        Some(new)
+        Some(hides)
     }
 
     /// Adds a slot without a value, and returns its position.
-    fn insert(&mut self, new: bool) -> usize {
+    fn insert(&mut self, hides: Hides) -> usize {
         self.layer.bytes += self.key.len() + ROW_OVERHEAD;
         let table = self.layer.map.raw_entry_mut_v1();
         let RawEntryMut::Vacant(free) = table.from_hash(self.hash, |_| false) else {
             unreachable!("no key was asked for");
         };
         let (position, value, hash) = (free.index(), None, 0);
-        let slot = Slot { value, hash, new };
+        let slot = Slot { value, hash, hides };
         free.insert_hashed_nocheck(self.hash, Key::from_slice(self.key), slot);
         position
     }

@@ -21,33 +21,33 @@ fn keys_are_ordered_bytewise() {
     }
     let mut layer = Layer::default();
     for key in keys.iter().rev() {
-        layer.entry(key).set(value(), 0, true);
+        layer.entry(key).set(value(), 0, None);
     }
-    assert!(layer.iter().map(|(key, _)| key).eq(&keys));
+    assert!(layer.iter().map(|((key, _), _)| key).eq(&keys));
     assert!(
         layer
             .ordered()
             .range(b"", b"")
             .map(plain)
-            .eq(layer.iter().map(plain))
+            .eq(layer.iter().map(|(change, _)| plain(change)))
     );
 }
 
 #[test]
 fn removing_a_new_row_leaves_no_slot_but_a_row_below_stays_hidden() {
     let mut layer = Layer::default();
-    layer.entry(b"new").set(value(), 0, true);
-    layer.entry(b"new").set(value(), 0, false);
-    assert_eq!(layer.entry(b"new").remove(), Some(value()));
+    layer.entry(b"new").set(value(), 0, None);
+    layer.entry(b"new").set(value(), 0, Some(5));
+    assert_eq!(layer.entry(b"new").remove(Some(5)), Some(value()));
     assert!(layer.get(b"new").is_none());
     assert_eq!(layer.bytes(), 0);
 
-    assert_eq!(layer.entry(b"below").remove(), None);
-    layer.entry(b"below").set(value(), 0, true);
-    layer.entry(b"below").remove();
+    assert_eq!(layer.entry(b"below").remove(Some(5)), None);
+    layer.entry(b"below").set(value(), 0, None);
+    layer.entry(b"below").remove(Some(5));
     assert!(matches!(layer.get(b"below"), Some(None)));
-    layer.entry(b"changed").set(value(), 0, false);
-    layer.entry(b"changed").remove();
+    layer.entry(b"changed").set(value(), 0, Some(5));
+    layer.entry(b"changed").remove(Some(5));
     assert!(matches!(layer.get(b"changed"), Some(None)));
     assert_eq!(layer.bytes(), 12 + 2 * ROW_OVERHEAD);
 }
@@ -64,10 +64,10 @@ fn a_range_has_every_change_whenever_the_keys_were_sorted() {
             if step == 4 {
                 drop(layer.ordered());
             } else if let Some(Some(_)) = model.remove(&key) {
-                layer.entry(&key).remove();
+                layer.entry(&key).remove(Some(5));
                 model.extend((!new).then_some((key, None)));
             } else {
-                layer.entry(&key).set(value(), 0, new);
+                layer.entry(&key).set(value(), 0, (!new).then_some(5));
                 model.insert(key, Some(value()));
             }
         }
@@ -82,27 +82,15 @@ fn a_range_has_every_change_whenever_the_keys_were_sorted() {
 }
 
 #[test]
-fn long_values_weigh_more_for_as_long_as_they_are_there() {
-    let mut layer = Layer::default();
-    for (len, weight) in [(LONG, 4 * LONG), (LONG - 1, LONG - 1), (2 * LONG, 8 * LONG)] {
-        layer.entry(b"").set(vec![0; len].into(), 0, true);
-        assert_eq!(layer.bytes(), ROW_OVERHEAD + len);
-        assert_eq!(layer.weight(), ROW_OVERHEAD + weight);
-    }
-    layer.entry(b"").remove();
-    assert_eq!(layer.weight(), 0);
-}
-
-#[test]
 fn a_change_in_place_reaches_neither_a_neighbour_nor_an_earlier_reader() {
     let mut layer = Layer::default();
     let read = |layer: &Layer, key| layer.get(&[key]).flatten().unwrap().to_bytes();
     for key in 0..3 {
-        layer.entry(&[key]).set(value(), 0, true);
+        layer.entry(&[key]).set(value(), 0, None);
     }
     let earlier = read(&layer, 1);
     for new in ["other", "a longer one", "few", ""] {
-        layer.entry(&[1]).set(new.into(), 0, false);
+        layer.entry(&[1]).set(new.into(), 0, Some(5));
         assert_eq!(
             [0, 1, 2].map(|key| read(&layer, key)),
             ["value", new, "value"]
@@ -118,9 +106,8 @@ fn removed_values_count_as_memory_while_their_chunks_may_live() {
     let keys = || (0..2000u16).map(u16::to_be_bytes);
     // The second round wastes nothing more, because it uses no chunks.
     for _ in 0..2 {
-        keys().for_each(|key| layer.entry(&key).set(vec![0; MAX_SHORT].into(), 0, true));
-        keys().for_each(|key| drop(layer.entry(&key).remove()));
+        keys().for_each(|key| layer.entry(&key).set(vec![0; MAX_SHORT].into(), 0, None));
+        keys().for_each(|key| drop(layer.entry(&key).remove(Some(5))));
         assert_eq!(layer.bytes(), 2000 * MAX_SHORT - TOLERATED_WASTE);
-        assert_eq!(layer.weight(), layer.bytes());
     }
 }

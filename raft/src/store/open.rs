@@ -1,163 +1,140 @@
 //! What a start finds on the disk: a state, none, or a lost one. Also removes unfinished files.
 
 use super::base::Base;
-use super::current::{CURRENT, Current, condemn, condemned};
-use super::generation::{Place, generations, numbered};
-use super::spool::PREFIX;
-use super::{Stamp, StoreError, Totals};
-use std::io::ErrorKind;
-use world::disk::Disk;
+use super::current::{CURRENT, Current, acquit, condemn};
+use super::runs::{Directory, id_of};
+use super::{StoreError, StoreOptions, former};
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use world::disk::{Disk, Open};
 
-pub(super) struct Found {
-    pub(super) state: State,
-    /// Number of the next generation: above all that exist.
-    pub(super) next: u64,
-    /// Generations to be removed when another one is current.
-    pub(super) leftover: Vec<Place>,
+/// A state that existed and cannot be used.
+pub(super) struct Lost {
+    pub(super) reason: String,
+    /// They stay until their space is needed, or another state is current.
+    pub(super) files: Vec<String>,
 }
 
-#[expect(clippy::large_enum_variant, reason = "one for each start")]
-pub(super) enum State {
-    /// No generation was ever complete here.
-    Fresh,
-    Ready {
-        base: Base,
-        stamp: Stamp,
-        totals: Totals,
-        bytes: u64,
-    },
-    /// A state existed and cannot be used, for this reason. Its files stay until another generation
-    /// is current.
-    Lost(String),
+/// The names of all runs, and of all state files in the former format.
+fn state_files(disk: &Disk) -> io::Result<Vec<String>> {
+    let mut names = disk.list("")?;
+    names.retain(|name| id_of(name).is_some() || former::generation_of(name).is_some());
+    Ok(names)
 }
 
-/// Names of generation files that can be removed: unfinished copies, and files that a newer
-/// generation has replaced. None when `CURRENT` does not say which one is in use. Blocks.
-pub(crate) fn leftovers(disk: &Disk) -> std::io::Result<Vec<String>> {
-    let Ok(Some(Ok(Current::V1 { generation, .. }))) = Current::read(disk) else {
-        return Ok(Vec::new());
-    };
-    if generation == u64::MAX {
-        return Ok(Vec::new());
+fn unlisted(disk: &Disk, current: &Current) -> io::Result<Vec<String>> {
+    let listed: BTreeSet<String> = current.files().into_iter().map(|(_, name)| name).collect();
+    let mut names = state_files(disk)?;
+    names.retain(|name| !listed.contains(name));
+    Ok(names)
+}
+
+/// Names of state files that can be removed once the directory is synced: unfinished ones, and
+/// those that others have replaced. None when `CURRENT` does not say which are in use. Blocks.
+pub(crate) fn leftovers(disk: &Disk) -> io::Result<Vec<String>> {
+    match Current::read(disk) {
+        Ok(Some(Ok(current))) => unlisted(disk, &current),
+        _ => Ok(Vec::new()),
     }
-    let others = numbered(disk.list("")?).into_iter();
-    let others = others.filter(|(number, _)| *number != generation);
-    Ok(others.map(|(_, name)| name).collect())
 }
 
 /// Removes the state, durably. Until another one is current, every start finds it lost. Blocks.
 pub(crate) fn remove_state(disk: &Disk) -> Result<(), StoreError> {
-    match Current::read(disk)? {
-        Some(Ok(Current::V1 { generation, .. })) => remove(&Place::new(disk, generation)),
-        _ => Ok(()),
-    }
-}
-
-/// Removes a lost state, durably, if every start will still find it lost. That takes a `CURRENT`
-/// that names it. It may name another one by now: a flush may run. Blocks.
-pub(super) fn remove_lost(disk: &Disk, leftover: &[Place]) -> Result<(), StoreError> {
-    if !leftover.is_empty()
-        && let Some(Ok(Current::V1 { generation, .. })) = Current::read(disk)?
-        && let Some(lost) = leftover.iter().find(|place| place.number == generation)
-    {
-        remove(lost)?;
-    }
-    Ok(())
-}
-
-fn remove(place: &Place) -> Result<(), StoreError> {
-    place.remove();
-    place.disk.sync_dir("").map_err(|e| place.io(e))?;
-    // Only the reason that the next start gives. A state that could not be removed stays in use.
-    if place.must_exist().is_err() {
-        let reason = "removed to make space for a snapshot";
-        condemn(&place.disk, place.number, reason);
-    }
-    Ok(())
-}
-
-/// Finds the state and removes the files that earlier runs left unfinished. Blocks.
-pub(super) fn find(disk: &Disk, cache_bytes: usize) -> Result<Found, StoreError> {
-    remove_spools(disk)?;
-    let present = generations(disk)?;
-    let above = present.iter().max().map_or(1, |highest| highest + 1);
-    let (state, generation) = match Current::read(disk)? {
-        None if present.is_empty() => {
-            // `CURRENT` exists before the first generation does. Otherwise a crash while that one
-            // is created would look like a lost `CURRENT`.
-            Current::write(disk, 0, 0)?;
-            (State::Fresh, 0)
-        }
-        None => (lost_current(disk, "is missing"), 0),
-        Some(Err(reason)) => (lost_current(disk, &reason), 0),
-        Some(Ok(Current::V1 { generation, index })) => match generation {
-            0 => (State::Fresh, 0),
-            u64::MAX => (lost_current(disk, "its generation is not valid"), 0),
-            _ => (load(disk, generation, index, cache_bytes)?, generation),
-        },
+    let Some(Ok(current)) = Current::read(disk)? else {
+        return Ok(());
     };
-    let mut leftover: Vec<Place> = present.iter().map(|n| Place::new(disk, *n)).collect();
-    let is_lost = matches!(state, State::Lost(_));
-    // Without `CURRENT`, all of them may be the lost state. Otherwise the others are unfinished
-    // copies, whose space the next copy needs.
-    if !is_lost || generation > 0 {
-        let others = leftover.extract_if(.., |place| place.number != generation);
-        others.for_each(|place| place.remove());
-    }
-    if !is_lost {
-        leftover.clear();
-    }
-    Ok(Found {
-        state,
-        next: above.max(generation + 1),
-        leftover,
-    })
-}
-
-/// Removes snapshot files of earlier runs.
-fn remove_spools(disk: &Disk) -> Result<(), StoreError> {
-    let failed = |e| StoreError::from_io(&disk.path(""), e);
-    for name in disk.list("").map_err(failed)? {
-        if name.starts_with(PREFIX) {
-            disk.remove(&name).map_err(failed)?;
-        }
+    let (numbers, names): (Vec<u64>, Vec<String>) = current.files().into_iter().unzip();
+    remove(disk, &names)?;
+    // Only the reason that the next start gives.
+    if let Some(number) = numbers.first() {
+        condemn(disk, *number, "removed to make space for a snapshot");
     }
     Ok(())
 }
 
-fn lost_current(disk: &Disk, reason: &str) -> State {
-    State::Lost(format!("{}: {reason}", disk.path(CURRENT).display()))
+/// Removes files durably. Otherwise a power failure might bring them back, to a disk without space
+/// for them. Blocks.
+pub(super) fn remove(disk: &Disk, names: &[String]) -> Result<(), StoreError> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    for name in names {
+        // It may be what is lost. The next start removes one that stays.
+        let _ = disk.remove(name);
+    }
+    disk.sync_dir("").map_err(|e| failed(disk, e))
 }
 
-/// Opens the generation that `CURRENT` names, which covered `index` when it became current.
-fn load(disk: &Disk, generation: u64, index: u64, cache_bytes: usize) -> Result<State, StoreError> {
-    let place = Place::new(disk, generation);
-    let reason = if let Some(reason) = condemned(disk, generation) {
-        world::mark!("store: the state was condemned before the restart");
-        reason
-    } else {
-        match Base::load(&place, cache_bytes) {
-            Ok((_, stamp, _)) if stamp.index < index => format!(
-                "{}: it covers index {}, and covered {index} before",
-                place.path().display(),
-                stamp.index
-            ),
-            Ok((base, stamp, totals)) => {
-                let bytes = place.bytes()?;
-                return Ok(State::Ready {
-                    base,
-                    stamp,
-                    totals,
-                    bytes,
-                });
+fn failed(disk: &Disk, error: io::Error) -> StoreError {
+    StoreError::from_io(&disk.path(""), error)
+}
+
+/// Finds the state, converts it if it has the former format, and removes the files that earlier
+/// runs left unfinished. Blocks.
+pub(super) fn find(
+    directory: &Directory,
+    options: &StoreOptions,
+) -> Result<Result<Base, Lost>, StoreError> {
+    let disk = &directory.disk;
+    // A killed process may have renamed `CURRENT` without this. A power failure could then bring
+    // back the one before, whose stamp is lower and whose files are removed here.
+    disk.sync_dir("").map_err(|e| failed(disk, e))?;
+    let present = || state_files(disk).map_err(|e| failed(disk, e));
+    let of_current = |reason: &str| format!("{}: {reason}", disk.path(CURRENT).display());
+    let reason = match Current::read(disk)? {
+        None if present()?.is_empty() => {
+            // `CURRENT` exists before the first run does. Otherwise a crash while that one is
+            // written would look like a lost `CURRENT`.
+            Current::FRESH.write(disk)?;
+            return Ok(Ok(Base::default()));
+        }
+        None => {
+            // An empty one, so that the loss shows also when the other files are gone.
+            let created = disk.open(CURRENT, Open::Create);
+            created.map_err(|e| failed(disk, e))?;
+            of_current("is missing")
+        }
+        Some(Err(reason)) => of_current(&reason),
+        Some(Ok(current)) => {
+            remove(
+                disk,
+                &unlisted(disk, &current).map_err(|e| failed(disk, e))?,
+            )?;
+            match load(directory, options, current)? {
+                Ok(base) => return Ok(Ok(base)),
+                Err(reason) => reason,
             }
-            Err(error @ StoreError::Damaged { .. }) => error.to_string(),
-            Err(StoreError::Io { path, source }) if source.kind() == ErrorKind::NotFound => {
-                format!("{}: {source}", path.display())
-            }
-            Err(error) => return Err(error),
         }
     };
     world::mark!("store: the state is lost");
-    Ok(State::Lost(reason))
+    let files = present()?;
+    Ok(Err(Lost { reason, files }))
+}
+
+/// Opens the state that `CURRENT` names. The inner error says why it is lost.
+fn load(
+    directory: &Directory,
+    options: &StoreOptions,
+    current: Current,
+) -> Result<Result<Base, String>, StoreError> {
+    if let Some(reason) = current.condemned(&directory.disk) {
+        world::mark!("store: the state was condemned before the restart");
+        return Ok(Err(reason));
+    }
+    let loaded = match current {
+        Current::V1 { generation: 0, .. } => Ok(Base::default()),
+        Current::V1 { generation, index } => former::convert(directory, options, generation, index),
+        Current::V2(manifest) => Base::load(directory, manifest),
+    };
+    match loaded {
+        Ok(base) => {
+            acquit(&directory.disk);
+            Ok(Ok(base))
+        }
+        Err(error @ StoreError::Damaged { .. }) => Ok(Err(error.to_string())),
+        Err(StoreError::Io { path, source }) if source.kind() == ErrorKind::NotFound => {
+            Ok(Err(format!("{}: {source}", path.display())))
+        }
+        Err(error) => Err(error),
+    }
 }

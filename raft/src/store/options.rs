@@ -2,11 +2,17 @@
 
 use std::time::Duration;
 
+/// A large state has about this many parts, so that a flush writes a bounded number of files.
+const PARTS: u64 = 128;
+/// A part takes at most this fraction of the disk, so that a full one has space to merge it.
+const PARTS_PER_DISK: u64 = 64;
+/// But no disk makes parts smaller than this many bytes.
+const LEAST_PART: u64 = 32 << 10;
+
 /// Sizes and limits of a store.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
-    /// The overlay is flushed when it holds this many bytes. Values of 4 KiB and more count four
-    /// times here, but not in `overlay_limit`: that is what absorbs a burst of them.
+    /// The overlay is flushed when it holds this many bytes.
     pub overlay_bytes: usize,
     /// The first flush is due at this share of `overlay_bytes`, and so is the next one after a
     /// flush that started early or late. The members of a group apply the same rows: with different
@@ -14,18 +20,22 @@ pub struct StoreOptions {
     pub first_share: f32,
     /// Hard limit in bytes of overlay and frozen overlay together.
     pub overlay_limit: usize,
-    /// Bytes of redb's page cache. A flush takes up to half as much again, to sort its pages.
-    pub cache_bytes: usize,
-    /// A generation file with more bytes than this is rewritten when it is also much larger than
-    /// its rows.
-    pub rewrite_min_bytes: u64,
-    /// Bytes of the disk that stay free for votes, for deletions and for a start. A snapshot that
-    /// is sent must leave them, because the log and the flushes stop the server when the disk is
-    /// full. A rewrite and a received snapshot leave a quarter: they free the old file.
+    /// Bytes of rows in a usual part; more in a large state, and fewer on a small disk.
+    pub part_bytes: u64,
+    /// So many bytes of overwritten and deleted rows are not worth a merge, unless the disk is
+    /// short.
+    pub merge_min_bytes: u64,
+    /// Whether new blocks are compressed.
+    pub compress: bool,
+    /// Runs that are kept open. Others are opened for each read.
+    pub open_files: usize,
+    /// Bytes of the disk that stay free for votes, for deletions and for a start: the log and the
+    /// flushes stop the server when the disk is full. A merge and a received snapshot leave only a
+    /// quarter, because they free other files.
     pub reserve_bytes: u64,
     /// Bytes of a chunk of a snapshot. State machines may use it for their own transfers.
     pub chunk_bytes: usize,
-    /// Pause between two steps, of 1 MiB each, of the scrub that verifies the current generation.
+    /// Pause between two steps, of 1 MiB each, of the scrub that verifies all runs.
     pub scrub_pause: Duration,
 }
 
@@ -35,8 +45,10 @@ impl Default for StoreOptions {
             overlay_bytes: 32 << 20,
             first_share: 1.0,
             overlay_limit: 64 << 20,
-            cache_bytes: 32 << 20,
-            rewrite_min_bytes: 8 << 20,
+            part_bytes: 16 << 20,
+            merge_min_bytes: 1 << 20,
+            compress: true,
+            open_files: 40,
             reserve_bytes: 8 << 20,
             chunk_bytes: 256 << 10,
             scrub_pause: Duration::from_secs(5),
@@ -53,15 +65,21 @@ impl StoreOptions {
             ..StoreOptions::default()
         }
     }
+
+    /// Bytes of rows in a usual part of a state with `rows` bytes, which may have `disk` bytes.
+    pub(super) fn part_bytes_on(&self, rows: u64, disk: u64) -> u64 {
+        let most = (disk / PARTS_PER_DISK).max(LEAST_PART);
+        self.part_bytes.max(rows / PARTS).clamp(1, most)
+    }
 }
 
-/// How little free space the disk has. It decides how soon a generation file is rewritten.
+/// How little free space the disk has. It decides how many dead bytes the runs may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortage {
-    /// There is enough.
+    /// There is enough: up to a third of the live bytes.
     None,
-    /// Files of more than twice their rows are rewritten, even small ones.
+    /// Up to an eighth.
     Short,
-    /// Files of more than 5/4 of their rows are rewritten, even small ones.
+    /// Up to a sixty-fourth.
     NearlyFull,
 }

@@ -1,13 +1,13 @@
 //! Pins: the rows of exactly one moment, readable while the store goes on.
 //!
-//! A pin shares the state file and the frozen overlay with the store, and has a copy of the
-//! overlay. It is not durable. Flushes cannot use the pages again that it sees, and a rewrite does
-//! not free the file that it reads. So the store closes a pin when it has cost half of the space
-//! that was free, and whenever it needs space for something else.
+//! A pin shares the runs and the frozen overlay with the store, and has a copy of the overlay. It
+//! is not durable. It keeps the runs on the disk that merges replace: at most one more copy of the
+//! state. The store closes a pin when it needs that space.
 
 use super::Rows;
+use super::base::Base;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use world::sync::lock;
 
 /// The rows as they were at [`Rows::pin`]. Dropping the value frees what it keeps.
@@ -17,10 +17,7 @@ struct Pinned {
     /// `None` when it is closed.
     rows: Mutex<Option<Rows>>,
     closed: AtomicBool,
-    /// The number of the state file that it reads.
-    generation: Option<u64>,
-    /// Bytes of the disk that were free before the first flush after it.
-    free: OnceLock<u64>,
+    base: Weak<Base>,
 }
 
 impl Pin {
@@ -46,63 +43,71 @@ impl Pinned {
         self.closed.store(true, Ordering::Relaxed);
         drop(lock(&self.rows).take());
     }
+
+    /// Bytes of the replaced runs that it keeps.
+    fn kept_bytes(&self) -> u64 {
+        let base = self.base.upgrade();
+        let base = base.filter(|_| !self.closed.load(Ordering::Relaxed));
+        base.map_or(0, |base| base.replaced_bytes())
+    }
 }
 
-/// The pins of some rows. Dropping the value closes them: no pin outlives its store's files.
+/// The pins of some rows. Dropping the value closes them: no pin outlives its store.
 #[derive(Default)]
-pub(super) struct Pins(Vec<Weak<Pinned>>);
+pub(super) struct Pins(Readers);
 
 impl Pins {
     /// Pins rows that nothing else changes.
     pub(super) fn add(&mut self, rows: Rows) -> Pin {
         let pinned = Arc::new(Pinned {
-            generation: rows.base.as_ref().map(|base| base.generation.place.number),
+            base: Arc::downgrade(&rows.base),
             rows: Mutex::new(Some(rows)),
             closed: AtomicBool::new(false),
-            free: OnceLock::new(),
         });
-        self.0.retain(|pin| pin.strong_count() > 0);
-        self.0.push(Arc::downgrade(&pinned));
+        let Readers(pins) = &mut self.0;
+        pins.retain(|pin| pin.strong_count() > 0);
+        pins.push(Arc::downgrade(&pinned));
         Pin(pinned)
     }
 
-    /// Those that keep space of the disk.
-    pub(super) fn on_disk(&self) -> OnDisk {
-        let pins = self.0.iter().filter_map(Weak::upgrade).map(Pin);
-        let keeps = |pin: &Pin| !pin.is_closed() && pin.0.generation.is_some();
-        OnDisk(pins.filter(keeps).collect())
+    pub(super) fn readers(&self) -> Readers {
+        self.0.clone()
     }
 }
 
 impl Drop for Pins {
     fn drop(&mut self) {
-        let pins = self.0.iter().filter_map(Weak::upgrade);
-        pins.for_each(|pin| pin.close());
+        self.0.close_if(|_| true);
     }
 }
 
-/// Open pins that read a state file. All methods that close some block.
-pub(super) struct OnDisk(Vec<Pin>);
+/// The pins that existed at some moment, for a job. All methods that close some block.
+#[derive(Clone, Default)]
+pub(super) struct Readers(Vec<Weak<Pinned>>);
 
-impl OnDisk {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+impl Readers {
+    /// Whether any keeps space of the disk.
+    pub(super) fn keep_space(&self) -> bool {
+        let mut pins = self.0.iter().filter_map(Weak::upgrade);
+        pins.any(|pin| pin.kept_bytes() > 0)
     }
 
-    /// Closes those with which a flush of `cost` bytes would leave less than `reserve` of the
-    /// `free` bytes, or less than half of what was free at first.
-    pub(super) fn yield_to_flush(&self, free: u64, cost: u64, reserve: u64) {
-        for pin in &self.0 {
-            let at_first = *pin.0.free.get_or_init(|| free);
-            if free.saturating_sub(cost) < reserve.max(at_first / 2) {
-                pin.close();
+    /// Closes those for whose kept bytes `is_much` holds.
+    pub(super) fn close_if(&self, is_much: impl Fn(u64) -> bool) {
+        let pins = self.0.iter().filter_map(Weak::upgrade);
+        pins.filter(|pin| is_much(pin.kept_bytes()))
+            .for_each(|pin| pin.close());
+    }
+
+    /// Closes those that keep more than the `free` bytes, and below the `reserve` those that keep
+    /// an eighth of it. Closing one for less would end every transfer from a full disk.
+    pub(super) fn make_way(&self, free: u64, reserve: u64) {
+        self.close_if(|kept| {
+            let is_much = kept > free || (free < reserve && kept > reserve / 8);
+            if is_much {
+                world::mark!("store: a pin gives up its space");
             }
-        }
-    }
-
-    /// Closes all but those that read the state file of this number.
-    pub(super) fn close_except(&self, generation: Option<u64>) {
-        let others = self.0.iter().filter(|pin| pin.0.generation != generation);
-        others.for_each(Pin::close);
+            is_much
+        });
     }
 }

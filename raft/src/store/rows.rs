@@ -2,14 +2,17 @@
 
 use super::arena::Value;
 use super::base::Base;
+use super::current::CURRENT;
 use super::hot::{self, HotRow, HotRows, ShortValue};
-use super::layer::{Layer, LayerEntry};
+use super::layer::{Change, Hides, Layer, LayerEntry};
 use super::pin::{Pin, Pins};
+use super::runs::{Merged, Row, Source, Span};
 use super::totals::{HashedKey, Summand};
 use super::{StoreError, Totals};
 use bytes::Bytes;
 use std::path::PathBuf;
 use std::sync::Arc;
+use world::disk::Disk;
 
 /// The rows of a state: overlay, frozen overlay and base as one ordered map. Keys and values are
 /// opaque bytes; keys are ordered bytewise.
@@ -19,8 +22,10 @@ pub struct Rows {
     hot: HotRows,
     /// Changes that are being flushed. Never modified.
     pub(super) frozen: Option<Arc<Layer>>,
-    /// The current generation, as of the last flush.
-    pub(super) base: Option<Base>,
+    /// The rows on disk, as of the last flush.
+    pub(super) base: Arc<Base>,
+    /// See [`Rows::path`].
+    path: PathBuf,
     pub(super) totals: Totals,
     /// See [`Rows::work`].
     work: u64,
@@ -48,26 +53,32 @@ impl Entry<'_> {
 
     /// Sets the value.
     pub fn set(mut self, value: Bytes) {
-        let new = self.get().is_none();
+        let hides = self.hides();
         self.subtract();
         let row = Summand::of(self.key, &value);
         self.totals.insert(row);
         *self.work += row.bytes;
-        self.slot.set(value, row.hash, new);
+        self.slot.set(value, row.hash, hides);
     }
 
     /// Removes the row and returns the value it had.
     pub fn remove(mut self) -> Option<Bytes> {
         self.get()?;
         self.subtract();
-        self.slot.remove().or(self.below)
+        let hides = self.hides();
+        self.slot.remove(hides).or(self.below)
     }
 
-    /// Subtracts the row and removes its slot, because a hot row takes its place. Returns whether
-    /// no layer below has the row.
-    fn vacate(mut self) -> bool {
+    /// Subtracts the row and removes its slot, because a hot row takes its place.
+    fn vacate(mut self) -> Hides {
         self.subtract();
-        self.slot.vacate().unwrap_or(self.below.is_none())
+        let hides = self.hides();
+        self.slot.vacate().unwrap_or(hides)
+    }
+
+    /// What a first change of the key in the overlay hides.
+    fn hides(&self) -> Hides {
+        self.below.as_ref().map(|below| below.len() as u32)
     }
 
     /// Subtracts the row from the totals.
@@ -84,27 +95,35 @@ impl Entry<'_> {
 }
 
 impl Rows {
-    pub(super) fn new(base: Option<Base>, totals: Totals) -> Rows {
+    pub(super) fn new(base: Arc<Base>) -> Rows {
         Rows {
             overlay: Layer::default(),
             hot: HotRows::default(),
             frozen: None,
+            totals: base.totals,
             base,
-            totals,
+            path: PathBuf::from("state"),
             work: 0,
             pins: Pins::default(),
         }
     }
 
+    /// The same rows, whose errors name the state on `disk`.
+    pub(super) fn named(mut self, disk: &Disk) -> Rows {
+        self.path = disk.path(CURRENT);
+        self
+    }
+
     /// Creates rows that exist in memory only, for tests of state machines.
     pub fn in_memory() -> Rows {
-        Rows::new(None, Totals::default())
+        Rows::new(Arc::default())
     }
 
     /// Keeps the rows as they are now, whatever is changed later. Takes the time and the memory of
     /// a copy of the overlay; the caller limits the number of pins.
     pub fn pin(&mut self) -> Pin {
-        let mut copy = Rows::new(self.base.clone(), self.totals);
+        let mut copy = Rows::new(self.base.clone());
+        (copy.totals, copy.path) = (self.totals, self.path());
         copy.frozen.clone_from(&self.frozen);
         copy.overlay = self.overlay.copy();
         self.hot.iter().for_each(|row| copy.write_back(row));
@@ -113,10 +132,11 @@ impl Rows {
 
     /// The value of a key.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        if let Some(value) = self.hot.get(HashedKey::new(key)) {
+        let key = HashedKey::new(key);
+        if let Some(value) = self.hot.get(key) {
             return Ok(Some(Bytes::copy_from_slice(value)));
         }
-        match self.overlay.get(key) {
+        match self.overlay.get(key.bytes) {
             Some(change) => Ok(change.map(Value::to_bytes)),
             None => below(&self.frozen, &self.base, key),
         }
@@ -128,7 +148,7 @@ impl Rows {
         let slot = self.overlay.entry(key.bytes);
         let below = match slot.get() {
             Some(_) => None,
-            None => below(&self.frozen, &self.base, key.bytes)?,
+            None => below(&self.frozen, &self.base, key)?,
         };
         Ok(Entry {
             key,
@@ -184,8 +204,8 @@ impl Rows {
         match self.hot.update(key, value, row.hash) {
             Some(old) => self.subtract(old),
             None => {
-                let new = self.entry(key.bytes)?.vacate();
-                self.hot_with_space().insert(key, value, row.hash, new);
+                let hides = self.entry(key.bytes)?.vacate();
+                self.hot_with_space().insert(key, value, row.hash, hides);
             }
         }
         self.add(row);
@@ -204,7 +224,7 @@ impl Rows {
         }
         let key = HashedKey::new(key);
         let row = Summand::of(key, value);
-        self.hot_with_space().insert(key, value, row.hash, true);
+        self.hot_with_space().insert(key, value, row.hash, None);
         self.add(row);
     }
 
@@ -214,8 +234,8 @@ impl Rows {
             return Ok(self.take(key)?.as_deref().map(ShortValue::from_slice));
         };
         self.subtract(row.summand());
-        if !row.new {
-            self.overlay.entry(key).remove();
+        if row.hides.is_some() {
+            self.overlay.entry(key).remove(row.hides);
         }
         Ok(Some(row.value))
     }
@@ -253,7 +273,7 @@ impl Rows {
 
     fn write_back(&mut self, row: &HotRow) {
         let value = Bytes::copy_from_slice(&row.value);
-        self.overlay.entry(&row.key).set(value, row.hash, row.new);
+        self.overlay.entry(&row.key).set(value, row.hash, row.hides);
     }
 
     /// Makes the overlay the frozen one, for a flush.
@@ -273,11 +293,6 @@ impl Rows {
         self.overlay.bytes() + self.hot.bytes()
     }
 
-    /// [`Layer::weight`] of the overlay, with the hot rows.
-    pub(super) fn overlay_weight(&self) -> usize {
-        self.overlay.weight() + self.hot.bytes()
-    }
-
     /// Rows with `from <= key < to` in key order; an empty `to` means to the end. Stops at
     /// `max_rows` rows or `max_bytes` bytes, but returns at least one row if there is one and
     /// `max_rows` is not 0.
@@ -292,46 +307,70 @@ impl Rows {
         max_rows: usize,
         max_bytes: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let mut rows = Vec::new();
-        if max_rows == 0 || (!to.is_empty() && from >= to) {
+        let backwards = false;
+        self.rows_of(
+            Span {
+                from,
+                to,
+                backwards,
+            },
+            max_rows,
+            max_bytes,
+        )
+    }
+
+    /// Like [`Rows::range`], from the highest key down.
+    pub fn range_backwards(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        max_rows: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+        let backwards = true;
+        self.rows_of(
+            Span {
+                from,
+                to,
+                backwards,
+            },
+            max_rows,
+            max_bytes,
+        )
+    }
+
+    fn rows_of(
+        &self,
+        span: Span<'_>,
+        max_rows: usize,
+        max_bytes: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        if max_rows == 0 || !span.is_before_end(span.from) {
             return Ok(rows);
         }
         let none = Layer::default();
         let frozen = self.frozen.as_deref().unwrap_or(&none);
         let (overlay, frozen) = (self.overlay.ordered(), frozen.ordered());
-        let mut hot = self.hot.range(from, to).peekable();
-        let mut above = overlay.range(from, to).peekable();
-        let mut middle = frozen.range(from, to).peekable();
-        let below = self.base.as_ref().map(|base| base.range(from, to));
-        let mut below = below.transpose()?.into_iter().flatten();
-        let mut stored = below.next().transpose()?;
-        let mut bytes = 0;
-        loop {
-            // The smallest key of all layers. The uppermost layer that has it decides.
-            let keys = [
-                hot.peek().map(|(key, _)| &key[..]),
-                above.peek().map(|(key, _)| &key[..]),
-                middle.peek().map(|(key, _)| &key[..]),
-                stored.as_ref().map(|(key, _)| &key[..]),
-            ];
-            let Some(least) = keys.into_iter().flatten().min() else {
-                break;
-            };
-            let [in_hot, in_above, in_middle, in_stored] = keys.map(|key| key == Some(least));
-            let mut row = None;
-            if in_stored {
-                row = std::mem::replace(&mut stored, below.next().transpose()?);
+        let hot = self.hot.range(span.from, span.to);
+        let owned =
+            |(key, value): Change<'_>| (Bytes::copy_from_slice(key), value.map(Value::to_bytes));
+        // A row that is kept must not keep its whole block in memory.
+        let copied = |(key, value): Row| {
+            let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
+            match value {
+                Some(value) => (copy(key), Some(copy(value))),
+                None => (key, None),
             }
-            if in_middle && let Some((key, change)) = middle.next() {
-                row = change.map(|value| (Bytes::copy_from_slice(key), value.to_bytes()));
-            }
-            if in_above && let Some((key, change)) = above.next() {
-                row = change.map(|value| (Bytes::copy_from_slice(key), value.to_bytes()));
-            }
-            if in_hot {
-                row = hot.next();
-            }
-            let Some((key, value)) = row else { continue };
+        };
+        let layers = [
+            source(span, hot.map(|(key, value)| (key, Some(value)))),
+            source(span, overlay.range(span.from, span.to).map(owned)),
+            source(span, frozen.range(span.from, span.to).map(owned)),
+            Box::new(self.base.read(span).map(|row| row.map(copied))),
+        ];
+        for row in Merged::new(layers, span) {
+            let (key, Some(value)) = row? else { continue };
             bytes += key.len() + value.len();
             if bytes > max_bytes && !rows.is_empty() {
                 break;
@@ -365,12 +404,9 @@ impl Rows {
         self.len() == 0
     }
 
-    /// The file with the rows, for errors about their contents.
+    /// The file that lists those with the rows, for errors about their contents.
     pub fn path(&self) -> PathBuf {
-        match &self.base {
-            Some(base) => base.path().to_path_buf(),
-            None => PathBuf::from("state"),
-        }
+        self.path.clone()
     }
 
     /// The error for a row that cannot be interpreted.
@@ -382,18 +418,20 @@ impl Rows {
     }
 }
 
+/// Rows in memory, which are in key order, in the direction of a span.
+fn source<'a>(span: Span<'a>, mut rows: impl DoubleEndedIterator<Item = Row> + 'a) -> Source<'a> {
+    Box::new(std::iter::from_fn(move || span.next(&mut rows).map(Ok)))
+}
+
 /// The value of a key in the layers below the overlay.
 fn below(
     frozen: &Option<Arc<Layer>>,
-    base: &Option<Base>,
-    key: &[u8],
+    base: &Base,
+    key: HashedKey<'_>,
 ) -> Result<Option<Bytes>, StoreError> {
-    if let Some(change) = frozen.as_ref().and_then(|frozen| frozen.get(key)) {
-        return Ok(change.map(Value::to_bytes));
-    }
-    match base {
-        Some(base) => base.get(key),
-        None => Ok(None),
+    match frozen.as_ref().and_then(|frozen| frozen.get(key.bytes)) {
+        Some(change) => Ok(change.map(Value::to_bytes)),
+        None => base.get(key),
     }
 }
 

@@ -84,13 +84,7 @@ fn nothing_shows_whether_a_row_is_hot() {
 #[test]
 fn hot_rows_are_bounded_and_count_like_others() {
     let (mut hot, mut plain) = (Rows::in_memory(), Rows::in_memory());
-    let sizes = |rows: &Rows| {
-        (
-            rows.overlay_rows(),
-            rows.overlay_bytes(),
-            rows.overlay_weight(),
-        )
-    };
+    let sizes = |rows: &Rows| (rows.overlay_rows(), rows.overlay_bytes());
     for key in (0..2 * hot::MAX_ROWS).map(usize::to_be_bytes) {
         for value in [&key[..], &key[5..]] {
             hot.put_hot(&key, value).unwrap();

@@ -1,38 +1,29 @@
 //! A job of the store that runs as a task of its own, and what it ends with.
 
+use super::StoreError;
 use super::base::Base;
-use super::{Stamp, StoreError, Totals};
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::JoinHandle;
 use world::disk::Disk;
 
-/// Result of a job that changes generations.
+/// Result of a job that changes the state on disk.
 pub(super) enum Outcome {
-    Flushed {
-        base: Base,
-        stamp: Stamp,
-        bytes: u64,
-    },
-    Rewritten {
-        base: Base,
-        totals: Totals,
-        bytes: u64,
-    },
-    Switched {
-        base: Base,
-        stamp: Stamp,
-        totals: Totals,
-        bytes: u64,
-    },
-    Cancelled,
+    /// With the bytes of a usual part on this disk.
+    Flushed(Base, u64),
+    Merged(Base),
+    Switched(Base),
+    /// A merge was cancelled, or had no room.
+    PutOff,
+    /// What the job before has replaced is removed.
+    Cleaned,
 }
 
 /// A job in progress.
 pub(super) struct Running<T> {
-    /// It is a rewrite, which may be cancelled at any time.
-    pub(super) rewrite: bool,
+    /// It is a merge, which may be cancelled at any time.
+    pub(super) is_merge: bool,
     handle: JoinHandle<Result<T, StoreError>>,
     cancelled: Arc<AtomicBool>,
 }
@@ -41,14 +32,14 @@ impl<T: Send + 'static> Running<T> {
     /// Starts `work` as a job of `disk`. It may look at the flag, which [`Running::cancel`] sets.
     pub(super) fn start(
         disk: &Disk,
-        rewrite: bool,
+        is_merge: bool,
         work: impl FnOnce(&AtomicBool) -> Result<T, StoreError> + Send + 'static,
     ) -> Running<T> {
         let cancelled = Arc::new(AtomicBool::new(false));
         let (disk, flag) = (disk.clone(), cancelled.clone());
         let handle = tokio::spawn(async move { disk.job(move || work(&flag)).await });
         Running {
-            rewrite,
+            is_merge,
             handle,
             cancelled,
         }

@@ -82,6 +82,17 @@ pub fn limits(mut limits: Limits, clients: Option<usize>) -> Result<Limits, Stri
     Ok(limits)
 }
 
+/// The files that a server with these limits may keep open besides those that it needs.
+pub fn spare_files(limits: &Limits) -> usize {
+    /// More than a server's own files and the connections of its HTTP port.
+    const OTHERS: usize = 1024;
+    /// As many as a large state has.
+    const MOST: usize = 2048;
+    let open_files = world::files::allow_open_files().unwrap_or(u64::MAX);
+    let needed = (limits.max_connections).saturating_add(limits.reserve + OTHERS);
+    open_files.saturating_sub(needed as u64).min(MOST as u64) as usize
+}
+
 /// Runs a program to its end on a new runtime and returns its exit code: 0, or 1 after printing its
 /// error to standard error. From now on a panic in any task or thread ends the process.
 pub fn run<E: Display>(program: impl Future<Output = Result<(), E>>) -> i32 {

@@ -29,9 +29,11 @@ pub fn options() -> StoreOptions {
         overlay_bytes: 6_000,
         first_share: 1.0,
         overlay_limit: 24_000,
-        cache_bytes: 1 << 20,
+        part_bytes: 1 << 20,
+        compress: false,
+        open_files: 3,
         reserve_bytes: 0,
-        rewrite_min_bytes: 1 << 40,
+        merge_min_bytes: 1 << 40,
         chunk_bytes: 700,
         scrub_pause: Duration::from_millis(5),
     }
@@ -122,7 +124,7 @@ pub async fn snapshot(store: &mut Store) -> Result<Snapshot, StoreError> {
     }
 }
 
-/// Fills a new generation of `store` from a snapshot. It is not current yet.
+/// Fills new runs of `store` from a snapshot. They are not current yet.
 pub async fn fill(store: &mut Store, snapshot: &Snapshot) -> Result<Installed, StoreError> {
     let mut install = store.install(snapshot.stamp.clone(), 0).await?;
     let mut cursor = Cursor::default();
@@ -151,6 +153,8 @@ pub async fn donor(seed: u64, index: u64) -> (Snapshot, Content, Stamp) {
     }
     store.applied(index, 1 + index / 10, index * 3);
     let snapshot = snapshot(&mut store).await.expect("a snapshot");
+    // A snapshot is closed with its store.
+    let store = Box::leak(store);
     (snapshot, content(store.rows()), store.stamp())
 }
 
@@ -164,10 +168,36 @@ pub async fn receiver(sim: &SimDisk) -> Box<Store> {
     store
 }
 
-/// Names of all generation files and snapshot files.
+/// Does the merges that are due. Returns how many jobs that took.
+pub async fn merge(store: &mut Store) -> Result<u32, StoreError> {
+    for jobs in 0.. {
+        store.maybe_flush(false);
+        match world::clock::timeout(Duration::from_millis(100), store.done()).await {
+            Ok(done) => drop(done?),
+            Err(_) => return Ok(jobs),
+        }
+    }
+    unreachable!("merges end");
+}
+
+/// Leaves `free` bytes of the disk free.
+pub fn leave(sim: &SimDisk, free: u64) {
+    sim.set_options(SimDiskOptions {
+        capacity: sim.used() + free,
+        ..sim.options()
+    });
+}
+
+/// Names of all files with rows.
 pub fn state_files(sim: &SimDisk) -> Vec<String> {
     let files = sim.files().into_iter().map(|(name, _)| name);
-    files
-        .filter(|name| name.starts_with("state-") || name.starts_with("spool-"))
-        .collect()
+    files.filter(|name| name.starts_with("state-")).collect()
+}
+
+/// Whether the disk has the files of its state and no others.
+pub fn is_tidy(sim: &SimDisk) -> bool {
+    let current = sim.read("CURRENT").expect("it exists");
+    let mut listed = raft::store::listed_files(&current).expect("it is intact");
+    listed.sort();
+    listed == state_files(sim)
 }

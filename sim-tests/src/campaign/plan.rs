@@ -41,7 +41,7 @@ pub struct Options {
     pub ctrlers: u64,
     /// Number of shards.
     pub shards: u32,
-    /// Small limits: flushes, snapshots, rewrites and log compaction happen after some tens of KiB.
+    /// Small limits: flushes, snapshots, merges and log compaction happen after some tens of KiB.
     pub small_limits: bool,
     /// Most bytes of entries in one append message. A small limit mostly means one entry per
     /// message.

@@ -127,7 +127,7 @@ impl KvOptions {
     }
 }
 
-/// Small limits: flushes, snapshots, rewrites and log compaction happen after some tens of KiB.
+/// Small limits: flushes, snapshots, merges and log compaction happen after some tens of KiB.
 pub fn small(options: &mut Options) {
     options.log.segment_bytes = 64 << 10;
     options.log.fill_bytes = 16 << 10;
@@ -135,9 +135,10 @@ pub fn small(options: &mut Options) {
     options.log.reserve_bytes = 64 << 10;
     options.store.overlay_bytes = 24 << 10;
     options.store.overlay_limit = 128 << 10;
-    options.store.rewrite_min_bytes = 128 << 10;
+    options.store.merge_min_bytes = 8 << 10;
     options.store.chunk_bytes = 4 << 10;
-    options.store.cache_bytes = 1 << 20;
+    options.store.part_bytes = 16 << 10;
+    options.store.open_files = 4;
     options.store.reserve_bytes = 16 << 10;
     options.keep_log_bytes = 8 << 10;
     options.flush_log_bytes = 16 << 10;

@@ -72,7 +72,7 @@ impl RaftOptions {
                 options.log.fill_bytes = 16 << 10;
                 options.log.recover_bytes = 64 << 10;
                 options.store.chunk_bytes = 1 << 10;
-                options.store.cache_bytes = 1 << 20;
+                options.store.part_bytes = 16 << 10;
             }),
             ..RaftOptions::default()
         }

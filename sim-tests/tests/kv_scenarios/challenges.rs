@@ -23,16 +23,18 @@ async fn held(cluster: &KvCluster, group: GroupId, node: u64) -> (u64, Vec<Shard
 }
 
 /// After moves there is one copy per replica of the owner. The old owners delete their rows, and
-/// then their idle disks shrink. (A state file keeps the size that redb gives an empty one, and the
-/// newest segments of the log stay.)
+/// then their idle disks shrink. (The newest segments of the log stay.)
 #[madsim::test]
 async fn challenge_1_delete() {
     const KEYS: u64 = 40;
     const VALUE: usize = 64 << 10;
-    const EMPTY: u64 = 1800 << 10;
+    const EMPTY: u64 = 500 << 10;
     let options = KvOptions {
         groups: 3,
-        adjust: Arc::new(small),
+        adjust: Arc::new(|options| {
+            small(options);
+            options.store.compress = false;
+        }),
         ..KvOptions::default()
     };
     let cluster = KvCluster::with_groups(options, &[1]).await;
@@ -93,9 +95,8 @@ async fn one_copy(cluster: &KvCluster, owners: &[GroupId], all: u64, empty: u64)
     }
     for group in 1..=3 {
         let limit = match owners.contains(&group) {
-            // The store rewrites a file when it is four times as large as a fresh one, and a fresh
-            // file with values this long is larger than the values.
-            true => empty + 5 * all,
+            // Up to a third of the live bytes may be dead.
+            true => empty + all + all / 3,
             false => empty,
         };
         for node in cluster.members(group) {

@@ -38,6 +38,9 @@ fn small_disks(groups: u64) -> KvOptions {
             small(options);
             options.log.reserve_bytes = SHORT;
             options.store.reserve_bytes = KEPT;
+            // The values repeat one byte, and are meant to take space.
+            options.store.compress = false;
+            options.store.part_bytes = 16 << 20;
             // No limit but the free space makes a flush happen.
             options.flush_log_bytes = 4 << 20;
             options.max_unflushed_bytes = 8 << 20;
@@ -201,7 +204,7 @@ async fn a_full_disk_refuses_what_grows_and_deleting_makes_room() {
     assert_eq!(delete_all(&cluster, 20..count).await, count - 20);
     assert_eq!(delete_all(&cluster, 0..1).await, 1);
 
-    // The state file is rewritten without the deleted values, and there is space for as much again.
+    // The runs are merged without the deleted values, and there is space for as much again.
     eventually("there is space for as much again", LONG, || async {
         world::clock::sleep(Duration::from_secs(5)).await;
         fill(&cluster).await > count / 2

@@ -52,7 +52,7 @@ async fn power_cut_of_all_nodes() {
     .await;
 }
 
-/// With flushes, snapshots and rewrites under way all the time.
+/// With flushes, snapshots and merges under way all the time.
 #[madsim::test]
 async fn power_cut_of_all_nodes_small_limits() {
     let mix = Mix {

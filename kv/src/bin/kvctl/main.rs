@@ -13,6 +13,7 @@ use kv::ctl::args::{Command, Common};
 use kv::ctl::batch::read_batch;
 use kv::ctl::certs::CertsCommand;
 use kv::ctl::data::read_stdin;
+use kv::ctl::downgrade::Downgrade;
 use kv::ctl::login::LoginFlags;
 use kv::ctl::plan::Up;
 use kv::ctl::recover::Recover;
@@ -68,6 +69,12 @@ enum Task {
         after_help = "Examples:\n  kvctl recover --data /var/kv --dry-run\n  kvctl recover --data /var/kv --unsafe"
     )]
     Recover(Recover),
+    /// Prepare the directory of a stopped server for the previous release
+    ///
+    /// Writes its state in the format of bd3f6d6. Possible until `kvctl upgrade finish`. The next
+    /// start of this release converts it again.
+    #[command(after_help = "Example:\n  kvctl downgrade --data /var/kv")]
+    Downgrade(Downgrade),
     /// Print a shell script that completes commands and flags
     #[command(
         after_help = "Examples:\n  source <(kvctl completions bash)\n  kvctl completions fish > ~/.config/fish/completions/kvctl.fish"
@@ -228,6 +235,7 @@ async fn work(cli: Cli) -> Result<(), Failure> {
         Task::Up(up) => up::up(&up).await,
         Task::Certs(command) => kv::ctl::certs::run(&command, &mut io),
         Task::Recover(flags) => kv::ctl::recover::recover(&flags, &mut io).await,
+        Task::Downgrade(flags) => kv::ctl::downgrade::downgrade(&flags, &mut io),
         Task::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut command(), "kvctl", &mut script);

@@ -98,7 +98,7 @@ pub(super) fn doctor(spikes: &Spikes) -> Reply {
 fn advice(event: &str) -> &'static str {
     match event {
         "log-sync" => "The disk was slow to sync the log. Writes wait for that.",
-        "flush" => "Changed rows were written to the state file. That alone delays nothing.",
+        "flush" => "Changed rows were written to the state files. That alone delays nothing.",
         "flush-stall" => "Commands waited for a flush: the disk does not keep up with the writes.",
         _ => "SLOWLOG GET names the commands, and `kvctl doctor` looks for the cause.",
     }

@@ -69,7 +69,7 @@ pub(crate) enum Apply {
     Membership(Membership),
     /// Take a snapshot for followers.
     TakeSnapshot,
-    /// Prepare a state file for a snapshot that another member sends.
+    /// Begin the runs of a snapshot that another member sends.
     Install {
         stamp: Stamp,
         /// About as many bytes as its rows have.

@@ -19,7 +19,7 @@ impl<M: Machine> Applier<M> {
     /// the overlay stays small and the log does not.)
     pub(super) fn must_wait(&self) -> bool {
         let unflushed = self.unflushed + self.in_flush;
-        let much = unflushed >= self.longest_unflushed() || self.pages() >= 2;
+        let much = unflushed >= self.longest_unflushed() || self.flush_space() >= 2;
         self.store.full() || (much && self.store.is_behind())
     }
 
@@ -35,10 +35,9 @@ impl<M: Machine> Applier<M> {
         }
     }
 
-    /// The space that the next flush takes, in multiples of the limit for it. A row counts with the
-    /// pages that it changes: rows that take little memory may need more than a disk has left,
-    /// though it is not short yet.
-    fn pages(&self) -> usize {
+    /// The space that the next flush takes, in multiples of the limit for it. A disk that is not
+    /// short yet may have less left than a full overlay needs.
+    fn flush_space(&self) -> usize {
         self.store.flush_cost() / self.shared.space.share()
     }
 
@@ -46,7 +45,7 @@ impl<M: Machine> Applier<M> {
     /// disk, or because entries wait for it.
     pub(super) fn flush_due(&self) -> bool {
         let log = self.unflushed >= self.flush_log_bytes() || self.records_fill_the_disk();
-        log || self.pages() >= 1 || self.budget() == 0
+        log || self.flush_space() >= 1 || self.budget() == 0
     }
 
     /// Whether the entries since the last flush may take too much of a short disk. However small an
@@ -75,7 +74,6 @@ impl<M: Machine> Applier<M> {
         self.shared.measures.hit(Limit::Unflushed);
         while self.must_wait() {
             world::mark!("apply: the overlay is at its hard limit");
-            self.store.give_way();
             self.flush(true);
             let done = self.store.done().await?;
             self.done(done);

@@ -10,10 +10,9 @@ use crate::measure::Limit;
 use crate::replica::options::Options;
 use crate::replica::shared::Receivers;
 use crate::replica::test_fixtures::{NoopMachine, disk, options, shared};
-use crate::store::{Cursor, Opened, Rows, Snapshot, StoreOptions};
+use crate::store::{Cursor, Install, Opened, Rows, Snapshot, Stamp, StoreError, StoreOptions};
 use raft_protocol::Membership;
-use std::io::ErrorKind;
-use world::disk::{DiskOp, SimDisk};
+use world::disk::SimDisk;
 use world::testing::block_on_test;
 
 async fn open(disk: &SimDisk) -> Store {
@@ -32,6 +31,8 @@ async fn snapshot(index: u64) -> Snapshot {
     store.start_snapshot();
     loop {
         if let Done::SnapshotTaken(snapshot) = store.done().await.unwrap() {
+            // A snapshot is closed with its store.
+            std::mem::forget(store);
             return snapshot;
         }
     }
@@ -100,27 +101,16 @@ async fn news(ends: &mut Receivers) -> Option<Internal> {
 /// A row of a few bytes may change pages of its own. On a short disk it counts with them, so that
 /// two flushes never take the last bytes.
 #[test]
-fn on_a_short_disk_rows_are_counted_by_their_pages() {
+fn on_a_short_disk_rows_are_flushed_early() {
     block_on_test(async {
         let disk = disk("a");
         let (shared, mut applier, _ends) = applier(&disk).await;
         let row = |applier: &mut Applier<NoopMachine>, n: u64| {
             let rows = applier.store.rows_mut();
-            rows.put(&n.to_be_bytes(), b"few").unwrap();
+            rows.put(&n.to_be_bytes(), &[0; 8000]).unwrap();
         };
-        // A flush changes no more pages than the file has, so it gets some MiB.
-        for n in 0..4u64 {
-            let key = [b"long", &n.to_be_bytes()[..]].concat();
-            let rows = applier.store.rows_mut();
-            rows.put(&key, &[0; 1 << 20]).unwrap();
-        }
-        applier.store.applied(1, 1, 1);
-        applier.flush(true);
-        let done = applier.store.done().await.expect("the disk works");
-        applier.done(done);
-
         (0..100).for_each(|n| row(&mut applier, n));
-        applier.store.applied(2, 1, 1);
+        applier.store.applied(1, 1, 1);
         let short = |free: u64| crate::replica::space::disk_watch::note(&shared, free);
         short(8 << 20);
         assert!(!applier.flush_due(), "100 rows take less than a MiB");
@@ -395,62 +385,15 @@ fn replies_that_wait_to_be_sent_are_bounded() {
     });
 }
 
-/// A store that was rewriting its state file, and has just cancelled that for an urgent flush.
-async fn giving_way(disk: &SimDisk) -> Store {
-    let options = StoreOptions {
-        rewrite_min_bytes: 1000,
-        ..StoreOptions::default()
-    };
-    let Ok(Opened::Ready(mut store)) = Store::open(&disk.disk(), options).await else {
-        panic!("fresh")
-    };
-    store.rows_mut().put(b"key", b"1").unwrap();
-    store.applied(1, 1, 1);
-    assert!(store.maybe_flush(true));
-    assert!(matches!(store.done().await, Ok(Done::Flushed)));
-    assert!(!store.maybe_flush(false));
-    store.rows_mut().put(b"key", b"2").unwrap();
-    store.applied(2, 1, 2);
-    store.give_way();
-    *store
-}
-
-/// An install waits for the running flush. If that fails, the error must end the replica. If it
-/// were only an answer to the sender of the snapshot, the replica would continue with a store that
-/// does nothing any more.
-#[test]
-fn a_flush_that_fails_under_an_install_ends_the_replica() {
-    block_on_test(async {
-        let (disk, offered) = (disk("a"), snapshot(10).await);
-        let store = giving_way(&disk).await;
-        let (shared, mut ends) = shared(&disk, options(BTreeMap::new()), &store.stamp());
-        let (_, unused) = mpsc::unbounded_channel();
-        let events = std::mem::replace(&mut ends.apply, unused);
-        let task = tokio::spawn(Applier::new(shared.clone(), store, NoopMachine, events).run());
-        disk.fail_nth(DiskOp::Sync, 1, ErrorKind::Other);
-        let (reply, answer) = oneshot::channel();
-        let stamp = offered.stamp.clone();
-        shared.apply.send(Apply::Install {
-            stamp,
-            bytes: 0,
-            reply,
-        });
-        assert!(answer.await.is_err(), "the sender gets no answer");
-        let ended = task.await.unwrap();
-        assert!(matches!(ended, Err(Fatal::Store(_))), "{ended:?}");
-    });
-}
-
-/// After a cancelled rewrite, the store itself begins a flush. Its entries must not count as
-/// unflushed any more, or each batch would wait for a flush.
+/// For a snapshot, the store itself begins a flush. Its entries must not count as unflushed any
+/// more, or each batch would wait for a flush.
 #[test]
 fn a_flush_that_the_store_began_itself_counts() {
     block_on_test(async {
-        let disk = disk("a");
-        let store = giving_way(&disk).await;
-        let (shared, _ends) = shared(&disk, options(BTreeMap::new()), &store.stamp());
-        let (_, events) = mpsc::unbounded_channel();
-        let mut applier = Applier::new(shared, store, NoopMachine, events);
+        let (_, mut applier, _ends) = applier(&disk("a")).await;
+        applier.store.rows_mut().put(b"key", b"1").unwrap();
+        applier.store.applied(1, 1, 1);
+        applier.store.start_snapshot();
         applier.unflushed = 1000;
         let done = applier.store.done().await.unwrap();
         assert!(matches!(done, Done::Flushed));

@@ -203,7 +203,7 @@ fn the_last_batch_of_an_earlier_life_is_sealed() {
     });
 }
 
-/// A rewrite or an install fills the disk for a while. A batch for which too little is left waits
+/// A merge or an install fills the disk for a while. A batch for which too little is left waits
 /// until the copy is gone, and does not stop the server.
 #[test]
 fn a_batch_waits_for_the_space_of_a_copy_of_the_state() {

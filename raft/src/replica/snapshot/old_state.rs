@@ -1,6 +1,6 @@
 //! Removes this member's old state when the disk has no space for a snapshot beside it.
 //!
-//! A received snapshot gets a state file of its own, and the old one is removed afterwards. If the
+//! A received snapshot gets runs of its own, and the old ones are removed afterwards. If the
 //! disk cannot hold both, a group whose other members are lost could never commit again. So the
 //! member ends, removes its old state, and starts again without one, as after damage: it asks for a
 //! snapshot, and does not stand for election until it has one.

@@ -13,10 +13,10 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use world::clock::{Instant, now, sleep, timeout};
 use world::net::Hello;
+use world::sync::lock;
 
-/// A transfer is abandoned, and its file removed, when nothing has arrived for this long. That is
-/// longer than the sender keeps trying. The file must not stay: while it exists, the store rewrites
-/// no state file.
+/// A transfer is abandoned, and its files removed, when nothing has arrived for this long. That is
+/// longer than the sender keeps trying.
 const ABANDONED: Duration = Duration::from_secs(300);
 /// How often the receiver checks whether a transfer is still useful.
 const LOOK: Duration = Duration::from_secs(5);
@@ -32,6 +32,7 @@ struct Incoming {
     snapshot: u128,
     /// Number of chunks.
     chunks: u64,
+    density: Density,
     install: Install,
     /// When the sender was last heard from.
     heard: Instant,
@@ -41,6 +42,36 @@ struct Incoming {
 #[derive(Clone, Default)]
 pub(crate) struct Receiver {
     incoming: Arc<Mutex<Option<Incoming>>>,
+    density: Density,
+}
+
+/// The share of a snapshot's bytes that its runs take of the disk, as the last transfer that did
+/// not fit has shown. With compression nothing else tells it in advance.
+#[derive(Clone, Default)]
+struct Density(Arc<std::sync::Mutex<f64>>);
+
+impl Density {
+    /// The bytes of disk that a snapshot of so many chunks is expected to need. All members cut
+    /// snapshots into chunks of the same length.
+    fn bytes(&self, shared: &Shared, chunks: u64) -> u64 {
+        let store = &shared.options.store;
+        let length = chunks
+            .saturating_sub(1)
+            .saturating_mul(store.chunk_bytes as u64);
+        match store.compress {
+            true => (length as f64 * *lock(&self.0)) as u64,
+            false => length,
+        }
+    }
+
+    fn learn(&self, density: f64) {
+        *lock(&self.0) = density;
+    }
+
+    /// Lowers the estimate. It is of the first chunks only, and must not refuse a snapshot forever.
+    fn doubt(&self) {
+        *lock(&self.0) *= 0.98;
+    }
 }
 
 impl Receiver {
@@ -81,7 +112,7 @@ impl Receiver {
             shared.disk.job(move || drop(old)).await;
         }
         let (reply, install) = oneshot::channel();
-        let bytes = length(shared, chunks);
+        let bytes = self.density.bytes(shared, chunks);
         shared.apply.send(Apply::Install {
             stamp,
             bytes,
@@ -89,13 +120,17 @@ impl Receiver {
         });
         let install = match install.await {
             Ok(Ok(install)) => install,
-            Ok(Err(error)) => return refused(shared, (index, chunks), error).await,
+            Ok(Err(error)) => {
+                self.density.doubt();
+                return refused(shared, (index, bytes), error).await;
+            }
             Err(_) => return Answer::Refused("shutting down".into()),
         };
         *incoming = Some(Incoming {
             from: peer.disk,
             snapshot,
             chunks,
+            density: self.density.clone(),
             install,
             heard: now(),
         });
@@ -179,18 +214,12 @@ impl Receiver {
     }
 }
 
-/// Least length of a snapshot in bytes: all members cut them into chunks of the same length.
-fn length(shared: &Shared, chunks: u64) -> u64 {
-    let chunk_bytes = shared.options.store.chunk_bytes as u64;
-    chunks.saturating_sub(1).saturating_mul(chunk_bytes)
-}
-
-/// The answer when a snapshot (its index and number of chunks) cannot be stored. If that is for
+/// The answer when a snapshot (its index, and its bytes on disk) cannot be stored. If that is for
 /// lack of space, the old state may have to make way.
-async fn refused(shared: &Arc<Shared>, (index, chunks): (Index, u64), error: StoreError) -> Answer {
+async fn refused(shared: &Arc<Shared>, (index, bytes): (Index, u64), error: StoreError) -> Answer {
     if error.is_full() {
-        old_state::make_way(shared, index, length(shared, chunks)).await;
-        note_outgrown(shared, (index, length(shared, chunks)));
+        old_state::make_way(shared, index, bytes).await;
+        note_outgrown(shared, (index, bytes));
     }
     Answer::Refused(error.to_string())
 }
@@ -219,14 +248,23 @@ async fn step(
     let Some(mut known) = incoming.take() else {
         return Answer::Refused("no such transfer: offer it again".into());
     };
-    let chunks = known.chunks;
+    let (chunks, density) = (known.chunks, known.density.clone());
+    let failed = async |error: StoreError, seen: f64| {
+        if error.is_full() {
+            density.learn(seen);
+        }
+        refused(shared, (index, density.bytes(shared, chunks)), error).await
+    };
     if let Some((number, data)) = chunk {
-        let add = move || known.install.add(number, &data).map(|()| known);
+        let add = move || match known.install.add(number, &data) {
+            Ok(()) => Ok(known),
+            Err(error) => Err((error, known.install.density())),
+        };
         known = match shared.disk.job(add).await {
             Ok(known) => known,
-            Err(error) => {
+            Err((error, seen)) => {
                 tracing::warn!(%error, "cannot store a snapshot chunk");
-                return refused(shared, (index, chunks), error).await;
+                return failed(error, seen).await;
             }
         };
         known.heard = now();
@@ -236,6 +274,7 @@ async fn step(
         *incoming = Some(known);
         return Answer::Want(next);
     }
+    let seen = known.install.density();
     let finished = shared.disk.job(move || known.install.finish()).await;
     match finished {
         Ok(installed) => {
@@ -243,7 +282,7 @@ async fn step(
         }
         Err(error) => {
             tracing::warn!(%error, "cannot use a received snapshot");
-            return refused(shared, (index, chunks), error).await;
+            return failed(error, seen).await;
         }
     }
     let switched = async {

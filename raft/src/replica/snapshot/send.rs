@@ -47,7 +47,7 @@ pub(crate) fn start(
             term,
             installed,
         });
-        // Dropping the last reference removes the file, which blocks.
+        // Dropping the last reference may remove files, which blocks.
         let disk = shared.disk.clone();
         disk.job(move || drop(snapshot)).await;
     });
@@ -126,9 +126,8 @@ async fn call(
 
 /// The call with chunk `number`, and the cursor behind it; `None` if that cannot be read.
 ///
-/// An error of the state file ends this replica. After a failed read redb refuses all later ones,
-/// and a damaged page stays so. No transfer would succeed again, and if the group needs one to
-/// commit, nothing else would read the file and notice.
+/// An error of a run ends this replica. A damaged block stays so: no transfer would succeed again,
+/// and if the group needs one to commit, nothing else would read the file and notice.
 async fn chunk(
     shared: &Shared,
     snapshot: &Arc<Snapshot>,
@@ -154,7 +153,7 @@ async fn chunk(
             None
         }
         // The number is the receiver's choice, and a wrong one says nothing about this disk.
-        Err(error) if snapshot.is_direct() && number < snapshot.chunks => {
+        Err(error) if number < snapshot.chunks => {
             shared.lifecycle.fail(error.into());
             None
         }

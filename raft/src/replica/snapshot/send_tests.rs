@@ -7,20 +7,12 @@ use crate::store::{Done, Opened, Store, StoreOptions};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use world::clock::timeout;
-use world::disk::{DiskOp, SimDisk, SimDiskOptions};
+use world::disk::{DiskOp, SimDisk};
 use world::testing::block_on_test;
 
-/// A store that is larger than its cache, and a snapshot of it: with a file of its own, or without.
-async fn snapshot(disk: &SimDisk, direct: bool) -> (Box<Store>, Arc<Snapshot>) {
-    let options = StoreOptions {
-        cache_bytes: 16 << 10,
-        reserve_bytes: if direct { u64::MAX / 2 } else { 0 },
-        ..StoreOptions::default()
-    };
-    disk.set_options(SimDiskOptions {
-        capacity: 1 << 30,
-        ..disk.options()
-    });
+/// A store, and a snapshot of it.
+async fn snapshot(disk: &SimDisk) -> (Box<Store>, Arc<Snapshot>) {
+    let options = StoreOptions::default();
     let Ok(Opened::Ready(mut store)) = Store::open(&disk.disk(), options).await else {
         panic!("fresh")
     };
@@ -31,16 +23,15 @@ async fn snapshot(disk: &SimDisk, direct: bool) -> (Box<Store>, Arc<Snapshot>) {
     store.start_snapshot();
     loop {
         if let Done::SnapshotTaken(snapshot) = store.done().await.unwrap() {
-            assert_eq!(snapshot.is_direct(), direct);
             return (store, Arc::new(snapshot));
         }
     }
 }
 
 /// What ends the replica, if anything, when chunk `number` is asked for and the next read fails.
-async fn end_after_a_failed_read(direct: bool, number: u64) -> Option<Fatal> {
+async fn end_after_a_failed_read(number: u64) -> Option<Fatal> {
     let disk = disk("a");
-    let (store, snapshot) = snapshot(&disk, direct).await;
+    let (store, snapshot) = snapshot(&disk).await;
     let (shared, _ends) = shared(&disk, options(BTreeMap::new()), &store.stamp());
     disk.fail_nth(DiskOp::Read, 1, ErrorKind::Other);
     let read = chunk(&shared, &snapshot, number, Cursor::default()).await;
@@ -53,18 +44,12 @@ async fn end_after_a_failed_read(direct: bool, number: u64) -> Option<Fatal> {
 #[test]
 fn a_state_file_that_cannot_be_read_ends_the_replica() {
     block_on_test(async {
-        let end = end_after_a_failed_read(true, 0).await;
+        let end = end_after_a_failed_read(0).await;
         assert!(matches!(end, Some(Fatal::Store(_))), "{end:?}");
     });
 }
 
-/// The next transfer gets a new file.
-#[test]
-fn a_spool_that_cannot_be_read_ends_only_the_transfer() {
-    block_on_test(async { assert!(end_after_a_failed_read(false, 0).await.is_none()) });
-}
-
 #[test]
 fn a_receiver_that_wants_a_chunk_too_many_ends_only_the_transfer() {
-    block_on_test(async { assert!(end_after_a_failed_read(true, 1).await.is_none()) });
+    block_on_test(async { assert!(end_after_a_failed_read(1).await.is_none()) });
 }

@@ -21,8 +21,8 @@ const SHARE: u64 = 8;
 /// But it is at least the bytes below which a disk is nearly full, divided by this. So several such
 /// limits fit into them.
 const LEAST_SHARE: u64 = 8;
-/// Bytes that a byte of a command takes in the state file, at most: a piece of a long value may
-/// occupy pages of twice its length. (It takes another byte in the log.)
+/// Bytes that a byte of a command takes in the state, at most: its row, and the older one that
+/// stays until a merge. (It takes another byte in the log.)
 const STATE_COST: u64 = 2;
 /// What another member reported about its disk counts for this long. It may be gone forever since.
 /// (A connected follower answers every heartbeat, and so repeats its report.) A member reports a
@@ -41,6 +41,8 @@ pub(crate) struct Space {
     measured: Mutex<Instant>,
     /// Bytes that the next flush will take.
     unflushed: AtomicU64,
+    /// Free bytes that only a merge may use.
+    withheld: AtomicU64,
     reports: Mutex<Reports>,
     /// Members with a short disk: the free bytes they reported, and when.
     peers: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
@@ -94,6 +96,7 @@ impl Space {
             free: AtomicU64::new(u64::MAX),
             measured: Mutex::new(now()),
             unflushed: AtomicU64::new(0),
+            withheld: AtomicU64::new(0),
             reports: Mutex::default(),
             peers: Mutex::default(),
         }
@@ -102,6 +105,17 @@ impl Space {
     /// Bytes free when last measured.
     pub(crate) fn free(&self) -> u64 {
         self.free.load(Ordering::Relaxed)
+    }
+
+    /// Takes in how many free bytes only a merge may use.
+    pub(crate) fn withhold(&self, bytes: u64) {
+        self.withheld.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The free bytes that are not withheld.
+    fn usable(&self) -> u64 {
+        let withheld = self.withheld.load(Ordering::Relaxed);
+        self.free().saturating_sub(withheld)
     }
 
     /// Whether the last measurement may be reported at `now`. A disk that hangs is not measured any
@@ -124,18 +138,18 @@ impl Space {
     /// Bytes that will be free after everything that is applied is flushed.
     pub(crate) fn left(&self) -> u64 {
         let unflushed = self.unflushed.load(Ordering::Relaxed);
-        self.free().saturating_sub(unflushed)
+        self.usable().saturating_sub(unflushed)
     }
 
     /// Whether the disk is short.
     pub(crate) fn is_short(&self) -> bool {
-        self.free() < self.short_below
+        self.usable() < self.short_below
     }
 
     /// How short the disk is for the store, which should begin to save space before the disk is
     /// nearly full: at twice that threshold.
     pub(crate) fn shortage(&self) -> Shortage {
-        match self.free() {
+        match self.usable() {
             free if free >= self.short_below => Shortage::None,
             free if free >= 2 * self.full_below => Shortage::Short,
             _ => Shortage::NearlyFull,
@@ -153,7 +167,7 @@ impl Space {
 
     /// The part of the free bytes that one thing may take at a time; at least 1.
     pub(crate) fn share(&self) -> usize {
-        let share = (self.free() / SHARE).max(self.full_below / LEAST_SHARE);
+        let share = (self.usable() / SHARE).max(self.full_below / LEAST_SHARE);
         usize::try_from(share).unwrap_or(usize::MAX).max(1)
     }
 
@@ -288,6 +302,15 @@ mod tests {
         assert!(!space.is_full(0));
         assert!(space.is_full(1));
         assert_eq!(space.left(), FULL);
+    }
+
+    #[test]
+    fn the_space_for_a_merge_is_not_given_to_writes() {
+        let space = Space::new(SHORT, FULL);
+        space.note(SHORT + FULL);
+        assert!(!space.is_short() && !space.is_full(0));
+        space.withhold(SHORT);
+        assert!(space.is_short() && !space.is_full(0) && space.is_full(1));
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Checksummed files: a storage backend for redb that verifies a checksum per 4 KiB block on every
-//! read. (redb itself does not verify what it reads.)
+//! Checksummed files, for the state files of earlier releases: a storage backend for redb that
+//! verifies a checksum per 4 KiB block on every read. (redb itself does not verify what it reads.)
 //!
 //! ```text
 //! | head | sums 0a | sums 0b | 1018 blocks | sums 1a | sums 1b | 1018 blocks | …
@@ -35,9 +35,6 @@
 //! interrupted. Finish the creation before anything durable refers to the file.
 
 mod layout;
-mod scrub;
-
-pub use scrub::Scrubbed;
 
 use layout::{PER_GROUP, Page, Sums};
 use std::collections::BTreeMap;
@@ -96,8 +93,6 @@ struct Group {
     /// `sums` differs from the newest page on disk.
     unwritten: bool,
     sums: Box<Sums>,
-    /// Blocks that matched, or were written, since the file was opened. The scrub needs this.
-    good: Box<[bool; PER_GROUP as usize]>,
 }
 
 struct Shared {
@@ -166,12 +161,6 @@ impl ChecksummedFile {
         self.0.damage.clone()
     }
 
-    /// Syncs the blocks written so far, without their checksums. This is no commit: nothing may
-    /// refer to the blocks yet. It only leaves less work to the next sync.
-    pub fn write_back(&self) -> io::Result<()> {
-        self.0.change(|| self.0.file.sync_data())
-    }
-
     /// Number of blocks in the file.
     pub fn blocks(&self) -> io::Result<u64> {
         Ok(layout::blocks_in(self.0.damage.watch(self.0.file.len())?))
@@ -236,7 +225,6 @@ impl Shared {
             number,
             unwritten: false,
             sums,
-            good: Box::new([false; PER_GROUP as usize]),
         })
     }
 
@@ -310,7 +298,6 @@ impl Shared {
             self.with_group(block / PER_GROUP, |group| {
                 let at = (block % PER_GROUP) as usize;
                 group.sums[at..at + sums.len()].copy_from_slice(&sums);
-                group.good[at..at + sums.len()].fill(true);
                 group.unwritten = true;
             })?;
             self.file.write_all_at(data, layout::block_offset(block))?;

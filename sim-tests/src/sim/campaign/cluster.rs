@@ -50,6 +50,8 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         replica.protocol.1 = replica.protocol.0;
     }
     if disk > 0 {
+        // The clients' values repeat one byte, and are meant to take space.
+        replica.store.compress = false;
         replica.log.reserve_bytes = disk / 2;
         // Moving shards and the client that fills disks have more data under way at a time.
         replica.store.reserve_bytes = disk / if fills_disks { 4 } else { 8 };

@@ -12,7 +12,7 @@ const BLOCK: u64 = 4096;
 /// Records begin at multiples of this size, after the two headers of a segment.
 const SECTOR: usize = 512;
 const RECORDS: usize = 8192;
-/// Where redb's header is in a state file.
+/// Where redb's header is in a state file of the former format.
 const HEADER: std::ops::Range<u64> = 3 * BLOCK..3 * BLOCK + 320;
 /// The first bytes of a record.
 const MAGIC: &[u8] = b"BTCH";
@@ -26,7 +26,7 @@ pub fn damage(disk: &SimDisk, fault: &Fault) -> bool {
         }
         Fault::Rot { part, at, .. } => pick(disk, *part, *at, 1).is_some_and(|(name, len)| {
             // Among all bytes of a state, those without our checksum would hardly ever be hit.
-            let aims = is_in(Part::State, &name) && len >= HEADER.end && (at >> 11) % 3 == 0;
+            let aims = name.ends_with(".redb") && len >= HEADER.end && (at >> 11) % 3 == 0;
             let bytes = if aims { HEADER } else { 0..len };
             let offset = bytes.start + (at >> 16) % (bytes.end - bytes.start);
             can_be_told(disk, &name, offset + 1) && disk.flip_bit(&name, offset, (at >> 8) as u8)
@@ -64,10 +64,19 @@ pub fn damage(disk: &SimDisk, fault: &Fault) -> bool {
 pub fn decay(disk: &SimDisk, part: Part) -> bool {
     let mut any = false;
     for (name, len) in disk.files().iter().filter(|(name, _)| is_in(part, name)) {
-        let blocks = (RECORDS as u64..*len).step_by(BLOCK as usize);
+        let first = if name.ends_with(".run") {
+            0
+        } else {
+            RECORDS as u64
+        };
+        let blocks = (first..*len).step_by(BLOCK as usize);
         let hit = blocks.filter(|_| random_u64().is_multiple_of(4));
         for block in hit.take_while(|block| can_be_told(disk, name, block + BLOCK)) {
-            any |= disk.flip_bit(name, block + random_u64() % BLOCK, random_u64() as u8);
+            any |= disk.flip_bit(
+                name,
+                block + random_u64() % BLOCK.min(len - block),
+                random_u64() as u8,
+            );
         }
     }
     any

@@ -12,6 +12,7 @@ use crate::sim::recorder::Recorder;
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
 use kv_client::api::{KvStatus, ShardState};
 use raft::protocol::Role;
+use raft::store::listed_files;
 use raft_api::{Member, MemberKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -153,39 +154,34 @@ async fn changing(machines: &Machines, options: &Options) -> Vec<String> {
     missing
 }
 
-/// I20: an idle disk holds one state file, a short log when limits are small, and nothing that a
-/// transfer, rewrite or crash left behind. Not asked of the `unfit` members.
+/// I20: an idle disk holds the runs of one state, a short log when limits are small, and nothing
+/// that a transfer, merge or crash left behind. Not asked of the `unfit` members.
 fn leftovers(machines: &Machines, options: &Options, unfit: &BTreeSet<Key>) -> Vec<String> {
     const KNOWN: &[&str] = &["CURRENT", "IDENTITY", "USERS", "log/spare.tmp"];
     let mut found = Vec::new();
     let here = |key: &Key| machines.is_well(*key) && machines.is_tidy(*key) && !unfit.contains(key);
     for key in machines.all().into_iter().filter(here) {
-        let (mut states, mut snapshot_files) = (0, 0);
+        let disk = machines.cluster.nodes.disk(key);
+        let listed = disk.read("CURRENT").and_then(|bytes| listed_files(&bytes));
+        let (listed, mut unlisted) = (listed.unwrap_or_default(), 0);
         let (mut log, mut unknown) = (BTreeMap::new(), Vec::new());
-        let files = machines.cluster.nodes.disk(key).files();
+        let files = disk.files();
         for (name, bytes) in &files {
             match name.as_str() {
-                name if name.starts_with("state-") && name.ends_with(".redb") => states += 1,
+                _ if listed.contains(name) => {}
+                name if name.ends_with(".run") => unlisted += 1,
                 name if name.starts_with("log/") && name.ends_with(".seg") => {
                     log.insert(name, *bytes);
                 }
-                name if name.starts_with("spool-") => snapshot_files += 1,
                 name if KNOWN.contains(&name) => {}
                 _ => unknown.push(name),
             }
         }
         let long = options.small_limits && is_long(log.into_values());
-        // A leader keeps a snapshot for each follower that is broken forever: at most a minority of
-        // its group.
-        let members = match machines.site(key).0 {
-            0 => options.ctrlers,
-            _ => options.replicas,
-        };
-        let waiting = match options.core_only {
-            true => (members - 1) / 2,
-            false => 0,
-        };
-        if states > 1 || long || snapshot_files > waiting || !unknown.is_empty() {
+        // A leader keeps the runs of a snapshot for a follower that is broken forever, and any
+        // member those of a backup that was given up.
+        let may_pin = options.core_only || machines.has_backups();
+        if long || (unlisted > 0 && !may_pin) || !unknown.is_empty() {
             let name = machines.cluster.nodes.name(key);
             found.push(format!("I20: {name} keeps {files:?}"));
         }

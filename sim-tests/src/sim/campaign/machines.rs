@@ -41,6 +41,8 @@ struct State {
     to_remove: BTreeSet<Key>,
     /// Machines whose disk may have failed to remove a file. The next start removes it.
     untidy: BTreeSet<Key>,
+    /// Somebody has taken backups.
+    has_backups: bool,
     /// Machines that are up and broken forever.
     broken_forever: BTreeSet<Key>,
     /// Machines whose server exited and is not yet being restarted.
@@ -146,6 +148,16 @@ impl Machines {
     /// Notes that the disk may fail to remove a file.
     pub fn may_be_untidy(&self, key: Key) {
         self.state().untidy.insert(key);
+    }
+
+    /// Notes that somebody takes backups. Members keep their states for minutes.
+    pub fn note_backups(&self) {
+        self.state().has_backups = true;
+    }
+
+    /// Whether somebody has taken backups.
+    pub fn has_backups(&self) -> bool {
+        self.state().has_backups
     }
 
     /// True when every file that the server removed is gone.

@@ -173,11 +173,7 @@ fn count(group: GroupId, store: &Store) -> Result<Counted, StoreError> {
 async fn member(machines: &Machines, key: Key) -> Result<Option<Counted>, StoreError> {
     let disk = machines.cluster.nodes.disk(key);
     disk.set_options(SimDiskOptions::default());
-    let options = StoreOptions {
-        cache_bytes: 1 << 20,
-        ..StoreOptions::default()
-    };
-    match Store::open(&disk.disk(), options).await? {
+    match Store::open(&disk.disk(), StoreOptions::default()).await? {
         Opened::Ready(store) => Ok(Some(count(machines.site(key).0, &store)?)),
         Opened::Lost(..) => Ok(None),
     }

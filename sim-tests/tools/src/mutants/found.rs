@@ -35,27 +35,30 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         id: "X23",
         star: false,
-        what: "an install without enough disk space leaves its file behind, a new one at each \
-               attempt",
+        what: "a run that is not completed stays on the disk, a new one at each attempt",
         seen: "unused files fill the disk",
-        edits: &[edit(
-            "raft::create",
-            "let generation = opened.inspect_err(|_| place.remove())?;",
-            "let generation = opened?;",
-        )],
+        edits: &[
+            edit(
+                "raft::drop",
+                "if self.file.take().is_some() {",
+                "if self.file.take().is_some() && self.id == 0 {",
+            ),
+        ],
         tests: &["raft/store_install::an_install_without_room"],
     },
     Mutant {
         id: "X24",
         star: false,
-        what: "a rewrite of the state file without enough disk space stops the server",
-        seen: "a rewrite is optional, and must give way",
-        edits: &[edit(
-            "raft::rewrite",
-            "Err(error) if error.is_full() => {",
-            "Err(error) if error.is_full() && error.to_string().is_empty() => {",
-        )],
-        tests: &["raft/store_rewrite::a_rewrite_without_room"],
+        what: "a merge without enough disk space stops the server",
+        seen: "a merge is optional, and must give way",
+        edits: &[
+            edit(
+                "raft::start_merge",
+                "world::mark!(\"store: no room for a merge\");",
+                "super::error::check_free(&directory.disk, &directory.disk.path(\"\"), u64::MAX)?;",
+            ),
+        ],
+        tests: &["raft/store_merge::deleting_a_tenth"],
     },
     Mutant {
         id: "X25",
@@ -108,18 +111,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         tests: &["kv-client/fake::a_server_of_another_cluster"],
     },
     Mutant {
-        id: "X29",
-        star: false,
-        what: "a flush waits for a rewrite that has given way, and never starts",
-        seen: "I21: the state machine makes no progress",
-        edits: &[edit(
-            "raft::take_over",
-            "let urgent = self.full() || self.gave_way;",
-            "let urgent = self.full();",
-        )],
-        tests: &["raft/store_rewrite::a_rewrite_that_gave_way"],
-    },
-    Mutant {
         id: "X46",
         star: false,
         what: "rows that a running flush writes do not count as unflushed, so the log in memory \
@@ -142,30 +133,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         id: "X47",
         star: false,
-        what: "a flush leaves deleted rows in the file, although stamp and digest are correct",
-        seen: "the digest is maintained row by row, and does not show what the file contains",
-        edits: &[edit(
-            "raft::write_layer",
-            "rows.remove(key).map_err(|e| place.redb(e))?;",
-            "",
-        )],
-        tests: &[
-            "raft/store::the_digest_is_that",
-            "raft/store_walk::a_walk_agrees",
+        what: "a flush writes no deletion markers, although stamp and digest are correct",
+        seen: "the digest is maintained row by row, and does not show what the runs contain",
+        edits: &[
+            edit(
+                "raft::flush",
+                "run.add(key, value)?;",
+                "if value.is_some() {\n run.add(key, value)?;\n }",
+            ),
         ],
-    },
-    Mutant {
-        id: "X48",
-        star: false,
-        what: "the error of a flush during an install is reported to the snapshot's sender, and \
-               the server continues",
-        seen: "nothing is flushed any more, and the node stops applying when the log is full",
-        edits: &[edit(
-            "raft::install",
-            "Err(error) if self.store.has_failed() => return Err(error.into()),",
-            "",
-        )],
-        tests: &["raft/lib::replica::apply::tests::a_flush_that_fails_under"],
+        tests: &["raft/store_walk::a_walk_agrees"],
     },
     Mutant {
         id: "X49",

@@ -215,35 +215,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         id: "X76",
         star: false,
-        what: "a rewrite requires as much free space as any other copy, so deletions free no space \
-               on a full disk",
+        what: "a merge must leave the whole reserve, so deletions free no space on a full disk",
         seen: "a full disk stays full",
-        edits: &[
-            edit(
-                "raft::start_rewrite",
-                "let room = (self.options.reserve_bytes / 4,",
-                "let room = (self.options.reserve_bytes,",
-            ),
-            edit(
-                "raft::copy",
-                "reserve.min(free / 2)",
-                "reserve.max(free.min(1))",
-            ),
-        ],
-        tests: &["raft/store_rewrite::a_rewrite_may_use"],
-    },
-    Mutant {
-        id: "X77",
-        star: false,
-        what: "on a nearly full disk a row counts with its length, not with the pages that its \
-               flush writes",
-        seen: "a flush of scattered rows needs more space than expected",
         edits: &[edit(
-            "raft::flush_cost",
-            "let changed = self.rows.overlay_rows() * ROW_PAGES;",
-            "let changed = self.rows.overlay_rows();",
+            "raft::start_merge",
+            "(reserve / 4).min(free / 2)",
+            "reserve",
         )],
-        tests: &["raft/lib::replica::apply::tests::on_a_short_disk"],
+        tests: &["raft/store_merge::deleting_a_tenth"],
     },
     Mutant {
         id: "X78",
@@ -290,36 +269,34 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "I17: a full follower stays behind, and the group accepts no more writes",
         edits: &[edit(
             "raft::install",
-            "        let room = (self.options.reserve_bytes / 4, self.options.cache_bytes);
-        let (leftover",
-            "        let room = (self.options.reserve_bytes, self.options.cache_bytes);
-        let (leftover",
+            "options.reserve_bytes / 4;",
+            "options.reserve_bytes;",
         )],
         tests: &["raft/store_install::a_small_snapshot"],
     },
     Mutant {
         id: "X102",
         star: false,
-        what: "a small state file is never rewritten, even if the disk is nearly full",
-        seen: "I17: a small disk stays full after everything was deleted",
+        what: "a short disk keeps as many dead bytes as any other",
+        seen: "I17: a small disk stays full after deletions",
         edits: &[edit(
-            "raft::least_rewrite",
-            "            Shortage::Short | Shortage::NearlyFull => usual.min(LEAST_REWRITE),",
-            "            Shortage::Short | Shortage::NearlyFull => usual,",
+            "raft::policy",
+            "Shortage::Short => (8,",
+            "Shortage::Short => (3,",
         )],
-        tests: &["raft/store_rewrite::the_less_room"],
+        tests: &["raft/store_merge::the_less_room"],
     },
     Mutant {
         id: "X103",
         star: false,
-        what: "on a nearly full disk the free space inside the state file is not returned",
-        seen: "I17: half of a shard has arrived, and there is no space for the rest",
+        what: "a nearly full disk keeps an eighth of dead bytes",
+        seen: "I17: deleting a tenth of the data frees nothing",
         edits: &[edit(
-            "raft::rewrite_due",
-            "            Shortage::NearlyFull => 5,",
-            "            Shortage::NearlyFull => 8,",
+            "raft::policy",
+            "Shortage::NearlyFull => (64,",
+            "Shortage::NearlyFull => (8,",
         )],
-        tests: &["raft/store_rewrite::the_less_room"],
+        tests: &["raft/store_merge::the_less_room"],
     },
     Mutant {
         id: "X82",
@@ -350,28 +327,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         tests: &["raft/lib::replica::log_task::tests::a_batch_waits"],
     },
     Mutant {
-        id: "X106",
-        star: false,
-        what: "a snapshot is sent only from a copy of the state",
-        seen: "a leader whose disk has no space for the copy cannot bring back the members it needs",
-        edits: &[edit(
-            "raft::advance_snapshot",
-            "                        Err(error) if error.is_full() => {",
-            "                        Err(error) if error.is_full() && chunk_bytes == 0 => {",
-        )],
-        tests: &["raft/store_direct::without_space"],
-    },
-    Mutant {
         id: "X107",
         star: false,
-        what: "a snapshot is read from the state file until it is sent, however long that takes",
-        seen: "redb cannot use old pages again, and the state file fills the disk",
+        what: "a pin keeps its runs, however little space is left",
+        seen: "replaced runs fill the disk",
         edits: &[edit(
             "raft::make_way",
-            "readers.make_way(free.saturating_sub(cost), reserve)",
-            "readers.make_way(free.saturating_sub(cost).max(u64::MAX), reserve)",
+            "kept > free ||",
+            "kept == u64::MAX ||",
         )],
-        tests: &["raft/store_direct::a_snapshot_without_a_file_does"],
+        tests: &["raft/store_pin::a_pin_keeps_its_runs"],
     },
     Mutant {
         id: "X108",
@@ -440,14 +405,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         id: "X126",
         star: false,
-        what: "a rewrite insists on its part of the reserve although less than that is free",
+        what: "a merge insists on its part of the reserve although less than that is free",
         seen: "I17: the disk stays full after everything was deleted",
         edits: &[edit(
-            "raft::copy",
-            "reserve.min(free / 2)",
-            "reserve.max(free.min(1))",
+            "raft::start_merge",
+            "(reserve / 4).min(free / 2)",
+            "(reserve / 4)",
         )],
-        tests: &["raft/store_rewrite::a_rewrite_runs_although"],
+        tests: &["raft/store_merge::deleting_a_tenth"],
     },
     Mutant {
         id: "X127",

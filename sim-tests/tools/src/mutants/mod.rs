@@ -9,9 +9,9 @@
 //!   R replication, Q reads, L log, S snapshots, C sessions, H shards, B controllers.
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
-//!   leadership), U (upgrades), A (backups), G (users and TLS) and X: bugs that this code base had,
-//!   and shortcuts that would lose data or availability in this design. Instead of a reference they
-//!   name the consequence or the broken rule.
+//!   leadership), U (upgrades), A (backups), G (users and TLS), P (runs of the state) and X: bugs
+//!   that this code base had, and shortcuts that would lose data or availability in this design.
+//!   Instead of a reference they name the consequence or the broken rule.
 
 mod access;
 mod backups;
@@ -31,6 +31,7 @@ mod own_kv;
 mod reads;
 mod redis;
 mod replication;
+mod runs;
 mod sessions;
 mod shards;
 mod sources;
@@ -89,6 +90,7 @@ const FAMILIES: &[&[Mutant]] = &[
     fed::MUTANTS,
     net::MUTANTS,
     state::MUTANTS,
+    runs::MUTANTS,
     sessions::MUTANTS,
     shards::MUTANTS,
     controller::MUTANTS,

@@ -109,31 +109,24 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         id: "X07",
         star: false,
-        what: "CURRENT names the first generation before it is complete",
-        seen: "CURRENT names a generation only after all of it is durable",
+        what: "CURRENT names a run before that is synced",
+        seen: "CURRENT names a state only after all of it is durable",
         edits: &[edit(
-            "raft::start_flush",
-            "                    commit_layer(&generation, &frozen, &meta)?;
-                    Current::write(&place.disk, place.number, stamp.index)?;",
-            "                    Current::write(&place.disk, place.number, stamp.index)?;
-                    commit_layer(&generation, &frozen, &meta)?;",
+            "raft::finish",
+            "self.write(0)?;",
+            "self.write(u64::MAX)?;",
         )],
         tests: &["raft/store_walk::a_crash_inside_every"],
     },
     Mutant {
         id: "X08",
         star: true,
-        what: "rows and their stamp are committed separately, so a crash in between applies \
-               entries twice",
-        seen: "one durable commit contains the rows and the applied index",
+        what: "rows and their stamp are committed separately, so a crash applies entries twice",
+        seen: "one manifest has the runs and the applied index",
         edits: &[edit(
-            "raft::write_layer",
-            "    put_meta(place, &write, meta)?;
-    write.commit().map_err(|e| place.redb(e))",
-            "    write.commit().map_err(|e| place.redb(e))?;
-    let write = begin(generation, Durability::Immediate)?;
-    put_meta(place, &write, meta)?;
-    write.commit().map_err(|e| place.redb(e))",
+            "raft::start_flush",
+            "base.commit(&directory, &old)?;",
+            "let (stamp, parts) = (old.stamp.clone(), base.parts.clone());\n Base { stamp, totals, parts }.commit(&directory, &old)?;\n base.commit(&directory, &old)?;",
         )],
         tests: &["raft/store_walk::a_crash_inside_every"],
     },
@@ -233,11 +226,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a block of the state is served without checking its checksum",
         seen: "corrupted bytes are never served",
         edits: &[edit(
-            "raft::mismatch",
-            "if block < UNVERIFIED || (expected",
-            "if block < u64::MAX || (expected",
+            "raft::unseal",
+            "!= u64::from_le_bytes(*sum)",
+            "!= u64::from_le_bytes(*sum) && seed == 0",
         )],
-        tests: &["raft/store_checksums::", "sim-tests/raft_scenarios::damage"],
+        tests: &["raft/store_lost::a_flipped_bit_anywhere"],
     },
     Mutant {
         id: "X16",

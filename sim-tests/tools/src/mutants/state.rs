@@ -1,17 +1,6 @@
 //! Bugs of snapshots and of installing them.
 
-use super::mutant::{Edit, Mutant, edit};
-
-/// Leaves rows out of a snapshot and adapts its checksums to the rest.
-const SUMS: Edit = edit(
-    "raft::write_spool",
-    "    if totals != expected {
-        return Err",
-    "    let mut stamp = stamp;
-    (stamp.digest, stamp.rows) = (totals.digest, totals.rows);
-    if totals.rows > expected.rows {
-        return Err",
-);
+use super::mutant::{Mutant, edit};
 
 pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
@@ -21,9 +10,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "jgroups-raft #301",
         edits: &[edit(
             "raft::take_over",
-            "                self.clean(old.base, Some(old.overlay));",
-            "                self.rows.overlay = old.overlay;
-                self.clean(old.base, None);",
+            "self.clean((replaced, old));",
+            "self.rows.overlay = old.overlay.copy();\n self.clean((replaced, old));",
         )],
         tests: &["raft/store_install::an_install_replaces"],
     },
@@ -32,15 +20,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: true,
         what: "sessions are missing from the snapshot",
         seen: "6.824 lab 3B",
-        edits: &[
-            edit(
-                "raft::write_spool",
-                "        if let Some((key, value)) = row {",
-                "        let session = |k: &[u8]| k.first() == Some(&0x10) && k.get(13) == Some(&b's');
-        if let Some((key, value)) = row.filter(|(key, _)| !session(key)) {",
-            ),
-            SUMS,
-        ],
+        edits: &[edit(
+            "raft::add",
+            "self.filling.add(key, value)?;",
+            "if key.first() != Some(&0x10) || key.get(13) != Some(&b's') {\n self.filling.add(key, value)?;\n }",
+        )],
         tests: &["sim-tests/kv_scenarios::one_group::snapshot"],
     },
     Mutant {
@@ -88,14 +72,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         id: "X112",
         star: false,
-        what: "a flush ends each snapshot that is read from the state file of a nearly full disk",
+        what: "a flush ends each snapshot on a nearly full disk",
         seen: "one write per transfer, and a member that is behind never returns",
         edits: &[edit(
             "raft::make_way",
-            "free < reserve.max(reader.free / 2)",
-            "free < reserve.max(reader.free)",
+            "free < reserve && kept > reserve / 8",
+            "free < reserve",
         )],
-        tests: &["raft/store_direct::a_snapshot_without_a_file_outlives"],
+        tests: &["raft/store_pin::a_snapshot_needs_no_space"],
     },
     Mutant {
         id: "X113",
@@ -104,22 +88,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "on a disk that holds the state once, there never is another one",
         edits: &[edit(
             "raft::install",
-            "let (leftover, disk) = (self.leftover.clone(), self.disk.clone());",
-            "let (leftover, disk) = (Vec::new(), self.disk.clone());",
+            "(self.lost.clone(), self.rows",
+            "(None::<Vec<String>>, self.rows",
         )],
         tests: &["raft/store_lost::a_lost_state_makes_way"],
-    },
-    Mutant {
-        id: "X114",
-        star: true,
-        what: "an install removes the present state as the lost one, while a flush replaces that",
-        seen: "a member that rebuilt its state from its log loses it again",
-        edits: &[edit(
-            "raft::remove_lost",
-            "leftover.iter().find(|place| place.number == generation)",
-            "leftover.first().map(|_| Place::new(disk, generation)).as_ref()",
-        )],
-        tests: &["raft/store_lost::a_state_rebuilt"],
     },
     Mutant {
         id: "X115",
@@ -150,8 +122,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a flush does not write the hot rows back",
         seen: "after a restart sessions are older than the keys",
-        edits: &[edit("raft::freeze", "        self.write_back_all();
-        let frozen", "        let frozen")],
+        edits: &[edit(
+            "raft::freeze",
+            "        self.write_back_all();
+        let frozen",
+            "        let frozen",
+        )],
         tests: &["raft/lib::store::rows::tests::nothing_shows"],
     },
     Mutant {
@@ -159,7 +135,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a range lacks the hot rows",
         seen: "a shard moves without its newest sessions and replies",
-        edits: &[edit("raft::range", "self.hot.range(from, to).peekable()", "self.hot.range(from, to).take(0).peekable()")],
+        edits: &[edit(
+            "raft::rows_of",
+            "self.hot.range(span.from, span.to)",
+            "self.hot.range(span.from, span.to).filter(|_| false)",
+        )],
         tests: &["raft/lib::store::rows::tests::nothing_shows"],
     },
     Mutant {
@@ -167,36 +147,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a row that becomes hot forgets that it is also stored",
         seen: "when it is removed, its stored value comes back",
-        edits: &[edit("raft::vacate", "unwrap_or(self.below.is_none())", "unwrap_or(true)")],
-        tests: &["raft/lib::store::rows::tests::nothing_shows"],
-    },
-    Mutant {
-        id: "X121",
-        star: false,
-        what: "a sync of the state file leaves out the pages that are held back",
-        seen: "after a crash the state refers to pages that were never written",
-        edits: &[edit("raft::sync_data", "        self.write_held(&mut unsynced)?;
-        *unsynced = 0;", "        *unsynced = 0;")],
-        tests: &["raft/lib::store::throttled_file::tests::a_read_sees"],
-    },
-    Mutant {
-        id: "X122",
-        star: false,
-        what: "a page that is held back is written after a newer, longer one at its place",
-        seen: "the state file has an old page with a valid checksum",
-        edits: &[edit("raft::write", "if self.holds(offset..offset + data.len() as u64) {", "if false {")],
-        tests: &["raft/lib::store::throttled_file::tests::a_read_sees"],
-    },
-    Mutant {
-        id: "X125",
-        star: false,
-        what: "a copy of the state checks the free space without the pages that wait in its cache",
-        seen: "I20: a rewrite takes the last bytes of the disk, and the server stops",
         edits: &[edit(
-            "raft::write_batch",
-            "if meta.is_some() || self.is_tight {",
-            "if meta.is_some() {",
+            "raft::vacate",
+            "unwrap_or(hides)",
+            "unwrap_or(hides.and(None))",
         )],
-        tests: &["raft/lib::store::filling::tests::a_copy_leaves"],
+        tests: &["raft/lib::store::rows::tests::nothing_shows"],
     },
 ];

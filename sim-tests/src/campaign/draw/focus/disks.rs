@@ -37,7 +37,7 @@ impl Drawing {
         }
     }
 
-    /// The power fails inside flushes, rewrites and installs.
+    /// The power fails inside flushes, merges and installs.
     pub(super) fn flushes(&mut self) {
         self.long_values();
         self.options.load_ms = 10_000;

@@ -13,6 +13,7 @@ const DEADLINE: Duration = Duration::from_secs(3);
 
 impl Nemesis {
     pub(super) async fn backups(&self, running: &Running<'_>) {
+        self.machines.note_backups();
         let &Fault::Backups {
             every_ms,
             hold_ms,

@@ -113,7 +113,7 @@ impl Nemesis {
         self.machines.hold(key, Down::Process).await;
         // An aborted task is dropped when it would run next.
         sleep(ms(1)).await;
-        // A start also overwrites the header of a state file, and a torn one is a lost state.
+        // A conversion overwrites the header of a former state file. A torn one is a lost state.
         if !disk.files().iter().any(|(name, _)| name.ends_with(".redb")) {
             tear(0.5);
         }

@@ -8,6 +8,7 @@ use kv::upgrade::UpgradeError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
+use world::disk::SimDisk;
 
 /// Pause between two attempts to finish.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -29,6 +30,9 @@ impl Nemesis {
             if reads == LEVEL || is_down && self.finishing.load(Ordering::Relaxed) == 0 {
                 let (group, place) = self.machines.site(*key);
                 self.machines.cluster.install(group, place, reads);
+                if reads < LEVEL {
+                    write_former_state(&self.machines.cluster.nodes.disk(*key));
+                }
                 self.works(running, true);
             }
             sleep(running.long).await;
@@ -56,5 +60,13 @@ impl Nemesis {
             }
             sleep(PAUSE).await;
         }
+    }
+}
+
+/// Does what `kvctl downgrade` does, unless the disk may be too small for the next conversion.
+fn write_former_state(disk: &SimDisk) {
+    if disk.options().capacity == u64::MAX {
+        // It may meet any fault of the disk. The next start must find a state all the same.
+        let _ = raft::store::downgrade(&disk.disk(), |_| Ok(()));
     }
 }

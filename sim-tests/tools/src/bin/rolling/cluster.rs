@@ -215,6 +215,12 @@ impl Cluster {
         )
     }
 
+    /// Prepares the directory of a stopped server for the old build.
+    pub fn downgrade(&mut self, server: Server) -> Result {
+        let data = self.dir.join(server.to_string()).display().to_string();
+        self.order(Build::New, &["downgrade", "--data", &data])
+    }
+
     /// Repeats a command until it succeeds.
     pub fn order(&mut self, build: Build, args: &[&str]) -> Result {
         let mut last = String::new();

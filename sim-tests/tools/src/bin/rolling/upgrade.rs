@@ -101,6 +101,9 @@ impl Run {
         for (done, server) in (1..).zip(order) {
             self.move_shards()?;
             self.cluster.stop(*server)?;
+            if build == Old {
+                self.cluster.downgrade(*server)?;
+            }
             self.cluster.start(build, *server)?;
             self.cluster.ready(build, *server)?;
             self.complete_step()?;

@@ -1,4 +1,4 @@
-//! Checks redb's header before redb reads it. It is the one block of a generation that has no
+//! Checks redb's header before redb reads it. It is the one block of a state file that has no
 //! checksum of ours, and redb's own checksums cover only its two commit slots.
 //!
 //! ```text
@@ -6,7 +6,7 @@
 //! slot:    0 version  …  104 transaction id  112 xxh3 of the bytes before
 //! ```
 
-use super::checksums::ChecksummedFile;
+use crate::store::checksums::ChecksummedFile;
 use redb::StorageBackend;
 use std::io::{Error, ErrorKind, Result};
 use xxhash_rust::xxh3::xxh3_128;
@@ -19,22 +19,12 @@ const PRIMARY: u8 = 1;
 const GEOMETRY: (usize, [u8; 12]) = (12, [0, 0x10, 0, 0, 0, 0, 0, 0, 0, 0, 0x10, 0]);
 const SLOTS: [usize; 2] = [64, 192];
 const SLOT_BYTES: usize = 128;
-const TRANSACTION: usize = 104;
 const CHECKSUM: usize = 112;
 /// The version of redb's format that this build reads.
 const VERSION: u8 = 3;
 
-/// Which commit a header names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Commit {
-    Newest,
-    /// The one before the newest. Either a crash interrupted the newest, or the flag has flipped;
-    /// then pages of this commit may have been used again.
-    Previous,
-}
-
 /// Checks the header. Damage is `InvalidData`; an intact header of another format is `Unsupported`.
-pub(super) fn check(file: &ChecksummedFile) -> Result<Commit> {
+pub(super) fn check(file: &ChecksummedFile) -> Result<()> {
     let mut header = [0; BYTES];
     file.read(0, &mut header)?;
     let slots = SLOTS.map(|at| &header[at..at + SLOT_BYTES]);
@@ -51,12 +41,5 @@ pub(super) fn check(file: &ChecksummedFile) -> Result<Commit> {
     if !intact(primary) || other[0] != VERSION || !header[GEOMETRY.0..].starts_with(&GEOMETRY.1) {
         return Err(Error::new(ErrorKind::InvalidData, "its header is damaged"));
     }
-    let id = |slot: &[u8]| {
-        let id = slot[TRANSACTION..].first_chunk();
-        id.map(|id| u64::from_le_bytes(*id))
-    };
-    Ok(match intact(other) && id(other) > id(primary) {
-        true => Commit::Previous,
-        false => Commit::Newest,
-    })
+    Ok(())
 }

@@ -1,18 +1,8 @@
-//! What a generation file holds besides its rows: the tables, and the stamp that is replaced in the
-//! same commit as the rows.
+//! The stamp: what a state covers.
 
 use super::Totals;
 use raft_protocol::{Membership, SnapshotMeta};
-use redb::TableDefinition;
 use serde::{Deserialize, Serialize};
-
-/// The rows of the state.
-pub(super) const ROWS: TableDefinition<'static, &'static [u8], &'static [u8]> =
-    TableDefinition::new("rows");
-/// Holds an encoded [`Meta`] under [`META_KEY`].
-pub(super) const META: TableDefinition<'static, &'static str, &'static [u8]> =
-    TableDefinition::new("meta");
-pub(super) const META_KEY: &str = "state";
 
 /// What a state covers. Durable in the same commit as the rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +52,7 @@ impl Stamp {
     }
 }
 
-/// The stamp as a generation file stores it.
+/// The stamp as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Meta {
     /// Format 1.

@@ -1,0 +1,95 @@
+//! The bytes of rows and blocks.
+
+use bytes::BufMut;
+use std::ops::Range;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+const PLAIN: u8 = 0;
+const LZ4: u8 = 1;
+
+/// Bytes of a block besides its contents.
+pub(super) const TRAILER: usize = 9;
+
+/// Appends a row to the contents of a block. `None` is a deletion marker.
+pub(super) fn put_row(contents: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {
+    put_varint(contents, key.len());
+    put_varint(contents, value.map_or(0, |value| value.len() + 1));
+    contents.extend_from_slice(key);
+    contents.extend_from_slice(value.unwrap_or_default());
+}
+
+/// Where the key and the value of the row at `at` are, and where the next row is. `None`: there is
+/// no whole row.
+pub(super) fn row_at(
+    contents: &[u8],
+    mut at: usize,
+) -> Option<(Range<usize>, Option<Range<usize>>, usize)> {
+    let key = varint(contents, &mut at)?;
+    let value = varint(contents, &mut at)?.checked_sub(1);
+    let key = at..at.checked_add(key)?;
+    let end = key.end.checked_add(value.unwrap_or(0))?;
+    let value = value.map(|_| key.end..end);
+    (end <= contents.len()).then_some((key, value, end))
+}
+
+fn put_varint(out: &mut Vec<u8>, mut number: usize) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+fn varint(bytes: &[u8], at: &mut usize) -> Option<usize> {
+    let mut number = 0;
+    for shift in [0, 7, 14, 21, 28] {
+        let byte = *bytes.get(*at)?;
+        *at += 1;
+        number |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+/// The seed of the checksum of the block at `offset` of run `id`.
+pub(super) fn seed(id: u64, offset: u64) -> u64 {
+    id.wrapping_add(offset)
+}
+
+/// Appends a block to `out`. It is compressed if that is allowed, and saves an eighth.
+pub(super) fn seal(out: &mut Vec<u8>, contents: &[u8], seed: u64, compress: bool) {
+    let start = out.len();
+    let packed = compress.then(|| lz4_flex::block::compress_prepend_size(contents));
+    match packed.filter(|packed| packed.len() < contents.len() - contents.len() / 8) {
+        Some(packed) => {
+            out.extend_from_slice(&packed);
+            out.push(LZ4);
+        }
+        None => {
+            out.extend_from_slice(contents);
+            out.push(PLAIN);
+        }
+    }
+    let sum = xxh3_64_with_seed(&out[start..], seed);
+    out.put_u64_le(sum);
+}
+
+/// Verifies a block and returns its contents.
+pub(super) fn unseal(mut block: Vec<u8>, seed: u64) -> Result<Vec<u8>, &'static str> {
+    let (summed, sum) = block.split_last_chunk().ok_or("is too short")?;
+    if xxh3_64_with_seed(summed, seed) != u64::from_le_bytes(*sum) {
+        return Err("does not match its checksum");
+    }
+    match summed.split_last() {
+        Some((&PLAIN, _)) => {
+            block.truncate(block.len() - TRAILER);
+            Ok(block)
+        }
+        Some((&LZ4, packed)) => {
+            lz4_flex::block::decompress_size_prepended(packed).map_err(|_| "does not decompress")
+        }
+        _ => Err("has an unknown codec"),
+    }
+}

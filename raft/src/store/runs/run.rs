@@ -1,0 +1,197 @@
+//! A run that is open for reading.
+
+use super::block;
+use super::directory::{Directory, name_of};
+use super::index::Index;
+use crate::store::StoreError;
+use crate::store::current::condemn;
+use crate::store::totals::HashedKey;
+use bytes::Bytes;
+use sbbf_rs_safe::Filter;
+use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use world::sync::lock;
+
+/// The longest block that [`Run::recent_block`] keeps, bytes.
+const MAX_RECENT: usize = 8 << 10;
+
+/// A run as the manifest lists it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::store) struct RunEntry {
+    pub(in crate::store) id: u64,
+    /// Offset of the index.
+    pub(in crate::store) index_at: u64,
+    /// Length of the file.
+    pub(in crate::store) bytes: u64,
+}
+
+/// A complete run. Dropping it removes its file, unless it is [listed](Run::set_listed).
+pub(in crate::store) struct Run {
+    pub(in crate::store) entry: RunEntry,
+    pub(super) index: Index,
+    filter: Filter,
+    directory: Directory,
+    listed: AtomicBool,
+    recent: Mutex<Option<(usize, Bytes)>>,
+}
+
+impl Run {
+    pub(super) fn new(directory: Directory, entry: RunEntry, index: Index, filter: Filter) -> Run {
+        Run {
+            entry,
+            index,
+            filter,
+            directory,
+            listed: AtomicBool::new(false),
+            recent: Mutex::new(None),
+        }
+    }
+
+    /// Opens a run of the manifest, and reads its index.
+    pub(in crate::store) fn open(
+        directory: &Directory,
+        entry: RunEntry,
+    ) -> Result<Run, StoreError> {
+        let contents = read(directory, entry.id, entry.index_at..entry.bytes)?;
+        let Some((index, filter)) = Index::decode(&contents) else {
+            return Err(damaged(directory, entry.id, "its index does not decode"));
+        };
+        let run = Run::new(directory.clone(), entry, index, filter);
+        run.set_listed(true);
+        Ok(run)
+    }
+
+    /// Says whether the manifest that a start may find lists this run.
+    pub(in crate::store) fn set_listed(&self, listed: bool) {
+        self.listed.store(listed, Ordering::Relaxed);
+    }
+
+    pub(in crate::store) fn is_listed(&self) -> bool {
+        self.listed.load(Ordering::Relaxed)
+    }
+
+    /// Rows, with deletion markers.
+    pub(in crate::store) fn rows(&self) -> u64 {
+        self.index.rows
+    }
+
+    /// The [`row_bytes`](super::row_bytes) of all of them.
+    pub(in crate::store) fn row_bytes(&self) -> u64 {
+        self.index.row_bytes
+    }
+
+    pub(in crate::store) fn blocks(&self) -> usize {
+        self.index.blocks()
+    }
+
+    /// Bytes of memory.
+    pub(in crate::store) fn memory(&self) -> usize {
+        self.index.memory() + self.filter.as_bytes().len()
+    }
+
+    /// `None`: nothing about this key. `Some(None)`: a deletion marker.
+    pub(in crate::store) fn get(
+        &self,
+        key: HashedKey<'_>,
+    ) -> Result<Option<Option<Bytes>>, StoreError> {
+        if !self.filter.contains_hash(key.hash) {
+            return Ok(None);
+        }
+        let before = self.index.count(|separator| separator <= key.bytes);
+        let Some(number) = before.checked_sub(1) else {
+            return Ok(None);
+        };
+        let (contents, mut at) = (self.block(number)?, 0);
+        while at < contents.len() {
+            let (found, value, next) = block::row_at(&contents, at).ok_or_else(|| self.torn())?;
+            if contents[found] == *key.bytes {
+                // A short value must not keep the whole block in memory.
+                return Ok(Some(value.map(|value| {
+                    match value.len() < contents.len() / 2 {
+                        true => Bytes::copy_from_slice(&contents[value]),
+                        false => Bytes::from(contents).slice(value),
+                    }
+                })));
+            }
+            at = next;
+        }
+        Ok(None)
+    }
+
+    /// Reads and verifies a block, and returns its contents.
+    pub(in crate::store) fn block(&self, number: usize) -> Result<Vec<u8>, StoreError> {
+        let offset = |number| self.index.offset(number).unwrap_or(self.entry.index_at);
+        let bytes = offset(number)..offset(number + 1);
+        read(&self.directory, self.entry.id, bytes)
+    }
+
+    /// Like [`Run::block`], and keeps the block for the next call. Ranges that are read one after
+    /// the other often lie in one block: those of thousands of small shards do.
+    pub(super) fn recent_block(&self, number: usize) -> Result<Bytes, StoreError> {
+        if let Some((_, contents)) = lock(&self.recent).as_ref().filter(|(n, _)| *n == number) {
+            return Ok(contents.clone());
+        }
+        let contents = Bytes::from(self.block(number)?);
+        if contents.len() <= MAX_RECENT {
+            *lock(&self.recent) = Some((number, contents.clone()));
+        }
+        Ok(contents)
+    }
+
+    /// Reads and verifies the index, which only a start needs from the disk.
+    pub(in crate::store) fn verify_index(&self) -> Result<(), StoreError> {
+        let RunEntry {
+            id,
+            index_at,
+            bytes,
+        } = self.entry;
+        read(&self.directory, id, index_at..bytes).map(drop)
+    }
+
+    /// The error for a block that passes its checksum and is no sequence of rows.
+    pub(super) fn torn(&self) -> StoreError {
+        damaged(&self.directory, self.entry.id, "a block ends inside a row")
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        if !self.is_listed() {
+            self.directory.remove(self.entry.id);
+        }
+    }
+}
+
+pub(super) fn path(directory: &Directory, id: u64) -> PathBuf {
+    directory.disk.path(&name_of(id))
+}
+
+/// Reads the block that takes these bytes of a run, and returns its contents.
+fn read(directory: &Directory, id: u64, bytes: Range<u64>) -> Result<Vec<u8>, StoreError> {
+    let mut sealed = vec![0; bytes.end.saturating_sub(bytes.start) as usize];
+    let file = directory.file(id);
+    let read = file.and_then(|file| file.read_exact_at(&mut sealed, bytes.start));
+    read.map_err(|error| match error.kind() {
+        ErrorKind::NotFound => damaged(directory, id, "it is missing"),
+        ErrorKind::UnexpectedEof => damaged(directory, id, "it is cut short"),
+        _ => StoreError::from_io(&path(directory, id), error),
+    })?;
+    block::unseal(sealed, block::seed(id, bytes.start)).map_err(|why| {
+        let reason = format!("the block at {} {why}", bytes.start);
+        damaged(directory, id, &reason)
+    })
+}
+
+/// Also notes the damage on the disk: a start reads only the indexes, and may not find it again.
+fn damaged(directory: &Directory, id: u64, reason: &str) -> StoreError {
+    let error = StoreError::Damaged {
+        path: path(directory, id),
+        reason: reason.to_owned(),
+    };
+    condemn(&directory.disk, id, &error.to_string());
+    error
+}

@@ -1,0 +1,153 @@
+//! Writes a run.
+
+use super::directory::{Directory, name_of};
+use super::index::{self, Index};
+use super::run::{Run, RunEntry, path};
+use super::{block, row_bytes};
+use crate::store::StoreError;
+use crate::store::error::check_free;
+use crate::store::totals::HashedKey;
+use world::disk::{File, Open};
+
+/// A block ends before the row that would make it longer than this. A read verifies a whole block.
+const BLOCK_BYTES: usize = 4 << 10;
+/// Bytes that are written at once.
+const WRITE_BYTES: usize = 256 << 10;
+/// Bytes between two syncs. With more, the log's next sync would wait for them.
+const SYNC_BYTES: u64 = 2 << 20;
+
+/// How much of the disk a writer may take.
+#[derive(Clone, Copy)]
+pub(in crate::store) enum Room {
+    All,
+    /// It fails, as on a full disk, before it leaves fewer bytes free.
+    Leaving(u64),
+}
+
+/// A run that is being written. Dropping it removes its file.
+pub(in crate::store) struct RunWriter {
+    directory: Directory,
+    id: u64,
+    /// `None` when it is complete.
+    file: Option<File>,
+    room: Room,
+    /// Contents of the block that is being filled.
+    contents: Vec<u8>,
+    /// Blocks that are not written yet.
+    sealed: Vec<u8>,
+    written: u64,
+    synced: u64,
+    index: Index,
+    hashes: Vec<u64>,
+}
+
+impl RunWriter {
+    pub(in crate::store) fn create(
+        directory: &Directory,
+        room: Room,
+    ) -> Result<RunWriter, StoreError> {
+        let id = world::random::random_u64();
+        let file = directory.disk.open(&name_of(id), Open::CreateNew);
+        let file = file.map_err(|e| StoreError::from_io(&path(directory, id), e))?;
+        Ok(RunWriter {
+            directory: directory.clone(),
+            id,
+            file: Some(file),
+            room,
+            contents: Vec::new(),
+            sealed: Vec::new(),
+            written: 0,
+            synced: 0,
+            index: Index::default(),
+            hashes: Vec::new(),
+        })
+    }
+
+    /// The [`row_bytes`] so far.
+    pub(in crate::store) fn row_bytes(&self) -> u64 {
+        self.index.row_bytes
+    }
+
+    /// Bytes of the blocks so far.
+    pub(in crate::store) fn file_bytes(&self) -> u64 {
+        self.written + self.sealed.len() as u64
+    }
+
+    /// Adds a row, or a deletion marker, whose key is above all before.
+    pub(in crate::store) fn add(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), StoreError> {
+        let bytes = row_bytes(key.len(), value.map_or(0, <[u8]>::len));
+        if self.contents.len() + bytes as usize > BLOCK_BYTES {
+            self.end_block();
+            if self.sealed.len() >= WRITE_BYTES {
+                self.write(SYNC_BYTES)?;
+            }
+        }
+        if self.contents.is_empty() {
+            self.index.begin_block(key, self.file_bytes());
+        }
+        block::put_row(&mut self.contents, key, value);
+        key.clone_into(&mut self.index.last);
+        self.index.rows += 1;
+        self.index.row_bytes += bytes;
+        self.hashes.push(HashedKey::new(key).hash);
+        Ok(())
+    }
+
+    /// Writes the index and syncs the file. Its name is not durable yet.
+    pub(in crate::store) fn finish(mut self) -> Result<Run, StoreError> {
+        self.end_block();
+        let (index_at, filter) = (self.file_bytes(), index::filter(&self.hashes));
+        let seed = block::seed(self.id, index_at);
+        block::seal(&mut self.sealed, &self.index.encode(&filter), seed, false);
+        self.write(0)?;
+        self.file = None;
+        let entry = RunEntry {
+            id: self.id,
+            index_at,
+            bytes: self.written,
+        };
+        let mut index = std::mem::take(&mut self.index);
+        index.shrink();
+        Ok(Run::new(self.directory.clone(), entry, index, filter))
+    }
+
+    fn end_block(&mut self) {
+        if !self.contents.is_empty() {
+            let seed = block::seed(self.id, self.file_bytes());
+            let compress = self.directory.compress;
+            block::seal(&mut self.sealed, &self.contents, seed, compress);
+            self.contents.clear();
+        }
+    }
+
+    /// Writes the sealed blocks, and syncs if that leaves `unsynced` bytes or more.
+    fn write(&mut self, unsynced: u64) -> Result<(), StoreError> {
+        let (path, bytes) = (path(&self.directory, self.id), self.sealed.len() as u64);
+        if let Room::Leaving(free) = self.room {
+            check_free(&self.directory.disk, &path, free.saturating_add(bytes))?;
+        }
+        let file = self.file.as_ref().expect("open until it is complete");
+        let failed = |e| StoreError::from_io(&path, e);
+        let written = file.write_all_at(&self.sealed, self.written);
+        written.map_err(failed)?;
+        self.written += bytes;
+        self.sealed.clear();
+        if self.written - self.synced >= unsynced {
+            file.sync_data().map_err(failed)?;
+            self.synced = self.written;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for RunWriter {
+    fn drop(&mut self) {
+        if self.file.take().is_some() {
+            self.directory.remove(self.id);
+        }
+    }
+}
