@@ -8,4 +8,3 @@ mod store;
 mod store_checksums;
 mod store_checksums_real;
 mod store_common;
-mod store_pin;

@@ -2,6 +2,7 @@
 
 use crate::store_common::*;
 use raft::store::{Pin, Store, StoreOptions};
+use std::time::Duration;
 use world::disk::SimDisk;
 use world::testing::block_on_test;
 
@@ -18,6 +19,8 @@ async fn pinned(sim: &SimDisk) -> (Box<Store>, Pin) {
     let options = StoreOptions {
         merge_min_bytes: 1000,
         reserve_bytes: 100_000,
+        // A step of the scrub makes pins yield too.
+        scrub_pause: Duration::from_secs(3600),
         ..options()
     };
     let mut store = open_with(sim, options).await;

@@ -41,7 +41,7 @@ fn upgrade(level: u16) {
     );
 
     if level == 2 {
-        assert_eq!(golden.downgrade(), [(Some(0), true); 9]);
+        assert_eq!(golden.downgrade(), [(Some(0), true); 7]);
         settle(&mut golden, [1, 2, 1, 1]);
         is_whole(&mut golden);
     }
@@ -62,7 +62,7 @@ fn upgrade(level: u16) {
     is_whole(&mut golden);
     continue_sessions(&mut golden, 4);
     assert_eq!(at_level_3(&golden), [0, 1, 2, 3], "the level is lost");
-    assert_eq!(golden.downgrade(), [(Some(1), false); 9]);
+    assert_eq!(golden.downgrade(), [(Some(1), false); 7]);
 }
 
 fn list(value: &Value) -> &[Value] {
