@@ -1,6 +1,7 @@
 //! `bench`: clients that read and write in a closed loop, beside the disk's own sync time.
 
 mod report;
+mod values;
 
 use super::args::Bench;
 use super::histogram::Histogram;
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use values::Values;
 use world::clock::{Instant, now};
 use world::disk::{Disk, Open};
 use world::random::random_u64;
@@ -63,14 +65,14 @@ pub(super) async fn bench(client: &Client, args: &Bench, io: &mut Io<'_>) -> Res
         Err(error) => io.note(format_args!("disk sync not measured: {error}")),
     }
     let clients = connections(client, args);
-    // Made before the clock starts: a value of 8 MiB takes a measurable time.
-    let value = value(args.value);
+    // Made before the clock starts: that takes a measurable time.
+    let values = Values::new(args.value);
     if args.preload {
-        preload(client, args, &value, io).await?;
+        preload(client, args, &values, io).await?;
     }
     // Connects, and fails here if the cluster does not serve.
     client.get(&key(0)).await?;
-    let (counts, written) = measure(&clients, args, &value, io).await;
+    let (counts, written) = measure(&clients, args, &values, io).await;
     let sync = sync.as_ref().ok();
     match args.json.json {
         true => writeln!(io.out, "{:#}", to_json(args, &counts, sync))?,
@@ -99,7 +101,7 @@ pub(super) async fn bench(client: &Client, args: &Bench, io: &mut Io<'_>) -> Res
 async fn measure(
     clients: &[Client],
     args: &Bench,
-    value: &Bytes,
+    values: &Values,
     io: &mut Io<'_>,
 ) -> (Counts, Arc<Written>) {
     let counts = Arc::new(Mutex::new(Counts::default()));
@@ -112,7 +114,7 @@ async fn measure(
             tokio::spawn(work(
                 client,
                 args.clone(),
-                value.clone(),
+                values.clone(),
                 counts,
                 written,
                 end,
@@ -125,21 +127,6 @@ async fn measure(
     }
     let counts = std::mem::take(&mut *lock(&counts));
     (counts, written)
-}
-
-/// A pseudo-random value of this length.
-fn value(bytes: usize) -> Bytes {
-    let mut state = random_u64() | 1;
-    let mut value = Vec::with_capacity(bytes + 8);
-    while value.len() < bytes {
-        // Xorshift is cheap, and its output does not compress.
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        value.extend_from_slice(&state.to_le_bytes());
-    }
-    value.truncate(bytes);
-    value.into()
 }
 
 /// Which keys were written, one bit per key. Empty if they are not to be deleted, or too many.
@@ -178,7 +165,7 @@ fn connections(client: &Client, args: &Bench) -> Vec<Client> {
 async fn work(
     client: Client,
     args: Bench,
-    value: Bytes,
+    values: Values,
     counts: Arc<Mutex<Counts>>,
     written: Arc<Written>,
     end: Instant,
@@ -199,7 +186,7 @@ async fn work(
         }
         let result = match read {
             true => client.get(&key).await.map(drop).map_err(WriteError::from),
-            false => client.put(&key, &value).await,
+            false => client.put(&key, &values.any()).await,
         };
         let done = now();
         let mut counts = lock(&counts);
@@ -240,13 +227,13 @@ async fn progress(args: &Bench, counts: &Mutex<Counts>, end: Instant, io: &mut I
 async fn preload(
     client: &Client,
     args: &Bench,
-    value: &Bytes,
+    values: &Values,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
     let start = now();
     let per_batch = (PRELOAD.0 / (args.value + 16)).clamp(1, MAX_BATCH);
     let put = |key| {
-        let value = value.clone();
+        let value = values.any();
         Op::Put { key, value }
     };
     let keys = 0..args.keys;
