@@ -71,6 +71,30 @@ pub struct Report {
     pub round_trips: Vec<(u64, Result<u64, String>)>,
     /// What it did in each [`PERIOD`], oldest first, and how many milliseconds ago that ended.
     pub samples: Vec<(u32, Activity)>,
+    /// The shards that its group is copying in rounds.
+    pub arrivals: Vec<Arriving>,
+}
+
+/// How far a shard has arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arriving {
+    /// The shard.
+    pub shard: u32,
+    /// Round 0 copies all rows, and each later one those that changed meanwhile.
+    pub round: u8,
+    /// Bytes of rows in all rounds so far.
+    pub received: u64,
+    /// The time that they took, milliseconds.
+    pub elapsed_ms: u64,
+}
+
+impl Arriving {
+    /// Milliseconds until round 0 ends at its speed so far, if `copied` of `bytes` have arrived.
+    pub fn left_ms(&self, copied: u64, bytes: u64) -> Option<u64> {
+        let missing = u128::from(bytes.saturating_sub(copied));
+        let left = (missing * u128::from(self.elapsed_ms)).checked_div(copied.into())?;
+        (self.round == 0 && self.elapsed_ms > 0).then_some(u64::try_from(left).ok()?)
+    }
 }
 
 /// A server's use of TLS. Times are milliseconds since 1970.

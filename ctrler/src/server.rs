@@ -199,7 +199,8 @@ impl Service for CtrlerService {
                 return answer.await.to_bytes();
             }
             if channel == report::CHANNEL {
-                return service.reporter.answer(&body, async { None }).await;
+                let no_shards = async { (None, Vec::new()) };
+                return service.reporter.answer(&body, no_shards).await;
             }
             if channel != CHANNEL {
                 return response(&Response::Malformed(format!(

@@ -2,7 +2,7 @@
 
 use super::history::{History, PERIOD};
 use super::round_trips::RoundTrips;
-use super::{Activity, Backups, Report, Request, Response, Tls};
+use super::{Activity, Arriving, Backups, Report, Request, Response, Tls};
 use bytes::Bytes;
 use raft::{Machine, Replica};
 use std::convert::Infallible;
@@ -53,11 +53,12 @@ impl<M: Machine> Reporter<M> {
         }
     }
 
-    /// Answers a call. `backups` is awaited only for a report.
+    /// Answers a call. `shards` is what a member knows from its state. It is awaited only for a
+    /// report.
     pub async fn answer(
         &self,
         body: &[u8],
-        backups: impl Future<Output = Option<Backups>>,
+        shards: impl Future<Output = (Option<Backups>, Vec<Arriving>)>,
     ) -> Bytes {
         let response = match Request::from_bytes(body) {
             Some(Request::Clock) => Response::Clock(unix_ms()),
@@ -66,15 +67,20 @@ impl<M: Machine> Reporter<M> {
                 history_ms,
             }) => {
                 let history = Duration::from_millis(history_ms.into());
-                let backups = backups.await;
-                Response::Report(Box::new(self.report(round_trips, history, backups).await))
+                let (backups, arrivals) = shards.await;
+                let report = self.report(round_trips, history).await;
+                Response::Report(Box::new(Report {
+                    backups,
+                    arrivals,
+                    ..report
+                }))
             }
             None => Response::Unknown,
         };
         response.to_bytes()
     }
 
-    async fn report(&self, measures: bool, age: Duration, backups: Option<Backups>) -> Report {
+    async fn report(&self, measures: bool, age: Duration) -> Report {
         let round_trips = match measures {
             true => self.round_trips().await,
             false => Vec::new(),
@@ -88,10 +94,10 @@ impl<M: Machine> Reporter<M> {
             memory,
             exposed: self.exposed.clone(),
             tls: tls(),
-            backups,
             syncs: history.syncs(),
             round_trips,
             samples: history.within(age, now()),
+            ..Report::default()
         }
     }
 

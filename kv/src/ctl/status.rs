@@ -4,6 +4,7 @@ mod builds;
 mod ctrlers;
 mod exposure;
 mod json;
+mod moves;
 mod text;
 
 use super::args::{Common, Status};

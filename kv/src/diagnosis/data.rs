@@ -107,7 +107,7 @@ fn stuck_moves(survey: &Survey) -> Vec<Finding> {
                 format!("kvctl transfer {}", moves[0].to),
             ),
         };
-        let frozen = moves.iter().filter(|shard| shard.phase == Phase::Copying);
+        let frozen = moves.iter().filter(|shard| shard.phase == Phase::Frozen);
         let frozen: Vec<u32> = frozen.map(|shard| shard.shard).collect();
         let mut problem = format!(
             "the move of {} is stuck: {why}.",

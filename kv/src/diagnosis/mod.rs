@@ -10,6 +10,8 @@ mod security;
 mod tests;
 mod words;
 
+pub(crate) use words::time;
+
 pub(crate) use data::STUCK;
 pub(crate) use security::{PlainText, plain_text};
 

@@ -29,7 +29,7 @@ pub(super) fn subject(servers: &[(&Group, &Server)], [one, several]: [&str; 2]) 
 }
 
 /// "1.5 ms", "12 s", "3 hours", "40 days".
-pub(super) fn time(time: Duration) -> String {
+pub(crate) fn time(time: Duration) -> String {
     let seconds = time.as_secs_f64();
     match seconds {
         ..0.01 => format!("{:.1} ms", seconds * 1e3),

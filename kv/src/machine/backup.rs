@@ -299,7 +299,7 @@ impl KvMachine {
         });
         let copies: Vec<ShardCopy> = copies.collect();
         let complete = copies.iter().filter(|copy| copy.complete);
-        let generation = |shard: ShardId| (shard, self.shards[&shard].row.generation());
+        let row = |shard: ShardId| (shard, self.shards[&shard].row.clone());
         let now = Now {
             log_ms: at.time_ms,
             unix_ms: self.unix_ms,
@@ -307,7 +307,7 @@ impl KvMachine {
         let state = KeptState {
             pin: rows.pin(),
             moment: Moment { now, unix_ms },
-            generations: complete.map(|copy| generation(copy.shard)).collect(),
+            shards: complete.map(|copy| row(copy.shard)).collect(),
         };
         self.wakeup.kept().add(id, at.index, state);
         Stepped::Held(Held {

@@ -1,6 +1,8 @@
 //! Chunks: the rows of a shard on their way from one group to another. A chunk has a bounded number
 //! of rows of keys, pieces and sessions, in their order. No row is longer than a chunk.
 //!
+//! Between two groups of level 3, a shard moves in [rounds](super::rounds) instead.
+//!
 //! The log times of two groups are unrelated. So a deadline travels as the time that was left when
 //! the copy was frozen, and that time starts again in the new group. A key lives longer by the
 //! duration of the move, never shorter. The index of deadlines is not sent, but built from the rows
@@ -26,7 +28,7 @@ pub const CHUNK_BYTES: usize = 240 << 10;
 pub const CHUNK_ROWS: usize = 1024;
 /// Highest version that is accepted from another group. No shard gets near it, and versions must
 /// still be able to rise.
-const MAX_CHANGES: u64 = u64::MAX / 2;
+pub(super) const MAX_CHANGES: u64 = u64::MAX / 2;
 
 /// A row in a chunk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +64,7 @@ fn outgoing(value: &Bytes, now: Now, level: u32) -> Result<Bytes, String> {
 
 /// The first rows from `from` on that a group of this level is sent: those of the keys, then the
 /// others. `from` is without the prefix of the copy.
-fn sent_rows(
+pub(super) fn sent_rows(
     rows: &Rows,
     (shard, here, level): (ShardId, &ShardRow, u32),
     from: &[u8],
@@ -148,7 +150,12 @@ pub fn export(
 }
 
 /// Checks that a row of a chunk can be decoded, and that its key fits to it.
-fn check_row(row: &CopiedRow, changes: u64, now_ms: u64, level: u32) -> Result<(), String> {
+pub(super) fn check_row(
+    row: &CopiedRow,
+    changes: u64,
+    now_ms: u64,
+    level: u32,
+) -> Result<(), String> {
     match row.key.first() {
         Some(&DATA) => {
             let head = Head::from_row(&row.value)?;

@@ -8,6 +8,7 @@
 
 use super::backup::Step;
 use super::chunk::Chunk;
+use super::rounds::{Delta, Turn};
 use super::state::{Cursor, Run};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
@@ -59,7 +60,8 @@ pub enum Command {
     /// Enters the next configuration. Refused until all migrations for the present one are
     /// complete.
     Enter(Enter),
-    /// Stops serving a Leaving shard, because its new owner has asked for its rows.
+    /// Stops serving a Leaving shard, because its new owner has asked for its rows. They are then
+    /// copied from the first on, whatever was copied in rounds.
     Freeze {
         /// The shard.
         shard: ShardId,
@@ -118,6 +120,24 @@ pub enum Command {
     },
     /// A step of a backup or of a restore. Level 3.
     Backup(Step),
+    /// Ends a round of a Leaving shard, because its new owner has asked for its rows. Level 3.
+    Turn(Turn),
+    /// Changes rows of an Arriving shard. With the end of the last round it is served. Level 3.
+    Update {
+        /// The shard.
+        shard: ShardId,
+        /// The configuration in which it arrives.
+        num: ConfigNum,
+        /// The rows.
+        delta: Box<Delta>,
+    },
+    /// Serves what is sound of a shard that arrives in rounds, because the rest is lost. Level 3.
+    Salvage {
+        /// The shard.
+        shard: ShardId,
+        /// The configuration in which it arrives.
+        num: ConfigNum,
+    },
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -189,7 +209,52 @@ impl Command {
             | Command::Skip(_)
             | Command::Expire { .. } => LEAST_LEVEL,
             Command::Dated { command, .. } => command.level().max(3),
-            Command::Backup(_) => 3,
+            Command::Backup(_)
+            | Command::Turn(_)
+            | Command::Update { .. }
+            | Command::Salvage { .. } => 3,
+        }
+    }
+
+    /// The shard whose keys or sessions it may change while that is served.
+    pub fn changes(&self) -> Option<ShardId> {
+        // No wildcard: a move in rounds loses the changes of a command that is missing here.
+        match self {
+            Command::Open { shard }
+            | Command::Close { shard, .. }
+            | Command::Write { shard, .. }
+            | Command::Execute { shard, .. }
+            | Command::Expire { shard }
+            | Command::Backup(Step::Prepare { shard, .. }) => Some(*shard),
+            Command::Backup(Step::Load(load)) => Some(load.shard),
+            Command::Dated { command, .. } => command.changes(),
+            Command::Backup(
+                Step::Hold { .. } | Step::Resume { .. } | Step::End { .. } | Step::Restoring(_),
+            )
+            | Command::Bootstrap { .. }
+            | Command::Level { .. }
+            | Command::Enter(_)
+            | Command::Skip(_)
+            | Command::Freeze { .. }
+            | Command::Install { .. }
+            | Command::Turn(_)
+            | Command::Update { .. }
+            | Command::Salvage { .. }
+            | Command::Release { .. }
+            | Command::Sweep { .. } => None,
+        }
+    }
+
+    /// Bytes of the keys and values in each of its operations.
+    pub fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.ops().iter().map(Op::bytes)
+    }
+
+    /// The operations of a client's write.
+    fn ops(&self) -> &[Op] {
+        match self {
+            Command::Write { ops, .. } | Command::Execute { ops, .. } => ops,
+            _ => &[],
         }
     }
 
@@ -201,11 +266,7 @@ impl Command {
 
     /// Its Redis commands.
     fn redis(&self) -> impl Iterator<Item = &kv_redis::Op> {
-        let ops = match self {
-            Command::Write { ops, .. } | Command::Execute { ops, .. } => &ops[..],
-            _ => &[],
-        };
-        ops.iter().filter_map(|op| match op {
+        self.ops().iter().filter_map(|op| match op {
             Op::Redis(op) => Some(op),
             _ => None,
         })

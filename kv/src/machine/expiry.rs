@@ -89,6 +89,10 @@ impl KvMachine {
             else {
                 continue;
             };
+            let deadline = match index {
+                DEADLINES => here.row.log_time(deadline),
+                _ => deadline,
+            };
             if next.is_none_or(|(_, earliest)| deadline < earliest) {
                 next = Some((*shard, deadline));
             }

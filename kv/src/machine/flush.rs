@@ -1,7 +1,7 @@
 //! Deletes all keys of a shard in one command, from level 3 on.
 //!
 //! The copy begins a new generation of keys, and the rows of the old one are deleted in bounded
-//! steps. Sessions, the counter of versions and a move under way continue.
+//! steps. Sessions and the counter of versions continue. A move in rounds begins anew.
 
 use super::state::{Counters, Row, Tombstone};
 use super::{KvMachine, absence, keys};
@@ -9,10 +9,6 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
-
-/// Marks a generation that a flush began. The rest is the log index of the flush. No configuration
-/// has such a number.
-const FLUSHED: u64 = 1 << 63;
 
 impl KvMachine {
     /// Empties a shard that is served here.
@@ -27,7 +23,7 @@ impl KvMachine {
             return Ok(());
         };
         let (old, before) = (here.row.generation(), here.counters);
-        here.row.flushed = Some(FLUSHED | at.index);
+        here.row.flushed = Some(keys::generation(at.index));
         here.counters = Counters::empty(self.meta.level);
         here.counters.more.created = before.more.created;
         rows.put(&keys::shard(shard), &here.row.to_row())?;

@@ -2,6 +2,7 @@
 //! member pins its own rows when it applies a hold.
 
 use super::record::{self, Batch, Moment};
+use super::state::ShardRow;
 use ctrler_client::config::ShardId;
 use raft::store::{Pin, StoreError};
 use std::collections::BTreeMap;
@@ -25,17 +26,19 @@ const CHECK: Duration = Duration::from_secs(10);
 pub struct KeptState {
     pub(super) pin: Pin,
     pub(super) moment: Moment,
-    /// The generation of each complete copy.
-    pub(super) generations: BTreeMap<ShardId, u64>,
+    /// The row of each complete copy.
+    pub(super) shards: BTreeMap<ShardId, ShardRow>,
 }
 
 impl KeptState {
     /// The keys of a shard that follow the key `after`. `None`: the store has closed the state, or
     /// it has no complete copy of the shard. Blocks.
     pub fn batch(&self, shard: ShardId, after: Option<&[u8]>) -> Option<Result<Batch, StoreError>> {
-        let copy = (shard, *self.generations.get(&shard)?);
+        let row = self.shards.get(&shard)?;
+        let (copy, mut moment) = ((shard, row.generation()), self.moment);
+        moment.now.log_ms = row.time(moment.now.log_ms);
         self.pin
-            .read(|rows| record::batch(rows, copy, self.moment, after))
+            .read(|rows| record::batch(rows, copy, moment, after))
     }
 }
 

@@ -50,6 +50,13 @@
 //!  ┌──────┬────┐
 //!  │ copy │ 75 │                                               time of day at the freeze (level 3)
 //!  └──────┴────┘
+//!
+//!  ┌─────────┬──────────┬─────┐
+//!  │ journal │ round u8 │ row │                                a row that changed (level 3)
+//!  └─────────┴──────────┴─────┘
+//!  ┌─────────┬────┐
+//!  │ journal │ 00 │                                            bytes of the journal (level 3)
+//!  └─────────┴────┘
 //! ```
 //!
 //! All rows of one copy of a shard have a common prefix, `copy`, and a move copies the rows under
@@ -60,7 +67,8 @@
 //!
 //! The rows of keys (64 to 70) are the *generation* of a copy. A flush begins a new generation,
 //! which has a prefix of its own with another number in place of the incarnation, and the old one
-//! is deleted like a copy that was handed off. The other rows stay where they are.
+//! is deleted like a copy that was handed off. The other rows stay where they are. The journal of a
+//! move in [rounds](super::rounds) has such a prefix too, and is deleted in the same way.
 //!
 //! The keys of a hash slot are a range of rows, in the order of a hash of the key. The position in
 //! that order, slot and hash, is the cursor of a scan. It fits into 46 bits.
@@ -318,6 +326,28 @@ pub fn deletions(shard: ShardId, incarnation: ConfigNum, bucket: u16) -> Vec<u8>
 /// Key of the time of day at which a copy was frozen.
 pub fn frozen_at(shard: ShardId, incarnation: ConfigNum) -> Vec<u8> {
     [&copy(shard, incarnation)[..], &[FROZEN_AT]].concat()
+}
+
+/// The number in the prefix of the generation that begins at a log index. No configuration has such
+/// a number.
+pub fn generation(index: u64) -> u64 {
+    1 << 63 | index
+}
+
+/// The number in the prefix of the journal of an attempt at a move in configuration `num`. No
+/// configuration and no generation has such a number.
+pub fn journal(num: ConfigNum, attempt: u8) -> u64 {
+    1 << 62 | num << 8 | u64::from(attempt)
+}
+
+/// Key of the note that a row changed in a round. `row` is without the prefix of the copy.
+pub fn changed(shard: ShardId, journal: u64, round: u8, row: &[u8]) -> Vec<u8> {
+    [&copy(shard, journal)[..], &[round], row].concat()
+}
+
+/// Key of the size of a journal. Round 0 has no notes.
+pub fn journal_bytes(shard: ShardId, journal: u64) -> Vec<u8> {
+    changed(shard, journal, 0, &[])
 }
 
 /// The shard in a key made by [`shard`].

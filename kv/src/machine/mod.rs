@@ -18,6 +18,7 @@
 
 pub mod absence;
 pub mod backup;
+pub(crate) mod brake;
 pub mod chunk;
 mod client;
 pub mod command;
@@ -36,6 +37,7 @@ mod read;
 pub mod record;
 pub mod reply;
 pub mod restore;
+pub mod rounds;
 pub mod state;
 mod target;
 pub mod value;
@@ -166,7 +168,7 @@ impl KvMachine {
         })
     }
 
-    /// The keys of a shard at a log time. `change`: see [`Target::change`].
+    /// The keys of a shard at a [time](ShardRow::time) of its copy. For `change`, see [`Target`].
     fn target(&self, shard: ShardId, here: &Shard, log_ms: u64, change: u64) -> Target {
         let unix_ms = self.unix_ms;
         Target {
@@ -181,6 +183,28 @@ impl KvMachine {
 
     fn total_shards(&self) -> u32 {
         self.layout.owners.len() as u32
+    }
+
+    /// Carries out a command in the time of the copy that it changes, and keeps its journal.
+    fn carry_out_on_copy(
+        &mut self,
+        rows: &mut Rows,
+        mut at: LogPosition,
+        command: Command,
+    ) -> Result<Reply, StoreError> {
+        let here = |shard| self.shards.get_key_value(&shard);
+        let Some((&shard, here)) = command.changes().and_then(here) else {
+            return self.carry_out(rows, at, command);
+        };
+        at.time_ms = here.row.time(at.time_ms);
+        if !here.row.has_journal() {
+            return self.carry_out(rows, at, command);
+        }
+        let generation = here.row.generation();
+        let (reply, changed) = rows.noting(|rows| self.carry_out(rows, at, command));
+        let reply = reply?;
+        self.journal(rows, shard, generation, &changed)?;
+        Ok(reply)
     }
 
     /// Applies a command that the group's level allows.
@@ -211,6 +235,9 @@ impl KvMachine {
                 from,
                 chunk,
             } => self.install(rows, at, shard, num, &from, &chunk)?,
+            Command::Turn(turn) => self.turn(rows, at, turn)?,
+            Command::Update { shard, num, delta } => self.update(rows, at, shard, num, &delta)?,
+            Command::Salvage { shard, num } => self.salvage(rows, at, shard, num)?,
             Command::Release { shard, num } => self.release(rows, at, shard, num)?,
             Command::Sweep { shard, incarnation } => self.sweep(rows, shard, incarnation)?,
             Command::Expire { shard } => self.expire(rows, at, shard)?,
@@ -413,7 +440,7 @@ impl TypedMachine for KvMachine {
         if let Some(refusal) = self.held_back(rows, at, &command)? {
             return Ok(refusal);
         }
-        self.carry_out(rows, at, command)
+        self.carry_out_on_copy(rows, at, command)
     }
 
     fn read_typed(&self, rows: &Rows, time_ms: u64, query: &Query) -> Result<Answer, StoreError> {

@@ -34,7 +34,7 @@ enum Change {
     Hold,
 }
 
-fn refused(reason: impl Into<String>) -> Result<Ack, StoreError> {
+pub(super) fn refused(reason: impl Into<String>) -> Result<Ack, StoreError> {
     Ok(Ack::Refused(reason.into()))
 }
 
@@ -296,6 +296,7 @@ impl KvMachine {
             return refused("already frozen");
         }
         here.row.freeze(at);
+        self.drop_journal(rows, shard)?;
         self.put_shard(rows, at, shard)?;
         Ok(Ack::Done)
     }
@@ -316,7 +317,7 @@ impl KvMachine {
             world::mark!("move: rows of a shard that is not arriving");
             return refused("not arriving in this configuration");
         };
-        if here.row.cursor != *from {
+        if here.row.cursor != *from || here.row.rounds.attempt > 0 {
             world::mark!("move: rows at a wrong cursor");
             return refused("not at the cursor of the shard");
         }
@@ -377,6 +378,7 @@ impl KvMachine {
         }
         let (incarnation, generation) = (here.row.incarnation, here.row.generation());
         let bytes = here.counters.bytes;
+        self.drop_journal(rows, shard)?;
         self.shards.remove(&shard);
         rows.delete(&keys::shard(shard))?;
         rows.delete(&keys::counters(shard))?;

@@ -2,8 +2,10 @@
 
 use super::backup::History;
 use super::chunk::Chunk;
+use super::rounds::{Delta, Position, Turn};
 use super::state::Cursor;
 use bytes::Bytes;
+use ctrler::report::Arriving;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardStatus};
 use serde::{Deserialize, Serialize, Serializer};
@@ -94,6 +96,20 @@ pub enum Query {
     Converted,
     /// The last backup, and a restore under way. Answered with a [`History`].
     Backups,
+    /// Rows of a Leaving shard, for a new owner that copies it in rounds. Answered with
+    /// [`PullReply`].
+    Copy {
+        /// The shard.
+        shard: ShardId,
+        /// The configuration in which it moves.
+        num: ConfigNum,
+        /// How far the new owner is.
+        from: Position,
+        /// The group that asks, and its bootstrap id.
+        by: (GroupId, u128),
+    },
+    /// How far the shards are that arrive in rounds. Answered with a list of [`Arriving`].
+    Arrivals,
 }
 
 /// The answer to a [`Query`]. Its encoding is that of the content alone.
@@ -114,7 +130,7 @@ pub enum Answer {
     PendingWork(PendingWork),
     /// To `Page`.
     Page(Page),
-    /// To `Pull`.
+    /// To `Pull` and `Copy`.
     Pull(PullReply),
     /// To `Installed` and `Leaving`.
     Shards(Vec<ShardId>),
@@ -122,6 +138,8 @@ pub enum Answer {
     Size(u64),
     /// To `Backups`.
     Backups(History),
+    /// To `Arrivals`.
+    Arrivals(Vec<Arriving>),
 }
 
 /// Encodes a deadline in the fixed length that [`Timed`] reads.
@@ -159,7 +177,8 @@ contents!(
     Pull(PullReply),
     Shards(Vec<ShardId>),
     Size(u64),
-    Backups(History)
+    Backups(History),
+    Arrivals(Vec<Arriving>)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.
@@ -232,6 +251,10 @@ pub struct Arrival {
     pub from: GroupId,
     /// The first row that is missing.
     pub cursor: Cursor,
+    /// The attempt at a copy in rounds. 0: none has begun.
+    pub attempt: u8,
+    /// The round of the cursor.
+    pub round: u8,
 }
 
 /// A shard to hand off.
@@ -260,7 +283,7 @@ pub struct Page {
     pub dead: u64,
 }
 
-/// The answer to [`Query::Pull`].
+/// The answer to [`Query::Pull`] and [`Query::Copy`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PullReply {
     /// This group has not entered the configuration yet.
@@ -273,4 +296,10 @@ pub enum PullReply {
     Gone,
     /// The shard goes to another group than the one that asks.
     Foreign,
+    /// The round still takes changes: it must be ended first.
+    Turn(Turn),
+    /// Rows of a round.
+    Delta(Delta),
+    /// This group is below level 3, and has no rounds.
+    NoRounds,
 }

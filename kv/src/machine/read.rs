@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardState, ShardStatus};
 use kv_client::slot;
-use kv_redis::{Keyspace, Reply};
+use kv_redis::{Deadline, Keyspace, Reply};
 use raft::store::{Rows, StoreError};
 use world::{Event, observe};
 
@@ -81,6 +81,16 @@ impl KvMachine {
                 by,
                 level,
             } => Answer::Pull(self.pull(rows, shard, num, from, by, level)?),
+            Query::Copy {
+                shard,
+                num,
+                ref from,
+                by,
+            } => Answer::Pull(match self.asked_for(shard, num, by) {
+                Ok(row) => self.send(rows, now_ms, shard, row, from)?,
+                Err(refusal) => refusal,
+            }),
+            Query::Arrivals => Answer::Arrivals(self.arrivals(now_ms)),
             Query::Installed { ref shards, num } => {
                 let mut shards = shards.clone();
                 shards.retain(|shard| self.installed(*shard, num));
@@ -152,6 +162,7 @@ impl KvMachine {
                 return refused(Response::Invalid(reason));
             }
         }
+        let now_ms = here.row.time(now_ms);
         let target = self.target(shard, here, now_ms, here.counters.more.created);
         let mut view = View::of(rows, target);
         if let [kv_redis::Read::Get(key)] = reads {
@@ -179,7 +190,11 @@ impl KvMachine {
             };
             observe(self.site, event);
         }
-        Ok(Answer::Timed(view.deadline(), respond(replies)))
+        let deadline = view.deadline().map(|at| Deadline {
+            log_ms: here.row.log_time(at.log_ms),
+            ..at
+        });
+        Ok(Answer::Timed(deadline, respond(replies)))
     }
 
     /// One step of a scan. All keys that share a place are in the same step, so the next place is a
@@ -201,7 +216,7 @@ impl KvMachine {
         };
         let Target {
             generation, now, ..
-        } = self.target(shard, here, now_ms, 0);
+        } = self.target(shard, here, here.row.time(now_ms), 0);
         let end = keys::data_end(shard, generation);
         let start = keys::data_from(shard, generation, from);
         let count = (count as usize).clamp(1, SCAN_KEYS);
@@ -269,11 +284,13 @@ impl KvMachine {
     fn pending_work(&self) -> PendingWork {
         let row = |shard| self.shards.get(&shard).map(|here| &here.row);
         let arriving = self.moving.first(true).filter_map(|(shard, from)| {
-            let cursor = row(shard)?.cursor.clone();
+            let ShardRow { cursor, rounds, .. } = row(shard)?;
             Some(Arrival {
                 shard,
                 from,
-                cursor,
+                cursor: cursor.clone(),
+                attempt: rounds.attempt,
+                round: rounds.round,
             })
         });
         let leaving = self.moving.first(false).filter_map(|(shard, to)| {
@@ -338,6 +355,26 @@ impl KvMachine {
         (self.meta.config == num && row.state == ShardState::Leaving && same_peer).then_some(row)
     }
 
+    /// The row of a shard that this group may copy in this configuration, or why it may not.
+    fn asked_for(
+        &self,
+        shard: ShardId,
+        num: ConfigNum,
+        by: (GroupId, u128),
+    ) -> Result<&ShardRow, PullReply> {
+        if self.meta.config < num {
+            return Err(PullReply::NotYet);
+        }
+        let leaving = self
+            .shards
+            .get(&shard)
+            .filter(|h| h.row.state == ShardState::Leaving);
+        if self.meta.config > num || leaving.is_none() {
+            return Err(PullReply::Gone);
+        }
+        self.leaving_to(shard, num, by).ok_or(PullReply::Foreign)
+    }
+
     /// Reads rows for the new owner of a shard. Only a frozen copy is read: it does not change.
     fn pull(
         &self,
@@ -348,18 +385,9 @@ impl KvMachine {
         by: (GroupId, u128),
         level: u32,
     ) -> Result<PullReply, StoreError> {
-        if self.meta.config < num {
-            return Ok(PullReply::NotYet);
-        }
-        let leaving = self
-            .shards
-            .get(&shard)
-            .filter(|h| h.row.state == ShardState::Leaving);
-        if self.meta.config > num || leaving.is_none() {
-            return Ok(PullReply::Gone);
-        }
-        let Some(row) = self.leaving_to(shard, num, by) else {
-            return Ok(PullReply::Foreign);
+        let row = match self.asked_for(shard, num, by) {
+            Ok(row) => row,
+            Err(refusal) => return Ok(refusal),
         };
         if !row.frozen {
             return Ok(PullReply::Freeze);

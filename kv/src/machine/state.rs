@@ -85,8 +85,8 @@ pub struct ShardRow {
     pub incarnation: ConfigNum,
     /// A Leaving shard whose new owner has asked for it: it is not served, and does not change.
     pub frozen: bool,
-    /// Log time at which it was frozen, milliseconds. The idle time of its sessions and the
-    /// remaining time of its keys are computed for this moment.
+    /// The copy's [time](ShardRow::time) at which it was frozen, milliseconds. The idle time of its
+    /// sessions and the remaining time of its keys are computed for this moment.
     pub frozen_ms: u64,
     /// Arriving: the group it comes from. Leaving: the group it goes to.
     pub peer: Option<GroupId>,
@@ -100,6 +100,26 @@ pub struct ShardRow {
     /// The generation that the last flush of this copy began. From level 3 on.
     #[serde(skip)]
     pub flushed: Option<u64>,
+    /// Milliseconds by which the copy's time is ahead of the group's log time. From level 3 on.
+    #[serde(skip)]
+    pub clock: i64,
+    /// How far a move in rounds is. From level 3 on.
+    #[serde(skip)]
+    pub rounds: Rounds,
+}
+
+/// The state of a move in [rounds](super::rounds), on either side.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rounds {
+    /// The number of the attempt, from 1. 0: none has begun.
+    pub attempt: u8,
+    /// Leaving: the round whose journal takes the changes, or 0 without a journal. Arriving: the
+    /// round of the cursor.
+    pub round: u8,
+    /// Arriving: log time at which the attempt began, milliseconds.
+    pub began_ms: u64,
+    /// Arriving: bytes of the rows that it has brought.
+    pub received: u64,
 }
 
 impl ShardRow {
@@ -115,6 +135,8 @@ impl ShardRow {
             cursor: Cursor::default(),
             changes: 0,
             flushed: None,
+            clock: 0,
+            rounds: Rounds::default(),
         }
     }
 
@@ -137,10 +159,21 @@ impl ShardRow {
         self.changes.saturating_add(index)
     }
 
+    /// The copy's time at a log time. Its rows have deadlines and the activity of sessions in this
+    /// time, which continues that of the copy that it was made from in rounds.
+    pub fn time(&self, log_ms: u64) -> u64 {
+        log_ms.saturating_add_signed(self.clock)
+    }
+
+    /// The reverse of [`ShardRow::time`].
+    pub fn log_time(&self, time_ms: u64) -> u64 {
+        time_ms.saturating_add_signed(-self.clock)
+    }
+
     /// Stops serving the shard, at a position of the log.
     pub fn freeze(&mut self, at: LogPosition) {
         self.frozen = true;
-        self.frozen_ms = at.time_ms;
+        self.frozen_ms = self.time(at.time_ms);
         self.changes = self.change(at.index);
     }
 
@@ -149,6 +182,7 @@ impl ShardRow {
         ShardRow {
             changes: self.changes,
             flushed: self.flushed,
+            clock: self.clock,
             ..ShardRow::serving(self.incarnation)
         }
     }
@@ -253,10 +287,14 @@ fn decode<T: DeserializeOwned, More: DeserializeOwned>(
     match try_decode(bytes) {
         Ok(Versioned::V1(value)) => Ok((value, None)),
         Ok(Versioned::V2(value, more)) => Ok((value, Some(more))),
-        Err(error) => Err(StoreError::Damaged {
-            path: PathBuf::from("state"),
-            reason: format!("{name}: unreadable, or of a newer version: {error}"),
-        }),
+        Err(error) => Err(unreadable(name, error)),
+    }
+}
+
+fn unreadable(name: &str, error: impl std::fmt::Display) -> StoreError {
+    StoreError::Damaged {
+        path: PathBuf::from("state"),
+        reason: format!("{name}: unreadable, or of a newer version: {error}"),
     }
 }
 
@@ -286,13 +324,39 @@ row!(Tombstone, "the row of a copy handed off");
 row!(super::backup::Backups, "the row about backups");
 row!(u64, "a number of a shard");
 
+/// The versions of a shard's row. Those from level 3 on add to the first.
+#[derive(Serialize, Deserialize)]
+enum ShardVersion<R> {
+    V1(R),
+    V2(R, u64),
+    V3(R, Option<u64>, i64, Rounds),
+}
+
 impl Row for ShardRow {
     fn to_row(&self) -> Vec<u8> {
-        encode(self, self.flushed)
+        let is_plain = self.clock == 0 && self.rounds == Rounds::default();
+        let row = match self.flushed {
+            None if is_plain => ShardVersion::V1(self),
+            Some(flushed) if is_plain => ShardVersion::V2(self, flushed),
+            flushed => ShardVersion::V3(self, flushed, self.clock, self.rounds),
+        };
+        postcard::to_stdvec(&row).expect("rows are plain data")
     }
     fn from_row(bytes: &[u8]) -> Result<ShardRow, StoreError> {
-        let (row, flushed) = decode(bytes, "a shard's row")?;
-        Ok(ShardRow { flushed, ..row })
+        let version = try_decode(bytes).map_err(|error| unreadable("a shard's row", error))?;
+        Ok(match version {
+            ShardVersion::V1(row) => row,
+            ShardVersion::V2(row, flushed) => ShardRow {
+                flushed: Some(flushed),
+                ..row
+            },
+            ShardVersion::V3(row, flushed, clock, rounds) => ShardRow {
+                flushed,
+                clock,
+                rounds,
+                ..row
+            },
+        })
     }
 }
 

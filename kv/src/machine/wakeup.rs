@@ -1,7 +1,8 @@
 //! Notifications of new work, from the state machine and the server's port to the background tasks.
 //! They are not part of the state. A lost one delays the work until the next poll. The same
-//! parties share what this member has for backups.
+//! parties share what this member has for backups, and the brake of moves.
 
+use super::brake::Brake;
 use super::door::Door;
 use super::kept::Kept;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -20,6 +21,7 @@ pub struct Wakeup {
     pub(crate) expired: raft::measure::Counter,
     kept: Kept,
     door: Door,
+    brake: Brake,
 }
 
 impl Wakeup {
@@ -31,6 +33,11 @@ impl Wakeup {
     /// Where changes wait during a hold.
     pub(crate) fn door(&self) -> &Door {
         &self.door
+    }
+
+    /// Where the writers of a shard wait for its move.
+    pub(crate) fn brake(&self) -> &Brake {
+        &self.brake
     }
 
     /// Notifies of the group's feature level.

@@ -34,7 +34,8 @@ impl MoveHandler<'_> {
         };
         let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);
         // A follower may lag. What it does know is true: rows of a frozen copy, sizes, and
-        // arrivals. Every other answer must come from the leader.
+        // arrivals. Every other answer must come from the leader. That includes the rows of a
+        // round, because the leader has the brake.
         let known = match (&answer, &ask.request) {
             (MoveReply::Rows(_) | MoveReply::Size(_), _) => true,
             (MoveReply::Installed(found), MoveRequest::Installed { shards }) => {
@@ -45,6 +46,10 @@ impl MoveHandler<'_> {
         let leads = self.replica.is_leader();
         if known && !leads {
             world::mark!("mover: a member that does not lead answers");
+        }
+        if let (MoveReply::Delta(delta), MoveRequest::Copy { shard, .. }) = (&answer, &ask.request)
+        {
+            self.wakeup.brake().sent(*shard, delta);
         }
         if known || leads {
             return answer;
@@ -79,13 +84,20 @@ impl MoveHandler<'_> {
         match &ask.request {
             MoveRequest::Installed { .. } => Ok(MoveReply::Installed(self.query(&query).await?)),
             MoveRequest::Size { .. } => Ok(MoveReply::Size(self.query(&query).await?)),
-            MoveRequest::Pull { shard, .. } | MoveRequest::PullAt { shard, .. } => {
+            MoveRequest::Pull { shard, .. }
+            | MoveRequest::PullAt { shard, .. }
+            | MoveRequest::Copy { shard, .. } => {
                 let reply: PullReply = self.query(&query).await?;
-                let freeze = match plan::pulled(reply, *shard, ask.num) {
+                let command = match plan::pulled(reply, *shard, ask.num) {
                     Ok(answer) => return Ok(answer),
-                    Err(freeze) => freeze,
+                    // The journal may lack changes that the new owner has from lost members. The
+                    // group is about to freeze the shard, which drops the journal.
+                    Err(Command::Turn(_)) if self.replica.is_catching_up() => {
+                        return Ok(MoveReply::Busy);
+                    }
+                    Err(command) => command,
                 };
-                self.propose(freeze).await?;
+                self.propose(command).await?;
                 let reply: PullReply = self.query(&query).await?;
                 plan::pulled(reply, *shard, ask.num).map_err(|_| MoveReply::Busy)
             }

@@ -11,7 +11,7 @@
 //! the leadership aborts its tasks. Commands that they have already sent name their configuration,
 //! so a late one changes nothing.
 //!
-//! A move is not slowed down in favour of clients, and nothing is copied before the freeze.
+//! A move is not slowed down in favour of clients.
 
 mod addresses;
 mod catch_up;
@@ -19,6 +19,7 @@ pub mod handler;
 mod level;
 mod peers;
 pub mod plan;
+mod pull;
 pub mod wire;
 mod work;
 
@@ -119,10 +120,11 @@ impl Mover {
         let length = bytes.len() as u64;
         let proposed = self.replica.propose_typed(bytes, Class::Own, left).await;
         let ack = proposed.map_err(|error| error.to_string())?.into_ack();
-        if let (Command::Install { chunk, .. }, Ack::Done) = (&command, &ack) {
+        if let (Command::Install { .. } | Command::Update { .. }, Ack::Done) = (&command, &ack) {
             let measures = self.replica.measures();
             measures.shard_bytes_received.add(length);
-            measures.shards_received.add(chunk.next.is_none().into());
+            let is_last = plan::next_position(&command).is_none();
+            measures.shards_received.add(is_last.into());
         }
         Ok(ack)
     }

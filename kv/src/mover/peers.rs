@@ -139,7 +139,7 @@ impl Peers {
     ) -> Result<MoveReply, String> {
         let lane = if matches!(
             request,
-            MoveRequest::Pull { .. } | MoveRequest::PullAt { .. }
+            MoveRequest::Pull { .. } | MoveRequest::PullAt { .. } | MoveRequest::Copy { .. }
         ) {
             Lane::Bulk
         } else {

@@ -4,6 +4,7 @@ use super::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use crate::machine::chunk::Chunk;
 use crate::machine::command::{Command, Enter, LEAST_LEVEL, Skip};
 use crate::machine::query::{PendingWork, PullReply, Query};
+use crate::machine::rounds::{LOST_CHANGES, Next, Position};
 use crate::machine::state::Cursor;
 use ctrler_client::config::{Config, ConfigNum, GroupId, Record, ShardId};
 use std::collections::BTreeMap;
@@ -12,9 +13,6 @@ use std::collections::BTreeMap;
 pub const PULLS: usize = 4;
 /// Most shards that are fetched from all groups at a time.
 pub const MAX_PULLS: usize = 64;
-
-/// No shard has changed this often.
-const LOST_CHANGES: u64 = 1 << 48;
 
 /// A migration task. All are idempotent: two leaders may run the same one, and repeat it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,11 +126,28 @@ pub fn missing(pending_work: &PendingWork, newest: ConfigNum) -> Option<Vec<Comm
 /// is here from the cursor on is all that is left of the shard. Its versions continue above those
 /// that were lost.
 pub fn lost() -> MoveReply {
-    MoveReply::Rows(Chunk {
+    MoveReply::Rows(no_rows())
+}
+
+fn no_rows() -> Chunk {
+    Chunk {
         rows: Vec::new(),
         changes: LOST_CHANGES,
         next: None,
-    })
+    }
+}
+
+/// The command that ends the arrival of such a shard, which is at `from`.
+pub fn salvage(shard: ShardId, num: ConfigNum, from: Position) -> Command {
+    match from.attempt {
+        0 => Command::Install {
+            shard,
+            num,
+            from: from.cursor,
+            chunk: no_rows(),
+        },
+        _ => Command::Salvage { shard, num },
+    }
 }
 
 /// The command with which a group in configuration `after` enters `next`, the controllers' answer
@@ -148,8 +163,58 @@ pub fn entering(after: ConfigNum, next: &Config) -> Option<Command> {
 /// The first missing row of a shard. `None`: the shard is not arriving in this configuration, or
 /// not any more.
 pub fn cursor(pending_work: &PendingWork, shard: ShardId, num: ConfigNum) -> Option<Cursor> {
+    position(pending_work, shard, num).map(|position| position.cursor)
+}
+
+/// The same, with attempt and round.
+pub fn position(pending_work: &PendingWork, shard: ShardId, num: ConfigNum) -> Option<Position> {
     let arrival = pending_work.arriving.iter().find(|a| a.shard == shard)?;
-    (pending_work.config == num).then(|| arrival.cursor.clone())
+    (pending_work.config == num).then(|| Position {
+        attempt: arrival.attempt,
+        round: arrival.round,
+        cursor: arrival.cursor.clone(),
+    })
+}
+
+/// The requests with which a group of this level asks for rows. Each is sent if the old owner does
+/// not know the one before. A copy that has begun goes on in the same way.
+pub fn requests(shard: ShardId, from: &Position, level: u32) -> Vec<MoveRequest> {
+    let mut requests = Vec::new();
+    if level > LEAST_LEVEL && (from.attempt > 0 || *from == Position::default()) {
+        let from = from.clone();
+        requests.push(MoveRequest::Copy { shard, from });
+    }
+    if from.attempt == 0 {
+        let from = from.cursor.clone();
+        if level > LEAST_LEVEL {
+            let from = from.clone();
+            requests.push(MoveRequest::PullAt { shard, from, level });
+        }
+        // A build that knows only this one has no rows above level 2.
+        requests.push(MoveRequest::Pull { shard, from });
+    }
+    requests
+}
+
+/// The position of a shard after a command that brings rows. `None`: it is served.
+pub fn next_position(command: &Command) -> Option<Position> {
+    match command {
+        Command::Install { chunk, .. } => chunk.next.clone().map(|cursor| Position {
+            cursor,
+            ..Position::default()
+        }),
+        Command::Update { delta, .. } => match &delta.next {
+            Next::At(next) => Some(next.clone()),
+            Next::End { .. } => None,
+        },
+        _ => None,
+    }
+}
+
+/// Whether the rows at a position may be asked for before those in front of it are committed. The
+/// first request of a round may freeze the shard, so that waits.
+pub fn may_ask_early(position: &Position) -> bool {
+    !position.cursor.key.is_empty()
 }
 
 /// The frozen shards that move to a group in this configuration. Others cannot have arrived.
@@ -170,7 +235,7 @@ pub fn given(pending_work: &PendingWork, to: GroupId, num: ConfigNum) -> Option<
 pub enum Step {
     /// With this reply.
     MoveReply(MoveReply),
-    /// From the state machine's answer to this query. For a Pull, [`pulled`] makes the reply.
+    /// From the state machine's answer to this query. For rows, [`pulled`] makes the reply.
     Query(Query),
 }
 
@@ -208,6 +273,12 @@ pub fn judge(ask: &MoveCall, me: Option<GroupRef>) -> Step {
         }
         MoveRequest::Pull { shard, from } => pull(*shard, from, LEAST_LEVEL),
         MoveRequest::PullAt { shard, from, level } => pull(*shard, from, *level),
+        MoveRequest::Copy { shard, from } => Step::Query(Query::Copy {
+            shard: *shard,
+            num,
+            from: from.clone(),
+            by,
+        }),
         MoveRequest::Installed { shards } => Step::Query(Query::Installed {
             shards: shards.clone(),
             num,
@@ -221,7 +292,7 @@ pub fn judge(ask: &MoveCall, me: Option<GroupRef>) -> Step {
     }
 }
 
-/// The answer to a Pull.
+/// The answer to a request for rows.
 ///
 /// # Errors
 /// This command must be committed first. Then the state machine is asked again.
@@ -230,6 +301,9 @@ pub fn pulled(reply: PullReply, shard: ShardId, num: ConfigNum) -> Result<MoveRe
         PullReply::NotYet => MoveReply::NotYet,
         PullReply::Freeze => return Err(Command::Freeze { shard, num }),
         PullReply::Chunk(chunk) => MoveReply::Rows(chunk),
+        PullReply::Turn(turn) => return Err(Command::Turn(turn)),
+        PullReply::Delta(delta) => MoveReply::Delta(delta),
+        PullReply::NoRounds => MoveReply::Malformed,
         PullReply::Gone => {
             world::mark!("mover: asked for a shard that is gone");
             MoveReply::Gone
@@ -243,12 +317,19 @@ pub fn pulled(reply: PullReply, shard: ShardId, num: ConfigNum) -> Result<MoveRe
 /// The commands that the group that asked proposes after an answer. `asked` is its request.
 pub fn answered(asked: &MoveRequest, num: ConfigNum, answer: MoveReply) -> Vec<Command> {
     match (asked, answer) {
-        (MoveRequest::Pull { shard, from }, MoveReply::Rows(chunk)) => vec![Command::Install {
+        (
+            MoveRequest::Pull { shard, from } | MoveRequest::PullAt { shard, from, .. },
+            MoveReply::Rows(chunk),
+        ) => vec![Command::Install {
             shard: *shard,
             num,
             from: from.clone(),
             chunk,
         }],
+        (&MoveRequest::Copy { shard, .. }, MoveReply::Delta(delta)) => {
+            let delta = Box::new(delta);
+            vec![Command::Update { shard, num, delta }]
+        }
         (MoveRequest::Installed { shards: given }, MoveReply::Installed(mut shards)) => {
             shards.retain(|shard| given.contains(shard));
             releases(shards, num)
@@ -267,7 +348,9 @@ pub fn recorded(record: &Record, num: ConfigNum) -> bool {
 /// owner learns the same from its next question.
 pub fn wakeup(command: &Command) -> Option<MoveRequest> {
     match command {
-        Command::Install { shard, chunk, .. } if chunk.next.is_none() => {
+        Command::Install { shard, .. } | Command::Update { shard, .. }
+            if next_position(command).is_none() =>
+        {
             Some(MoveRequest::Arrived {
                 shards: vec![*shard],
             })

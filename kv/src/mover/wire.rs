@@ -2,6 +2,7 @@
 //! builds talk to each other, so variants are only appended (`kv/tests/machine/golden.rs`).
 
 use crate::machine::chunk::Chunk;
+use crate::machine::rounds::{Delta, Position};
 use crate::machine::state::Cursor;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
@@ -68,6 +69,14 @@ pub enum MoveRequest {
         /// The feature level of the group that asks.
         level: u32,
     },
+    /// The new owner, which has entered the configuration and is above level 2, asks for rows of a
+    /// round. A group without rounds answers [`MoveReply::Malformed`].
+    Copy {
+        /// The shard.
+        shard: ShardId,
+        /// How far the new owner is.
+        from: Position,
+    },
 }
 
 /// The answer to a [`MoveRequest`].
@@ -75,9 +84,9 @@ pub enum MoveRequest {
 pub enum MoveReply {
     /// To Pull: rows.
     Rows(Chunk),
-    /// To Pull: the old owner has not entered the configuration yet. Ask again later.
+    /// To Pull and Copy: the old owner has not entered the configuration yet. Ask again later.
     NotYet,
-    /// To Pull: the shard is not here, or not any more.
+    /// To Pull and Copy: the shard is not here, or not any more.
     Gone,
     /// To Installed: the shards that have arrived.
     Installed(Vec<ShardId>),
@@ -93,6 +102,8 @@ pub enum MoveReply {
     Malformed,
     /// To Size: bytes of keys and values, 0 if the shard is not here.
     Size(u64),
+    /// To Copy: rows.
+    Delta(Delta),
 }
 
 impl MoveCall {

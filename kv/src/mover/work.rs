@@ -4,9 +4,7 @@ use super::Mover;
 use super::peers::bounded;
 use super::plan::{self, MigrationTask};
 use super::wire::{GroupRef, MoveReply, MoveRequest};
-use crate::machine::chunk::CHUNK_BYTES;
-use crate::machine::command::{Ack, Command, LEAST_LEVEL};
-use crate::machine::state::Cursor;
+use crate::machine::command::{Ack, Command};
 use ctrler_client::ClientError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use futures_util::future::join_all;
@@ -26,14 +24,14 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_m
 const OPERATOR_PAUSE: Duration = Duration::from_secs(5);
 
 /// A pause that doubles each time, within [`PAUSE`].
-struct Pause(Duration);
+pub(super) struct Pause(Duration);
 
 impl Pause {
-    fn new() -> Pause {
+    pub(super) fn new() -> Pause {
         Pause(PAUSE.0)
     }
 
-    async fn wait(&mut self) {
+    pub(super) async fn wait(&mut self) {
         sleep(self.0).await;
         self.0 = (self.0 * 2).min(PAUSE.1);
     }
@@ -59,7 +57,7 @@ impl Work {
         }
     }
 
-    fn me(&self) -> GroupRef {
+    pub(super) fn me(&self) -> GroupRef {
         GroupRef {
             group: self.mover.group,
             uid: self.uid.unwrap_or_default(),
@@ -153,148 +151,6 @@ impl Work {
                     debug!(group, through, %error, "report failed");
                     pause.wait().await;
                 }
-            }
-        }
-    }
-
-    /// Fetches a chunk. Returns the command that installs it, and the cursor of the next one.
-    async fn fetch(
-        &self,
-        shard: ShardId,
-        num: ConfigNum,
-        from: GroupId,
-        cursor: Cursor,
-    ) -> Result<(Command, Option<Cursor>), String> {
-        let ask = |request| self.mover.peers.ask(self.me(), from, num, request);
-        let asked = MoveRequest::Pull {
-            shard,
-            from: cursor.clone(),
-        };
-        let (level, mut answer) = (self.mover.wakeup.level(), Ok(MoveReply::Malformed));
-        if level > LEAST_LEVEL {
-            let from = cursor;
-            answer = ask(MoveRequest::PullAt { shard, from, level }).await;
-        }
-        // A build that does not know that request has no rows above level 2.
-        if answer == Ok(MoveReply::Malformed) {
-            answer = ask(asked.clone()).await;
-        }
-        if self.mover.is_lost(&answer, from, num).await {
-            warn!(
-                group = self.mover.group,
-                shard, from, "its rows had arrived, and were lost with the majority of this group"
-            );
-            answer = Ok(plan::lost());
-        }
-        let answer = answer?;
-        let (next, said) = match &answer {
-            MoveReply::Rows(chunk) => (chunk.next.clone(), String::new()),
-            MoveReply::NotYet => (None, "its owner has not entered the configuration".into()),
-            MoveReply::Gone => (None, "its owner does not have it".into()),
-            MoveReply::Refused(why) => (None, why.clone()),
-            _ => (None, "its owner cannot send it now".into()),
-        };
-        match plan::answered(&asked, num, answer).pop() {
-            Some(install) => Ok((install, next)),
-            None => Err(said),
-        }
-    }
-
-    /// Fetches a shard, and starts again at its cursor after each error.
-    async fn pull(self, shard: ShardId, num: ConfigNum, from: GroupId) {
-        let work = Arc::new(self);
-        let mut pause = Pause::new();
-        loop {
-            let Some(pending_work) = work.mover.pending_work().await else {
-                return;
-            };
-            let Some(cursor) = plan::cursor(&pending_work, shard, num) else {
-                return;
-            };
-            match work.pull_from(shard, num, from, cursor).await {
-                Ok(()) => {
-                    info!(group = work.mover.group, shard, num, from, "shard arrived");
-                    return;
-                }
-                Err(reason) => {
-                    debug!(
-                        group = work.mover.group,
-                        shard, num, from, reason, "shard not fetched yet"
-                    );
-                    pause.wait().await;
-                }
-            }
-        }
-    }
-
-    /// Fails unless the disks of this group have space for the whole shard. Checked before the
-    /// first rows are requested, because that request makes the old owner stop serving the shard.
-    async fn check_space_for_all(
-        &self,
-        shard: ShardId,
-        num: ConfigNum,
-        from: GroupId,
-    ) -> Result<(), String> {
-        let request = MoveRequest::Size { shard };
-        match self.mover.peers.ask(self.me(), from, num, request).await? {
-            MoveReply::Size(bytes) => self.check_space(shard, bytes),
-            // An earlier build does not know the question. Any other reason shows in the next one.
-            _ => Ok(()),
-        }
-    }
-
-    /// Fails if a disk of this group is nearly full, or would be after `bytes` more bytes of rows.
-    /// The shard then waits at its old owner.
-    fn check_space(&self, shard: ShardId, bytes: u64) -> Result<(), String> {
-        let bytes = bytes.max(CHUNK_BYTES as u64);
-        let Some(disk) = self.mover.replica.full_disk_for_rows(bytes) else {
-            return Ok(());
-        };
-        world::mark!("mover: a shard waits, the disk is nearly full");
-        Err(format!(
-            "the disk of node {} is nearly full ({} bytes are free): shard {shard} stays where it is",
-            disk.node, disk.free
-        ))
-    }
-
-    /// Fetches chunk after chunk, the next one while the last one is being committed.
-    async fn pull_from(
-        self: &Arc<Work>,
-        shard: ShardId,
-        num: ConfigNum,
-        from: GroupId,
-        cursor: Cursor,
-    ) -> Result<(), String> {
-        if cursor == Cursor::default() {
-            self.check_space_for_all(shard, num, from).await?;
-        }
-        self.check_space(shard, 0)?;
-        let (mut command, mut next) = self.fetch(shard, num, from, cursor).await?;
-        loop {
-            let wakeup = plan::wakeup(&command);
-            let work = self.clone();
-            // In a Tokio task of its own: after the last rows the mover aborts this migration task,
-            // and the old owner must still be notified.
-            let installing = tokio::spawn(async move {
-                let ack = work.mover.propose(command).await?;
-                if let Some(request) = wakeup.filter(|_| ack == Ack::Done) {
-                    let _ = work.mover.peers.ask(work.me(), from, num, request).await;
-                }
-                Ok::<Ack, String>(ack)
-            });
-            let fetched = match (next, self.check_space(shard, 0)) {
-                (None, _) => None,
-                (Some(_), Err(full)) => Some(Err(full)),
-                (Some(next), Ok(())) => Some(self.fetch(shard, num, from, next).await),
-            };
-            match installing.await.map_err(|error| error.to_string())?? {
-                Ack::Done => {}
-                // The caller starts again at the present cursor.
-                Ack::Refused(reason) => return Err(reason),
-            }
-            match fetched {
-                Some(fetched) => (command, next) = fetched?,
-                None => return Ok(()),
             }
         }
     }

@@ -114,7 +114,7 @@ byId("dense-map").addEventListener("keydown", (event) => {
 });
 
 function showMoves() {
-  const order = ["copying", "releasing", "waiting"];
+  const order = ["frozen", "copying", "releasing", "waiting"];
   const moves = [...state.data.moves].sort((a, b) => order.indexOf(a.phase) - order.indexOf(b.phase));
   const more = moves.length - MAX_MOVES;
   show(byId("moves"), moves.length > 0 && [
@@ -124,11 +124,15 @@ function showMoves() {
   ]);
 }
 
-function moveRow({ shard, from, to, phase, copied, bytes: size }) {
-  const share = { waiting: 0, copying: size ? Math.min(1, copied / size) : 0, releasing: 1 }[phase];
+function moveRow({ shard, from, to, phase, copied, bytes: size, round, left_ms: left }) {
+  const share = { waiting: 0, releasing: 1 }[phase] ?? (size ? Math.min(1, copied / size) : 0);
+  const progress = round > 0 ? `copied; catching up, round ${round}`
+    : (size === null ? `${bytes(copied)} copied` : `${bytes(copied)} of ${bytes(size)} copied`)
+      + (left === null ? "" : `, about ${duration(Math.max(left, 1000))} left`);
   const text = {
     waiting: `waiting, ${bytes(size)} to copy`,
-    copying: size === null ? `${bytes(copied)} copied` : `${bytes(copied)} of ${bytes(size)} copied`,
+    copying: progress,
+    frozen: `${progress}; not served`,
     releasing: "arrived; the old copy is still kept",
   }[phase];
   const chip = (group) => h("span", { class: "chip", style: tinted(group) }, `group ${group}`);

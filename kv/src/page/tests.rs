@@ -32,7 +32,7 @@ fn the_data_of_300_servers_are_small() {
     assert_eq!(view["groups"].as_array().unwrap().len(), 100);
     assert_eq!(view["groups"][17]["servers"][2]["role"], "down");
     assert_eq!(view["owners"][0], json!([1, 166]));
-    assert_eq!(view["moves"][0]["phase"], "copying");
+    assert_eq!(view["moves"][0]["phase"], "frozen");
     assert_eq!(view["plots"]["writes"][149], 99.0 * 2_000.0);
     let text = view.to_string();
     assert!(text.len() < 150_000);

@@ -49,6 +49,8 @@ fn moving(shard: &Move) -> Value {
         "phase": shard.phase,
         "copied": shard.copied,
         "bytes": shard.bytes,
+        "round": shard.rounds.map(|rounds| rounds.round),
+        "left_ms": shard.left_ms(),
     })
 }
 

@@ -1,6 +1,7 @@
 //! Who has which slots, and where its Redis ports are: the controllers know the groups, their
 //! members know the rest.
 
+mod moving;
 mod stranded;
 
 use crate::server::service::{KvService, PortAddresses};
@@ -43,11 +44,17 @@ pub(super) struct Member {
 pub(super) struct View {
     /// Number of the configuration.
     pub(super) num: u64,
+    /// The group that serves each shard, else its owner.
     shards: Vec<Option<GroupId>>,
+    /// The owners of the shards that another group still serves.
+    heirs: BTreeMap<ShardId, GroupId>,
     members: Vec<Member>,
+    /// When its look-up began.
+    began: Option<Instant>,
 }
 
 impl View {
+    /// The group that serves a shard, else its owner.
     pub(super) fn owner(&self, shard: ShardId) -> Option<GroupId> {
         self.shards.get(shard as usize).copied().flatten()
     }
@@ -157,6 +164,7 @@ impl View {
             num: config.num,
             shards: config.shards.clone(),
             members,
+            ..View::default()
         }
     }
 }
@@ -196,9 +204,13 @@ struct Said {
 }
 
 impl Told {
-    /// The servers of all groups that have joined.
+    /// The servers of all groups that have joined, or have left and still hold shards.
     fn servers(&self) -> Vec<(GroupId, String)> {
-        let groups = self.config.groups.iter();
+        let records = self.records.iter();
+        let leaving =
+            records.filter(|(id, r)| !self.config.groups.contains_key(id) && !r.has_left());
+        let leaving = leaving.map(|(id, record)| (id, &record.group));
+        let groups = self.config.groups.iter().chain(leaving);
         let servers = groups.flat_map(|(id, joined)| {
             let present = self.records.get(id).map_or(joined, |record| &record.group);
             present.servers.iter().map(|server| (*id, server.clone()))
@@ -263,7 +275,7 @@ impl Topology {
 
     /// The present view.
     async fn look_up(&self) -> Arc<View> {
-        let before = lock(&self.state).view.clone();
+        let (before, began) = (lock(&self.state).view.clone(), now());
         let Some(told) = self.ask_controllers().await else {
             return before;
         };
@@ -273,7 +285,10 @@ impl Topology {
             .map(|(group, server)| self.ask(*group, server));
         let said = futures_util::future::join_all(asked).await;
         let heard = servers.into_iter().zip(said).collect();
-        Arc::new(before.next(&told.config, heard))
+        let mut view = before.next(&told.config, heard);
+        view.began = Some(began);
+        self.follow_moves(&told, &mut view).await;
+        Arc::new(view)
     }
 
     /// What the controllers say, or said when they answered last. Leaders change while they do not

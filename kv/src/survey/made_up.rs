@@ -140,6 +140,25 @@ pub(crate) fn start_move(survey: &mut Survey, shard: ShardId, to: GroupId) {
     survey.moves = super::moves::moves(survey.config.as_ref(), &survey.groups);
 }
 
+/// Lets a third of a shard of group 1 have come to group 2 in five seconds, while it is served.
+pub(crate) fn copy_in_rounds(survey: &mut Survey, shard: ShardId, round: u8, received: u64) {
+    survey.config.as_mut().unwrap().shards[shard as usize] = Some(2);
+    let leaving = copy(shard, ShardState::Leaving, Some(2), false, 90 << 20);
+    let arriving = copy(shard, ShardState::Arriving, Some(1), false, 30 << 20);
+    set_copy(survey, 1, leaving);
+    set_copy(survey, 2, arriving);
+    let servers = survey.groups[2].servers.iter_mut();
+    for report in servers.filter_map(|server| server.answer.as_mut().ok()?.report.as_mut()) {
+        report.arrivals = vec![ctrler::report::Arriving {
+            shard,
+            round,
+            received,
+            elapsed_ms: 5000,
+        }];
+    }
+    survey.moves = super::moves::moves(survey.config.as_ref(), &survey.groups);
+}
+
 /// Lets the new owner of a moving shard serve it, while the old one still has its copy.
 pub(crate) fn arrive(survey: &mut Survey, shard: ShardId) {
     let to = survey.config.as_ref().unwrap().shards[shard as usize].unwrap();

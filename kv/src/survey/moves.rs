@@ -1,6 +1,7 @@
 //! The moves under way, from what the groups say of their shards.
 
 use super::Group;
+use ctrler::report::Arriving;
 use ctrler_client::config::{Config, GroupId, ShardId};
 use kv_client::api::{ShardState, ShardStatus};
 use std::collections::BTreeMap;
@@ -16,6 +17,15 @@ pub(crate) struct Move {
     pub(crate) copied: u64,
     /// Bytes that the old owner has, if it says so.
     pub(crate) bytes: Option<u64>,
+    /// What the new owner says of its rounds, if they have begun.
+    pub(crate) rounds: Option<Arriving>,
+}
+
+impl Move {
+    /// Milliseconds until all rows have been copied once.
+    pub(crate) fn left_ms(&self) -> Option<u64> {
+        self.rounds?.left_ms(self.copied, self.bytes?)
+    }
 }
 
 /// How far a move is.
@@ -23,6 +33,8 @@ pub(crate) struct Move {
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Phase {
     /// The shard is not served until the new owner has all of it.
+    Frozen,
+    /// The old owner serves it, and the new one copies it.
     Copying,
     /// The new owner serves it, and the old one has not let go of its copy.
     Releasing,
@@ -56,17 +68,23 @@ pub(super) fn moves(config: Option<&Config>, groups: &[Group]) -> Vec<Move> {
     let describe = |(shard, (from, to))| {
         let (old, new) = (copies.get(&(shard, from)), copies.get(&(shard, to)));
         let has_left = old.is_none_or(|old| old.frozen);
+        let group = groups.iter().find(|group| group.id == to);
+        let report = group.and_then(|group| group.speaker()?.report.as_ref());
+        let mut arrivals = report.into_iter().flat_map(|report| &report.arrivals);
+        let rounds = arrivals.find(|arriving| arriving.shard == shard).copied();
         Move {
             shard,
             from,
             to,
             phase: match new.map(|new| new.state) {
                 Some(ShardState::Serving) if has_left => Phase::Releasing,
-                _ if has_left => Phase::Copying,
+                _ if has_left => Phase::Frozen,
+                _ if rounds.is_some() => Phase::Copying,
                 _ => Phase::Waiting,
             },
             copied: new.map_or(0, |new| new.bytes),
             bytes: old.map(|old| old.bytes),
+            rounds,
         }
     };
     ways.into_iter().map(describe).collect()
@@ -76,7 +94,8 @@ pub(super) fn moves(config: Option<&Config>, groups: &[Group]) -> Vec<Move> {
 /// is served do not change them.
 pub(super) fn progress(moves: &[Move]) -> Vec<(ShardId, GroupId, Phase, u64)> {
     let of_move = |m: &Move| {
-        let copied = (m.phase == Phase::Copying).then_some(m.copied);
+        let copied = (m.phase == Phase::Frozen).then_some(m.copied);
+        let copied = m.rounds.map(|rounds| rounds.received).or(copied);
         (m.shard, m.to, m.phase, copied.unwrap_or(0))
     };
     moves.iter().map(of_move).collect()
@@ -120,10 +139,10 @@ mod tests {
                 .all(|m| m.len() == 1 && (m[0].from, m[0].to) == (1, 2))
         );
         let phases: Vec<Phase> = seen.iter().map(|moves| moves[0].phase).collect();
-        use Phase::{Copying, Releasing, Waiting};
+        use Phase::{Frozen, Releasing, Waiting};
         assert_eq!(
             phases,
-            [Waiting, Waiting, Copying, Copying, Releasing, Releasing]
+            [Waiting, Waiting, Frozen, Frozen, Releasing, Releasing]
         );
         let advances = seen
             .windows(2)
@@ -132,5 +151,22 @@ mod tests {
             advances.collect::<Vec<_>>(),
             [false, true, true, true, false]
         );
+    }
+
+    #[test]
+    fn rounds_that_only_replace_rows_are_progress() {
+        let mut survey = made_up::healthy(2, 2);
+        let mut look = |round, received| {
+            made_up::copy_in_rounds(&mut survey, 0, round, received);
+            survey.moves.clone()
+        };
+        let (first, second, later) = (look(0, 100), look(1, 200), look(1, 300));
+        assert_eq!(first[0].phase, Phase::Copying);
+        // A third of the shard has taken five seconds.
+        assert_eq!(
+            (first[0].left_ms(), second[0].left_ms()),
+            (Some(10_000), None)
+        );
+        assert_ne!(progress(&second), progress(&later));
     }
 }

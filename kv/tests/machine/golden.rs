@@ -168,6 +168,19 @@ fn golden_rows() {
         "01020400000000000009",
     );
     check(
+        ShardRow {
+            clock: -2,
+            rounds: kv::machine::state::Rounds {
+                attempt: 1,
+                round: 2,
+                began_ms: 300,
+                received: 7,
+            },
+            ..ShardRow::serving(4)
+        },
+        "02020400000000000000030102ac0207",
+    );
+    check(
         Tombstone {
             bytes: 300,
             swept: "kx".into(),

@@ -321,3 +321,45 @@ fn a_flush_drops_keys_at_once_and_their_rows_in_steps() {
     let next = one.write(session, seq + 1, vec![append("a", "y")]);
     assert_eq!(next, Response::Written(vec![Outcome::Written { len: 2 }]));
 }
+
+#[test]
+fn the_bytes_of_rounds() {
+    use kv::machine::rounds::{Delta, Next, Position, Turn};
+    use kv::mover::wire::{MoveReply, MoveRequest};
+    let hex = |bytes: &[u8]| -> String { bytes.iter().map(|b| format!("{b:02x}")).collect() };
+    let (shard, num, from) = (9, 4, Position::start(1, 2));
+    let delta = |next| Delta {
+        from: from.clone(),
+        rows: vec![("a".into(), Some("b".into())), ("c".into(), None)],
+        time_ms: 300,
+        next,
+    };
+    let (attempt, round, last, changes, unix_ms) = (1, 2, true, 5, 6);
+    let turn = Turn {
+        shard,
+        num,
+        attempt,
+        round,
+        last,
+    };
+    let end = Command::Update {
+        shard,
+        num,
+        delta: Box::new(delta(Next::End { changes, unix_ms })),
+    };
+    for (command, bytes) in [
+        (Command::Turn(turn), "0f0904010201"),
+        (end, "100904010200020161010162016300ac02010506"),
+        (Command::Salvage { shard, num }, "110904"),
+    ] {
+        assert_eq!(
+            (hex(&command.to_bytes()), command.level()),
+            (bytes.into(), 3)
+        );
+    }
+    let reply = MoveReply::Delta(delta(Next::At(Position::start(1, 3)))).to_bytes();
+    assert_eq!(hex(&reply), "0a010200020161010162016300ac0200010300");
+    let request = postcard::to_stdvec(&MoveRequest::Copy { shard, from }).expect("plain data");
+    assert_eq!(hex(&request), "0509010200");
+    assert_eq!(keys::journal(4, 1), 0x4000_0000_0000_0401);
+}

@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
-use kv::machine::KvMachine;
 use kv::machine::command::Command;
 use kv::machine::query::{Page, PendingWork, Query, Timed};
+use kv::machine::state::{Row, ShardRow};
 use kv::machine::wakeup::Wakeup;
+use kv::machine::{KvMachine, keys};
 use kv_client::api::{Request, Response, ShardState};
 use raft::store::Rows;
 use raft::{LogPosition, Machine};
@@ -31,6 +32,8 @@ pub struct Group {
     pub down: bool,
     /// Its log time.
     pub time_ms: u64,
+    /// The limit of its chunks and deltas.
+    chunk_bytes: usize,
 }
 
 impl Group {
@@ -47,6 +50,7 @@ impl Group {
             members: vec![member(), member()],
             down: false,
             time_ms,
+            chunk_bytes: usize::MAX,
         };
         group.commit(&Command::Bootstrap { id: uid }, 1);
         group
@@ -81,8 +85,26 @@ impl Group {
     /// Restarts a member: it rebuilds its caches from its rows.
     pub fn restart(&mut self, member: usize) {
         let member = &mut self.members[member];
-        member.machine = KvMachine::new(self.id, Arc::new(Wakeup::default()));
+        let machine = KvMachine::new(self.id, Arc::new(Wakeup::default()));
+        member.machine = machine.with_chunk_bytes(self.chunk_bytes);
         member.machine.load(&member.rows).expect("rows in memory");
+    }
+
+    /// Raises the level, and lowers the limit of chunks and deltas.
+    pub fn set(&mut self, level: u32, chunk_bytes: usize) {
+        self.commit(&Command::Level { level }, 1);
+        self.chunk_bytes = chunk_bytes;
+        self.restart(0);
+    }
+
+    pub fn level(&self) -> u32 {
+        self.members[0].machine.feature_level()
+    }
+
+    /// The row of a shard that is here.
+    pub fn row(&self, shard: ShardId) -> ShardRow {
+        let row = self.members[0].rows.get(&keys::shard(shard));
+        ShardRow::from_row(&row.expect("rows in memory").expect("it is here")).expect("its own")
     }
 
     pub fn read(&self, query: &Query) -> Bytes {

@@ -38,10 +38,12 @@ impl World {
                 self.flying.push(Msg::Report(id, *through, *holds));
             }
             MigrationTask::Pull { shard, num, from } => {
-                if let Some(cursor) = plan::cursor(&pending_work, *shard, *num) {
-                    let request = MoveRequest::Pull {
-                        shard: *shard,
-                        from: cursor,
+                if let Some(position) = plan::position(&pending_work, *shard, *num) {
+                    // Any of them: the old owner may have been of an older build a moment ago.
+                    let mut requests = plan::requests(*shard, &position, self.groups[&id].level());
+                    let request = match requests.len() > 1 && self.rng.percent(10) {
+                        true => requests.remove(1),
+                        false => requests.remove(0),
                     };
                     self.call(id, *from, *num, request);
                 }

@@ -25,7 +25,13 @@ struct Walk {
 
 impl Walk {
     fn new(seed: u64) -> Walk {
-        let world = World::new(seed, GROUPS, SHARDS);
+        let mut world = World::new(seed, GROUPS, SHARDS);
+        // In every second walk, shards move in rounds of a few rows.
+        if seed % 2 == 1 {
+            let chunk_bytes = if seed.is_multiple_of(5) { 100_000 } else { 150 };
+            let groups = world.groups.values_mut();
+            groups.for_each(|group| group.set(3, chunk_bytes));
+        }
         // In every fifth walk, shards are larger than a chunk.
         let padding = if seed.is_multiple_of(5) { 60_000 } else { 0 };
         let clients = (0..2 * SHARDS)
@@ -64,7 +70,7 @@ impl Walk {
 
     fn deliver(&mut self, msg: Msg) -> Result<(), String> {
         let installs = match &msg {
-            Msg::Command(id, Command::Install { .. }) => Some(*id),
+            Msg::Command(id, Command::Install { .. } | Command::Update { .. }) => Some(*id),
             _ => None,
         };
         self.handle(msg)?;

@@ -7,7 +7,7 @@ use ctrler_client::config::{Config, GroupId, Record, ShardId};
 use kv::machine::command::{Ack, Command};
 use kv::mover::plan::{self, Step};
 use kv::mover::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
-use kv_client::api::{Request, Response};
+use kv_client::api::{Request, Response, ShardStatus};
 use std::collections::BTreeMap;
 use world::rng::Rng;
 
@@ -147,8 +147,8 @@ impl World {
             self.note(format!("group {id}: {} -> {ack:?}", name(command)));
         }
         // With the last rows, the new owner notifies the old one.
-        if let (Command::Install { shard, num, .. }, Some(request)) =
-            (command, plan::wakeup(command))
+        if let Command::Install { shard, num, .. } | Command::Update { shard, num, .. } = command
+            && let Some(request) = plan::wakeup(command)
             && Ack::from_bytes(&reply) == Ack::Done
         {
             let before = &self.configs[*num as usize - 1];
@@ -179,7 +179,9 @@ impl World {
             // The old owner will ask the new one, as it does without this message.
             MoveRequest::Arrived { .. } => MoveReply::Noted,
             MoveRequest::Size { .. } => MoveReply::Size(group.ask(&query)),
-            MoveRequest::Pull { shard, .. } | MoveRequest::PullAt { shard, .. } => {
+            MoveRequest::Pull { shard, .. }
+            | MoveRequest::PullAt { shard, .. }
+            | MoveRequest::Copy { shard, .. } => {
                 match plan::pulled(group.ask(&query), *shard, ask.num) {
                     Ok(answer) => answer,
                     Err(freeze) => {
@@ -267,12 +269,11 @@ impl World {
     /// Number of rows that belong to no shard of the group.
     pub fn stray_rows(&self, id: GroupId) -> usize {
         let group = &self.groups[&id];
-        let live: Vec<_> = group
-            .page()
-            .shards
-            .iter()
-            .map(|s| (s.shard, s.incarnation))
-            .collect();
+        let copies = group.page().shards.into_iter();
+        let numbers = |s: ShardStatus| {
+            [s.incarnation, group.row(s.shard).generation()].map(|number| (s.shard, number))
+        };
+        let live: Vec<_> = copies.flat_map(numbers).collect();
         let all = group.members[0]
             .rows
             .range(&[0x04], &[], usize::MAX, usize::MAX);
@@ -303,6 +304,10 @@ pub fn name(command: &Command) -> String {
                 chunk.rows.len(),
                 chunk.next.is_none()
             )
+        }
+        Command::Update { shard, num, delta } => {
+            let rows = delta.rows.len();
+            format!("Update {shard}@{num} {:?}, {rows} rows", delta.from)
         }
         other => format!("{other:?}"),
     }

@@ -4,12 +4,13 @@ use super::arena::Value;
 use super::base::Base;
 use super::current::CURRENT;
 use super::hot::{self, HotRow, HotRows, ShortValue};
-use super::layer::{Change, Hides, Layer, LayerEntry};
+use super::layer::{Change, Hides, Key, Layer, LayerEntry};
 use super::pin::{Pin, Pins};
 use super::runs::{Merged, Row, Source, Span};
 use super::totals::{HashedKey, Summand};
 use super::{StoreError, Totals};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use world::disk::Disk;
@@ -30,6 +31,8 @@ pub struct Rows {
     /// See [`Rows::work`].
     work: u64,
     pub(super) pins: Pins,
+    /// `Some` during [`Rows::noting`].
+    noted: Option<BTreeSet<Key>>,
 }
 
 /// The row of a key, looked up once for reading and for changing it.
@@ -105,6 +108,7 @@ impl Rows {
             path: PathBuf::from("state"),
             work: 0,
             pins: Pins::default(),
+            noted: None,
         }
     }
 
@@ -128,6 +132,23 @@ impl Rows {
         copy.overlay = self.overlay.copy();
         self.hot.iter().for_each(|row| copy.write_back(row));
         self.pins.add(copy)
+    }
+
+    /// Runs `change`, and returns the keys of the rows that it changed or looked up for a change.
+    /// They depend on its calls alone, so all members find the same.
+    pub fn noting<T>(&mut self, change: impl FnOnce(&mut Rows) -> T) -> (T, BTreeSet<Key>) {
+        debug_assert!(self.noted.is_none(), "calls do not nest");
+        self.noted = Some(BTreeSet::new());
+        let result = change(self);
+        (result, self.noted.take().unwrap_or_default())
+    }
+
+    /// The key of a row that is about to change.
+    fn note<'a>(&mut self, key: &'a [u8]) -> HashedKey<'a> {
+        if let Some(noted) = &mut self.noted {
+            noted.insert(Key::from_slice(key));
+        }
+        HashedKey::new(key)
     }
 
     /// The value of a key.
@@ -199,7 +220,7 @@ impl Rows {
         if value.len() > hot::MAX_VALUE {
             return self.put(key, value);
         }
-        let key = HashedKey::new(key);
+        let key = self.note(key);
         let row = Summand::of(key, value);
         match self.hot.update(key, value, row.hash) {
             Some(old) => self.subtract(old),
@@ -222,7 +243,7 @@ impl Rows {
         if value.len() > hot::MAX_VALUE {
             return self.known(key, None).set(Bytes::copy_from_slice(value));
         }
-        let key = HashedKey::new(key);
+        let key = self.note(key);
         let row = Summand::of(key, value);
         self.hot_with_space().insert(key, value, row.hash, None);
         self.add(row);
@@ -230,7 +251,8 @@ impl Rows {
 
     /// Like [`Rows::take`], but faster for a hot row. Any other value is copied.
     pub fn take_hot(&mut self, key: &[u8]) -> Result<Option<ShortValue>, StoreError> {
-        let Some(row) = self.hot.remove(HashedKey::new(key)) else {
+        let hashed = self.note(key);
+        let Some(row) = self.hot.remove(hashed) else {
             return Ok(self.take(key)?.as_deref().map(ShortValue::from_slice));
         };
         self.subtract(row.summand());
@@ -260,7 +282,7 @@ impl Rows {
 
     /// Writes back the row of a key, if it is hot.
     fn write_back_key<'a>(&mut self, key: &'a [u8]) -> HashedKey<'a> {
-        let key = HashedKey::new(key);
+        let key = self.note(key);
         if let Some(row) = self.hot.remove(key) {
             self.write_back(&row);
         }

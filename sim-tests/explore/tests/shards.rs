@@ -75,3 +75,24 @@ fn controllers_that_hear_late_of_groups_that_leave_and_come_again() {
 fn a_shard_of_two_chunks_there_and_back() {
     whole([Scenario::new("A B A", &[2]).large()], MOVES);
 }
+
+const ROUNDS: &[&str] = &[
+    "first round",
+    "further round",
+    "last round",
+    "update",
+    "deletion",
+    "freeze",
+    "release",
+];
+
+#[test]
+fn writes_between_the_deltas_of_any_rounds() {
+    whole([Scenario::new("A B", &[2]).in_rounds()], ROUNDS);
+}
+
+#[test]
+fn rounds_there_and_back() {
+    let scenario = Scenario::new("A B A", &[1]).in_rounds();
+    whole([scenario], &["last round", "update", "freeze", "sweep"]);
+}

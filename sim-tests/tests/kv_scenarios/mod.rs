@@ -11,5 +11,6 @@ mod members;
 mod moves;
 mod one_group;
 mod power;
+mod rounds;
 mod upgrades;
 mod users;

@@ -18,6 +18,11 @@ impl Exposure {
         Exposure(join_all(asked).await.into_iter().flatten().collect())
     }
 
+    /// The report of a server.
+    pub(super) fn report(&self, address: &str) -> Option<&Report> {
+        self.0.get(address)
+    }
+
     /// Whether a server uses TLS: "off", "prefer" or "require".
     pub(super) fn mode(&self, address: &str) -> Option<&'static str> {
         Some(match self.0.get(address)?.tls {

@@ -74,7 +74,9 @@ fn print_group(
         let note = "start a majority of the members; no leader answers: its shards are not served";
         print_note(note, io)?;
     }
-    print_shards(page, io)
+    print_shards(page, io)?;
+    let mut copying = picture.copying(group).into_iter();
+    copying.try_for_each(|shard| print_note(&shard.to_string(), io))
 }
 
 /// Prints where clients of Redis reach the members, if they do.

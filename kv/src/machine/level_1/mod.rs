@@ -153,13 +153,14 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         Query::Get { .. } | Query::Read { .. } => Some(Answer::Timed(None, Response::Busy)),
         Query::Scan { .. } | Query::Sizes { .. } => Some(Answer::Response(Response::Busy)),
         Query::Deadline | Query::Date => Some(Answer::Deadline(None)),
-        Query::Pull { .. } => Some(Answer::Pull(PullReply::NotYet)),
+        Query::Pull { .. } | Query::Copy { .. } => Some(Answer::Pull(PullReply::NotYet)),
         Query::PendingWork
         | Query::Page
         | Query::Installed { .. }
         | Query::Leaving { .. }
         | Query::Size { .. }
         | Query::Backups
+        | Query::Arrivals
         | Query::Converted => None,
     }
 }

@@ -53,7 +53,7 @@ impl OwnGroup<'_> {
         loop {
             let next = match self.service.execute(&command, grows, allowed.left()).await {
                 Response::Written(outcomes) => return Ok(outcomes),
-                other => self.next(other).await,
+                other => self.next(other, started).await,
             };
             match next {
                 Next::Refuse(refusal) => return Err(refusal),
@@ -119,7 +119,7 @@ impl OwnGroup<'_> {
                 answer @ (Response::Replies(_) | Response::Long(_) | Response::Keys { .. }) => {
                     return Ok(answer);
                 }
-                other => self.next(other).await,
+                other => self.next(other, started).await,
             };
             match next {
                 Next::Wait(_) if !gives_up(started, allowed) => sleep(PAUSE).await,
@@ -129,10 +129,10 @@ impl OwnGroup<'_> {
     }
 
     /// What follows an answer without a result, decided in the time that the command has left.
-    async fn next(&self, response: Response) -> Next {
+    async fn next(&self, response: Response, started: Instant) -> Next {
         let left = self.allowed.left();
         let next = match response {
-            Response::WrongGroup { .. } => timeout(left, self.find_group()).await,
+            Response::WrongGroup { .. } => timeout(left, self.find_group(started)).await,
             Response::NotLeader(leader) => {
                 timeout(left, self.find_leader(leader.map(|(node, _)| node))).await
             }
@@ -144,9 +144,9 @@ impl OwnGroup<'_> {
     }
 
     /// This group does not serve the shard.
-    async fn find_group(&self) -> Next {
+    async fn find_group(&self, started: Instant) -> Next {
         let view = self.topology.view().await;
-        match view.owner(self.shard) {
+        match view.destination(self.shard, self.topology.group(), started) {
             Some(group) if group != self.topology.group() => {
                 let address = view.leader(group).and_then(|member| member.redis.clone());
                 self.redirect(address, "the slot's group has no leader")
@@ -162,7 +162,7 @@ impl OwnGroup<'_> {
         let own = self.topology.group();
         let member = leader.and_then(|node| view.member(own, node));
         let member = member.filter(|member| member.answers);
-        // The view has no members of a group that has left.
+        // The view has no members of a group that has left and serves nothing.
         let owner = view.owner(self.shard).filter(|owner| *owner != own);
         let member = member.or_else(|| view.leader(owner?));
         let address = member.and_then(|member| member.redis.clone());

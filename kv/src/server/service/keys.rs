@@ -86,6 +86,9 @@ impl KvService {
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
+        let Some(deadline) = self.wakeup.brake().pass(&command, deadline).await else {
+            return Response::Busy.into();
+        };
         let Some((_inside, deadline)) = self.wakeup.door().enter(deadline).await else {
             return Response::Busy.into();
         };

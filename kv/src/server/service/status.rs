@@ -53,7 +53,11 @@ impl KvService {
                 restoring: history.unfinished().is_some(),
             })
         };
-        self.reporter.answer(body, backups).await
+        let shards = async {
+            let arrivals = inspect(&self.replica, Query::Arrivals).await;
+            (backups.await, arrivals.unwrap_or_default())
+        };
+        self.reporter.answer(body, shards).await
     }
 
     /// Answers a call about builds and levels.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use kv::machine::command::{Ack, Command};
 use kv::machine::keyspace::View;
 use kv::machine::query::{Page, PendingWork, Query, Timed};
+use kv::machine::state::{Row, ShardRow};
 use kv::machine::wakeup::Wakeup;
 use kv::machine::{KvMachine, keys};
 use kv::mover::plan::{self, MigrationTask};
@@ -27,6 +28,9 @@ pub type Fixed = BuildHasherDefault<DefaultHasher>;
 pub type StateId = u32;
 /// The number of a command for any group.
 pub type OrderId = u32;
+
+/// Most bytes of rows in a delta: two or three rows.
+const DELTA_BYTES: usize = 80;
 
 /// A group's copy of a shard.
 #[derive(Clone, Debug)]
@@ -111,11 +115,20 @@ impl Open {
         }
         let mut machine = KvMachine::new(id(group), Arc::new(Wakeup::default()));
         machine.load(&rows).map_err(|e| e.to_string())?;
+        if machine.feature_level() >= 3 {
+            machine = machine.with_chunk_bytes(DELTA_BYTES);
+        }
         Ok(Open { machine, rows })
     }
 
     fn ask<T: DeserializeOwned>(&self, query: &Query) -> Result<T, String> {
         parse(&self.read(query)?)
+    }
+
+    fn shard_row(&self, shard: u32) -> Result<ShardRow, String> {
+        let row = self.rows.get(&keys::shard(shard));
+        let row = row.and_then(|row| ShardRow::from_row(&row.unwrap_or_default()));
+        row.map_err(|e| e.to_string())
     }
 
     fn get(&self, query: &Query) -> Result<kv_client::api::Response, String> {
@@ -223,7 +236,12 @@ impl Groups {
         let before = &self.states[state as usize];
         let group = before.group;
         let mut open = Open::new(group, &before.rows)?;
-        let reply = open.machine.apply(&mut open.rows, at(group), bytes);
+        let mut at = at(group);
+        // Its index may name a generation of keys, and each arrival needs another.
+        if let Command::Update { num, .. } = command {
+            at.index = *num;
+        }
+        let reply = open.machine.apply(&mut open.rows, at, bytes);
         let reply = reply.map_err(|e| format!("the machine stops: {e}"))?;
         let answer = match command {
             Command::Write { shard, seq, .. } => {
@@ -288,10 +306,17 @@ impl Groups {
         let pending_work: PendingWork = open.ask(&Query::PendingWork)?;
         let page: Page = open.ask(&Query::Page)?;
         let mut copies = vec![None; self.sessions.len()];
+        let mut live = pending_work.dead.clone();
         for here in &page.shards {
             let session = &self.sessions[here.shard as usize];
+            let stored = open.shard_row(here.shard)?;
+            live.extend([here.incarnation, stored.generation()].map(|n| (here.shard, n)));
+            if stored.has_journal() {
+                let journal = keys::journal(page.config, stored.rounds.attempt);
+                live.push((here.shard, journal));
+            }
             let row = |key: &[u8]| {
-                let mut view = View::new(&open.rows, here.shard, here.incarnation, 0);
+                let mut view = View::new(&open.rows, here.shard, stored.generation(), 0);
                 let value = view.get(&Bytes::copy_from_slice(key));
                 value.map_err(|e| format!("{e:?}"))
             };
@@ -318,14 +343,7 @@ impl Groups {
                 found,
             });
         }
-        let accounted = |key: &[u8]| {
-            let of = keys::copy_of(key);
-            let live = page
-                .shards
-                .iter()
-                .any(|s| of == Some((s.shard, s.incarnation)));
-            live || pending_work.dead.iter().any(|dead| of == Some(*dead))
-        };
+        let accounted = |key: &[u8]| keys::copy_of(key).is_some_and(|of| live.contains(&of));
         let first = keys::copy(0, 0);
         let rows = stored.iter().filter(|(key, _)| key[..] >= first[..]);
         Ok(Facts {

@@ -15,6 +15,9 @@
 //! client of each shard has all its writes in flight at once, and sends each to any group,
 //! repeatedly, with any acknowledgement that it had by then.
 //!
+//! **In rounds**, a delta has a few rows, and writes come between any two. Every round may be the
+//! last, and the journal may be dropped by a freeze at any time after the new owner has asked.
+//!
 //! **In every state** the newest complete copy of a shard holds every write that took effect, once
 //! and in order, and a read finds the same (I9, I12, I13); at most one group accepts a shard (I11);
 //! a shard that is served, or handed off but not yet asked for, is accepted (I21); every row
@@ -27,9 +30,9 @@
 //! **The bound** is three groups, at most two shards, a given history of configurations, one
 //! session per shard with a given number of writes, and no other load. No time passes, so no
 //! session expires, though the clocks of the groups differ. Answers come from the newest applied
-//! state of a group, never from a lagging member. A copy is swept in at most two steps and travels
-//! in at most two chunks. Groups always present their correct unique ids. Values are short, because
-//! limits are not checked here.
+//! state of a group, never from a lagging member. A copy is swept in at most two steps and, when it
+//! is frozen first, travels in at most two chunks. Groups always present their correct unique ids.
+//! Values are short, because limits are not checked here.
 //!
 //! **Why there are few states.** A group's state, and the effect of a command on it, are stored
 //! once, so a state of the whole is a few numbers. Messages never leave the network, because each
@@ -80,6 +83,9 @@ pub struct Options {
     /// Shard 0 does not fit into one chunk
     #[arg(long)]
     two_chunks: bool,
+    /// Shards are copied in rounds while they are served, as at level 3
+    #[arg(long)]
+    rounds: bool,
     /// Seconds after which to stop, for each history
     #[arg(long, default_value_t = 600)]
     secs: u64,
@@ -106,6 +112,7 @@ pub fn run(options: &Options) -> ExitCode {
             late_reports: options.late_reports,
             one_by_one: options.one_by_one,
             two_chunks: options.two_chunks,
+            rounds: options.rounds,
             ..Scenario::new(history, &vec![options.writes; shards])
         };
         match explore(&scenario, limits, |report| println!("  {report}")) {

@@ -106,7 +106,7 @@ impl Model {
             acked: [0; SHARDS],
         };
         for group in all() {
-            core.groups[group] = first_state(&mut groups, &script, group, scenario.two_chunks)?;
+            core.groups[group] = first_state(&mut groups, &script, group, scenario)?;
         }
         let enter = |config| Command::Enter(Enter::new(config));
         let enters = script.configs.iter().map(|c| groups.order(&enter(c)));
@@ -345,15 +345,18 @@ fn first_state(
     groups: &mut Groups,
     script: &Script,
     group: usize,
-    two_chunks: bool,
+    scenario: &Scenario,
 ) -> Result<StateId, String> {
     let mut commands = Vec::new();
+    if scenario.rounds {
+        commands.push(Command::Level { level: 3 });
+    }
     if script.takes_part(group) {
         commands.push(Command::Enter(Enter::new(&script.configs[1])));
     }
     for (shard, session) in groups.sessions().iter().enumerate() {
         if script.configs[1].shards[shard] == Some(id(group)) {
-            commands.extend(session.open(two_chunks && shard == 0));
+            commands.extend(session.open(scenario.two_chunks && shard == 0));
         }
     }
     groups.start(group, &commands)

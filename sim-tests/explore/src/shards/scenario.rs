@@ -26,6 +26,8 @@ pub struct Scenario {
     pub one_by_one: bool,
     /// Shard 0 does not fit into one chunk.
     pub two_chunks: bool,
+    /// The groups are at level 3, and shards move in rounds of a few rows at a time.
+    pub rounds: bool,
 }
 
 impl Scenario {
@@ -38,6 +40,7 @@ impl Scenario {
             late_reports: false,
             one_by_one: false,
             two_chunks: false,
+            rounds: false,
         }
     }
 
@@ -54,6 +57,12 @@ impl Scenario {
         self
     }
 
+    /// The same scenario with moves in rounds.
+    pub fn in_rounds(mut self) -> Scenario {
+        self.rounds = true;
+        self
+    }
+
     /// Its name in reports.
     pub fn name(&self) -> String {
         let mut name = format!("{} · writes {:?}", self.history, self.writes);
@@ -61,6 +70,7 @@ impl Scenario {
             (self.late_reports, "reports late"),
             (self.one_by_one, "configurations one by one"),
             (self.two_chunks, "two chunks"),
+            (self.rounds, "in rounds"),
         ] {
             if set {
                 name = format!("{name} · {request}");

@@ -7,6 +7,7 @@ use super::model::{Core, Model};
 use super::scenario::{all, id, info, place};
 use kv::machine::command::Command;
 use kv::machine::query::PullReply;
+use kv::machine::rounds::{Position, Turn};
 use kv::mover::plan::{self, MigrationTask, Step};
 use kv::mover::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use std::rc::Rc;
@@ -16,6 +17,18 @@ fn party(group: usize) -> GroupRef {
         group: id(group),
         uid: info(group).uid,
     }
+}
+
+/// The ways in which a round may end: as the old owner has decided, as the last one, and with a
+/// freeze that drops the journal.
+fn endings(turn: Turn) -> Vec<Command> {
+    let Turn { shard, num, .. } = turn;
+    let last = turn.round > 0;
+    vec![
+        Command::Turn(turn),
+        Command::Turn(Turn { last, ..turn }),
+        Command::Freeze { shard, num },
+    ]
 }
 
 impl Model {
@@ -97,10 +110,13 @@ impl Model {
             }
             // No group sends these here: the old owner asks by itself, and disks have enough space.
             MoveRequest::Arrived { .. } | MoveRequest::Size { .. } => return Ok(Vec::new()),
-            MoveRequest::Pull { shard, .. } | MoveRequest::PullAt { shard, .. } => {
+            MoveRequest::Pull { shard, .. }
+            | MoveRequest::PullAt { shard, .. }
+            | MoveRequest::Copy { shard, .. } => {
                 let pulled: PullReply = self.groups.ask(state, &query)?;
                 match plan::pulled(pulled, *shard, ask.num) {
-                    Ok(answer) => return self.rows(asks, ask, answer),
+                    Ok(answer) => return self.rows(asks, *shard, ask, answer),
+                    Err(Command::Turn(turn)) => (asked, endings(turn)),
                     Err(freeze) => (asked, vec![freeze]),
                 }
             }
@@ -108,31 +124,33 @@ impl Model {
         commands.iter().map(|c| self.send_order(group, c)).collect()
     }
 
-    /// The new owner installs rows, and meanwhile asks for the rows after them.
+    /// The new owner stores rows, and meanwhile asks for the rows after them in their round.
     fn rows(
         &mut self,
         group: usize,
+        shard: u32,
         ask: &MoveCall,
         answer: MoveReply,
     ) -> Result<Vec<MsgId>, String> {
         let mut sent = Vec::new();
-        if let (MoveReply::Rows(chunk), MoveRequest::Pull { shard, .. }) = (&answer, &ask.request)
-            && let Some(next) = &chunk.next
-        {
-            let request = MoveRequest::Pull {
-                shard: *shard,
-                from: next.clone(),
-            };
-            let ask = MoveCall {
-                request,
-                ..ask.clone()
-            };
-            sent.push(self.messages.id(Msg::MoveCall(ask))?);
-        }
         for command in plan::answered(&ask.request, ask.num, answer) {
+            if let Some(next) = plan::next_position(&command).filter(plan::may_ask_early) {
+                let request = self.request(shard, &next);
+                let ask = MoveCall {
+                    request,
+                    ..ask.clone()
+                };
+                sent.push(self.messages.id(Msg::MoveCall(ask))?);
+            }
             sent.push(self.send_order(group, &command)?);
         }
         Ok(sent)
+    }
+
+    /// The request for rows. All groups have the same level, so the first one is known.
+    fn request(&self, shard: u32, from: &Position) -> MoveRequest {
+        let level = if self.scenario.rounds { 3 } else { 2 };
+        plan::requests(shard, from, level).remove(0)
     }
 
     fn send_order(&mut self, group: usize, command: &Command) -> Result<MsgId, String> {
@@ -186,11 +204,8 @@ impl Model {
                     }
                 }
                 MigrationTask::Pull { shard, num, from } => {
-                    if let Some(cursor) = plan::cursor(&pending_work, shard, num) {
-                        let request = MoveRequest::Pull {
-                            shard,
-                            from: cursor,
-                        };
+                    if let Some(position) = plan::position(&pending_work, shard, num) {
+                        let request = self.request(shard, &position);
                         sent.push(self.messages.id(ask(from, num, request))?);
                     }
                 }

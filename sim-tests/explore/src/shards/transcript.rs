@@ -4,6 +4,7 @@ use super::message::{Msg, MsgId};
 use super::model::{Action, Core, Model, Network, State};
 use super::scenario::{all, letter, place};
 use kv::machine::command::Command;
+use kv::machine::rounds::Position;
 use kv::mover::wire::MoveRequest;
 use std::fmt::Write;
 
@@ -84,6 +85,7 @@ impl Model {
                     }
                     MoveRequest::Pull { shard, .. } => format!("Pull {shard}, the rest"),
                     MoveRequest::PullAt { shard, level, .. } => format!("Pull {shard} at {level}"),
+                    MoveRequest::Copy { shard, from } => format!("Copy {shard} {}", at(from)),
                     MoveRequest::Installed { shards } => format!("Installed {shards:?}?"),
                     MoveRequest::Arrived { shards } => format!("Arrived {shards:?}"),
                     MoveRequest::Size { shard } => format!("Size of {shard}?"),
@@ -139,6 +141,12 @@ impl Model {
     }
 }
 
+fn at(position: &Position) -> String {
+    let (attempt, round) = (position.attempt, position.round);
+    let cursor = position.cursor.key.escape_ascii();
+    format!("in attempt {attempt}, round {round}, from \"{cursor}\"")
+}
+
 /// A command in short form.
 fn show(command: &Command) -> String {
     match command {
@@ -154,6 +162,10 @@ fn show(command: &Command) -> String {
                 ""
             };
             format!("Install {shard} of {num} ({rows} rows{last})")
+        }
+        Command::Update { shard, num, delta } => {
+            let (from, rows) = (at(&delta.from), delta.rows.len());
+            format!("Update {shard} of {num} {from} ({rows} rows)")
         }
         Command::Write { shard, seq, .. } => {
             format!("write {} of shard {shard}, acked {}", seq.seq, seq.acked)

@@ -9,9 +9,10 @@
 //!   R replication, Q reads, L log, S snapshots, C sessions, H shards, B controllers.
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
-//!   leadership), U (upgrades), A (backups), G (users and TLS), P (runs of the state) and X: bugs
-//!   that this code base had, and shortcuts that would lose data or availability in this design.
-//!   Instead of a reference they name the consequence or the broken rule.
+//!   leadership), U (upgrades), A (backups), G (users and TLS), P (runs of the state), J (moves
+//!   in rounds) and X: bugs that this code base had, and shortcuts that would lose data or
+//!   availability in this design. Instead of a reference they name the consequence or the broken
+//!   rule.
 
 mod access;
 mod backups;
@@ -31,6 +32,7 @@ mod own_kv;
 mod reads;
 mod redis;
 mod replication;
+mod rounds;
 mod runs;
 mod sessions;
 mod shards;
@@ -75,10 +77,12 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         "the bug costs only refusals that clients may get for other reasons",
         &["A11"],
     ),
-    ("the campaign's clients never flush", &["K34"]),
+    ("the campaign's clients never flush", &["K34", "J06", "J07"]),
     (
         "the bug costs only time or memory",
-        &["S07", "V04", "X55", "X95", "X97", "X117", "N13"],
+        &[
+            "S07", "V04", "X55", "X95", "X97", "X117", "N13", "J09", "J10", "J11",
+        ],
     ),
 ];
 
@@ -93,6 +97,7 @@ const FAMILIES: &[&[Mutant]] = &[
     runs::MUTANTS,
     sessions::MUTANTS,
     shards::MUTANTS,
+    rounds::MUTANTS,
     controller::MUTANTS,
     known_bugs::MUTANTS,
     own::MUTANTS,

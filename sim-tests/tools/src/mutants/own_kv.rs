@@ -10,8 +10,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "chunks are accepted only at the shard's stored cursor",
         edits: &[edit(
             "kv::install",
-            "        if here.row.cursor != *from {",
-            "        if here.row.cursor != *from && num == 0 {",
+            "        if here.row.cursor != *from ||",
+            "        if here.row.cursor != *from && num == 0 ||",
         )],
         tests: &["kv/shards::known_bugs::rows_are_installed_only"],
     },
@@ -334,7 +334,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "the sessions of a moved shard have wrong ages",
         edits: &[edit(
             "kv::freeze",
-            "        self.frozen_ms = at.time_ms;
+            "        self.frozen_ms = self.time(at.time_ms);
 ",
             "",
         )],

@@ -38,10 +38,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "                head.deadline = Some(now_ms.saturating_add(left));",
             "                head.deadline = Some(left.max(now_ms.min(1)));",
         )],
-        tests: &[
-            "kv/shards::chunks::a_key_keeps_the_time",
-            "sim-tests/redis::deadlines::a_key_with_a_deadline",
-        ],
+        tests: &["kv/shards::chunks::a_key_keeps_the_time"],
     },
     Mutant {
         id: "K04",

@@ -78,11 +78,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "kv::answer",
             "        let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);",
             "        let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);
-        if let MoveRequest::Pull { shard, .. } | MoveRequest::PullAt { shard, .. } = &ask.request
-            && let MoveReply::Rows(chunk) = &answer
-            && chunk.next.is_none()
+        if let Some(rows) = plan::answered(&ask.request, ask.num, answer.clone()).pop()
+            && plan::wakeup(&rows).is_some()
+            && let Command::Install { shard, num, .. } | Command::Update { shard, num, .. } = rows
         {
-            let (shard, num) = (*shard, ask.num);
             let _ = self.propose(Command::Release { shard, num }).await;
         }",
         )],

@@ -1,0 +1,55 @@
+//! What is left of a shard whose last rounds were lost with the majority of its new owner.
+//!
+//! The rows of such a copy are of different moments. A key in one row is one that existed. The rows
+//! of a long value or of a session may not fit together, so those are dropped.
+
+use super::receive::{each_row, replace};
+use crate::machine::command::Ack;
+use crate::machine::keys::{self, COPY_LEN, DATA, DELETIONS, PIECES, SESSIONS};
+use crate::machine::moves::refused;
+use crate::machine::{KvMachine, absence, value};
+use ctrler_client::config::{ConfigNum, ShardId};
+use kv_client::api::ShardState;
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+
+/// No shard has changed this often, or has had this many sessions.
+pub const LOST_CHANGES: u64 = 1 << 48;
+
+impl KvMachine {
+    /// Reads the whole copy in one command. The group serves nothing at that time.
+    pub(in crate::machine) fn salvage(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        num: ConfigNum,
+    ) -> Result<Ack, StoreError> {
+        let Some(here) = self.fenced(shard, num, ShardState::Arriving) else {
+            return refused("not arriving in this configuration");
+        };
+        let (generation, incarnation) = (here.row.generation(), here.row.incarnation);
+        let mut changes = LOST_CHANGES;
+        for (number, first, end) in [
+            (generation, DATA, PIECES + 1),
+            (incarnation, SESSIONS, DELETIONS + 1),
+        ] {
+            let key = |kind| [&keys::copy(shard, number)[..], &[kind]].concat();
+            each_row(rows, key(first), &key(end), |rows, key, row| {
+                if key[COPY_LEN] == DATA {
+                    let head = value::head(rows, row)?;
+                    changes = changes.max(head.change.saturating_add(LOST_CHANGES));
+                    if head.value.pieces() == 0 {
+                        return Ok(());
+                    }
+                }
+                replace(rows, key, None, &mut here.counters)
+            })?;
+        }
+        absence::deleted(rows, (shard, incarnation), absence::ALL_KEYS, changes)?;
+        self.complete(rows, shard, changes)?;
+        self.served(shard).table.renumber(rows, changes)?;
+        self.put_shard(rows, at, shard)?;
+        Ok(Ack::Done)
+    }
+}
