@@ -83,7 +83,14 @@ async fn no_client_feels_a_long_move() {
             tokio::spawn(async move {
                 let key = format!("{port:?}").into_bytes();
                 for n in 1.. {
-                    let sum = redis.ask(&key, &[command(&[b"INCR", &key])]).await;
+                    // As real clients do, it follows a redirection at once.
+                    let sum = loop {
+                        let incr = [command(&[b"INCR", &key])];
+                        match redis.pipeline(&key, &incr).await.remove(0) {
+                            Err(failure) if failure.moved_to().is_some() => {}
+                            answer => break answer,
+                        }
+                    };
                     assert_eq!(sum, Ok(Reply::Integer(n)));
                     if !acks.note() {
                         return;
