@@ -1,6 +1,6 @@
 //! The bytes of reports, and their histograms.
 
-use ctrler::report::{Activity, Backups, Latencies, Report, Request, Response, Tls};
+use ctrler::report::{Activity, Arriving, Backups, Latencies, Report, Request, Response, Tls};
 use world::codec::encode;
 
 #[test]
@@ -34,7 +34,13 @@ fn golden_bytes() {
     report.syncs.record((4, 8), 9);
     report.round_trips = vec![(2, Ok(10)), (3, Err("b".into()))];
     report.samples = vec![(11, sample)];
-    let golden: [&[u8]; 7] = [
+    report.arrivals = vec![Arriving {
+        shard: 3,
+        round: 2,
+        received: 14,
+        elapsed_ms: 15,
+    }];
+    let golden: [&[u8]; 8] = [
         &[0, 2, 26, 7, 1, 8, 0],
         &[1, 1, b'a'],
         &[1, 1, 2, 4],
@@ -42,6 +48,7 @@ fn golden_bytes() {
         &[1, 4, 8, 9],
         &[2, 2, 0, 10, 3, 1, 1, b'b'],
         &[1, 11, 1, 1, 2, 3, 1, 2, 4, 5, 0, 6],
+        &[1, 3, 2, 14, 15],
     ];
     for (response, bytes) in [
         (Response::Unknown, vec![0, 0]),
