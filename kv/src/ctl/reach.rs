@@ -49,9 +49,18 @@ pub(super) async fn explain(client: &Client, failure: Failure) -> Failure {
     if failure.code != exit::UNAVAILABLE {
         return failure;
     }
-    let errors = client.ctrlers().reach(REFUSAL).await.err();
-    match errors.iter().flatten().find(|error| is_denial(error)) {
+    match client.ctrlers().reach(REFUSAL).await {
+        Ok(()) => failure,
+        Err(errors) => denied(&errors, failure),
+    }
+}
+
+/// What `failure` becomes when no controller has let the user in, for these reasons.
+fn denied(errors: &[CallError], failure: Failure) -> Failure {
+    match errors.iter().find(|error| is_denial(error)) {
         Some(denial) => Failure::no(format!("{denial}\n{}", failure.message).trim_end()),
+        // Repeated refusals come ever more slowly, so the command's own may be the last one.
+        None if failure.message.contains(DENIED) => Failure::no(failure.message),
         None => failure,
     }
 }
@@ -82,5 +91,20 @@ fn failure(errors: &[CallError], strangers: bool) -> Failure {
     Failure {
         message: format!("no controller answers: {hint}\n  {}", list.join("\n  ")),
         code: exit::UNAVAILABLE,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_counts_also_when_the_next_one_comes_too_late() {
+        let code = |message: String| {
+            let code = exit::UNAVAILABLE;
+            denied(&[], Failure { message, code }).code
+        };
+        assert_eq!(code(format!("refused: {DENIED}no")), Failure::no("").code);
+        assert_eq!(code("no leader".into()), exit::UNAVAILABLE);
     }
 }
