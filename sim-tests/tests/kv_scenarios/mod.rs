@@ -12,5 +12,6 @@ mod moves;
 mod one_group;
 mod power;
 mod rounds;
+mod scale;
 mod upgrades;
 mod users;
