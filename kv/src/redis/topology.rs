@@ -21,8 +21,6 @@ use world::sync::lock;
 const FRESH: Duration = Duration::from_millis(300);
 /// Time for an answer of the controllers, or of a member.
 const ANSWER: Duration = Duration::from_millis(500);
-/// Servers asked at most: one answer of CLUSTER SLOTS names no more.
-const MAX_MEMBERS: usize = 1024;
 
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +46,7 @@ pub(super) struct View {
     shards: Vec<Option<GroupId>>,
     /// The owners of the shards that another group still serves.
     heirs: BTreeMap<ShardId, GroupId>,
+    /// Sorted by group, then by node.
     members: Vec<Member>,
     /// When its look-up began.
     began: Option<Instant>,
@@ -59,14 +58,19 @@ impl View {
         self.shards.get(shard as usize).copied().flatten()
     }
 
+    /// All members of a group.
+    fn of(&self, group: GroupId) -> impl Iterator<Item = &Member> {
+        let first = self.members.partition_point(|member| member.group < group);
+        let from_there = self.members[first..].iter();
+        from_there.take_while(move |member| member.group == group)
+    }
+
     pub(super) fn leader(&self, group: GroupId) -> Option<&Member> {
-        let mut members = self.members.iter();
-        members.find(|member| member.group == group && member.leads)
+        self.of(group).find(|member| member.leads)
     }
 
     pub(super) fn member(&self, group: GroupId, node: NodeId) -> Option<&Member> {
-        let mut members = self.members.iter();
-        members.find(|member| (member.group, member.node) == (group, node))
+        self.of(group).find(|member| member.node == node)
     }
 
     /// The leader of a group, if clients of the cluster port can reach it.
@@ -77,11 +81,7 @@ impl View {
     /// The members of a group that have a cluster port. The first one is what Redis calls the
     /// master: the leader, or without one a member that is silent, if any is.
     pub(super) fn members(&self, group: GroupId) -> Vec<&Member> {
-        let mut members: Vec<&Member> = self
-            .members
-            .iter()
-            .filter(|member| member.group == group && member.redis.is_some())
-            .collect();
+        let mut members: Vec<&Member> = self.of(group).filter(|m| m.redis.is_some()).collect();
         let led = self.serving(group).is_some();
         members.sort_by_key(|member| (!member.leads, !led && member.answers, member.node));
         members
@@ -149,8 +149,7 @@ impl View {
                 answers: true,
             }),
             None => {
-                let was_there = |m: &&Member| (m.group, &m.server) == (group, &server);
-                let before = self.members.iter().find(was_there)?.clone();
+                let before = self.of(group).find(|m| m.server == server)?.clone();
                 Some(Member {
                     leads: false,
                     answers: false,
@@ -185,7 +184,15 @@ struct State {
     view: Arc<View>,
     looked_up: Option<Instant>,
     told: Option<Arc<Told>>,
+    /// Each look-up drops those to servers that it does not ask.
     links: BTreeMap<(GroupId, String), Link>,
+}
+
+impl State {
+    fn keep_links_to(&mut self, servers: &[(GroupId, String)]) {
+        let servers: BTreeSet<_> = servers.iter().collect();
+        self.links.retain(|server, _| servers.contains(server));
+    }
 }
 
 /// What the controllers have told last.
@@ -204,7 +211,8 @@ struct Said {
 }
 
 impl Told {
-    /// The servers of all groups that have joined, or have left and still hold shards.
+    /// The servers of all groups that have joined, or have left and still hold shards. The
+    /// controllers limit their number.
     fn servers(&self) -> Vec<(GroupId, String)> {
         let records = self.records.iter();
         let leaving =
@@ -215,7 +223,7 @@ impl Told {
             let present = self.records.get(id).map_or(joined, |record| &record.group);
             present.servers.iter().map(|server| (*id, server.clone()))
         });
-        servers.take(MAX_MEMBERS).collect()
+        servers.collect()
     }
 }
 
@@ -280,6 +288,7 @@ impl Topology {
             return before;
         };
         let servers = told.servers();
+        lock(&self.state).keep_links_to(&servers);
         let asked = servers
             .iter()
             .map(|(group, server)| self.ask(*group, server));
@@ -308,9 +317,6 @@ impl Topology {
     async fn call(&self, group: GroupId, server: &str, request: &Request) -> Option<Response> {
         let link = {
             let mut state = lock(&self.state);
-            if state.links.len() >= MAX_MEMBERS {
-                state.links.clear();
-            }
             let hello: HelloSource = Arc::new(Hello::server);
             let check = move |peer: &Hello| match peer.group == Some(group) {
                 true => Ok(()),
@@ -351,6 +357,7 @@ impl Topology {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ctrler_client::config::{Group, MAX_GROUPS};
 
     fn heard(server: &str, node: NodeId, leader: NodeId, term: Term) -> Heard {
         let said = Said {
@@ -414,5 +421,45 @@ mod tests {
         let all = vec![(place, said), heard("b", 2, 1, 4)];
         let view = View::default().next(&Config::default(), all);
         assert_eq!(view.leader(1), None);
+    }
+
+    #[test]
+    fn the_leader_of_every_group_of_the_largest_cluster_is_found() {
+        let ids = 1..=MAX_GROUPS as GroupId;
+        let group = |id| Group {
+            servers: (1..=3).map(|node| format!("{id}-{node}")).collect(),
+            uid: 0,
+        };
+        let config = Config {
+            groups: ids.clone().map(|id| (id, group(id))).collect(),
+            ..Config::default()
+        };
+        let records = BTreeMap::new();
+        let told = Told { config, records };
+        let asked = told.servers().into_iter().zip((1..=3).cycle());
+        let answers = asked.map(|(place, node)| {
+            let (_, said) = heard(&place.1, node, 2, 1);
+            (place, said)
+        });
+        let view = View::default().next(&told.config, answers.collect());
+        for id in ids {
+            let port = view.serving(id).and_then(|leader| leader.redis.clone());
+            assert_eq!(port, Some(format!("redis-{id}-2")));
+            let nodes: Vec<_> = view.members(id).iter().map(|m| (m.group, m.node)).collect();
+            assert_eq!(nodes, [(id, 2), (id, 1), (id, 3)]);
+        }
+    }
+
+    #[test]
+    fn only_the_links_to_servers_that_are_gone_are_dropped() {
+        let place = |group, server: &str| (group, server.to_owned());
+        let mut state = State::default();
+        for (group, server) in [(1, "a:1"), (1, "b:1"), (2, "c:1")] {
+            let (hello, check) = (Arc::new(Hello::server), Arc::new(|_: &Hello| Ok(())));
+            let link = Link::new(server, Limits::default(), hello, check);
+            state.links.insert(place(group, server), link);
+        }
+        state.keep_links_to(&[place(1, "a:1"), place(3, "c:1")]);
+        assert!(state.links.keys().eq([&place(1, "a:1")]));
     }
 }
