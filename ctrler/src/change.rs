@@ -346,14 +346,17 @@ fn check_servers(group: GroupId, servers: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the total size of all groups' addresses, with those of `new`.
+/// Checks the total size of all groups' addresses, with those of `new`, which names no group twice.
 fn check_total<'a>(
     records: &'a Records,
     new: impl Iterator<Item = (&'a GroupId, &'a Group)>,
 ) -> Result<(), String> {
-    let mut all: BTreeMap<&GroupId, &Group> = records.iter().map(|(g, r)| (g, &r.group)).collect();
-    all.extend(new);
-    let bytes: usize = all.values().flat_map(|g| &g.servers).map(String::len).sum();
+    let size = |info: &Group| info.servers.iter().map(String::len).sum::<usize>();
+    let mut bytes: usize = records.values().map(|record| size(&record.group)).sum();
+    for (group, info) in new {
+        bytes += size(info);
+        bytes -= records.get(group).map_or(0, |record| size(&record.group));
+    }
     if bytes > MAX_ADDRESS_BYTES {
         return Err(format!(
             "the addresses of all groups take {bytes} bytes: at most {MAX_ADDRESS_BYTES} are allowed"

@@ -285,8 +285,13 @@ impl Machine for Controller {
                 "configuration {} does not exist yet: the latest is {latest}",
                 after.saturating_add(1)
             )),
+            // After a change all groups ask this, and there is nothing to skip.
+            Request::Next { after, .. } if after + 1 == latest => return cluster.reply(rows),
             Request::Next { group, after } => {
                 let next = history::next_for(rows, latest, after, group)?;
+                if next.num == latest {
+                    return cluster.reply(rows);
+                }
                 Response::Config(history::expand(rows, &next)?)
             }
             Request::Record(group) => Response::Record(self.records.get(&group).cloned()),

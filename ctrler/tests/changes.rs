@@ -446,6 +446,8 @@ fn the_numbers_of_groups_and_the_size_of_addresses_are_limited() {
         state.refused(Change::Join((901..=1800).map(long).collect())),
         &["bytes", "4194304"],
     );
+    // The addresses of a group that joins again count once.
+    state.done(Change::Join((1..=900).map(long).collect()));
 }
 
 /// A report of the addresses may arrive late. By then all members that it names may be gone, and
