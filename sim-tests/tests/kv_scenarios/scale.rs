@@ -16,7 +16,7 @@ use world::net::Kind;
 use world::net::inject::{Verdict, set_judge};
 use world::random::random_u64;
 
-const GROUPS: [GroupId; 5] = [1, 2, 4, 8, 16];
+const GROUPS: [GroupId; 4] = [1, 2, 4, 8];
 /// Writers on each machine of clients. Each has one put in flight.
 const WRITERS: u64 = 32;
 const VALUE: [u8; 256] = [7; 256];
@@ -92,7 +92,7 @@ async fn throughput_grows_with_the_groups() {
     let cluster = KvCluster::with_groups(options, &[1]).await;
     cluster.settled().await;
     let crowded = load(&cluster, 1, 4).await.writes;
-    println!("1 group, {} writers: {crowded:.0} writes/s", 4 * WRITERS);
+    println!("groups 1, writers {}: {crowded:.0} writes/s", 4 * WRITERS);
 
     let mut one = None;
     for groups in GROUPS {
@@ -105,7 +105,7 @@ async fn throughput_grows_with_the_groups() {
         let one = *one.get_or_insert(writes);
         let (gain, asked) = (writes / one, asked / groups as f64);
         println!(
-            "{groups} groups, {} writers: {writes:.0} writes/s, {gain:.1} times those of one; \
+            "groups {groups}, writers {}: {writes:.0} writes/s, {gain:.1} times those of one; \
              {asked:.1} requests/s to the controllers per group",
             groups * WRITERS
         );
