@@ -48,6 +48,7 @@ fn errors_of_the_file_name_line_and_key() {
         (b"id = 1\nid = 2", "line 2, key `id`: duplicate"),
         (b"data = ['a', 'b']", "line 1, key `data`: expected text"),
         (b"[redis]\nproxy = 'x'", "line 2, key `redis.proxy`"),
+        (b"[peers]\n1 = 'a:1'\nid = 1", "line 3, key `peers.id`"),
         (b"log_format = 'xml'", "expected one of text, json"),
         (b"id = 1\njoin = 'localhost:1'", "or `id` of line 1"),
         (b"\ndata = '\xe9'", "line 2: expected UTF-8"),

@@ -209,7 +209,7 @@ fn what_a_redis_keeps_is_reported_and_its_password_is_not() {
         let mut command = bare(KVCTL);
         command
             .env("KV_CTRLERS", &up.ctrlers)
-            .env_remove("REDISCLI_AUTH");
+            .env("REDISCLI_AUTH", "of this cluster");
         command
             .env("KV_REDIS_PASSWORD", password)
             .arg("import")

@@ -158,6 +158,17 @@ fn flatten<'t>(
             let is_number = |name: &str| name.parse::<u64>().is_ok();
             find(command, &key).is_some() && inner.keys().any(|name| is_number(name.get_ref()))
         };
+        // A setting that was added at the end of the file, below `[peers]`, is refused by its line.
+        if let DeValue::Table(inner) = value.get_ref()
+            && is_value(inner)
+            && let Some((stray, value)) = inner
+                .iter()
+                .find(|(name, _)| find(command, name.get_ref()).is_some())
+        {
+            let line = line_of(text.as_bytes(), stray.span().start);
+            entries.push((line, format!("{key}.{}", stray.get_ref()), value.get_ref()));
+            continue;
+        }
         match value.get_ref() {
             DeValue::Table(inner) if !is_value(inner) => {
                 flatten(command, text, &format!("{key}."), inner, entries);
@@ -184,12 +195,14 @@ fn unknown(command: &Command, key: &str) -> String {
     let shown = keys(command).filter(|(_, flag)| !flag.is_hide_set());
     let names: Vec<&str> = shown.map(|(name, _)| name).collect();
     let program = command.get_name();
+    let misplaced = match key.rsplit_once('.') {
+        Some((_, last)) if find(command, last).is_some() => {
+            " in a table (move it above the first one)"
+        }
+        _ => "",
+    };
     format!(
-        "{program} has no such setting{}: expected one of {}",
-        match key.rsplit_once('.') {
-            Some((_, last)) if find(command, last).is_some() => " in a table",
-            _ => "",
-        },
+        "{program} has no such setting{misplaced}: expected one of {}",
         names.join(", ")
     )
 }

@@ -67,8 +67,7 @@ pub struct RedisSource {
     // No parser: clap would repeat a wrong value, with its password.
     #[arg(long, value_name = "URL")]
     pub redis: Option<Url>,
-    /// File with the password of --redis [default: the variable KV_REDIS_PASSWORD, or
-    /// REDISCLI_AUTH]
+    /// File with the password of --redis [default: the variable KV_REDIS_PASSWORD]
     #[arg(long, env = "KV_REDIS_PASSWORD_FILE", value_name = "FILE")]
     pub redis_password_file: Option<PathBuf>,
     /// Authority of the certificate of --redis, as PEM [default: the system's authorities]

@@ -81,7 +81,10 @@ impl Authority {
     /// Reads the one in the directory.
     pub fn open(dir: &Path) -> Result<Authority, String> {
         if !Authority::exists(dir) {
-            return Err(at(dir)("no ca.crt is here: `kvctl certs init` makes one"));
+            return Err(at(dir)(
+                "no ca.crt is here: --dir names the directory of an authority, and `kvctl certs \
+                 init` makes a new one",
+            ));
         }
         let (path, key) = (dir.join("ca.crt"), key(&dir.join("ca.key"))?);
         let text = fs::read_to_string(&path).map_err(at(&path))?;

@@ -10,8 +10,9 @@ use redis::{
 use std::path::Path;
 use std::time::Duration;
 
-/// The variables that may have the password; the first that is set counts.
-const VARIABLES: [&str; 2] = ["KV_REDIS_PASSWORD", "REDISCLI_AUTH"];
+/// The variable with the password. `REDISCLI_AUTH` is not read: it often has that of this cluster,
+/// which must not go to another server.
+const VARIABLE: &str = "KV_REDIS_PASSWORD";
 
 pub(super) struct Login {
     info: ConnectionInfo,
@@ -30,11 +31,10 @@ impl Login {
             .redis_settings()
             .clone()
             .set_protocol(ProtocolVersion::RESP2);
-        let variable = |name| std::env::var(name).ok().filter(|text| !text.is_empty());
         let password = match &args.redis_password_file {
             Some(path) => Some(first_line(&read(path)?)),
             None if settings.password().is_some() => None,
-            None => VARIABLES.into_iter().find_map(variable),
+            None => std::env::var(VARIABLE).ok().filter(|text| !text.is_empty()),
         };
         if let Some(password) = password {
             settings = settings.set_password(password);
