@@ -241,7 +241,7 @@ pub async fn run(
     };
     client.close(CLOSE_TIMEOUT).await;
     match result {
-        Err(failure) if was_admitted => Err(reach::explain(&client, failure).await),
+        Err(failure) => Err(reach::explain(&client, failure, was_admitted).await),
         result => result,
     }
 }

@@ -45,8 +45,10 @@ pub(super) async fn controllers(client: &Client, common: &Common) -> Result<bool
 
 /// Turns "not done in time" into a refusal, if the controllers no longer let the user in. A client
 /// repeats a login that is refused, because a server may not have heard of a new user yet.
-pub(super) async fn explain(client: &Client, failure: Failure) -> Failure {
-    if failure.code != exit::UNAVAILABLE {
+pub(super) async fn explain(client: &Client, failure: Failure, was_admitted: bool) -> Failure {
+    // On a busy machine the first login may take longer than the check before the command.
+    let was_heard = was_admitted || failure.message.contains(DENIED);
+    if failure.code != exit::UNAVAILABLE || !was_heard {
         return failure;
     }
     match client.ctrlers().reach(REFUSAL).await {
