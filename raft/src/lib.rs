@@ -132,6 +132,7 @@ pub mod machine;
 pub mod measure;
 pub mod replica;
 pub mod session;
+pub mod space;
 pub mod store;
 
 pub use machine::{LogPosition, Machine, TypedMachine};

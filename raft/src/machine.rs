@@ -59,7 +59,8 @@ pub trait Machine: Send + 'static {
     ) -> Result<Bytes, StoreError>;
 
     /// Answers a query from the current rows. `time_ms` is the log time of the last command applied
-    /// ([`LogPosition::time_ms`]).
+    /// ([`LogPosition::time_ms`]). Errors of the rows must be passed on: some only say that the
+    /// query will be asked again when its rows are read from the disk.
     fn read(&self, rows: &Rows, time_ms: u64, query: &[u8]) -> Result<Bytes, StoreError>;
 
     /// A lower bound, in bytes, for the length of the answer to a query, as far as it is cheap to

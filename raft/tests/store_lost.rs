@@ -186,7 +186,7 @@ fn an_unknown_format_ends_the_start_and_condemns_nothing() {
         let sound = sim.read("CURRENT").unwrap();
         let mut newer = sound.clone();
         let (body, sum) = newer.split_last_chunk_mut().unwrap();
-        body[0] = 2;
+        body[0] = 3;
         *sum = crc32fast::hash(body).to_le_bytes();
         assert!(sim.overwrite("CURRENT", 0, &newer));
         let Err(error) = Store::open(&sim.disk(), options()).await else {

@@ -3,7 +3,9 @@
 
 use crate::store_common::*;
 use bytes::Bytes;
-use raft::store::{Done, Install, Installed, Snapshot, Stamp, Store, StoreError, StoreOptions};
+use raft::store::{
+    Done, Family, Install, Installed, Snapshot, Stamp, Store, StoreError, StoreOptions,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use world::disk::{DiskOp, SimDisk};
@@ -12,7 +14,9 @@ use world::testing::block_on_test;
 
 fn walk_options() -> StoreOptions {
     StoreOptions {
-        part_bytes: 6_000,
+        part_bytes: 2_000,
+        // Some runs get no filter.
+        index_bytes: 1_500,
         merge_min_bytes: 9_000,
         compress: true,
         ..options()
@@ -101,7 +105,7 @@ impl Walk {
     }
 
     fn key(&mut self) -> Bytes {
-        Bytes::from(format!("k{:02}", self.rng.below(90)))
+        key(self.rng.below(90))
     }
 
     fn apply(&mut self) -> Result<(), StoreError> {
@@ -110,7 +114,11 @@ impl Walk {
         }
         for _ in 0..1 + self.rng.below(4) {
             let key = self.key();
-            if self.rng.one_in(4) {
+            if let Some(family) = Family::of(&key).filter(|_| self.rng.one_in(50)) {
+                self.store.rows_mut().drop_family(family);
+                (self.model.rows).retain(|key, _| Family::of(key) != Some(family));
+                self.count("family");
+            } else if self.rng.one_in(4) {
                 self.change_hot(key)?;
             } else if self.rng.one_in(3) {
                 let was = self.model.rows.remove(&key).is_some();
@@ -313,6 +321,7 @@ fn a_walk_agrees_with_the_model() {
     println!("{total:?}");
     for what in [
         "apply", "flushed", "merged", "snapshot", "switched", "refused", "crash", "restart",
+        "family",
     ] {
         assert!(total.contains_key(what), "no walk came to: {what}");
     }

@@ -8,12 +8,12 @@
 use super::segment::{self, Spare};
 use super::space::is_full;
 use super::{Log, LogError, LogOptions};
-use world::disk::Disk;
+use crate::space::Ledger;
 
 /// One piece of background work from [`Log::maintenance`]. Always run it and pass the result to
 /// [`Log::finished`]: a log gives out no other piece before that.
 pub struct Maintenance {
-    disk: Disk,
+    ledger: Ledger,
     work: Work,
 }
 
@@ -41,13 +41,13 @@ impl Maintenance {
     pub fn run(self) -> Result<Finished, LogError> {
         let spare = match self.work {
             Work::Remove(numbers) => {
-                segment::remove(&self.disk, &numbers)?;
+                segment::remove(self.ledger.disk(), &numbers)?;
                 return Ok(Finished {
                     spare: None,
                     no_spare: false,
                 });
             }
-            Work::Fill { spare, options } => match fill(&self.disk, spare, &options) {
+            Work::Fill { spare, options } => match fill(&self.ledger, spare, &options) {
                 // The log works without a spare.
                 Err(error) if is_full(&error) => None,
                 filled => filled?,
@@ -59,7 +59,7 @@ impl Maintenance {
         };
         if spare.is_none() {
             world::mark!("log: no spare segment on a disk without room");
-            Spare::remove(&self.disk)?;
+            Spare::remove(self.ledger.disk())?;
         }
         let no_spare = spare.is_none();
         Ok(Finished { spare, no_spare })
@@ -68,17 +68,21 @@ impl Maintenance {
 
 /// Creates the spare, or writes another step of zeros into it. `None` when that would use the
 /// disk's reserve.
-fn fill(disk: &Disk, spare: Option<Spare>, options: &LogOptions) -> std::io::Result<Option<Spare>> {
+fn fill(
+    ledger: &Ledger,
+    spare: Option<Spare>,
+    options: &LogOptions,
+) -> std::io::Result<Option<Spare>> {
     let missing = match &spare {
         Some(_) => 0,
         None => options.segment_bytes,
     };
-    if options.is_short(disk.free()?.saturating_sub(missing)) {
+    if options.is_short(ledger.measure()?.saturating_sub(missing)) {
         return Ok(None);
     }
     let mut spare = match spare {
         Some(spare) => spare,
-        None => Spare::create(disk, options.segment_bytes)?,
+        None => Spare::create(ledger.disk(), options.segment_bytes)?,
     };
     spare.fill(options.fill_bytes)?;
     Ok(Some(spare))
@@ -93,7 +97,7 @@ impl Log {
         }
         let work = if !self.obsolete.is_empty() {
             Work::Remove(std::mem::take(&mut self.obsolete))
-        } else if self.options.is_short(self.free)
+        } else if self.options.is_short(self.ledger.free())
             && let Some(spare) = self.spare.take()
         {
             Work::Discard(spare)
@@ -107,7 +111,7 @@ impl Log {
         };
         self.busy = true;
         Some(Maintenance {
-            disk: self.disk.clone(),
+            ledger: self.ledger.clone(),
             work,
         })
     }

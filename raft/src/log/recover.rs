@@ -9,6 +9,7 @@ use super::replay::{Chain, End, Replayed, last_known, replay};
 use super::restart::Restart;
 use super::segment::{self, Active, DIR, Found};
 use super::{Log, LogError, LogOptions, LogOwner, Recovered};
+use crate::space::Ledger;
 use raft_protocol::{Abstain, HardState, Index, SnapshotMeta, Term};
 use std::ops::Range;
 use world::disk::Disk;
@@ -29,19 +30,21 @@ impl Log {
     /// [`LogError::Damaged`] when the node's last term cannot be known, [`LogError::Foreign`] when
     /// the log belongs to another owner.
     pub fn open(
-        disk: &Disk,
+        disk: impl Into<Ledger>,
         owner: LogOwner,
         options: LogOptions,
         stamp: &SnapshotMeta,
     ) -> Result<(Log, Recovered), LogError> {
+        let ledger = &disk.into();
         let recovery = Recovery {
-            disk,
+            disk: ledger.disk(),
+            ledger,
             owner,
             options,
             stamp,
         };
-        let (mut log, recovered) = recovery.run()?;
-        log.free = disk.free()?;
+        let (log, recovered) = recovery.run()?;
+        ledger.measure()?;
         log.update_readers();
         Ok((log, recovered))
     }
@@ -50,6 +53,7 @@ impl Log {
 /// The arguments of [`Log::open`].
 struct Recovery<'a> {
     disk: &'a Disk,
+    ledger: &'a Ledger,
     owner: LogOwner,
     options: LogOptions,
     stamp: &'a SnapshotMeta,
@@ -296,7 +300,7 @@ impl Recovery<'_> {
             base: &recovered.base,
             suffix: &recovered.entries,
         };
-        let (active, batch) = restart.write(self.disk, self.owner, &self.options)?;
+        let (active, batch) = restart.write(self.ledger, self.owner, &self.options)?;
         Ok(self.assemble(recovered, active, batch))
     }
 
@@ -312,8 +316,7 @@ impl Recovery<'_> {
             spare: None,
             obsolete: Vec::new(),
             busy: false,
-            free: u64::MAX,
-            free_is_new: false,
+            ledger: self.ledger.clone(),
             no_spare: false,
             hard_state: recovered.hard_state,
             commit: recovered.commit,

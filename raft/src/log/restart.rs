@@ -3,8 +3,8 @@
 use super::format::{self, Kind, RecordHeader, SegmentHeader};
 use super::segment::{self, Active, Unpublished};
 use super::{LogError, LogOptions, LogOwner, MAX_BATCH_BYTES, refuse};
+use crate::space::Ledger;
 use raft_protocol::{Entry, HardState, Index, SnapshotMeta};
-use world::disk::Disk;
 
 /// Entries that are kept are written in records of about this many bytes.
 const RESET_RECORD_BYTES: usize = 1 << 20;
@@ -29,10 +29,11 @@ impl Restart<'_> {
     /// its last batch.
     pub fn write(
         &self,
-        disk: &Disk,
+        ledger: &Ledger,
         owner: LogOwner,
         options: &LogOptions,
     ) -> Result<(Active, u64), LogError> {
+        let (disk, free) = (ledger.disk(), ledger.measure()?);
         // The reset itself counts as a batch, so that no other header has its number.
         let mut batch = self.batch + 1;
         let records = self.records();
@@ -40,7 +41,7 @@ impl Restart<'_> {
             owner,
             number: self.number,
             kind: Kind::Reset,
-            length: options.length_for(disk.free()?, records.iter().map(|r| max_span(r)).sum()),
+            length: options.length_for(free, records.iter().map(|r| max_span(r)).sum()),
             hard_state: self.hard_state,
             base: self.base.clone(),
             batch,

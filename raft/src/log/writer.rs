@@ -6,6 +6,7 @@ use super::reader::{Extents, LogReader};
 use super::restart::Restart;
 use super::segment::{self, Active, Closed, Spare};
 use super::{Batch, LogError, LogOptions, LogOwner, MAX_BATCH_BYTES, refuse};
+use crate::space::Ledger;
 use raft_protocol::{Entry, HardState, Index, SnapshotMeta, Term};
 use std::collections::VecDeque;
 use std::io;
@@ -32,10 +33,7 @@ pub struct Log {
     pub(super) obsolete: Vec<u64>,
     /// A [`super::Maintenance`] is in progress.
     pub(super) busy: bool,
-    /// Free bytes of the disk at the last write.
-    pub(super) free: u64,
-    /// `free` was measured after the last call of [`Log::take_free`].
-    pub(super) free_is_new: bool,
+    pub(super) ledger: Ledger,
     /// The disk had no space for a spare. Not tried again before the next segment.
     pub(super) no_spare: bool,
     pub(super) hard_state: HardState,
@@ -96,7 +94,7 @@ impl Log {
                 base,
                 suffix,
             };
-            let (active, batch) = after.write(&log.disk, log.owner, &log.options)?;
+            let (active, batch) = after.write(&log.ledger, log.owner, &log.options)?;
             let mut old: Vec<u64> = log.closed.iter().map(|c| c.number).collect();
             old.push(log.active.number);
             log.closed.clear();
@@ -110,7 +108,8 @@ impl Log {
                 .map_or((base.index, base.term), |e| (e.index, e.term));
             log.sealed = true;
             segment::remove(&log.disk, &old)?;
-            log.measure_free()
+            log.ledger.measure()?;
+            Ok(())
         })
     }
 
@@ -212,21 +211,9 @@ impl Log {
         self.last
     }
 
-    /// Free bytes of the disk, if a write has measured them since the last call. An older figure
-    /// says nothing: other files have changed since.
-    pub fn take_free(&mut self) -> Option<u64> {
-        std::mem::take(&mut self.free_is_new).then_some(self.free)
-    }
-
-    fn measure_free(&mut self) -> Result<(), LogError> {
-        self.free = self.disk.free()?;
-        self.free_is_new = true;
-        Ok(())
-    }
-
     fn fill_due(&self) -> bool {
         let a = &self.active;
-        let short = self.options.is_short(self.free);
+        let short = self.options.is_short(self.ledger.free());
         !short && a.filled < a.length && a.filled - a.end < self.options.fill_bytes
     }
 
@@ -264,7 +251,7 @@ impl Log {
             last,
         };
         let mut span = self.encode(&header, base, runs)?;
-        self.measure_free()?;
+        self.ledger.measure()?;
         if self.is_used_up(span) {
             self.roll(span)?;
             // The checksums depend on the segment's id and on the record's offset.
@@ -329,13 +316,13 @@ impl Log {
     /// should be on such a disk.
     fn is_used_up(&self, span: u64) -> bool {
         let Active { end, length, .. } = self.active;
-        let used = end > format::DATA_START && self.options.is_short(self.free);
-        end + span > length || (used && end + span > self.options.usual_length(self.free))
+        let used = end > format::DATA_START && self.options.is_short(self.ledger.free());
+        end + span > length || (used && end + span > self.options.usual_length(self.ledger.free()))
     }
 
     /// Continues in a new segment with space for a record of `span` bytes.
     fn roll(&mut self, span: u64) -> Result<(), LogError> {
-        let length = self.options.length_for(self.free, span);
+        let length = self.options.length_for(self.ledger.free(), span);
         let header = SegmentHeader {
             owner: self.owner,
             number: self.active.number + 1,

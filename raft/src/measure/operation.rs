@@ -173,6 +173,8 @@ pub struct Operation<'a> {
     kind: Kind,
     shard: Option<u32>,
     outcome: Outcome,
+    /// The requests that it stands for.
+    count: usize,
     watch: Stopwatch,
 }
 
@@ -191,6 +193,7 @@ impl<'a> Operation<'a> {
             kind,
             shard,
             outcome: Outcome::Abandoned,
+            count: 1,
             watch: measures.stopwatch(),
         }
     }
@@ -203,6 +206,11 @@ impl<'a> Operation<'a> {
     /// The request has its reply.
     pub fn end(mut self, outcome: Outcome) {
         self.outcome = outcome;
+    }
+
+    /// The same for `count` requests that were answered together.
+    pub fn end_all(mut self, outcome: Outcome, count: usize) {
+        (self.outcome, self.count) = (outcome, count);
     }
 
     fn log(&self, total: Duration, unlogged: u64) {
@@ -237,10 +245,11 @@ impl Drop for Operation<'_> {
         }
         let (measures, at) = (self.measures, now());
         let total = self.watch.elapsed(at).unwrap_or_default();
-        match self.port {
-            Some(port) => (measures.operations).add(port, self.kind, self.outcome, total),
-            None => (measures.steps).add(Port::Native, self.kind, self.outcome, total),
-        }
+        let (requests, port) = match self.port {
+            Some(port) => (&measures.operations, port),
+            None => (&measures.steps, Port::Native),
+        };
+        (0..self.count).for_each(|_| requests.add(port, self.kind, self.outcome, total));
         // Changes of members and leaders take their time.
         if self.kind != Kind::Other
             && measures.is_slow(total)

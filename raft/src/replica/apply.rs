@@ -17,13 +17,14 @@ use crate::replica::members::bootstrap::initial_membership;
 use crate::replica::net::wire::unwrap;
 use crate::replica::shared::Shared;
 use crate::replica::trace;
+use crate::space::Claim;
 use crate::store::{Done, Installed, Store};
 use bytes::Bytes;
 use events::{Apply, Committed, Query, Waiter};
 use raft_protocol::{Body, Entry, Index, Membership, SnapshotMeta};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use world::clock::{Duration, Instant, now, sleep};
 use world::observe::LISTENING;
 use world::{Event, observe};
@@ -53,6 +54,8 @@ pub(crate) struct Applier<M> {
     reads: BTreeMap<Index, Vec<Query>>,
     /// The number of these reads.
     waiting: usize,
+    /// Limits the blocks that are loaded for queries at a time.
+    loads: Arc<Semaphore>,
     /// Complete snapshots above the present state. The core decides about each. One that it has
     /// accepted stays here until the log task asks for the switch, even if other transfers begin or
     /// end meanwhile.
@@ -104,6 +107,7 @@ impl<M: Machine> Applier<M> {
             events,
             reads: BTreeMap::new(),
             waiting: 0,
+            loads: Arc::new(Semaphore::new(reads::MAX_LOADS)),
             received: Vec::new(),
             unflushed: 0,
             in_flush: 0,
@@ -158,6 +162,7 @@ impl<M: Machine> Applier<M> {
             }
             Apply::Reads { index, queries } => self.wait(index, queries),
             Apply::Inspect(query) => self.inspect(query)?,
+            Apply::Again(attempt) => self.answer(attempt)?,
             Apply::Membership(membership) => {
                 if self.store.stamp().membership.voters.is_empty() {
                     self.store.set_configuration(membership);
@@ -408,8 +413,9 @@ impl<M: Machine> Applier<M> {
         shared.apply.publish_level(self.machine.feature_level());
         shared.apply.publish_applied(&store.stamp());
         shared.apply.publish_budget(self.budget());
+        (shared.apply).publish_snapshot_bytes(store.rows().snapshot_bytes());
         shared.space.unflushed(store.memory());
-        shared.space.withhold(store.merge_reserve());
+        (shared.space.ledger).reserve(Claim::Merge, store.merge_reserve());
         shared
             .apply
             .publish_durable(store.durable().index, store.bytes());

@@ -202,6 +202,17 @@ impl<M: Machine> Replica<M> {
         shared.full_disk(shared.flow.in_flight().saturating_add(rows))
     }
 
+    /// The members whose votes count, each with the bytes of rows that its disk can hold. `None`:
+    /// this member has not heard that lately, as followers usually have not.
+    pub fn capacities(&self) -> BTreeMap<NodeId, Option<u64>> {
+        let (space, own) = (&self.shared.space, self.shared.options.node);
+        let of = |node| match node == own {
+            true => (node, space.capacity()),
+            false => (node, space.capacity_of(node, now())),
+        };
+        self.addresses().into_keys().map(of).collect()
+    }
+
     /// A linearizable read, on any member; see [`Machine::read`]. `deadline` counts from now.
     ///
     /// The answer counts against [`Options::max_reply_bytes`](super::Options::max_reply_bytes)
@@ -223,7 +234,9 @@ impl<M: Machine> Replica<M> {
             reply,
             watch,
         });
-        if !self.shared.raft.ask(event).await {
+        if let Some(place) = self.shared.raft.try_reserve() {
+            place.send(event);
+        } else if !Box::pin(self.shared.raft.ask(event)).await {
             return Err(ReadError::Stopped);
         }
         match timeout(deadline, answer).await {

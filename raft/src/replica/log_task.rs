@@ -10,7 +10,6 @@ use crate::replica::apply::events::Apply;
 use crate::replica::consensus::events::Internal;
 use crate::replica::error::Fatal;
 use crate::replica::shared::Shared;
-use crate::replica::space::disk_watch;
 use crate::replica::trace;
 use raft_protocol::{SnapshotMeta, Write};
 use std::sync::Arc;
@@ -223,8 +222,7 @@ async fn reset(shared: &Arc<Shared>, log: Log, write: Write) -> Result<Log, Fata
 /// batch takes.
 async fn make_room(shared: &Arc<Shared>, batch: &Batch) -> Result<(), Fatal> {
     let needed = entry_bytes(batch) + BESIDE;
-    let disk = shared.disk.clone();
-    let free = shared.disk.job(move || disk.free()).await;
+    let free = shared.space.ledger.refresh().await;
     if free.map_err(LogError::from)? >= needed {
         return Ok(());
     }
@@ -236,14 +234,14 @@ async fn make_room(shared: &Arc<Shared>, batch: &Batch) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// Does blocking work on the log, then publishes its size, and the free space if that was measured.
+/// Does blocking work on the log, then publishes its size.
 async fn job(
     shared: &Arc<Shared>,
     mut log: Log,
     work: impl FnOnce(&mut Log) -> Result<(), LogError> + Send + 'static,
 ) -> Result<Log, Fatal> {
     let base = log.base_index();
-    let mut log = shared
+    let log = shared
         .disk
         .job(move || {
             work(&mut log)?;
@@ -255,9 +253,6 @@ async fn job(
         world::observe(shared.site, world::Event::Purge { index });
     }
     shared.log.publish(log.bytes());
-    if let Some(free) = log.take_free() {
-        disk_watch::note(shared, free);
-    }
     Ok(log)
 }
 

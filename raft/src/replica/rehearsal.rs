@@ -55,7 +55,7 @@ async fn open(
             store.stamp()
         }
     };
-    let (_, recovered) = open_log(options, disk, &identity, &stamp).await?;
+    let (_, recovered) = open_log(options, &disk.into(), &identity, &stamp).await?;
     for entry in &recovered.entries {
         if let Body::Command(payload) = &entry.body
             && let Some((_, command)) = unwrap(&payload.0)

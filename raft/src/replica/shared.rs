@@ -19,6 +19,7 @@ use super::space::{FullDisk, Space};
 use super::version::Version;
 use crate::identity::Identity;
 use crate::measure::Measures;
+use crate::space::{Ledger, Policy};
 use crate::store::Stamp;
 use raft_protocol::{Core, Index};
 use std::sync::Arc;
@@ -57,12 +58,13 @@ pub(crate) struct Receivers {
 impl Shared {
     pub(crate) fn new(
         options: Options,
-        disk: Disk,
+        ledger: Ledger,
         identity: Identity,
         core: &Core,
         stamp: &Stamp,
     ) -> (Arc<Shared>, Receivers) {
-        let options = Arc::new(options);
+        let (options, disk) = (Arc::new(options), ledger.disk().clone());
+        let (short, floor) = (options.log.reserve_bytes, options.store.reserve_bytes);
         let lifecycle = Arc::new(Lifecycle::default());
         let identity = Arc::new(IdentityFile::new(identity, disk.clone(), lifecycle.clone()));
         let (raft, inbox, internal) = RaftHandle::new(core.status());
@@ -81,7 +83,7 @@ impl Shared {
             standing: Standing::default(),
             transfers: Transfers::default(),
             flow: Flow::new(&options),
-            space: Space::new(options.log.reserve_bytes, options.store.reserve_bytes),
+            space: Space::new(ledger, Policy { short, floor }),
             clocks: Clocks::default(),
             measures: Measures::new(options.measure, options.slow_request),
             version: Version::new(),
@@ -115,7 +117,7 @@ impl Shared {
             free: self.space.left(),
         };
         let is_full = self.space.is_full(in_flight);
-        let peer = || self.space.full_peer(in_flight, now());
+        let peer = || self.space.full_peer(in_flight, now);
         is_full.then_some(own).or_else(peer)
     }
 

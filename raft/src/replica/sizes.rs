@@ -63,7 +63,8 @@ impl Options {
         ] {
             *size = (part(*size as u64, rest) as usize).max(least);
         }
-        // So are these.
+        self.store.index_bytes = usize::try_from(rest / 4).unwrap_or(usize::MAX);
+        // A start reads these too.
         self.log.recover_bytes = part(self.log.recover_bytes, rest);
         self.log.segment_bytes = part(self.log.segment_bytes, rest);
         Ok(self)

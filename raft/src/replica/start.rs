@@ -17,6 +17,7 @@ use super::trace;
 use crate::identity::{self, Identity};
 use crate::log::{Log, LogError, LogOwner, Recovered};
 use crate::machine::Machine;
+use crate::space::Ledger;
 use crate::store::{Opened, Stamp, Store};
 use bytes::Bytes;
 use raft_protocol::{Core, Membership, Start};
@@ -44,7 +45,8 @@ impl<M: Machine> Replica<M> {
         let commands = std::mem::take(&mut found.of_first_release);
         first_release::detect(&mut found.identity, &disk, &mut machine, commands).await?;
         let (identity, stamp) = (found.identity.clone(), found.store.stamp());
-        let (shared, ends) = Shared::new(options, disk, identity, &found.core, &stamp);
+        let ledger = found.store.ledger().clone();
+        let (shared, ends) = Shared::new(options, ledger, identity, &found.core, &stamp);
         trace::start(
             shared.site,
             &found.core,
@@ -84,7 +86,7 @@ pub(super) async fn recover(options: &mut Options, disk: &Disk) -> Result<Found,
         Opened::Lost(store, reason) => (*store, Some(reason)),
     };
     let stamp = store.stamp();
-    let (log, recovered) = open_log(options, disk, &identity, &stamp).await?;
+    let (log, recovered) = open_log(options, store.ledger(), &identity, &stamp).await?;
 
     // If the log does not reach back to the state, only a snapshot of another member can help.
     // Otherwise the log can be applied again, even to an empty state.
@@ -135,24 +137,24 @@ pub(super) async fn open_identity(
 
 pub(super) async fn open_log(
     options: &Options,
-    disk: &Disk,
+    ledger: &Ledger,
     identity: &Identity,
     stamp: &Stamp,
 ) -> Result<(Log, Recovered), Fatal> {
-    let (group, node) = (options.group, options.node);
+    let (group, node, disk) = (options.group, options.node, ledger.disk());
     // The directory keeps its owner, also when the group admits it under another number.
     let owner = LogOwner {
         group,
         node: identity.id(),
         disk: identity.disk,
     };
-    let (opened, log_options, covered) = (disk.clone(), options.log.clone(), stamp.meta());
+    let (opened, log_options, covered) = (ledger.clone(), options.log.clone(), stamp.meta());
     let bootstrapped = identity.bootstrapped;
     let open = move || {
         // `Log::open` would create a missing log, and the next restart would accept that one.
-        match bootstrapped && !Log::exists(&opened)? {
+        match bootstrapped && !Log::exists(opened.disk())? {
             true => Ok(None),
-            false => Log::open(&opened, owner, log_options, &covered).map(Some),
+            false => Log::open(opened, owner, log_options, &covered).map(Some),
         }
     };
     let opened: Result<_, LogError> = disk.job(open).await;

@@ -77,5 +77,5 @@ pub(super) fn shared(disk: &SimDisk, options: Options, stamp: &Stamp) -> (Arc<Sh
         later: Default::default(),
         first_release: false,
     };
-    Shared::new(options, disk.disk(), identity, &core, stamp)
+    Shared::new(options, (&disk.disk()).into(), identity, &core, stamp)
 }

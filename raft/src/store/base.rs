@@ -1,10 +1,12 @@
 //! The rows on disk, as of one manifest: parts, each a stack of runs.
 
-use super::current::{Current, Manifest, PartEntry};
-use super::runs::{Directory, Merged, Row, Run, Span};
+use super::cold::Reach;
+use super::current::{Current, Families, Manifest, PartEntry};
+use super::family::{Holes, Sums};
+use super::runs::{Directory, Merged, Row, Run, Source, Span};
 use super::stamp::Meta;
 use super::totals::HashedKey;
-use super::{Stamp, StoreError, Totals};
+use super::{Stamp, StoreError};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -16,14 +18,28 @@ pub(super) struct Part {
     pub(super) live: u64,
     /// Oldest first.
     pub(super) runs: Vec<Arc<Run>>,
+    /// The families that were dropped since some of these runs were written.
+    pub(super) holes: Holes,
 }
 
 impl Part {
     /// The rows and deletion markers of a span in the runs from number `oldest` on.
     pub(super) fn read<'a>(&'a self, oldest: usize, span: Span<'a>) -> Merged<'a> {
-        let newest_first = self.runs[oldest..].iter().rev();
-        Merged::new(newest_first.map(|run| run.read(span)), span)
+        let read = |number: usize| -> Source<'a> {
+            let run = &self.runs[number];
+            match self.holes.around(span, number) {
+                pieces if pieces.len() == 1 => run.read(pieces[0]),
+                pieces => Box::new(pieces.into_iter().flat_map(move |piece| run.read(piece))),
+            }
+        };
+        Merged::new((oldest..self.runs.len()).rev().map(read), span)
     }
+}
+
+/// The number of the part of a key; 0 if there is no part.
+pub(super) fn part_of(parts: &[Part], key: &[u8]) -> usize {
+    let before = parts.partition_point(|part| *part.start <= *key);
+    before.saturating_sub(1)
 }
 
 /// A state on disk. It never changes, and its files stay while it exists. Dropping it may remove
@@ -31,26 +47,50 @@ impl Part {
 #[derive(Default)]
 pub(super) struct Base {
     pub(super) stamp: Stamp,
-    pub(super) totals: Totals,
+    pub(super) sums: Sums,
     /// In key order. None is without runs.
     pub(super) parts: Vec<Part>,
 }
 
 impl Base {
-    /// Opens the runs of a manifest.
-    pub(super) fn load(directory: &Directory, manifest: Manifest) -> Result<Base, StoreError> {
-        let (stamp, totals) = manifest.meta.split();
-        let mut parts = Vec::new();
+    /// Opens the runs of a manifest. One without `families` costs a read of all rows.
+    pub(super) fn load(
+        directory: &Directory,
+        manifest: Manifest,
+        families: Option<Families>,
+    ) -> Result<Base, StoreError> {
+        let (stamp, all) = manifest.meta.split();
+        let mut base = Base {
+            stamp,
+            ..Base::default()
+        };
         for PartEntry { start, live, runs } in manifest.parts {
             let open = |entry| Run::open(directory, entry).map(Arc::new);
-            let runs = runs.into_iter().map(open).collect::<Result<_, _>>()?;
-            parts.push(Part { start, live, runs });
+            base.parts.push(Part {
+                start,
+                live,
+                runs: runs.into_iter().map(open).collect::<Result<_, _>>()?,
+                holes: Holes::default(),
+            });
         }
-        Ok(Base {
-            stamp,
-            totals,
-            parts,
-        })
+        let mut sums = Sums::default();
+        match families {
+            Some(Families { totals, holes }) => {
+                sums.families = totals;
+                for (part, holes) in base.parts.iter_mut().zip(holes) {
+                    let insert = |(family, runs)| part.holes.insert(family, runs);
+                    holes.into_iter().for_each(insert);
+                }
+            }
+            None => {
+                for row in base.rows_from(&[]) {
+                    let (key, value) = row?;
+                    sums.add(&key, &value);
+                }
+            }
+        }
+        base.sums = Sums { all, ..sums };
+        Ok(base)
     }
 
     /// Makes this the state that a start finds, in the place of `old`. Its runs must be synced.
@@ -62,12 +102,17 @@ impl Base {
             runs: part.runs.iter().map(|run| run.entry).collect(),
         };
         let manifest = Manifest {
-            meta: Meta::new(self.stamp.clone(), self.totals),
+            meta: Meta::new(self.stamp.clone(), self.sums.all),
             parts: self.parts.iter().map(entry).collect(),
+        };
+        let holes = self.parts.iter().map(|part| part.holes.iter().collect());
+        let families = Families {
+            totals: self.sums.families.clone(),
+            holes: holes.collect(),
         };
         // After an error a start may find either manifest, so the runs of both stay.
         self.runs().for_each(|run| run.set_listed(true));
-        Current::V2(manifest).write(&directory.disk)?;
+        Current::V3(manifest, families).write(&directory.disk)?;
         let kept: std::collections::BTreeSet<u64> = self.runs().map(|run| run.entry.id).collect();
         let replaced = old.runs().filter(|run| !kept.contains(&run.entry.id));
         replaced.for_each(|run| run.set_listed(false));
@@ -89,18 +134,16 @@ impl Base {
         replaced.map(|run| run.entry.bytes).sum()
     }
 
-    /// The number of the part of a key; 0 if there is no part.
-    pub(super) fn part_of(&self, key: &[u8]) -> usize {
-        let before = self.parts.partition_point(|part| *part.start <= *key);
-        before.saturating_sub(1)
-    }
-
-    pub(super) fn get(&self, key: HashedKey<'_>) -> Result<Option<Bytes>, StoreError> {
-        let Some(part) = self.parts.get(self.part_of(key.bytes)) else {
+    pub(super) fn get(
+        &self,
+        key: HashedKey<'_>,
+        reach: Reach,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let Some(part) = self.parts.get(part_of(&self.parts, key.bytes)) else {
             return Ok(None);
         };
-        for run in part.runs.iter().rev() {
-            if let Some(found) = run.get(key)? {
+        for run in part.runs.iter().skip(part.holes.hidden(key.bytes)).rev() {
+            if let Some(found) = run.get(key, reach)? {
                 return Ok(found);
             }
         }
@@ -114,10 +157,10 @@ impl Base {
     ) -> impl Iterator<Item = Result<Row, StoreError>> + 'a {
         let last = match span.to {
             [] => usize::MAX,
-            to => self.part_of(to),
+            to => part_of(&self.parts, to),
         };
         let end = last.saturating_add(1).min(self.parts.len());
-        let mut parts = self.part_of(span.from)..end;
+        let mut parts = part_of(&self.parts, span.from)..end;
         std::iter::from_fn(move || span.next(&mut parts))
             .flat_map(move |number| self.parts[number].read(0, span))
     }
@@ -127,10 +170,7 @@ impl Base {
         &'a self,
         from: &'a [u8],
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> + 'a {
-        let rows = self.read(Span {
-            from,
-            ..Span::default()
-        });
+        let rows = self.read(Span::new(from, &[]));
         rows.filter_map(|row| row.map(|(key, value)| Some((key, value?))).transpose())
     }
 }

@@ -1,11 +1,12 @@
 //! The file `CURRENT`, which says what the state consists of, and `CONDEMNED`, which names a
 //! damaged file of it.
 
-use super::StoreError;
 use super::runs::{RunEntry, name_of};
 use super::stamp::Meta;
+use super::{Family, StoreError, Totals};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use world::codec::try_decode;
 use world::disk::Disk;
@@ -19,7 +20,6 @@ const MAX_NOTE: usize = 4096;
 
 /// The contents of `CURRENT`. In the file, their CRC-32 follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(clippy::large_enum_variant, reason = "one for each read or write")]
 pub(super) enum Current {
     /// No state, or one in the [former](super::former) format.
     V1 {
@@ -28,8 +28,18 @@ pub(super) enum Current {
         /// The index it covered when it became current. It never covers less.
         index: u64,
     },
-    /// A state in runs.
+    /// A state in runs, whose families have to be summed.
     V2(Manifest),
+    /// A state in runs.
+    V3(Manifest, Families),
+}
+
+/// What a manifest says of [families](super::family).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Families {
+    pub(super) totals: BTreeMap<Family, Totals>,
+    /// For each part: the dropped ones, and the number of its oldest runs that still have them.
+    pub(super) holes: Vec<Vec<(Family, usize)>>,
 }
 
 /// The runs of a state, and what they cover.
@@ -70,7 +80,7 @@ impl Current {
         match self {
             Current::V1 { generation: 0, .. } => Vec::new(),
             Current::V1 { generation, .. } => vec![(*generation, former_name(*generation))],
-            Current::V2(manifest) => {
+            Current::V2(manifest) | Current::V3(manifest, _) => {
                 let runs = manifest.parts.iter().flat_map(|part| &part.runs);
                 runs.map(|run| (run.id, name_of(run.id))).collect()
             }
@@ -81,7 +91,7 @@ impl Current {
     pub(super) fn read(disk: &Disk) -> Result<Option<Result<Current, String>>, StoreError> {
         match disk.read(CURRENT, MAX_BYTES) {
             Ok(bytes) => {
-                if let Some(&[variant @ 2..0x80, ..]) = intact(&bytes) {
+                if let Some(&[variant @ 3..0x80, ..]) = intact(&bytes) {
                     return Err(StoreError::unknown_format(&disk.path(CURRENT), variant + 1));
                 }
                 let current = Current::decode(&bytes);

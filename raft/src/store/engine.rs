@@ -7,7 +7,6 @@
 
 use super::base::Base;
 use super::install::{Install, Installed};
-use super::jobs::free_bytes;
 use super::open::{Lost, find, remove};
 use super::options::{Shortage, StoreOptions};
 use super::plan::Shape;
@@ -17,6 +16,7 @@ use super::runs::Directory;
 use super::scrub::Pass;
 use super::snapshot::Snapshot;
 use super::{Stamp, StoreError};
+use crate::space::{Claim, Ledger};
 use raft_protocol::Membership;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
@@ -111,9 +111,9 @@ impl Store {
     /// The disk failed, or has no space for the conversion. A damaged or missing state is not an
     /// error, but [`Opened::Lost`].
     pub async fn open(disk: &Disk, options: StoreOptions) -> Result<Opened, StoreError> {
-        let directory = Directory::new(disk, options.open_files, options.compress);
+        let directory = Directory::new(disk, &options);
         let (place, wanted) = (directory.clone(), options.clone());
-        let work = move || Ok::<_, StoreError>((find(&place, &wanted)?, free_bytes(&place.disk)?));
+        let work = move || Ok::<_, StoreError>((find(&place, &wanted)?, place.free()?));
         let (found, free) = disk.job(work).await?;
         let (base, lost, reason) = match found {
             Ok(base) => (base, None, None),
@@ -123,7 +123,8 @@ impl Store {
             directory,
             applied: base.stamp.clone(),
             sizes: Sizes::of(&base),
-            part_bytes: options.part_bytes_on(base.totals.bytes, free.saturating_add(base.bytes())),
+            part_bytes: options
+                .part_bytes_on(base.sums.all.bytes, free.saturating_add(base.bytes())),
             rows: Rows::new(Arc::new(base)).named(disk),
             options,
             running: None,
@@ -147,6 +148,11 @@ impl Store {
 
     pub(super) fn disk(&self) -> &Disk {
         &self.directory.disk
+    }
+
+    /// The ledger of its disk. All that write to the disk should share it.
+    pub fn ledger(&self) -> &Ledger {
+        &self.directory.ledger
     }
 
     /// The rows, for reading.
@@ -175,8 +181,8 @@ impl Store {
     /// What the rows in memory cover.
     pub fn stamp(&self) -> Stamp {
         let mut stamp = self.applied.clone();
-        stamp.digest = self.rows.totals.digest;
-        stamp.rows = self.rows.totals.rows;
+        stamp.digest = self.rows.sums.all.digest;
+        stamp.rows = self.rows.sums.all.rows;
         stamp
     }
 
@@ -198,6 +204,11 @@ impl Store {
     /// Bytes of memory that the indexes and filters of these files take.
     pub fn index_memory(&self) -> usize {
         self.sizes.indexes
+    }
+
+    /// True while a job changes the state on disk.
+    pub fn is_busy(&self) -> bool {
+        self.running.is_some()
     }
 
     /// True when a job has failed. The store does nothing more, and its server must stop.
@@ -255,10 +266,9 @@ impl Store {
         let work = move || {
             readers.close_if(|kept| kept > 0);
             remove(&directory.disk, &lost.unwrap_or_default())?;
-            let disk = free_bytes(&directory.disk)?.saturating_add(own);
-            let part_bytes = options.part_bytes_on(bytes, disk);
-            // It may use as much of the reserve as a merge: it makes space when the old state goes.
-            let reserve = options.reserve_bytes / 4;
+            let free = directory.free()?;
+            let part_bytes = options.part_bytes_on(bytes, free.saturating_add(own));
+            let reserve = Claim::Install.leaves(options.reserve_bytes, free);
             Install::create(&directory, stamp, (bytes, reserve), part_bytes, token)
         };
         self.disk().job(work).await

@@ -3,7 +3,6 @@
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use world::disk::Disk;
 
 /// Why the state cannot be used. Fatal for the server; at a start, `Damaged` means a lost state.
 #[derive(Debug, thiserror::Error)]
@@ -97,16 +96,4 @@ impl StoreError {
             },
         }
     }
-}
-
-/// Refuses to continue with a copy of the state when less than `reserve` bytes of the disk are
-/// free.
-pub(super) fn check_free(disk: &Disk, path: &Path, reserve: u64) -> Result<(), StoreError> {
-    let failed = |e| StoreError::from_io(path, e);
-    let free = disk.free().map_err(failed)?;
-    if free >= reserve {
-        return Ok(());
-    }
-    let why = format!("{free} bytes are free, and {reserve} are needed or kept for the log");
-    Err(failed(io::Error::new(io::ErrorKind::StorageFull, why)))
 }

@@ -59,9 +59,12 @@ impl Filling {
 
     fn end_part(&mut self) -> Result<(), StoreError> {
         if let Some((start, run)) = self.open.take() {
-            let live = run.row_bytes();
-            let runs = vec![Arc::new(run.finish()?)];
-            self.parts.push(Part { start, live, runs });
+            self.parts.push(Part {
+                start,
+                live: run.row_bytes(),
+                runs: vec![Arc::new(run.finish()?)],
+                ..Part::default()
+            });
         }
         Ok(())
     }

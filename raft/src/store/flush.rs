@@ -1,10 +1,11 @@
-//! A flush: adds a run to each part that the frozen overlay changes.
+//! A flush: takes out the families that the frozen overlay has dropped, and adds a run to each part
+//! that it changes.
 
-use super::StoreError;
-use super::base::{Base, Part};
+use super::base::{Base, Part, part_of};
 use super::filling::Filling;
 use super::layer::Layer;
-use super::runs::{Directory, Room, RunWriter, row_bytes};
+use super::runs::{Directory, Room, RunWriter, Span, row_bytes};
+use super::{Family, StoreError};
 use std::sync::Arc;
 
 /// The parts of `base` with the changes of `layer`, in synced runs. Blocks.
@@ -23,12 +24,15 @@ pub(super) fn flush(
         return filling.finish();
     }
     let mut parts = base.parts.clone();
+    for (family, _) in layer.dropped.iter() {
+        take_out(&mut parts, family)?;
+    }
     while let Some(((first, _), _)) = changes.peek() {
-        let number = base.part_of(first);
-        let end = base.parts.get(number + 1).map(|next| &next.start[..]);
+        let number = part_of(&parts, first);
+        let end = parts.get(number + 1).map(|next| next.start.clone());
         let (part, mut run) = (&mut parts[number], RunWriter::create(directory, Room::All)?);
         while let Some(((key, value), hides)) =
-            changes.next_if(|((key, _), _)| end.is_none_or(|end| *key < end))
+            changes.next_if(|((key, _), _)| end.as_deref().is_none_or(|end| *key < end))
         {
             let value = value.map(|value| &value[..]);
             run.add(key, value)?;
@@ -39,4 +43,28 @@ pub(super) fn flush(
         part.runs.push(Arc::new(run.finish()?));
     }
     Ok(parts)
+}
+
+/// Removes the parts between the two at the ends of a family, unread. Those two get a hole, and are
+/// read as far as that reaches: their dead bytes must stay exact.
+fn take_out(parts: &mut Vec<Part>, family: Family) -> Result<(), StoreError> {
+    let end = family.end();
+    let (first, mut last) = (part_of(parts, family.start()), part_of(parts, &end));
+    if last > first + 1 {
+        world::mark!("store: parts are dropped unread");
+        parts.drain(first + 1..last);
+        last = first + 1;
+    }
+    for part in &mut parts[first..=last] {
+        let mut hidden = 0;
+        for row in part.read(0, Span::new(family.start(), &end)) {
+            let (key, value) = row?;
+            hidden += value.map_or(0, |value| row_bytes(key.len(), value.len()));
+        }
+        if hidden > 0 {
+            part.live -= hidden;
+            part.holes.insert(family, part.runs.len());
+        }
+    }
+    Ok(())
 }

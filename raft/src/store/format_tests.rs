@@ -65,10 +65,28 @@ fn the_stamp_of_changed_members_keeps_its_bytes() {
 
 #[test]
 fn the_digest_keeps_its_definition() {
-    let mut totals = Totals::default();
+    let mut totals = family::Sums::default();
     totals.add(b"key", b"value");
     totals.add(b"", b"");
-    assert_eq!(totals.digest, 6_126_099_300_240_480_628);
+    assert_eq!(totals.all.digest, 6_126_099_300_240_480_628);
+}
+
+#[test]
+fn families_keep_their_bytes() {
+    let family = Family::of(&[FAMILY_TAG; FAMILY_LEN]).unwrap();
+    let (digest, rows, bytes) = (9, 2, 30);
+    let totals = Totals {
+        digest,
+        rows,
+        bytes,
+    };
+    let families = current::Families {
+        totals: [(family, totals)].into(),
+        holes: vec![vec![], vec![(family, 3)]],
+    };
+    let prefix = &[0x10; 14][..];
+    let golden = [&[1], prefix, &[9, 2, 30, 2, 0, 1], prefix, &[3]].concat();
+    assert_eq!(postcard::to_stdvec(&families).unwrap(), golden);
 }
 
 /// A `CURRENT` and its run, with one plain and one compressed block.
@@ -83,7 +101,7 @@ fn a_state_in_runs_keeps_its_bytes() {
          200104000000024000000100040001200008002000c0000000000400040000200100fbaf194a8b183846",
     );
     let disk = world::disk::SimDisk::new("a", 1, Default::default()).disk();
-    let directory = runs::Directory::new(&disk, 1, true);
+    let directory = runs::Directory::new(&disk, &StoreOptions::default());
     for (name, hex) in [("CURRENT", CURRENT), RUN] {
         let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
         let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();

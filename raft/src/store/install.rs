@@ -2,10 +2,10 @@
 
 use super::base::Base;
 use super::chunk::open_chunk;
-use super::error::check_free;
+use super::family::Sums;
 use super::filling::Filling;
 use super::runs::{Directory, Room};
-use super::{Stamp, StoreError, Totals};
+use super::{Stamp, StoreError};
 use bytes::{Buf, BytesMut};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct Install {
     pub stamp: Stamp,
     filling: Filling,
     path: PathBuf,
-    totals: Totals,
+    sums: Sums,
     last_key: Option<Vec<u8>>,
     /// Number of the next chunk.
     next: u64,
@@ -41,12 +41,12 @@ impl Install {
         token: Arc<()>,
     ) -> Result<Install, StoreError> {
         let path = directory.disk.path("");
-        check_free(&directory.disk, &path, reserve.saturating_add(bytes))?;
+        directory.check_free(reserve.saturating_add(bytes))?;
         Ok(Install {
             stamp,
             filling: Filling::new(directory, Room::Leaving(reserve), part_bytes),
             path,
-            totals: Totals::default(),
+            sums: Sums::default(),
             last_key: None,
             next: 0,
             received: 0,
@@ -95,7 +95,7 @@ impl Install {
                 return Err(self.refused("its rows are not in order".to_string()));
             }
             key.clone_into(self.last_key.get_or_insert_default());
-            self.totals.add(key, value);
+            self.sums.add(key, value);
             self.filling.add(key, value)?;
         }
         Ok(())
@@ -104,7 +104,7 @@ impl Install {
     /// Checks digest and number of rows against the stamp and syncs the runs. Blocks. Pass the
     /// result to [`super::Store::switch`].
     pub fn finish(self) -> Result<Installed, StoreError> {
-        let totals = self.totals;
+        let totals = self.sums.all;
         if !self.carry.is_empty() {
             return Err(self.refused("it ends in the middle of a row".to_string()));
         }
@@ -116,7 +116,7 @@ impl Install {
         }
         let base = Base {
             stamp: self.stamp.clone(),
-            totals,
+            sums: self.sums,
             parts: self.filling.finish()?,
         };
         Ok(Installed {

@@ -13,19 +13,10 @@ use super::running::{Outcome, Running};
 use super::runs::Room;
 use super::scrub::scrub;
 use super::snapshot::Snapshot;
+use crate::space::Claim;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use world::clock::now;
-use world::disk::Disk;
-
-/// Bytes that a merge leaves for the manifest, and for the last pages of its files.
-const MANIFEST_ROOM: u64 = 8 << 10;
-
-/// The free bytes of a disk.
-pub(super) fn free_bytes(disk: &Disk) -> Result<u64, StoreError> {
-    let free = disk.free();
-    free.map_err(|e| StoreError::from_io(&disk.path(""), e))
-}
 
 impl Store {
     /// The snapshot that is asked for, if what it must cover is durable.
@@ -47,7 +38,7 @@ impl Store {
     pub(super) fn start_flush(&mut self) {
         let (due, cost) = (self.flush_at(), self.flush_cost() as u64);
         self.in_turn = (due..=due + due / 4).contains(&self.rows.overlay_bytes());
-        let (stamp, totals) = (self.stamp(), self.rows.totals);
+        let (stamp, sums) = (self.stamp(), self.rows.sums.clone());
         let frozen = self.rows.freeze();
         self.loaded = frozen.bytes() >= due;
         // Under load the next overlay gets as large, and a table that grows is copied.
@@ -57,12 +48,13 @@ impl Store {
         let (old, readers) = (self.rows.base.clone(), self.rows.pins.readers());
         let (directory, options) = (self.directory.clone(), self.options.clone());
         let work = move |_: &AtomicBool| {
-            let free = free_bytes(&directory.disk)?;
+            let free = directory.free()?;
             readers.make_way(free.saturating_sub(cost), options.reserve_bytes);
-            let part_bytes = options.part_bytes_on(totals.bytes, free.saturating_add(old.bytes()));
+            let part_bytes =
+                options.part_bytes_on(sums.all.bytes, free.saturating_add(old.bytes()));
             let base = Base {
                 stamp,
-                totals,
+                sums,
                 parts: flush(&directory, &old, &frozen, part_bytes)?,
             };
             base.commit(&directory, &old)?;
@@ -76,10 +68,9 @@ impl Store {
         let (old, directory) = (self.rows.base.clone(), self.directory.clone());
         let (readers, reserve) = (self.rows.pins.readers(), self.options.reserve_bytes);
         let work = move |cancel: &AtomicBool| {
-            readers.make_way(free_bytes(&directory.disk)?, reserve);
-            // Only a merge frees space. If it insisted on more than is left, none would be freed.
-            let free = free_bytes(&directory.disk)?;
-            let left = (reserve / 4).min(free / 2).max(MANIFEST_ROOM);
+            readers.make_way(directory.free()?, reserve);
+            let free = directory.free()?;
+            let left = Claim::Merge.leaves(reserve, free);
             policy.room = free.saturating_sub(left);
             let merger = Merger {
                 directory: &directory,
@@ -104,7 +95,7 @@ impl Store {
             };
             let base = Base {
                 stamp: old.stamp.clone(),
-                totals: old.totals,
+                sums: old.sums.clone(),
                 parts,
             };
             // An error stops the server, even if the disk is full: it is unknown which manifest a
@@ -135,12 +126,12 @@ impl Store {
 
     /// Closes the pins whose space is needed.
     fn make_way(&self) -> impl FnOnce() + Send + use<> {
-        let (readers, disk) = (self.rows.pins.readers(), self.disk().clone());
+        let (readers, ledger) = (self.rows.pins.readers(), self.ledger().clone());
         let reserve = self.options.reserve_bytes;
         let merge_reserve = self.merge_reserve();
         move || {
             if readers.keep_space()
-                && let Ok(free) = disk.free()
+                && let Ok(free) = ledger.peek()
             {
                 readers.make_way(free.saturating_sub(merge_reserve), reserve);
             }
@@ -205,18 +196,20 @@ impl Store {
     /// Drops what a job has replaced, which removes its files, and those of a lost state. The next
     /// job waits for that, because it may need the space.
     fn clean(&mut self, old: impl Send + 'static) {
-        let (disk, lost) = (self.disk().clone(), self.lost.take());
+        let (directory, lost) = (self.directory.clone(), self.lost.take());
         let make_way = self.make_way();
         let work = move |_: &AtomicBool| {
+            let disk = &directory.disk;
             drop(old);
             make_way();
             if let Some(lost) = lost {
-                acquit(&disk);
-                remove(&disk, &lost)?;
+                acquit(disk);
+                remove(disk, &lost)?;
             }
             // Otherwise a power failure might bring files back, to a disk without space for them.
             let synced = disk.sync_dir("");
             synced.map_err(|e| StoreError::from_io(&disk.path(""), e))?;
+            directory.free()?;
             Ok(Outcome::Cleaned)
         };
         self.running = Some(Running::start(self.disk(), false, work));

@@ -7,6 +7,7 @@
 //! layer returns depends on it.
 
 use super::arena::{Arena, Value};
+use super::family::{Family, Holes};
 use super::totals::Summand;
 use bytes::Bytes;
 use indexmap::IndexMap;
@@ -20,6 +21,9 @@ use world::sync::lock;
 /// Bytes of memory that a row takes besides its key and value: its place in the table, and an
 /// allocation. A read of a range adds a second copy of the key, which is not counted.
 pub(super) const ROW_OVERHEAD: usize = 128;
+
+/// Fewer slots are removed one by one, and more in a pass over the table.
+const FEW: usize = 4 << 10;
 
 /// The key of a row. Up to 40 bytes need no allocation.
 pub type Key = SmallVec<[u8; 40]>;
@@ -51,6 +55,8 @@ pub(super) struct Layer {
     /// The keys at the first `sorted.len()` positions of `map`. A flush does not lock it.
     sorted: Mutex<BTreeSet<Key>>,
     bytes: usize,
+    /// The families that are hidden in the layers below.
+    pub(super) dropped: Holes,
 }
 
 impl Layer {
@@ -95,8 +101,35 @@ impl Layer {
             map: self.map.clone(),
             hasher: self.hasher.clone(),
             bytes: self.bytes,
+            dropped: self.dropped.clone(),
             ..Layer::default()
         }
+    }
+
+    /// Removes the changes of a family, and hides it in the layers below.
+    pub(super) fn drop_family(&mut self, family: Family) {
+        let (ordered, end) = (self.ordered(), family.end());
+        let keys = ordered.range(family.start(), &end).take(FEW);
+        let keys: Vec<Key> = keys.map(|(key, _)| Key::from_slice(key)).collect();
+        drop(ordered);
+        if keys.len() < FEW {
+            for key in keys {
+                self.entry(&key).vacate();
+            }
+        } else {
+            self.map.retain(|key, slot| {
+                let stays = Family::of(key) != Some(family);
+                if !stays {
+                    let value = slot.value.as_ref().map_or(0, |value| value.len());
+                    self.bytes -= key.len() + value + ROW_OVERHEAD;
+                    self.arena.assign(&mut slot.value, None);
+                }
+                stays
+            });
+            lock(&self.sorted).clear();
+        }
+        self.dropped.insert(family, 1);
+        self.bytes += ROW_OVERHEAD;
     }
 
     /// Makes space for this number of further rows.

@@ -77,6 +77,7 @@ impl Merger<'_> {
         }
         let mut part = old.clone();
         part.runs.splice(oldest.., [Arc::new(run.finish()?)]);
+        part.holes.keep_below(oldest);
         Ok(part)
     }
 }

@@ -45,17 +45,19 @@
 //! `engine.rs` is the interface, `due.rs` decides when a flush or a merge starts, `plan.rs` what is
 //! merged, and `jobs.rs` runs them. `rows.rs` reads through all layers. `layer.rs`, `arena.rs` and
 //! `hot.rs` hold the changes in memory. `base.rs`, `runs/` and `current.rs` are the files on disk.
-//! `pin.rs` keeps the rows of one moment for a reader. `former/` converts from and to the state
-//! files of earlier releases.
+//! `pin.rs` keeps the rows of one moment for a reader, `family.rs` drops rows unread, and `cold.rs`
+//! reads without waiting. `former/` converts from and to the state files of earlier releases.
 
 mod arena;
 mod base;
 pub mod checksums;
 mod chunk;
+mod cold;
 mod current;
 mod due;
 mod engine;
 mod error;
+mod family;
 mod filling;
 mod flush;
 mod former;
@@ -68,6 +70,7 @@ mod open;
 mod options;
 mod pin;
 mod plan;
+mod range;
 mod rows;
 mod running;
 mod runs;
@@ -76,10 +79,12 @@ mod snapshot;
 mod stamp;
 mod totals;
 
+pub(crate) use cold::Cold;
 pub use current::listed_files;
 pub use due::Pressure;
 pub use engine::{Done, Opened, Store};
 pub use error::StoreError;
+pub use family::{FAMILY_LEN, FAMILY_TAG, Family};
 pub use former::downgrade;
 pub(crate) use former::former_stamp;
 pub use hot::ShortValue;

@@ -124,7 +124,8 @@ fn load(
     let loaded = match current {
         Current::V1 { generation: 0, .. } => Ok(Base::default()),
         Current::V1 { generation, index } => former::convert(directory, options, generation, index),
-        Current::V2(manifest) => Base::load(directory, manifest),
+        Current::V2(manifest) => Base::load(directory, manifest, None),
+        Current::V3(manifest, families) => Base::load(directory, manifest, Some(families)),
     };
     match loaded {
         Ok(base) => {

@@ -27,11 +27,13 @@ pub struct StoreOptions {
     pub merge_min_bytes: u64,
     /// Whether new blocks are compressed.
     pub compress: bool,
+    /// Memory for the indexes and filters of runs, bytes. Filters are left out to keep it; indexes
+    /// take at most 1/32 of the rows.
+    pub index_bytes: usize,
     /// Runs that are kept open. Others are opened for each read.
     pub open_files: usize,
-    /// Bytes of the disk that stay free for votes, for deletions and for a start: the log and the
-    /// flushes stop the server when the disk is full. A merge and a received snapshot leave only a
-    /// quarter, because they free other files.
+    /// The floor of the disk: bytes that stay free for votes, for deletions and for a start. The
+    /// log and the flushes stop the server when the disk is full.
     pub reserve_bytes: u64,
     /// Bytes of a chunk of a snapshot. State machines may use it for their own transfers.
     pub chunk_bytes: usize,
@@ -48,6 +50,7 @@ impl Default for StoreOptions {
             part_bytes: 16 << 20,
             merge_min_bytes: 1 << 20,
             compress: true,
+            index_bytes: 256 << 20,
             open_files: 40,
             reserve_bytes: 8 << 20,
             chunk_bytes: 256 << 10,

@@ -6,6 +6,7 @@
 
 use super::Rows;
 use super::base::Base;
+use crate::space::policy::pin_yields;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use world::sync::lock;
@@ -99,11 +100,10 @@ impl Readers {
             .for_each(|pin| pin.close());
     }
 
-    /// Closes those that keep more than the `free` bytes, and below the `reserve` those that keep
-    /// an eighth of it. Closing one for less would end every transfer from a full disk.
+    /// Closes those that have to [yield](pin_yields).
     pub(super) fn make_way(&self, free: u64, reserve: u64) {
         self.close_if(|kept| {
-            let is_much = kept > free || (free < reserve && kept > reserve / 8);
+            let is_much = pin_yields(kept, reserve, free);
             if is_much {
                 world::mark!("store: a pin gives up its space");
             }

@@ -1,14 +1,16 @@
 //! The rows as a state machine reads and changes them, through all layers.
 
+use super::StoreError;
 use super::arena::Value;
 use super::base::Base;
+use super::cold::Reach;
 use super::current::CURRENT;
+use super::family::{Family, Sums};
 use super::hot::{self, HotRow, HotRows, ShortValue};
-use super::layer::{Change, Hides, Key, Layer, LayerEntry};
+use super::layer::{Hides, Key, Layer, LayerEntry};
 use super::pin::{Pin, Pins};
-use super::runs::{Merged, Row, Source, Span};
+use super::runs::Span;
 use super::totals::{HashedKey, Summand};
-use super::{StoreError, Totals};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -20,14 +22,16 @@ use world::disk::Disk;
 pub struct Rows {
     pub(super) overlay: Layer,
     /// The rest of the overlay. `overlay` has no value under their keys.
-    hot: HotRows,
+    pub(super) hot: HotRows,
     /// Changes that are being flushed. Never modified.
     pub(super) frozen: Option<Arc<Layer>>,
     /// The rows on disk, as of the last flush.
     pub(super) base: Arc<Base>,
     /// See [`Rows::path`].
     path: PathBuf,
-    pub(super) totals: Totals,
+    pub(super) sums: Sums,
+    /// Where reads may get their blocks.
+    pub(super) reach: Reach,
     /// See [`Rows::work`].
     work: u64,
     pub(super) pins: Pins,
@@ -41,7 +45,7 @@ pub struct Entry<'a> {
     slot: LayerEntry<'a>,
     /// Its value in the layers below, if the overlay has no change of this key.
     below: Option<Bytes>,
-    totals: &'a mut Totals,
+    sums: &'a mut Sums,
     work: &'a mut u64,
 }
 
@@ -59,7 +63,7 @@ impl Entry<'_> {
         let hides = self.hides();
         self.subtract();
         let row = Summand::of(self.key, &value);
-        self.totals.insert(row);
+        self.sums.insert(self.key.bytes, row);
         *self.work += row.bytes;
         self.slot.set(value, row.hash, hides);
     }
@@ -92,7 +96,7 @@ impl Entry<'_> {
         };
         if let Some(old) = old {
             *self.work += old.bytes;
-            self.totals.remove(old);
+            self.sums.remove(self.key.bytes, old);
         }
     }
 }
@@ -103,7 +107,8 @@ impl Rows {
             overlay: Layer::default(),
             hot: HotRows::default(),
             frozen: None,
-            totals: base.totals,
+            sums: base.sums.clone(),
+            reach: Reach::Disk,
             base,
             path: PathBuf::from("state"),
             work: 0,
@@ -127,7 +132,7 @@ impl Rows {
     /// a copy of the overlay; the caller limits the number of pins.
     pub fn pin(&mut self) -> Pin {
         let mut copy = Rows::new(self.base.clone());
-        (copy.totals, copy.path) = (self.totals, self.path());
+        (copy.sums, copy.path) = (self.sums.clone(), self.path());
         copy.frozen.clone_from(&self.frozen);
         copy.overlay = self.overlay.copy();
         self.hot.iter().for_each(|row| copy.write_back(row));
@@ -159,23 +164,25 @@ impl Rows {
         }
         match self.overlay.get(key.bytes) {
             Some(change) => Ok(change.map(Value::to_bytes)),
-            None => below(&self.frozen, &self.base, key),
+            None if self.overlay.dropped.hidden(key.bytes) > 0 => Ok(None),
+            None => below(&self.frozen, &self.base, key, self.reach),
         }
     }
 
     /// Looks up the row of a key, for reading and for changing it.
     pub fn entry<'a>(&'a mut self, key: &'a [u8]) -> Result<Entry<'a>, StoreError> {
         let key = self.write_back_key(key);
+        let is_dropped = self.overlay.dropped.hidden(key.bytes) > 0;
         let slot = self.overlay.entry(key.bytes);
-        let below = match slot.get() {
-            Some(_) => None,
-            None => below(&self.frozen, &self.base, key)?,
+        let below = match slot.get().is_some() || is_dropped {
+            true => None,
+            false => below(&self.frozen, &self.base, key, Reach::Disk)?,
         };
         Ok(Entry {
             key,
             slot,
             below,
-            totals: &mut self.totals,
+            sums: &mut self.sums,
             work: &mut self.work,
         })
     }
@@ -198,7 +205,7 @@ impl Rows {
             key: self.write_back_key(key),
             slot: self.overlay.entry(key),
             below: value,
-            totals: &mut self.totals,
+            sums: &mut self.sums,
             work: &mut self.work,
         }
     }
@@ -223,13 +230,13 @@ impl Rows {
         let key = self.note(key);
         let row = Summand::of(key, value);
         match self.hot.update(key, value, row.hash) {
-            Some(old) => self.subtract(old),
+            Some(old) => self.subtract(key.bytes, old),
             None => {
                 let hides = self.entry(key.bytes)?.vacate();
                 self.hot_with_space().insert(key, value, row.hash, hides);
             }
         }
-        self.add(row);
+        self.add(key.bytes, row);
         Ok(())
     }
 
@@ -246,7 +253,7 @@ impl Rows {
         let key = self.note(key);
         let row = Summand::of(key, value);
         self.hot_with_space().insert(key, value, row.hash, None);
-        self.add(row);
+        self.add(key.bytes, row);
     }
 
     /// Like [`Rows::take`], but faster for a hot row. Any other value is copied.
@@ -255,21 +262,39 @@ impl Rows {
         let Some(row) = self.hot.remove(hashed) else {
             return Ok(self.take(key)?.as_deref().map(ShortValue::from_slice));
         };
-        self.subtract(row.summand());
+        self.subtract(key, row.summand());
         if row.hides.is_some() {
             self.overlay.entry(key).remove(row.hides);
         }
         Ok(Some(row.value))
     }
 
-    fn add(&mut self, row: Summand) {
-        self.work += row.bytes;
-        self.totals.insert(row);
+    /// The families that may have keys with `from <= key < to`, each with the bytes of its keys and
+    /// values. Reads nothing.
+    pub fn families(&self, from: &[u8], to: &[u8]) -> Vec<(Family, u64)> {
+        self.sums.within(Span::new(from, to)).collect()
     }
 
-    fn subtract(&mut self, row: Summand) {
+    /// Removes all rows of a family without reading them. [`Rows::noting`] does not see that.
+    pub fn drop_family(&mut self, family: Family) {
+        if !self.sums.remove_family(family) {
+            return;
+        }
+        let hot: Vec<_> = self.hot.range(family.start(), &family.end()).collect();
+        for (key, _) in hot {
+            self.hot.remove(HashedKey::new(&key));
+        }
+        self.overlay.drop_family(family);
+    }
+
+    fn add(&mut self, key: &[u8], row: Summand) {
         self.work += row.bytes;
-        self.totals.remove(row);
+        self.sums.insert(key, row);
+    }
+
+    fn subtract(&mut self, key: &[u8], row: Summand) {
+        self.work += row.bytes;
+        self.sums.remove(key, row);
     }
 
     /// The hot rows, with space for one more.
@@ -315,99 +340,9 @@ impl Rows {
         self.overlay.bytes() + self.hot.bytes()
     }
 
-    /// Rows with `from <= key < to` in key order; an empty `to` means to the end. Stops at
-    /// `max_rows` rows or `max_bytes` bytes, but returns at least one row if there is one and
-    /// `max_rows` is not 0.
-    ///
-    /// Removed rows that are not flushed yet still cost time. To delete a range in steps, continue
-    /// after the last key seen instead of starting over. The first call after many changes sorts
-    /// their keys, so do not poll a range without need.
-    pub fn range(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        max_rows: usize,
-        max_bytes: usize,
-    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let backwards = false;
-        self.rows_of(
-            Span {
-                from,
-                to,
-                backwards,
-            },
-            max_rows,
-            max_bytes,
-        )
-    }
-
-    /// Like [`Rows::range`], from the highest key down.
-    pub fn range_backwards(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        max_rows: usize,
-        max_bytes: usize,
-    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let backwards = true;
-        self.rows_of(
-            Span {
-                from,
-                to,
-                backwards,
-            },
-            max_rows,
-            max_bytes,
-        )
-    }
-
-    fn rows_of(
-        &self,
-        span: Span<'_>,
-        max_rows: usize,
-        max_bytes: usize,
-    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        if max_rows == 0 || !span.is_before_end(span.from) {
-            return Ok(rows);
-        }
-        let none = Layer::default();
-        let frozen = self.frozen.as_deref().unwrap_or(&none);
-        let (overlay, frozen) = (self.overlay.ordered(), frozen.ordered());
-        let hot = self.hot.range(span.from, span.to);
-        let owned =
-            |(key, value): Change<'_>| (Bytes::copy_from_slice(key), value.map(Value::to_bytes));
-        // A row that is kept must not keep its whole block in memory.
-        let copied = |(key, value): Row| {
-            let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
-            match value {
-                Some(value) => (copy(key), Some(copy(value))),
-                None => (key, None),
-            }
-        };
-        let layers = [
-            source(span, hot.map(|(key, value)| (key, Some(value)))),
-            source(span, overlay.range(span.from, span.to).map(owned)),
-            source(span, frozen.range(span.from, span.to).map(owned)),
-            Box::new(self.base.read(span).map(|row| row.map(copied))),
-        ];
-        for row in Merged::new(layers, span) {
-            let (key, Some(value)) = row? else { continue };
-            bytes += key.len() + value.len();
-            if bytes > max_bytes && !rows.is_empty() {
-                break;
-            }
-            rows.push((key, value));
-            if rows.len() >= max_rows || bytes >= max_bytes {
-                break;
-            }
-        }
-        Ok(rows)
-    }
-
     /// Sum of the hashes of all rows, independent of their order and history.
     pub fn digest(&self) -> u64 {
-        self.totals.digest
+        self.sums.all.digest
     }
 
     /// Bytes of keys and values that changes have touched so far, old and new ones. A measure
@@ -418,7 +353,12 @@ impl Rows {
 
     /// Number of rows.
     pub fn len(&self) -> u64 {
-        self.totals.rows
+        self.sums.all.rows
+    }
+
+    /// Bytes of all keys and values.
+    pub fn bytes(&self) -> u64 {
+        self.sums.all.bytes
     }
 
     /// True when there are no rows.
@@ -440,20 +380,17 @@ impl Rows {
     }
 }
 
-/// Rows in memory, which are in key order, in the direction of a span.
-fn source<'a>(span: Span<'a>, mut rows: impl DoubleEndedIterator<Item = Row> + 'a) -> Source<'a> {
-    Box::new(std::iter::from_fn(move || span.next(&mut rows).map(Ok)))
-}
-
 /// The value of a key in the layers below the overlay.
 fn below(
     frozen: &Option<Arc<Layer>>,
     base: &Base,
     key: HashedKey<'_>,
+    reach: Reach,
 ) -> Result<Option<Bytes>, StoreError> {
     match frozen.as_ref().and_then(|frozen| frozen.get(key.bytes)) {
         Some(change) => Ok(change.map(Value::to_bytes)),
-        None => base.get(key),
+        None if (frozen.as_ref()).is_some_and(|f| f.dropped.hidden(key.bytes) > 0) => Ok(None),
+        None => base.get(key, reach),
     }
 }
 

@@ -5,10 +5,10 @@ type Model = BTreeMap<Bytes, Bytes>;
 
 /// Compares all rows and their totals with the model.
 fn agrees(rows: &Rows, model: &Model) -> bool {
-    let mut totals = Totals::default();
+    let mut totals = Sums::default();
     model.iter().for_each(|(key, value)| totals.add(key, value));
     let all = rows.range(b"", b"", usize::MAX, usize::MAX).unwrap();
-    rows.totals == totals && all.into_iter().eq(model.clone())
+    rows.sums == totals && all.into_iter().eq(model.clone())
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -2,6 +2,7 @@
 
 use super::StoreError;
 use super::base::Base;
+use super::cold::Reach;
 
 /// Bytes that one step verifies.
 const STEP_BYTES: usize = 1 << 20;
@@ -25,7 +26,7 @@ pub(super) fn scrub(base: &Base, pass: Pass) -> Result<Pass, StoreError> {
             if bytes >= STEP_BYTES {
                 return Ok(Pass { run: id, block });
             }
-            bytes += run.block(block)?.len();
+            bytes += run.block(block, Reach::Disk)?.len();
         }
         run.verify_index()?;
     }

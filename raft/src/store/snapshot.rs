@@ -2,7 +2,7 @@
 
 use super::base::Base;
 use super::chunk::{HEADER, ROW_HEADER, chunk_of, put_row};
-use super::{Pin, Rows, Stamp, StoreError};
+use super::{Pin, Rows, Stamp, StoreError, Totals};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{Error, ErrorKind};
 use std::path::PathBuf;
@@ -40,11 +40,23 @@ struct Start {
     skip: usize,
 }
 
+/// Length of the stream of rows with these totals.
+fn stream_bytes(totals: Totals) -> u64 {
+    totals.bytes + totals.rows * ROW_HEADER as u64
+}
+
+impl Rows {
+    /// About the length of a snapshot of them.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        stream_bytes(self.sums.all)
+    }
+}
+
 impl Snapshot {
     /// A snapshot of what is durable of `rows`, in chunks of `chunk_bytes` bytes.
     pub(super) fn of(rows: &mut Rows, chunk_bytes: usize) -> Snapshot {
         let (base, piece_bytes) = (rows.base.clone(), chunk_bytes.saturating_sub(HEADER).max(1));
-        let stream = base.totals.bytes + base.totals.rows * ROW_HEADER as u64;
+        let stream = stream_bytes(base.sums.all);
         let chunks = stream.div_ceil(piece_bytes as u64);
         Snapshot {
             stamp: base.stamp.clone(),

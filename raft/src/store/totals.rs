@@ -59,10 +59,6 @@ impl Summand {
 }
 
 impl Totals {
-    pub(super) fn add(&mut self, key: &[u8], value: &[u8]) {
-        self.insert(Summand::of(HashedKey::new(key), value));
-    }
-
     pub(super) fn insert(&mut self, row: Summand) {
         self.digest = self.digest.wrapping_add(row.hash);
         self.rows += 1;

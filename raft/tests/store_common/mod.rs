@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use raft::store::{
-    Cursor, Done, Installed, Opened, Rows, Snapshot, Stamp, Store, StoreError, StoreOptions,
+    Cursor, Done, FAMILY_LEN, FAMILY_TAG, Installed, Opened, Rows, Snapshot, Stamp, Store,
+    StoreError, StoreOptions,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,6 +32,7 @@ pub fn options() -> StoreOptions {
         overlay_limit: 24_000,
         part_bytes: 1 << 20,
         compress: false,
+        index_bytes: 1 << 20,
         open_files: 3,
         reserve_bytes: 0,
         merge_min_bytes: 1 << 40,
@@ -141,6 +143,15 @@ pub fn chunk(snapshot: &Snapshot, number: u64) -> Result<Bytes, StoreError> {
     snapshot.chunk(number, &mut Cursor::default())
 }
 
+/// Key `n` of a hundred. The first sixty are in three families.
+pub fn key(n: u64) -> Bytes {
+    let family = match n {
+        0..60 => [&[FAMILY_TAG; FAMILY_LEN - 1][..], &[253 + n as u8 / 20]].concat(),
+        _ => Vec::new(),
+    };
+    [family, format!("k{n:02}").into()].concat().into()
+}
+
 /// A snapshot at `index` of another store, with that store's rows and stamp.
 pub async fn donor(seed: u64, index: u64) -> (Snapshot, Content, Stamp) {
     let sim = sim_disk("donor", seed);
@@ -148,8 +159,8 @@ pub async fn donor(seed: u64, index: u64) -> (Snapshot, Content, Stamp) {
     let mut rng = Rng::new(seed);
     for n in 0..60 {
         let value = vec![n; rng.below(900) as usize];
-        let key = format!("k{:02}", rng.below(99));
-        store.rows_mut().put(key.as_bytes(), &value).expect("put");
+        let key = key(rng.below(99));
+        store.rows_mut().put(&key, &value).expect("put");
     }
     store.applied(index, 1 + index / 10, index * 3);
     let snapshot = snapshot(&mut store).await.expect("a snapshot");

@@ -122,3 +122,24 @@ fn a_job_returns_the_result_of_its_work() {
         assert!(disk.job(move || worker.exists("")).await.unwrap());
     });
 }
+
+#[test]
+fn a_cached_read_has_the_bytes_or_would_block() {
+    let scratch = Scratch::new("cached");
+    let disk = Disk::real(&scratch.0).unwrap();
+    disk.write_atomic("a", &[7; 100_000]).unwrap();
+    let (file, mut buf) = (disk.open("a", Open::Read).unwrap(), [0; 5000]);
+    // Whether the system drops the pages, and can tell, depends on the file system.
+    file.forget();
+    if let Err(error) = file.read_cached_at(&mut buf, 50_000) {
+        assert_eq!(error.kind(), ErrorKind::WouldBlock);
+        file.read_exact_at(&mut [0; 5000], 50_000).unwrap();
+        file.read_cached_at(&mut buf, 50_000).unwrap();
+    }
+    assert_eq!(buf, [7; 5000]);
+    let beyond = file.read_cached_at(&mut buf, 100_000).unwrap_err();
+    assert_eq!(beyond.kind(), ErrorKind::UnexpectedEof);
+
+    let usage = disk.usage().unwrap();
+    assert!(usage.size > Some(usage.free), "{usage:?}");
+}

@@ -41,6 +41,15 @@ impl Query {
     }
 }
 
+/// A query that may be answered.
+pub(crate) struct Attempt {
+    pub(crate) query: Query,
+    /// It is refused while so many bytes of replies wait to be sent.
+    pub(crate) max_unsent: usize,
+    /// The blocks that it has waited for.
+    pub(crate) misses: u32,
+}
+
 /// The two forms of a query.
 pub(crate) enum Asked {
     Bytes(Bytes),
@@ -65,6 +74,8 @@ pub(crate) enum Apply {
     },
     /// A query to answer from the present state.
     Inspect(Query),
+    /// A query that has waited for a block of the disk.
+    Again(Attempt),
     /// The initial members have met, and this is the membership.
     Membership(Membership),
     /// Take a snapshot for followers.

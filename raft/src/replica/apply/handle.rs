@@ -14,6 +14,7 @@ pub(crate) struct ApplyHandle {
     digest: AtomicU64,
     time_ms: AtomicU64,
     state_bytes: AtomicU64,
+    snapshot_bytes: AtomicU64,
     budget: AtomicUsize,
     level: AtomicU32,
 }
@@ -29,6 +30,7 @@ impl ApplyHandle {
             digest: AtomicU64::new(stamp.digest),
             time_ms: AtomicU64::new(stamp.time_ms),
             state_bytes: AtomicU64::new(0),
+            snapshot_bytes: AtomicU64::new(u64::MAX),
             budget: AtomicUsize::new(usize::MAX),
             level: AtomicU32::new(0),
         };
@@ -63,6 +65,16 @@ impl ApplyHandle {
     /// Bytes of the state on disk.
     pub(crate) fn state_bytes(&self) -> u64 {
         self.state_bytes.load(Ordering::Relaxed)
+    }
+
+    /// About the length of a snapshot of what is applied.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        self.snapshot_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Publishes [`ApplyHandle::snapshot_bytes`].
+    pub(crate) fn publish_snapshot_bytes(&self, bytes: u64) {
+        self.snapshot_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Bytes that may be applied before a flush must be complete.

@@ -1,17 +1,30 @@
 //! Answers queries: linearizable reads once their index is applied, and inspections at once.
+//!
+//! A query that needs a block from the disk steps aside while a job loads that, and is then asked
+//! again, of a later state. Its answer is still that of one moment before its reply.
 
-use super::events::Asked;
+use super::events::{Apply, Asked, Attempt};
 use super::{Applier, Query};
 use crate::machine::Machine;
 use crate::measure::Limit;
 use crate::replica::error::{Fatal, ReadError};
-use crate::store::StoreError;
+use crate::replica::flow::reply_budget::ReplyBudget;
+use crate::store::{Cold, Rows, StoreError};
 use bytes::Bytes;
 use raft_protocol::Index;
 use world::{Event, observe};
 
 /// Limit for the reads that wait for their index. Beyond it, reads are refused.
 pub(super) const MAX_WAITING_READS: usize = 16_384;
+/// Jobs that load blocks at a time. The log and the flushes need threads too.
+pub(super) const MAX_LOADS: usize = 16;
+/// From this miss on, a query is taken for a range or a long value, and more than a block is
+/// loaded: [`AHEAD`] bytes, and twice as many each time, up to sixteen times that.
+const MISSES_OF_A_RANGE: u32 = 2;
+const AHEAD: u64 = 64 << 10;
+/// After so many misses a query waits for the disk on this task. Otherwise it might never end, if
+/// the system's cache is smaller than what it reads.
+const MAX_MISSES: u32 = 32;
 
 impl<M: Machine> Applier<M> {
     /// Keeps reads until their index is applied. That may take long if the state is being rebuilt.
@@ -60,64 +73,109 @@ impl<M: Machine> Applier<M> {
     }
 
     pub(super) fn read(&mut self, query: Query) -> Result<(), Fatal> {
-        self.answer(query, self.shared.options.max_reply_bytes)
+        self.begin(query, self.shared.options.max_reply_bytes)
     }
 
     /// Answers a query of the server's own tasks, or of a client that wants the present state of
     /// this member. The limit is twice that of reads: clients that do not read their replies must
     /// not keep the server's own tasks from seeing the state.
     pub(super) fn inspect(&mut self, query: Query) -> Result<(), Fatal> {
-        self.answer(query, 2 * self.shared.options.max_reply_bytes)
+        self.begin(query, 2 * self.shared.options.max_reply_bytes)
     }
 
-    /// Answers a query, unless too many bytes of replies wait to be sent.
-    ///
-    /// The first half of `max_unsent` is for all replies. The second half is for short ones, which
-    /// take at most a quarter of what is left. So clients that leave long values unread do not
-    /// block short reads.
-    fn answer(&mut self, query: Query, max_unsent: usize) -> Result<(), Fatal> {
-        if query.reply.is_closed() {
+    fn begin(&mut self, query: Query, max_unsent: usize) -> Result<(), Fatal> {
+        self.answer(Attempt {
+            query,
+            max_unsent,
+            misses: 0,
+        })
+    }
+
+    /// Answers a query, refuses it, or has the block loaded that it lacks.
+    pub(super) fn answer(&mut self, attempt: Attempt) -> Result<(), Fatal> {
+        if attempt.query.reply.is_closed() {
             return Ok(());
         }
-        let unsent = self.shared.flow.replies().bytes();
-        let may = match max_unsent.saturating_sub(unsent) {
-            0 => false,
-            left if left > max_unsent / 2 => true,
-            left => {
-                let answer = self.least_answer(&query.query)?;
-                let short = answer <= left / 4;
-                if short {
-                    world::mark!("read: a short answer passes where long ones wait to be sent");
-                }
-                short
-            }
+        let (machine, time_ms, budget) = (&self.machine, self.time_ms, self.shared.flow.replies());
+        let read = |rows: &Rows| read_within(machine, rows, time_ms, budget, &attempt);
+        let answer = match attempt.misses {
+            ..MAX_MISSES => self.store.without_waiting(read),
+            _ => read(self.store.rows()),
         };
-        if !may {
-            self.shared.measures.hit(Limit::UnsentReplies);
-            let _ = query.reply.send(Err(ReadError::Busy));
-            return Ok(());
+        match answer {
+            Ok(answer) => {
+                if answer.is_none() {
+                    self.shared.measures.hit(Limit::UnsentReplies);
+                }
+                let _ = attempt.query.reply.send(answer.ok_or(ReadError::Busy));
+            }
+            Err(error) => self.load(error.cold().ok_or(error)?, attempt),
         }
-        let (rows, budget) = (self.store.rows(), self.shared.flow.replies());
-        let answer = match &query.query {
-            Asked::Bytes(bytes) => budget.count(self.machine.read(rows, self.time_ms, bytes)?),
-            Asked::Typed(slot) => {
-                if let Some(slot) = slot.upgrade() {
-                    slot.read(&self.machine, rows, self.time_ms, budget)?;
-                }
-                Bytes::new()
-            }
-        };
-        let _ = query.reply.send(Ok(answer));
         Ok(())
     }
 
-    fn least_answer(&self, query: &Asked) -> Result<usize, StoreError> {
-        let (machine, rows) = (&self.machine, self.store.rows());
-        match query {
-            Asked::Bytes(bytes) => machine.least_answer(rows, bytes),
-            Asked::Typed(slot) => slot
-                .upgrade()
-                .map_or(Ok(0), |slot| slot.least_answer(machine, rows)),
+    /// Loads a block in a task of its own, which then brings the query back.
+    fn load(&self, cold: Cold, mut attempt: Attempt) {
+        world::mark!("read: waits for a block of the disk");
+        let doublings = attempt.misses.checked_sub(MISSES_OF_A_RANGE);
+        let ahead = doublings.map_or(0, |doublings| AHEAD << doublings.min(4));
+        let load = self.store.loader(cold, ahead);
+        let (shared, loads) = (self.shared.clone(), self.loads.clone());
+        tokio::spawn(async move {
+            let _turn = loads.acquire().await;
+            if !attempt.query.reply.is_closed() {
+                shared.disk.job(load).await;
+                attempt.misses += 1;
+                shared.apply.send(Apply::Again(attempt));
+            }
+        });
+    }
+}
+
+/// The answer to a query. `None`: too many bytes of replies wait to be sent.
+///
+/// The first half of its limit is for all replies. The second half is for short ones, which take at
+/// most a quarter of what is left. So clients that leave long values unread do not block short
+/// reads.
+fn read_within<M: Machine>(
+    machine: &M,
+    rows: &Rows,
+    time_ms: u64,
+    budget: &ReplyBudget,
+    attempt: &Attempt,
+) -> Result<Option<Bytes>, StoreError> {
+    let (query, max_unsent) = (&attempt.query.query, attempt.max_unsent);
+    let may = match max_unsent.saturating_sub(budget.bytes()) {
+        0 => false,
+        left if left > max_unsent / 2 => true,
+        left => {
+            let answer = least_answer(machine, rows, query)?;
+            let short = answer <= left / 4;
+            if short {
+                world::mark!("read: a short answer passes where long ones wait to be sent");
+            }
+            short
         }
+    };
+    if !may {
+        return Ok(None);
+    }
+    Ok(Some(match query {
+        Asked::Bytes(bytes) => budget.count(machine.read(rows, time_ms, bytes)?),
+        Asked::Typed(slot) => {
+            if let Some(slot) = slot.upgrade() {
+                slot.read(machine, rows, time_ms, budget)?;
+            }
+            Bytes::new()
+        }
+    }))
+}
+
+fn least_answer<M: Machine>(machine: &M, rows: &Rows, query: &Asked) -> Result<usize, StoreError> {
+    match query {
+        Asked::Bytes(bytes) => machine.least_answer(rows, bytes),
+        Asked::Typed(slot) => slot
+            .upgrade()
+            .map_or(Ok(0), |slot| slot.least_answer(machine, rows)),
     }
 }

@@ -1,6 +1,7 @@
 //! The apply task without the rest of a replica: snapshots that arrive at the same time, flushes,
 //! reads that wait, and limits.
 
+mod cold;
 mod typed;
 
 use super::events::Asked;
@@ -111,7 +112,7 @@ fn on_a_short_disk_rows_are_flushed_early() {
         };
         (0..100).for_each(|n| row(&mut applier, n));
         applier.store.applied(1, 1, 1);
-        let short = |free: u64| crate::replica::space::disk_watch::note(&shared, free);
+        let short = |free: u64| shared.space.note(free);
         short(8 << 20);
         assert!(!applier.flush_due(), "100 rows take less than a MiB");
 
@@ -130,7 +131,7 @@ fn a_trickle_of_entries_puts_off_a_flush_unless_the_disk_is_short() {
     block_on_test(async {
         let (shared, mut applier, _ends) = applier(&disk("a")).await;
         for (index, free, puts_off) in [(1, 1 << 30, true), (2, 8 << 20, false)] {
-            crate::replica::space::disk_watch::note(&shared, free);
+            shared.space.note(free);
             let due = now();
             applier.idle_at = due;
             applier.entries(vec![committed(index, b"")]).await.unwrap();

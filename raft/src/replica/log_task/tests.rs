@@ -30,13 +30,17 @@ fn write(number: u64, term: Term, indices: std::ops::RangeInclusive<Index>) -> W
 }
 
 fn open(disk: &SimDisk) -> (Log, crate::log::Recovered) {
+    open_on((&disk.disk()).into())
+}
+
+fn open_on(ledger: crate::space::Ledger) -> (Log, crate::log::Recovered) {
     let owner = LogOwner {
         group: 1,
         node: 1,
         disk: 1,
     };
     let options = LogOptions::default();
-    Log::open(&disk.disk(), owner, options, &SnapshotMeta::default()).expect("the log opens")
+    Log::open(ledger, owner, options, &SnapshotMeta::default()).expect("the log opens")
 }
 
 type Task = JoinHandle<Result<(), Fatal>>;
@@ -45,7 +49,7 @@ type Ops = mpsc::UnboundedSender<LogOp>;
 /// A running log task that has synced five entries, and the ends of its queues.
 async fn begun(disk: &SimDisk) -> (Task, Ops, Arc<Shared>, Receivers) {
     let (shared, mut ends) = shared(disk, options(BTreeMap::new()), &Stamp::default());
-    let (log, _) = open(disk);
+    let (log, _) = open_on(shared.space.ledger.clone());
     let (ops, rx) = mpsc::unbounded_channel();
     let task = tokio::spawn(run(shared.clone(), log, rx));
     let _ = ops.send(LogOp::Write(write(1, 1, 1..=5)));
@@ -210,7 +214,7 @@ fn a_batch_waits_for_the_space_of_a_copy_of_the_state() {
     block_on_test(async {
         let sim = disk("a");
         let (mut task, ops, shared, mut ends) = filled_since_the_last_write(&sim, 100 << 10).await;
-        disk_watch::note(&shared, sim.disk().free().expect("known"));
+        shared.space.note(sim.disk().free().expect("known"));
 
         let mut large = write(2, 1, 6..=6);
         large.entries[0].body = Body::Command(Payload(vec![7; 300 << 10].into()));
@@ -254,7 +258,7 @@ fn an_old_measurement_of_the_disk_is_not_published_again() {
     block_on_test(async {
         let sim = disk("a");
         let (task, ops, shared, _ends) = filled_since_the_last_write(&sim, 1 << 20).await;
-        disk_watch::note(&shared, sim.disk().free().expect("known"));
+        shared.space.note(sim.disk().free().expect("known"));
         let _ = ops.send(LogOp::Purge(SnapshotMeta {
             index: 3,
             term: 1,

@@ -1,7 +1,7 @@
 //! Connections to the other members. Each has one for consensus messages, and one for snapshots,
 //! so that a snapshot never delays a heartbeat.
 
-use super::wire::encode_messages;
+use super::wire::{Sender, encode_messages};
 use crate::replica::CHANNEL;
 use crate::replica::members::handshake::link;
 use crate::replica::shared::Shared;
@@ -140,9 +140,12 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer) {
     // anyway.
     let theirs = peer.consensus.peer_protocol().unwrap_or(PROTOCOL);
     let spoken = common_protocol(shared.options.protocol, theirs).unwrap_or(PROTOCOL.0);
-    let short = shared.short_disk(now());
-    let unix_ms = u64::try_from(world::clock::unix_ms()).ok();
-    let batch = encode_messages(&messages, short, unix_ms, spoken);
+    let sender = Sender {
+        short: shared.short_disk(now()),
+        unix_ms: u64::try_from(world::clock::unix_ms()).ok(),
+        capacity: shared.space.capacity(),
+    };
+    let batch = encode_messages(&messages, sender, spoken);
     let queued = peer.consensus.mail(CHANNEL, batch);
     if !queued && peer.consensus.peer_protocol().is_some() {
         shared.measures.hit(crate::measure::Limit::RaftOutbox);

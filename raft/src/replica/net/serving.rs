@@ -65,11 +65,12 @@ impl<M: Machine> Replica<M> {
                 messages,
                 short,
                 unix_ms,
+                capacity,
             }) => {
                 if let Some(unix_ms) = unix_ms {
                     shared.clocks.report(peer.node, unix_ms, now());
                 }
-                shared.space.peer_reports(peer.node, short);
+                shared.space.peer_reports(peer.node, short, capacity);
                 // Messages may take more memory than their encoding.
                 let bytes: usize = messages.iter().map(Message::size).sum();
                 match shared

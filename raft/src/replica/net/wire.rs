@@ -23,7 +23,7 @@ use world::codec::try_decode;
 /// the second form it skips just that message. This is used to report a short disk: the second form
 /// may begin with an item of kind [`SHORT`] or [`FULL`] and the number of free bytes, which older
 /// builds skip. (Builds that know only [`FULL`] refuse writes when they see it.) An item of kind
-/// [`CLOCK`] has the sender's time of day.
+/// [`CLOCK`] has the sender's time of day, and one of kind [`CAPACITY`] what its disk holds.
 const BATCH_V1: u8 = 0;
 const BATCH_V2: u8 = 1;
 /// The sender's disk is nearly full. This is in the place of a message's kind; the kinds of
@@ -33,6 +33,8 @@ const FULL: u8 = 127;
 const SHORT: u8 = 126;
 /// The sender's time of day, milliseconds since 1970.
 const CLOCK: u8 = 125;
+/// The live bytes that the sender's disk can hold.
+const CAPACITY: u8 = 124;
 /// The first protocol version with the second form.
 const LENGTHS: u16 = 2;
 
@@ -45,6 +47,19 @@ pub(crate) struct MessageBatch {
     pub(crate) short: Option<u64>,
     /// The sender's time of day, milliseconds since 1970.
     pub(crate) unix_ms: Option<u64>,
+    /// The live bytes that the sender's disk can hold.
+    pub(crate) capacity: Option<u64>,
+}
+
+/// What a batch tells of its sender. Version 1 of the protocol has none of it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sender {
+    /// Its disk, if that is short.
+    pub(crate) short: Option<ShortDisk>,
+    /// Its time of day, milliseconds since 1970.
+    pub(crate) unix_ms: Option<u64>,
+    /// The live bytes that its disk can hold.
+    pub(crate) capacity: Option<u64>,
 }
 
 /// The state of a disk that is short.
@@ -56,26 +71,22 @@ pub(crate) struct ShortDisk {
     pub(crate) full: bool,
 }
 
-/// Encodes consensus messages for a peer. `protocol` is the version used with it. `short` describes
-/// the sender's disk if that is short, and `unix_ms` is its time of day. Version 1 has neither.
-pub(crate) fn encode_messages(
-    messages: &[Message],
-    short: Option<ShortDisk>,
-    unix_ms: Option<u64>,
-    protocol: u16,
-) -> Bytes {
+/// Encodes consensus messages for a peer. `protocol` is the version used with it.
+pub(crate) fn encode_messages(messages: &[Message], sender: Sender, protocol: u16) -> Bytes {
     if protocol < LENGTHS {
         let body = postcard::to_extend(messages, vec![BATCH_V1]);
         return body.expect("messages are plain data").into();
     }
-    let mut body = Vec::with_capacity(16 + messages.iter().map(Message::size).sum::<usize>());
+    let mut body = Vec::with_capacity(48 + messages.iter().map(Message::size).sum::<usize>());
     body.push(BATCH_V2);
-    if let Some(ShortDisk { free, full }) = short {
+    if let Some(ShortDisk { free, full }) = sender.short {
         let kind = if full { FULL } else { SHORT };
         with_length(&mut body, &(kind, free));
     }
-    if let Some(unix_ms) = unix_ms {
-        with_length(&mut body, &(CLOCK, unix_ms));
+    for (kind, number) in [(CLOCK, sender.unix_ms), (CAPACITY, sender.capacity)] {
+        if let Some(number) = number {
+            with_length(&mut body, &(kind, number));
+        }
     }
     for message in messages {
         with_length(&mut body, message);
@@ -106,15 +117,15 @@ pub(crate) fn decode_messages(body: &[u8], protocol: u16) -> Result<MessageBatch
                 let length = u32::from_le_bytes(*length) as usize;
                 let message = behind.split_at_checked(length);
                 let (message, behind) = message.ok_or("it ends in a message")?;
-                match decode(message) {
-                    Ok(message) => batch.messages.push(message),
-                    Err(_) if matches!(message.first(), Some(&(FULL | SHORT))) => {
-                        batch.short = decode::<(u8, u64)>(message).ok().map(|(_, free)| free);
-                    }
-                    Err(_) if message.first() == Some(&CLOCK) => {
-                        batch.unix_ms = decode::<(u8, u64)>(message).ok().map(|(_, ms)| ms);
-                    }
-                    Err(_) => world::mark!("mail: a message of an unknown kind is left out"),
+                let number = || try_decode::<(u8, u64)>(message).ok().map(|(_, n)| n);
+                match message.first() {
+                    Some(&(FULL | SHORT)) => batch.short = number(),
+                    Some(&CLOCK) => batch.unix_ms = number(),
+                    Some(&CAPACITY) => batch.capacity = number(),
+                    _ => match try_decode(message) {
+                        Ok(message) => batch.messages.push(message),
+                        Err(_) => world::mark!("mail: a message of an unknown kind is left out"),
+                    },
                 }
                 rest = behind;
             }
@@ -287,31 +298,41 @@ mod tests {
     #[test]
     fn a_short_disk_is_reported_before_the_messages() {
         for (full, kind) in [(true, 127), (false, 126)] {
-            let disk = Some(ShortDisk { free: 300, full });
-            let batch = encode_messages(&votes(), disk, None, 2);
+            let sender = Sender {
+                short: Some(ShortDisk { free: 300, full }),
+                ..Sender::default()
+            };
+            let batch = encode_messages(&votes(), sender, 2);
             let front = [1, 3, 0, 0, 0, kind, 0xac, 2];
             assert_eq!(batch[..8], front);
             assert!(decode::<Message>(&front[5..]).is_err());
             let short = MessageBatch {
-                messages: votes(),
                 short: Some(300),
-                unix_ms: None,
+                ..batch_of(votes())
             };
             assert_eq!(decode_messages(&batch, 2), Ok(short));
             assert_eq!(
-                encode_messages(&votes(), disk, None, 1),
-                encode_messages(&votes(), None, None, 1)
+                encode_messages(&votes(), sender, 1),
+                encode_messages(&votes(), Sender::default(), 1)
             );
         }
     }
 
     #[test]
-    fn the_time_of_day_is_an_item_that_older_builds_skip() {
-        let batch = encode_messages(&votes(), None, Some(300), 2);
-        assert_eq!(batch[..8], [1, 3, 0, 0, 0, 125, 0xac, 2]);
+    fn time_of_day_and_capacity_are_items_that_older_builds_skip() {
+        let sender = Sender {
+            short: None,
+            unix_ms: Some(300),
+            capacity: Some(9),
+        };
+        let batch = encode_messages(&votes(), sender, 2);
+        let front = [1, 3, 0, 0, 0, 125, 0xac, 2, 2, 0, 0, 0, 124, 9];
+        assert_eq!(batch[..14], front);
         assert!(decode::<Message>(&batch[5..8]).is_err());
+        assert!(decode::<Message>(&batch[12..14]).is_err());
         let read = decode_messages(&batch, 2).expect("its own batch");
-        assert_eq!((read.messages, read.unix_ms), (votes(), Some(300)));
+        assert_eq!(read.messages, votes());
+        assert_eq!((read.unix_ms, read.capacity), (Some(300), Some(9)));
     }
 
     /// A batch of each protocol version keeps its bytes and stays readable.
@@ -319,8 +340,8 @@ mod tests {
     fn golden_batches() {
         let first = [0, 2, 3, 0xac, 2, 1, 3, 5, 1];
         let second = [1, 4, 0, 0, 0, 3, 0xac, 2, 1, 3, 0, 0, 0, 3, 5, 1];
-        assert_eq!(encode_messages(&votes(), None, None, 1)[..], first);
-        assert_eq!(encode_messages(&votes(), None, None, 2)[..], second);
+        assert_eq!(encode_messages(&votes(), Sender::default(), 1)[..], first);
+        assert_eq!(encode_messages(&votes(), Sender::default(), 2)[..], second);
         assert_eq!(decode_messages(&first, 2), Ok(batch_of(votes())));
         assert_eq!(decode_messages(&second, 2), Ok(batch_of(votes())));
         assert_eq!(decode_messages(&first, 1), Ok(batch_of(votes())));
@@ -334,9 +355,9 @@ mod tests {
     #[test]
     fn one_unknown_message_leaves_the_others() {
         let mixed = [
-            &encode_messages(&votes()[..1], None, None, 2)[..],
+            &encode_messages(&votes()[..1], Sender::default(), 2)[..],
             &[3, 0, 0, 0, 200, 1, 7],
-            &encode_messages(&votes()[1..], None, None, 2)[1..],
+            &encode_messages(&votes()[1..], Sender::default(), 2)[1..],
         ];
         assert_eq!(decode_messages(&mixed.concat(), 2), Ok(batch_of(votes())));
     }
@@ -353,7 +374,7 @@ mod tests {
         for body in bad {
             assert!(decode_messages(body, 2).is_err(), "{body:?}");
         }
-        let all = encode_messages(&votes(), None, None, 2);
+        let all = encode_messages(&votes(), Sender::default(), 2);
         let whole = [1, 9, all.len()];
         for cut in 0..all.len() {
             assert_eq!(

@@ -11,6 +11,7 @@
 
 use crate::replica::error::Fatal;
 use crate::replica::shared::Shared;
+use crate::space::Claim;
 use crate::store::{self, StoreError};
 use raft_protocol::Index;
 use std::sync::Arc;
@@ -20,11 +21,10 @@ use world::{Event, observe};
 /// bytes.
 pub(crate) async fn make_way(shared: &Arc<Shared>, index: Index, bytes: u64) {
     let state = shared.apply.state_bytes();
-    let reserve = shared.options.store.reserve_bytes / 4;
-    let disk = shared.disk.clone();
-    let Ok(free) = shared.disk.job(move || disk.free()).await else {
+    let Ok(free) = shared.space.ledger.refresh().await else {
         return;
     };
+    let reserve = Claim::Install.leaves(shared.options.store.reserve_bytes, free);
     let helps = state > 0 && free.saturating_add(state) >= bytes.saturating_add(reserve);
     if !helps || !is_dispensable(shared, index) || shared.lifecycle.is_stopping() {
         return;

@@ -83,6 +83,13 @@ async fn transfer(
             return None; // The new leader sends a snapshot if it is still needed.
         }
         match call(shared, link, next, failures).await {
+            Ok(Answer::Want(number)) if is_outdated(shared, snapshot, number) => {
+                tracing::info!(
+                    to,
+                    "a transfer ends: a new snapshot is shorter than its rest"
+                );
+                return None;
+            }
             Ok(Answer::Want(number)) => {
                 failures = 0;
                 (next, cursor) = chunk(shared, snapshot, number, cursor).await?;
@@ -108,6 +115,14 @@ async fn transfer(
             }
         }
     }
+}
+
+/// Whether the chunks from `number` on are not worth sending: the log behind the snapshot is gone,
+/// so another one has to follow, and the state has shrunk to less than half of them.
+fn is_outdated(shared: &Shared, snapshot: &Snapshot, number: u64) -> bool {
+    let rest = snapshot.chunks.saturating_sub(number) * (snapshot.bytes / snapshot.chunks.max(1));
+    shared.apply.snapshot_bytes() < rest / 2
+        && shared.raft.status().base_index > snapshot.stamp.index
 }
 
 /// One call, after `failures` in a row without an answer.

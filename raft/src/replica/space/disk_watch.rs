@@ -14,20 +14,19 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// replica.
 pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
-        let disk = shared.disk.clone();
-        if let Ok(free) = shared.disk.job(move || disk.free()).await {
-            note(&shared, free);
+        if shared.space.ledger.refresh().await.is_ok() {
+            note(&shared);
         }
         sleep(INTERVAL).await;
     }
 }
 
-/// Takes in that `free` bytes are free, and logs it if that is too little, or enough again.
-pub(crate) fn note(shared: &Shared, free: u64) {
-    let site = shared.site;
+/// Logs it if too little is free, or enough again.
+fn note(shared: &Shared) {
+    let (site, free) = (shared.site, shared.space.free());
     let (path, reserve) = (shared.disk.path(""), shared.options.log.reserve_bytes);
     let path = path.display();
-    match shared.space.note(free) {
+    match shared.space.measured() {
         Report::Nothing => {}
         Report::Short => {
             tracing::warn!(

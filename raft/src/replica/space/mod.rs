@@ -1,51 +1,40 @@
-//! Free space on the disks of the group, and what follows from it.
-//!
-//! Two thresholds apply to a disk. Below the first one it is *short*: the log is kept short and the
-//! state is flushed early. Below the second one it is *nearly full*: commands that make the state
-//! grow are refused, and what is left is kept for votes, deletions and restarts.
+//! What a member knows of the disks of its group: its own by the [`Ledger`], the others by their
+//! reports.
 
 pub(super) mod disk_watch;
 
+use crate::space::policy::STATE_COST;
+use crate::space::{Claim, Ledger, Policy};
 use crate::store::Shortage;
 use raft_protocol::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use world::clock::{Instant, now};
 use world::log_backoff::LogBackoff;
 use world::sync::lock;
 
-/// On a short disk, a limit is at most the free bytes divided by this.
-const SHARE: u64 = 8;
-/// But it is at least the bytes below which a disk is nearly full, divided by this. So several such
-/// limits fit into them.
-const LEAST_SHARE: u64 = 8;
-/// Bytes that a byte of a command takes in the state, at most: its row, and the older one that
-/// stays until a merge. (It takes another byte in the log.)
-const STATE_COST: u64 = 2;
-/// What another member reported about its disk counts for this long. It may be gone forever since.
-/// (A connected follower answers every heartbeat, and so repeats its report.) A member reports a
-/// measurement of its own for no longer either.
+/// What another member reported about its free space counts for this long. It may be gone forever
+/// since. (A connected follower answers every heartbeat, and so repeats its report.) A member
+/// reports a measurement of its own for no longer either.
 const REPORT_VALID: Duration = Duration::from_secs(3);
 
-/// What is known of the free space on this member's disk, and on those of the others.
+/// The disks of the group.
 pub(crate) struct Space {
-    /// The disk is short with less than this free, bytes.
-    short_below: u64,
-    /// The disk is nearly full with less than this free, bytes.
-    full_below: u64,
-    /// Bytes free when last measured.
-    free: AtomicU64,
-    /// When that was.
+    pub(crate) ledger: Ledger,
+    policy: Policy,
+    /// When this member's disk last answered.
     measured: Mutex<Instant>,
-    /// Bytes that the next flush will take.
-    unflushed: AtomicU64,
-    /// Free bytes that only a merge may use.
-    withheld: AtomicU64,
     reports: Mutex<Reports>,
-    /// Members with a short disk: the free bytes they reported, and when.
-    peers: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
+    peers: Mutex<BTreeMap<NodeId, Peer>>,
+}
+
+/// The last report of another member.
+struct Peer {
+    /// Its free bytes, if its disk is short.
+    short: Option<u64>,
+    capacity: Option<u64>,
+    at: Instant,
 }
 
 /// A disk that is nearly full.
@@ -88,15 +77,11 @@ impl Reports {
 }
 
 impl Space {
-    /// Assumes an empty disk until the first measurement. Both thresholds are in bytes.
-    pub(crate) fn new(short_below: u64, full_below: u64) -> Space {
+    pub(crate) fn new(ledger: Ledger, policy: Policy) -> Space {
         Space {
-            short_below,
-            full_below,
-            free: AtomicU64::new(u64::MAX),
+            ledger,
+            policy,
             measured: Mutex::new(now()),
-            unflushed: AtomicU64::new(0),
-            withheld: AtomicU64::new(0),
             reports: Mutex::default(),
             peers: Mutex::default(),
         }
@@ -104,18 +89,13 @@ impl Space {
 
     /// Bytes free when last measured.
     pub(crate) fn free(&self) -> u64 {
-        self.free.load(Ordering::Relaxed)
+        self.ledger.free()
     }
 
-    /// Takes in how many free bytes only a merge may use.
-    pub(crate) fn withhold(&self, bytes: u64) {
-        self.withheld.store(bytes, Ordering::Relaxed);
-    }
-
-    /// The free bytes that are not withheld.
+    /// The free bytes besides those for a merge. Limits that decide about flushes go by them.
     fn usable(&self) -> u64 {
-        let withheld = self.withheld.load(Ordering::Relaxed);
-        self.free().saturating_sub(withheld)
+        let merge = self.ledger.reserved(Claim::Merge);
+        self.free().saturating_sub(merge)
     }
 
     /// Whether the last measurement may be reported at `now`. A disk that hangs is not measured any
@@ -124,36 +104,27 @@ impl Space {
         now.saturating_duration_since(*lock(&self.measured)) < REPORT_VALID
     }
 
-    /// Takes in how many bytes of rows are applied and not flushed.
+    /// Reserves space for `bytes` of rows that are applied and not flushed.
     pub(crate) fn unflushed(&self, bytes: usize) {
-        let cost = STATE_COST * bytes as u64;
-        self.unflushed.store(cost, Ordering::Relaxed);
+        self.ledger.reserve(Claim::Flush, STATE_COST * bytes as u64);
     }
 
     /// What [`Space::unflushed`] was last told.
     pub(crate) fn unflushed_rows(&self) -> usize {
-        (self.unflushed.load(Ordering::Relaxed) / STATE_COST) as usize
+        (self.ledger.reserved(Claim::Flush) / STATE_COST) as usize
     }
 
-    /// Bytes that will be free after everything that is applied is flushed.
+    /// Free bytes that nothing has reserved.
     pub(crate) fn left(&self) -> u64 {
-        let unflushed = self.unflushed.load(Ordering::Relaxed);
-        self.usable().saturating_sub(unflushed)
+        self.ledger.available(Claim::Write)
     }
 
-    /// Whether the disk is short.
     pub(crate) fn is_short(&self) -> bool {
-        self.usable() < self.short_below
+        self.shortage() != Shortage::None
     }
 
-    /// How short the disk is for the store, which should begin to save space before the disk is
-    /// nearly full: at twice that threshold.
     pub(crate) fn shortage(&self) -> Shortage {
-        match self.usable() {
-            free if free >= self.short_below => Shortage::None,
-            free if free >= 2 * self.full_below => Shortage::Short,
-            _ => Shortage::NearlyFull,
-        }
+        self.policy.shortage(self.usable())
     }
 
     /// A limit in bytes: `usual`, or less if the disk is short. With lower limits the state is
@@ -165,46 +136,55 @@ impl Space {
         }
     }
 
-    /// The part of the free bytes that one thing may take at a time; at least 1.
+    /// See [`Policy::share`].
     pub(crate) fn share(&self) -> usize {
-        let share = (self.usable() / SHARE).max(self.full_below / LEAST_SHARE);
-        usize::try_from(share).unwrap_or(usize::MAX).max(1)
+        self.policy.share(self.usable())
+    }
+
+    /// The [capacity](Policy::capacity) of this disk, if it has a limit.
+    pub(crate) fn capacity(&self) -> Option<u64> {
+        self.ledger.size().map(|size| self.policy.capacity(size))
+    }
+
+    /// That of another member's disk, if it has reported one lately.
+    pub(crate) fn capacity_of(&self, node: NodeId, now: Instant) -> Option<u64> {
+        let peers = lock(&self.peers);
+        peers.get(&node).filter(|peer| peer.counts(now))?.capacity
     }
 
     /// Takes in what another member reports about its disk: the free bytes if it is short.
-    pub(crate) fn peer_reports(&self, node: NodeId, short: Option<u64>) {
+    pub(crate) fn peer_reports(&self, node: NodeId, short: Option<u64>, capacity: Option<u64>) {
+        let at = now();
+        let peer = Peer {
+            short,
+            capacity,
+            at,
+        };
         let mut peers = lock(&self.peers);
-        match short {
-            Some(free) => {
-                peers.insert(node, (free, now()));
-            }
-            None => {
-                peers.remove(&node);
-            }
+        if peers.insert(node, peer).is_none() {
+            peers.retain(|_, peer| peer.counts(at));
         }
     }
 
     /// Another member whose disk will be nearly full after `in_flight` bytes of commands, if there
     /// is one.
-    pub(crate) fn full_peer(&self, in_flight: usize, now: Instant) -> Option<FullDisk> {
-        let peers = lock(&self.peers);
-        let full = peers.iter().find(|(_, (free, at))| {
-            now.saturating_duration_since(*at) < REPORT_VALID
-                && self.leaves_too_little(*free, in_flight)
-        });
-        full.map(|(node, (free, _))| {
-            world::mark!("space: another member's disk is nearly full");
-            FullDisk {
-                node: *node,
-                free: *free,
-            }
+    pub(crate) fn full_peer(
+        &self,
+        in_flight: usize,
+        now: impl Fn() -> Instant,
+    ) -> Option<FullDisk> {
+        lock(&self.peers).iter().find_map(|(&node, peer)| {
+            let free = peer.short.filter(|_| peer.counts(now()))?;
+            self.policy.refuses(free, in_flight).then(|| {
+                world::mark!("space: another member's disk is nearly full");
+                FullDisk { node, free }
+            })
         })
     }
 
-    /// Whether this disk will be nearly full after `in_flight` bytes of commands. Each byte of them
-    /// goes to the log and then to the state.
+    /// Whether this disk will be nearly full after `in_flight` bytes of commands.
     pub(crate) fn is_full(&self, in_flight: usize) -> bool {
-        self.leaves_too_little(self.left(), in_flight)
+        self.policy.refuses(self.left(), in_flight)
     }
 
     /// Converts `bytes` of rows that arrive one after the other into bytes of commands that take as
@@ -214,17 +194,23 @@ impl Space {
         usize::try_from(commands).unwrap_or(usize::MAX)
     }
 
-    fn leaves_too_little(&self, left: u64, in_flight: usize) -> bool {
-        let taken = (in_flight as u64).saturating_mul(1 + STATE_COST);
-        left.saturating_sub(taken) < self.full_below
+    /// Takes in that the disk was measured. The result says what to log about it.
+    pub(crate) fn measured(&self) -> Report {
+        let now = now();
+        *lock(&self.measured) = now;
+        lock(&self.reports).next(self.free(), self.policy.short, now)
     }
 
-    /// Takes in a measurement. The result says what to log about it.
-    pub(crate) fn note(&self, free: u64) -> Report {
-        let now = now();
-        self.free.store(free, Ordering::Relaxed);
-        *lock(&self.measured) = now;
-        lock(&self.reports).next(free, self.short_below, now)
+    #[cfg(test)]
+    pub(crate) fn note(&self, free: u64) {
+        self.ledger.pretend(free);
+        self.measured();
+    }
+}
+
+impl Peer {
+    fn counts(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.at) < REPORT_VALID
     }
 }
 
@@ -237,6 +223,11 @@ mod tests {
 
     const SHORT: u64 = 64 << 20;
     const FULL: u64 = 8 << 20;
+
+    fn space() -> Space {
+        let (short, floor) = (SHORT, FULL);
+        Space::new(Ledger::from(&disk("a").disk()), Policy { short, floor })
+    }
 
     /// Once when the shortage begins, then at growing intervals, and once when it is over.
     #[test]
@@ -259,21 +250,21 @@ mod tests {
     /// A member that is gone forever must not keep the others from writing.
     #[test]
     fn a_full_disk_of_another_member_counts_while_it_is_reported() {
-        let space = Space::new(SHORT, FULL);
+        let space = space();
         let full = |node, free| Some(FullDisk { node, free });
-        assert_eq!(space.full_peer(0, now()), None);
-        space.peer_reports(2, Some(FULL - 1));
-        space.peer_reports(3, None);
-        assert_eq!(space.full_peer(0, now()), full(2, FULL - 1));
-        assert_eq!(space.full_peer(0, now() + REPORT_VALID), None);
-        space.peer_reports(3, Some(FULL + 10));
-        space.peer_reports(2, None);
+        assert_eq!(space.full_peer(0, now), None);
+        space.peer_reports(2, Some(FULL - 1), None);
+        space.peer_reports(3, None, None);
+        assert_eq!(space.full_peer(0, now), full(2, FULL - 1));
+        assert_eq!(space.full_peer(0, || now() + REPORT_VALID), None);
+        space.peer_reports(3, Some(FULL + 10), None);
+        space.peer_reports(2, None, None);
 
         // Each byte of a command takes one byte in the log and two in the state.
-        assert_eq!(space.full_peer(3, now()), None);
-        assert_eq!(space.full_peer(4, now()), full(3, FULL + 10));
-        space.peer_reports(3, None);
-        assert_eq!(space.full_peer(4, now()), None);
+        assert_eq!(space.full_peer(3, now), None);
+        assert_eq!(space.full_peer(4, now), full(3, FULL + 10));
+        space.peer_reports(3, None, None);
+        assert_eq!(space.full_peer(4, now), None);
     }
 
     /// Nor must a member whose disk hangs, and which still talks. Found by campaign seed 1420879.
@@ -294,7 +285,7 @@ mod tests {
 
     #[test]
     fn rows_that_are_not_flushed_count_as_written() {
-        let space = Space::new(SHORT, FULL);
+        let space = space();
         space.note(FULL + 10);
         assert!(!space.is_full(3));
         assert!(space.is_full(4));
@@ -306,16 +297,16 @@ mod tests {
 
     #[test]
     fn the_space_for_a_merge_is_not_given_to_writes() {
-        let space = Space::new(SHORT, FULL);
+        let space = space();
         space.note(SHORT + FULL);
         assert!(!space.is_short() && !space.is_full(0));
-        space.withhold(SHORT);
+        space.ledger.reserve(Claim::Merge, SHORT);
         assert!(space.is_short() && !space.is_full(0) && space.is_full(1));
     }
 
     #[test]
     fn limits_are_lower_only_on_a_short_disk() {
-        let space = Space::new(SHORT, FULL);
+        let space = space();
         assert_eq!(space.within(48 << 20), 48 << 20, "not measured yet");
         for (free, limit) in [
             (SHORT, 48 << 20),
@@ -323,7 +314,7 @@ mod tests {
             (24 << 20, 3 << 20),
             (0, 1 << 20),
         ] {
-            let _ = space.note(free);
+            space.note(free);
             assert_eq!(space.is_short(), free < SHORT);
             assert_eq!(space.within(48 << 20), limit, "{free}");
         }
@@ -332,10 +323,10 @@ mod tests {
 
     #[test]
     fn a_disk_is_nearly_full_before_its_last_bytes_are_taken() {
-        let space = Space::new(SHORT, FULL);
+        let space = space();
         assert!(!space.is_full(usize::MAX / 4), "not measured yet");
         let full = |free, in_flight| {
-            let _ = space.note(free);
+            space.note(free);
             space.is_full(in_flight)
         };
         assert!(!full(8 << 20, 0));

@@ -10,6 +10,7 @@ mod header;
 
 use super::base::Base;
 use super::current::{CURRENT, Current, former_name};
+use super::family::Sums;
 use super::filling::Filling;
 use super::open::{leftovers, remove};
 use super::runs::{Directory, Room};
@@ -57,14 +58,14 @@ pub(super) fn convert(
         let reason = format_args!("it covers index {covers}, and covered {index} before");
         return Err(place.damaged(reason));
     }
-    let free = disk.free().map_err(|e| place.io(e))?;
+    let free = directory.free()?;
     let part_bytes = options.part_bytes_on(expected.bytes, free.saturating_add(expected.bytes));
     let mut filling = Filling::new(directory, Room::Leaving(0), part_bytes);
-    let (mut totals, mut reported) = (Totals::default(), now());
+    let (mut sums, mut reported) = (Sums::default(), now());
     let copied = database.for_each_row(|key, value| {
-        totals.add(key, value);
+        sums.add(key, value);
         if reported.elapsed() >= REPORT {
-            let (done, all) = (totals.rows, expected.rows);
+            let (done, all) = (sums.all.rows, expected.rows);
             tracing::info!("converting the state file: {done} of {all} rows");
             reported = now();
         }
@@ -72,16 +73,13 @@ pub(super) fn convert(
     });
     let parts = copied.and_then(|()| filling.finish());
     let parts = parts.map_err(|error| explain_space(error, &place, expected, free))?;
+    let totals = sums.all;
     if totals != expected {
         let reason = format_args!("its rows ({totals}) are not those of its stamp ({expected})");
         return Err(place.damaged(reason));
     }
     drop(database);
-    let base = Base {
-        stamp,
-        totals,
-        parts,
-    };
+    let base = Base { stamp, sums, parts };
     base.commit(directory, &Base::default())?;
     remove(disk, &[former_name(generation)])?;
     world::mark!("store: a state of the former format is converted");
@@ -126,16 +124,18 @@ pub fn downgrade(
     // As at a start.
     disk.sync_dir("").map_err(failed)?;
     remove(disk, &leftovers(disk).map_err(failed)?)?;
-    let Current::V2(manifest) = current else {
-        return Ok(false);
+    let (manifest, families) = match current {
+        Current::V1 { .. } => return Ok(false),
+        Current::V2(manifest) => (manifest, None),
+        Current::V3(manifest, families) => (manifest, Some(families)),
     };
-    let directory = Directory::new(disk, StoreOptions::default().open_files, false);
-    let base = Arc::new(Base::load(&directory, manifest)?);
+    let directory = Directory::new(disk, &StoreOptions::default());
+    let base = Arc::new(Base::load(&directory, manifest, families)?);
     check(&Rows::new(base.clone()))?;
     let (generation, index) = (1, base.stamp.index);
     let (place, meta) = (
         Place::new(disk, generation),
-        Meta::new(base.stamp.clone(), base.totals),
+        Meta::new(base.stamp.clone(), base.sums.all),
     );
     if let Err(error) = place.create(base.rows_from(&[]), &meta) {
         remove(disk, &[former_name(generation)])?;

@@ -59,12 +59,14 @@ pub(super) fn seed(id: u64, offset: u64) -> u64 {
 }
 
 /// Appends a block to `out`. It is compressed if that is allowed, and saves an eighth.
-pub(super) fn seal(out: &mut Vec<u8>, contents: &[u8], seed: u64, compress: bool) {
+/// Returns whether it is.
+pub(super) fn seal(out: &mut Vec<u8>, contents: &[u8], seed: u64, compress: bool) -> bool {
     let start = out.len();
     let packed = compress.then(|| lz4_flex::block::compress_prepend_size(contents));
-    match packed.filter(|packed| packed.len() < contents.len() - contents.len() / 8) {
+    let packed = packed.filter(|packed| packed.len() < contents.len() - contents.len() / 8);
+    match &packed {
         Some(packed) => {
-            out.extend_from_slice(&packed);
+            out.extend_from_slice(packed);
             out.push(LZ4);
         }
         None => {
@@ -74,6 +76,7 @@ pub(super) fn seal(out: &mut Vec<u8>, contents: &[u8], seed: u64, compress: bool
     }
     let sum = xxh3_64_with_seed(&out[start..], seed);
     out.put_u64_le(sum);
+    packed.is_some()
 }
 
 /// Verifies a block and returns its contents.

@@ -3,6 +3,7 @@
 use super::block;
 use super::run::Run;
 use crate::store::StoreError;
+use crate::store::cold::Reach;
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -18,9 +19,19 @@ pub(in crate::store) struct Span<'a> {
     pub(in crate::store) from: &'a [u8],
     pub(in crate::store) to: &'a [u8],
     pub(in crate::store) backwards: bool,
+    pub(in crate::store) reach: Reach,
 }
 
-impl Span<'_> {
+impl<'a> Span<'a> {
+    /// These keys, forwards.
+    pub(in crate::store) fn new(from: &'a [u8], to: &'a [u8]) -> Span<'a> {
+        Span {
+            from,
+            to,
+            ..Span::default()
+        }
+    }
+
     pub(in crate::store) fn is_before_end(&self, key: &[u8]) -> bool {
         self.to.is_empty() || key < self.to
     }
@@ -65,7 +76,8 @@ struct Cursor<'a> {
 
 impl Cursor<'_> {
     fn rows_of(&self, number: usize) -> Result<Vec<Row>, StoreError> {
-        let (contents, mut at, mut rows) = (self.run.recent_block(number)?, 0, Vec::new());
+        let contents = self.run.recent_block(number, self.span.reach)?;
+        let (mut at, mut rows) = (0, Vec::new());
         while at < contents.len() {
             let (key, value, next) = block::row_at(&contents, at).ok_or_else(|| self.run.torn())?;
             if !self.span.is_before_end(&contents[key.clone()]) {

@@ -1,8 +1,11 @@
 //! The names of runs, and the descriptors that are open for them.
 
+use crate::space::Ledger;
+use crate::store::{StoreError, StoreOptions};
 use lru::LruCache;
 use std::io;
 use std::num::NonZeroUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use world::disk::{Disk, File, Open};
 use world::sync::lock;
@@ -18,24 +21,57 @@ pub(in crate::store) fn id_of(name: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
+/// A filter takes at most this fraction of the memory that is left, so large ones yield first: they
+/// save fewest reads for their size.
+const FILTER_SHARE: usize = 16;
+
 /// Where the runs of a store are. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::store) struct Directory {
     pub(in crate::store) disk: Disk,
+    pub(in crate::store) ledger: Ledger,
     /// Whether new blocks are compressed.
     pub(super) compress: bool,
     open: Arc<Mutex<LruCache<u64, File>>>,
+    /// Bytes of the indexes and filters of all runs that exist, and their limit.
+    pub(super) memory: Arc<AtomicUsize>,
+    max_memory: usize,
 }
 
 impl Directory {
-    /// Keeps at most `open_files` runs open, besides those that are being read or written.
-    pub(in crate::store) fn new(disk: &Disk, open_files: usize, compress: bool) -> Directory {
-        let most = NonZeroUsize::new(open_files).unwrap_or(NonZeroUsize::MIN);
+    pub(in crate::store) fn new(disk: &Disk, options: &StoreOptions) -> Directory {
+        let most = NonZeroUsize::new(options.open_files).unwrap_or(NonZeroUsize::MIN);
         Directory {
             disk: disk.clone(),
-            compress,
+            ledger: disk.into(),
+            compress: options.compress,
             open: Arc::new(Mutex::new(LruCache::new(most))),
+            memory: Arc::default(),
+            max_memory: options.index_bytes,
         }
+    }
+
+    /// Whether a filter of `bytes` may stay in memory.
+    pub(super) fn has_memory_for(&self, bytes: usize) -> bool {
+        let used = self.memory.load(Ordering::Relaxed);
+        bytes <= self.max_memory.saturating_sub(used) / FILTER_SHARE
+    }
+
+    /// Measures the free bytes of the disk. Blocks.
+    pub(in crate::store) fn free(&self) -> Result<u64, StoreError> {
+        let free = self.ledger.measure();
+        free.map_err(|e| StoreError::from_io(&self.disk.path(""), e))
+    }
+
+    /// Fails as a full disk does, if fewer than `needed` bytes are free. Blocks.
+    pub(in crate::store) fn check_free(&self, needed: u64) -> Result<(), StoreError> {
+        let failed = |e| StoreError::from_io(&self.disk.path(""), e);
+        let free = self.ledger.peek().map_err(failed)?;
+        if free >= needed {
+            return Ok(());
+        }
+        let why = format!("{free} bytes are free, and {needed} are needed or kept for the log");
+        Err(failed(io::Error::new(io::ErrorKind::StorageFull, why)))
     }
 
     pub(super) fn file(&self, id: u64) -> io::Result<File> {

@@ -27,13 +27,22 @@ pub(super) struct Index {
 impl Index {
     /// Notes a block that begins with `key`, before that becomes [`Index::last`].
     pub(super) fn begin_block(&mut self, key: &[u8], offset: u64) {
+        let separator = &key[..self.separator_len(key)];
+        self.separators.extend_from_slice(separator);
+        self.blocks.push((self.separators.len() as u32, offset));
+    }
+
+    fn separator_len(&self, key: &[u8]) -> usize {
         let common = key.iter().zip(&self.last).take_while(|(a, b)| a == b);
-        let length = match self.blocks.is_empty() {
+        match self.blocks.is_empty() {
             true => key.len(),
             false => common.count() + 1,
-        };
-        self.separators.extend_from_slice(&key[..length]);
-        self.blocks.push((self.separators.len() as u32, offset));
+        }
+    }
+
+    /// Bytes of memory for a block that begins with `key`.
+    pub(super) fn cost(&self, key: &[u8]) -> usize {
+        self.separator_len(key) + size_of::<(u32, u64)>()
     }
 
     pub(super) fn blocks(&self) -> usize {

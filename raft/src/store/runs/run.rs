@@ -4,6 +4,7 @@ use super::block;
 use super::directory::{Directory, name_of};
 use super::index::Index;
 use crate::store::StoreError;
+use crate::store::cold::{Cold, Reach};
 use crate::store::current::condemn;
 use crate::store::totals::HashedKey;
 use bytes::Bytes;
@@ -33,7 +34,8 @@ pub(in crate::store) struct RunEntry {
 pub(in crate::store) struct Run {
     pub(in crate::store) entry: RunEntry,
     pub(super) index: Index,
-    filter: Filter,
+    /// `None`: there was no memory for it, and every lookup reads a block.
+    filter: Option<Filter>,
     directory: Directory,
     listed: AtomicBool,
     recent: Mutex<Option<(usize, Bytes)>>,
@@ -41,14 +43,20 @@ pub(in crate::store) struct Run {
 
 impl Run {
     pub(super) fn new(directory: Directory, entry: RunEntry, index: Index, filter: Filter) -> Run {
-        Run {
+        let filter = Some(filter).filter(|f| directory.has_memory_for(f.as_bytes().len()));
+        if filter.is_none() {
+            world::mark!("store: no memory for a filter");
+        }
+        let run = Run {
             entry,
             index,
             filter,
             directory,
             listed: AtomicBool::new(false),
             recent: Mutex::new(None),
-        }
+        };
+        (run.directory.memory).fetch_add(run.memory(), Ordering::Relaxed);
+        run
     }
 
     /// Opens a run of the manifest, and reads its index.
@@ -56,7 +64,12 @@ impl Run {
         directory: &Directory,
         entry: RunEntry,
     ) -> Result<Run, StoreError> {
-        let contents = read(directory, entry.id, entry.index_at..entry.bytes)?;
+        let contents = read(
+            directory,
+            entry.id,
+            entry.index_at..entry.bytes,
+            Reach::Disk,
+        )?;
         let Some((index, filter)) = Index::decode(&contents) else {
             return Err(damaged(directory, entry.id, "its index does not decode"));
         };
@@ -90,25 +103,28 @@ impl Run {
 
     /// Bytes of memory.
     pub(in crate::store) fn memory(&self) -> usize {
-        self.index.memory() + self.filter.as_bytes().len()
+        self.index.memory() + self.filter.as_ref().map_or(0, |f| f.as_bytes().len())
     }
 
     /// `None`: nothing about this key. `Some(None)`: a deletion marker.
     pub(in crate::store) fn get(
         &self,
         key: HashedKey<'_>,
+        reach: Reach,
     ) -> Result<Option<Option<Bytes>>, StoreError> {
-        if !self.filter.contains_hash(key.hash) {
+        if (self.filter.as_ref()).is_some_and(|filter| !filter.contains_hash(key.hash)) {
             return Ok(None);
         }
         let before = self.index.count(|separator| separator <= key.bytes);
         let Some(number) = before.checked_sub(1) else {
             return Ok(None);
         };
-        let (contents, mut at) = (self.block(number)?, 0);
+        let (contents, mut at) = (self.block(number, reach)?, 0);
         while at < contents.len() {
             let (found, value, next) = block::row_at(&contents, at).ok_or_else(|| self.torn())?;
-            if contents[found] == *key.bytes {
+            // Neighbours agree at their beginnings.
+            let found = &contents[found];
+            if found.last() == key.bytes.last() && found == key.bytes {
                 // A short value must not keep the whole block in memory.
                 return Ok(Some(value.map(|value| {
                     match value.len() < contents.len() / 2 {
@@ -123,19 +139,41 @@ impl Run {
     }
 
     /// Reads and verifies a block, and returns its contents.
-    pub(in crate::store) fn block(&self, number: usize) -> Result<Vec<u8>, StoreError> {
-        let offset = |number| self.index.offset(number).unwrap_or(self.entry.index_at);
-        let bytes = offset(number)..offset(number + 1);
-        read(&self.directory, self.entry.id, bytes)
+    pub(in crate::store) fn block(
+        &self,
+        block: usize,
+        reach: Reach,
+    ) -> Result<Vec<u8>, StoreError> {
+        let run = self.entry.id;
+        read(&self.directory, run, self.bytes_of(block), reach).map_err(|error| match error {
+            StoreError::Io { path, source } if source.kind() == ErrorKind::WouldBlock => {
+                Cold { run, block }.into_error(path)
+            }
+            error => error,
+        })
+    }
+
+    /// Brings a block, and `ahead` bytes behind it, into the system's cache. An error shows again
+    /// when the block is read. Blocks.
+    pub(in crate::store) fn load(&self, block: usize, ahead: u64) {
+        let Range { start, end } = self.bytes_of(block);
+        let mut bytes = vec![0; ((end + ahead).min(self.entry.index_at) - start) as usize];
+        let file = self.directory.file(self.entry.id);
+        let _ = file.and_then(|file| file.read_exact_at(&mut bytes, start));
+    }
+
+    fn bytes_of(&self, block: usize) -> Range<u64> {
+        let offset = |block| self.index.offset(block).unwrap_or(self.entry.index_at);
+        offset(block)..offset(block + 1)
     }
 
     /// Like [`Run::block`], and keeps the block for the next call. Ranges that are read one after
     /// the other often lie in one block: those of thousands of small shards do.
-    pub(super) fn recent_block(&self, number: usize) -> Result<Bytes, StoreError> {
+    pub(super) fn recent_block(&self, number: usize, reach: Reach) -> Result<Bytes, StoreError> {
         if let Some((_, contents)) = lock(&self.recent).as_ref().filter(|(n, _)| *n == number) {
             return Ok(contents.clone());
         }
-        let contents = Bytes::from(self.block(number)?);
+        let contents = Bytes::from(self.block(number, reach)?);
         if contents.len() <= MAX_RECENT {
             *lock(&self.recent) = Some((number, contents.clone()));
         }
@@ -149,7 +187,7 @@ impl Run {
             index_at,
             bytes,
         } = self.entry;
-        read(&self.directory, id, index_at..bytes).map(drop)
+        read(&self.directory, id, index_at..bytes, Reach::Disk).map(drop)
     }
 
     /// The error for a block that passes its checksum and is no sequence of rows.
@@ -160,6 +198,7 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
+        (self.directory.memory).fetch_sub(self.memory(), Ordering::Relaxed);
         if !self.is_listed() {
             self.directory.remove(self.entry.id);
         }
@@ -171,10 +210,18 @@ pub(super) fn path(directory: &Directory, id: u64) -> PathBuf {
 }
 
 /// Reads the block that takes these bytes of a run, and returns its contents.
-fn read(directory: &Directory, id: u64, bytes: Range<u64>) -> Result<Vec<u8>, StoreError> {
+fn read(
+    directory: &Directory,
+    id: u64,
+    bytes: Range<u64>,
+    reach: Reach,
+) -> Result<Vec<u8>, StoreError> {
     let mut sealed = vec![0; bytes.end.saturating_sub(bytes.start) as usize];
     let file = directory.file(id);
-    let read = file.and_then(|file| file.read_exact_at(&mut sealed, bytes.start));
+    let read = file.and_then(|file| match reach {
+        Reach::Disk => file.read_exact_at(&mut sealed, bytes.start),
+        Reach::Cache => file.read_cached_at(&mut sealed, bytes.start),
+    });
     read.map_err(|error| match error.kind() {
         ErrorKind::NotFound => damaged(directory, id, "it is missing"),
         ErrorKind::UnexpectedEof => damaged(directory, id, "it is cut short"),

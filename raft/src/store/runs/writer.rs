@@ -5,12 +5,17 @@ use super::index::{self, Index};
 use super::run::{Run, RunEntry, path};
 use super::{block, row_bytes};
 use crate::store::StoreError;
-use crate::store::error::check_free;
 use crate::store::totals::HashedKey;
 use world::disk::{File, Open};
 
 /// A block ends before the row that would make it longer than this. A read verifies a whole block.
 const BLOCK_BYTES: usize = 4 << 10;
+/// But with that row it has this many times the bytes that the row would take in the index. So the
+/// indexes stay small also when long keys differ only at their ends.
+const INDEX_SHARE: usize = 64;
+/// After each block that does not compress, one more is left untried, up to this number. An attempt
+/// costs as much as the rest of a merge.
+const MAX_UNTRIED: u32 = 15;
 /// Bytes that are written at once.
 const WRITE_BYTES: usize = 256 << 10;
 /// Bytes between two syncs. With more, the log's next sync would wait for them.
@@ -39,6 +44,9 @@ pub(in crate::store) struct RunWriter {
     synced: u64,
     index: Index,
     hashes: Vec<u64>,
+    /// Attempts at compression that have failed in a row, and blocks since the last attempt.
+    failures: u32,
+    untried: u32,
 }
 
 impl RunWriter {
@@ -60,6 +68,8 @@ impl RunWriter {
             synced: 0,
             index: Index::default(),
             hashes: Vec::new(),
+            failures: 0,
+            untried: 0,
         })
     }
 
@@ -80,7 +90,8 @@ impl RunWriter {
         value: Option<&[u8]>,
     ) -> Result<(), StoreError> {
         let bytes = row_bytes(key.len(), value.map_or(0, <[u8]>::len));
-        if self.contents.len() + bytes as usize > BLOCK_BYTES {
+        let filled = self.contents.len() + bytes as usize;
+        if filled > BLOCK_BYTES && filled > INDEX_SHARE * self.index.cost(key) {
             self.end_block();
             if self.sealed.len() >= WRITE_BYTES {
                 self.write(SYNC_BYTES)?;
@@ -118,8 +129,13 @@ impl RunWriter {
     fn end_block(&mut self) {
         if !self.contents.is_empty() {
             let seed = block::seed(self.id, self.file_bytes());
-            let compress = self.directory.compress;
-            block::seal(&mut self.sealed, &self.contents, seed, compress);
+            let tries = self.directory.compress && self.untried >= self.failures.min(MAX_UNTRIED);
+            let is_compressed = block::seal(&mut self.sealed, &self.contents, seed, tries);
+            (self.failures, self.untried) = match (tries, is_compressed) {
+                (true, true) => (0, 0),
+                (true, false) => (self.failures + 1, 0),
+                (false, _) => (self.failures, self.untried + 1),
+            };
             self.contents.clear();
         }
     }
@@ -128,7 +144,7 @@ impl RunWriter {
     fn write(&mut self, unsynced: u64) -> Result<(), StoreError> {
         let (path, bytes) = (path(&self.directory, self.id), self.sealed.len() as u64);
         if let Room::Leaving(free) = self.room {
-            check_free(&self.directory.disk, &path, free.saturating_add(bytes))?;
+            self.directory.check_free(free.saturating_add(bytes))?;
         }
         let file = self.file.as_ref().expect("open until it is complete");
         let failed = |e| StoreError::from_io(&path, e);

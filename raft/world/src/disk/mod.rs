@@ -43,6 +43,15 @@ enum Opened {
     Overlay(Arc<overlay::OverlayFile>),
 }
 
+/// The bytes of a file system that this process may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    /// With those that are in use, by any program. `None`: there is no limit.
+    pub size: Option<u64>,
+    /// Those that are not in use.
+    pub free: u64,
+}
+
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Open {
@@ -181,13 +190,18 @@ impl Disk {
         }
     }
 
+    /// The size of the file system, and its free space.
+    pub fn usage(&self) -> io::Result<Usage> {
+        match &self.0 {
+            Root::Real(root) => real::usage(root),
+            Root::Sim(mount) => mount.usage(),
+            Root::Overlay(overlay) => real::usage(&overlay.root),
+        }
+    }
+
     /// Free space for this process, in bytes.
     pub fn free(&self) -> io::Result<u64> {
-        match &self.0 {
-            Root::Real(root) => real::free(root),
-            Root::Sim(mount) => mount.free(),
-            Root::Overlay(overlay) => real::free(&overlay.root),
-        }
+        Ok(self.usage()?.free)
     }
 
     /// Renames a file atomically and replaces an existing one. Durable after `sync_dir` of the
@@ -298,6 +312,16 @@ impl File {
         match &self.0 {
             Opened::Real(file) => file.read_exact_at(buf, offset),
             Opened::Sim(file) => file.read_exact_at(buf, offset),
+            Opened::Overlay(file) => file.read_exact_at(buf, offset),
+        }
+    }
+
+    /// Like [`File::read_exact_at`], but fails with `WouldBlock` rather than wait for the device,
+    /// when the bytes are not in the system's cache. Where the system cannot tell, it waits.
+    pub fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        match &self.0 {
+            Opened::Real(file) => file.read_cached_at(buf, offset),
+            Opened::Sim(file) => file.read_cached_at(buf, offset),
             Opened::Overlay(file) => file.read_exact_at(buf, offset),
         }
     }

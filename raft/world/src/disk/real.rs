@@ -1,6 +1,6 @@
 //! Operations on the real file system. Unix only.
 
-use super::{Open, explain};
+use super::{Open, Usage, explain};
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -82,10 +82,14 @@ pub(super) fn exists(path: &Path) -> io::Result<bool> {
     path.try_exists().map_err(|e| explain(e, "look for", path))
 }
 
-/// Bytes that an unprivileged process may still allocate on the file system of `root`.
-pub(super) fn free(root: &Path) -> io::Result<u64> {
+/// What an unprivileged process may use of the file system of `root`.
+pub(super) fn usage(root: &Path) -> io::Result<Usage> {
     let found = rustix::fs::statvfs(root).map_err(|e| explain(e.into(), "look at", root))?;
-    Ok(found.f_bavail.saturating_mul(found.f_frsize))
+    let blocks = found.f_blocks.saturating_sub(found.f_bfree) + found.f_bavail;
+    Ok(Usage {
+        size: Some(blocks.saturating_mul(found.f_frsize)).filter(|size| *size > 0),
+        free: found.f_bavail.saturating_mul(found.f_frsize),
+    })
 }
 
 /// Renames a file.
@@ -163,6 +167,21 @@ impl RealFile {
         self.file
             .read_exact_at(buf, offset)
             .map_err(|e| self.explain(e, "read"))
+    }
+
+    pub(super) fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::io::{Errno, ReadWriteFlags, preadv2};
+            let (len, into) = (buf.len(), &mut [io::IoSliceMut::new(buf)]);
+            match preadv2(&self.file, into, offset, ReadWriteFlags::NOWAIT) {
+                Ok(read) if read == len => return Ok(()),
+                Ok(1..) | Err(Errno::AGAIN) => return Err(io::ErrorKind::WouldBlock.into()),
+                // The end of the file, an error, or a file system that does not know the flag.
+                Ok(0) | Err(_) => {}
+            }
+        }
+        self.read_exact_at(buf, offset)
     }
 
     pub(super) fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {

@@ -3,7 +3,7 @@
 
 use super::names::Shared;
 use super::{DiskOp, Inner, State, lock};
-use crate::disk::{Open, explain, parent};
+use crate::disk::{Open, Usage, explain, parent};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard};
@@ -264,7 +264,24 @@ impl SimFile {
                 .fail(ErrorKind::UnexpectedEof, "read", &self.name));
         }
         inode.read(buf, offset);
+        if let Some(most) = state.options.cached_reads {
+            let bytes = offset..offset + buf.len() as u64;
+            state.cached.push_front((self.name.clone(), bytes));
+            state.cached.truncate(most);
+        }
         Ok(())
+    }
+
+    pub(in crate::disk) fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
+        let state = self.mount.state("read", &self.name)?;
+        let (mut cached, end) = (state.cached.iter(), offset + buf.len() as u64);
+        if state.options.cached_reads.is_some()
+            && !cached.any(|(name, at)| *name == self.name && at.start <= offset && end <= at.end)
+        {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        drop(state);
+        self.read_exact_at(buf, offset)
     }
 
     fn check_writable(&self, what: &str) -> io::Result<()> {
@@ -341,9 +358,12 @@ impl SimFile {
 }
 
 impl Mount {
-    pub(in crate::disk) fn free(&self) -> io::Result<u64> {
+    pub(in crate::disk) fn usage(&self) -> io::Result<Usage> {
         let state = self.state("look at", "")?;
-        Ok(state.options.capacity.saturating_sub(state.used()))
+        Ok(Usage {
+            size: state.options.size,
+            free: state.options.capacity.saturating_sub(state.used()),
+        })
     }
 }
 

@@ -27,6 +27,8 @@ use crate::sync::lock;
 use faults::Faults;
 use names::Names;
 use rng::Rng;
+use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -38,6 +40,12 @@ pub struct SimDiskOptions {
     pub latency: (Duration, Duration),
     /// Capacity in bytes. Writes beyond it fail with `StorageFull`.
     pub capacity: u64,
+    /// The size that the file system reports. What it has beyond `capacity` belongs to other
+    /// programs.
+    pub size: Option<u64>,
+    /// The system's cache has the bytes of this number of the latest reads, and no others. `None`:
+    /// it has everything.
+    pub cached_reads: Option<usize>,
     /// Whether only written pages of a file take space, as on most file systems. Otherwise a file
     /// takes its whole length.
     pub sparse: bool,
@@ -61,6 +69,8 @@ impl Default for SimDiskOptions {
         SimDiskOptions {
             latency: (Duration::from_micros(100), Duration::from_millis(4)),
             capacity: u64::MAX,
+            size: None,
+            cached_reads: None,
             sparse: false,
             stall: 0.0,
             stalled: (Duration::from_millis(100), Duration::from_millis(500)),
@@ -113,6 +123,8 @@ struct State {
     faults: Faults,
     stats: SimDiskStats,
     crashed: bool,
+    /// The files and bytes of the latest reads, for [`SimDiskOptions::cached_reads`].
+    cached: VecDeque<(Arc<str>, Range<u64>)>,
 }
 
 impl State {
@@ -168,6 +180,7 @@ impl SimDisk {
                 faults: Faults::default(),
                 stats: SimDiskStats::default(),
                 crashed: false,
+                cached: VecDeque::new(),
             }),
             on_crash: Mutex::new(None),
         }))

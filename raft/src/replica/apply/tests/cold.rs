@@ -1,0 +1,65 @@
+//! Queries whose rows are not in the system's cache.
+
+use super::*;
+use crate::replica::apply::events::Asked;
+use world::disk::SimDiskOptions;
+
+type Answer = oneshot::Receiver<Result<Bytes, ReadError>>;
+
+/// An applier with "cold" on a disk that caches this number of reads, and "warm" in memory.
+async fn cold_and_warm(cached_reads: usize) -> (Applier<NoopMachine>, Receivers) {
+    let disk = disk("a");
+    let (_, mut applier, ends) = applier(&disk).await;
+    applier.store.rows_mut().put(b"cold", b"disk").unwrap();
+    applier.store.applied(1, 1, 1);
+    applier.flush(true);
+    applier.store.done().await.unwrap();
+    applier.store.rows_mut().put(b"warm", b"memory").unwrap();
+    disk.set_options(SimDiskOptions {
+        cached_reads: Some(cached_reads),
+        ..disk.options()
+    });
+    (applier, ends)
+}
+
+fn ask(applier: &mut Applier<NoopMachine>, key: &'static str) -> Answer {
+    let (reply, answer) = oneshot::channel();
+    let query = Query::new(Asked::Bytes(key.into()), reply);
+    applier.read(query).unwrap();
+    answer
+}
+
+/// Handles events until there is an answer. Returns it with their number.
+async fn until(applier: &mut Applier<NoopMachine>, mut answer: Answer) -> (Bytes, u32) {
+    for events in 0..100 {
+        if let Ok(answer) = answer.try_recv() {
+            return (answer.unwrap(), events);
+        }
+        let event = applier.events.recv().await.unwrap();
+        applier.event(event).await.unwrap();
+    }
+    panic!("it is never answered");
+}
+
+#[test]
+fn a_read_that_waits_for_the_disk_holds_up_nothing() {
+    block_on_test(async {
+        let (mut applier, _ends) = cold_and_warm(8).await;
+        let mut cold = ask(&mut applier, "cold");
+        let warm = ask(&mut applier, "warm").try_recv();
+        assert_eq!(warm.unwrap().unwrap(), "memory");
+        applier.entries(vec![committed(2, b"")]).await.unwrap();
+        assert_eq!(applier.store.applied_index(), 2);
+        assert!(cold.try_recv().is_err(), "it has stepped aside");
+        assert_eq!(until(&mut applier, cold).await, ("disk".into(), 1));
+    });
+}
+
+#[test]
+fn a_read_ends_also_when_the_cache_keeps_nothing() {
+    block_on_test(async {
+        let (mut applier, _ends) = cold_and_warm(0).await;
+        let cold = ask(&mut applier, "cold");
+        assert_eq!(until(&mut applier, cold).await, ("disk".into(), 32));
+    });
+}

@@ -1,0 +1,61 @@
+//! Reads that do not wait for the disk. Such a read fails at the first block that is *cold*: not
+//! in the system's cache. Its owner has that block loaded, and repeats the read.
+
+use super::{Rows, Store, StoreError};
+use std::io;
+use std::path::PathBuf;
+
+/// Where a read may get its blocks.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Reach {
+    #[default]
+    Disk,
+    Cache,
+}
+
+/// A block of a run that a read has missed.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("block {block} is not in the system's cache")]
+pub(crate) struct Cold {
+    pub(super) run: u64,
+    pub(super) block: usize,
+}
+
+impl Cold {
+    pub(super) fn into_error(self, path: PathBuf) -> StoreError {
+        let source = io::Error::new(io::ErrorKind::WouldBlock, self);
+        StoreError::Io { path, source }
+    }
+}
+
+impl StoreError {
+    /// Whether this only says that a read would have had to wait for the disk.
+    pub fn is_cold(&self) -> bool {
+        self.cold().is_some()
+    }
+
+    /// The block, if this is the error of a read that has missed it.
+    pub(crate) fn cold(&self) -> Option<Cold> {
+        match self {
+            StoreError::Io { source, .. } => source.get_ref()?.downcast_ref().copied(),
+            _ => None,
+        }
+    }
+}
+
+impl Store {
+    /// Lends `read` rows whose reads fail at a [cold](StoreError::cold) block.
+    pub(crate) fn without_waiting<T>(&mut self, read: impl FnOnce(&Rows) -> T) -> T {
+        self.rows.reach = Reach::Cache;
+        let result = read(&self.rows);
+        self.rows.reach = Reach::Disk;
+        result
+    }
+
+    /// Work for a job: brings a block, and `ahead` bytes behind it, into the system's cache.
+    pub(crate) fn loader(&self, cold: Cold, ahead: u64) -> impl FnOnce() + Send + use<> {
+        let run = self.rows.base.runs().find(|run| run.entry.id == cold.run);
+        let run = run.cloned();
+        move || run.into_iter().for_each(|run| run.load(cold.block, ahead))
+    }
+}
