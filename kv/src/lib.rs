@@ -68,7 +68,7 @@
 //! | | with the last chunk: `Serving`; notifies A |
 //! | asks B whether the shard has arrived | yes: it is committed |
 //! | commits `Release`: the copy is no longer a shard | |
-//! | deletes its rows in bounded steps (`Sweep`) | |
+//! | deletes its rows (`Sweep`) | |
 //!
 //! If B does not answer, A asks the controllers for B's record: B may have left the cluster and
 //! been shut down since. When the last group leaves, its shards are `Held`: kept, and not served. A

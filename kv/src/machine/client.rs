@@ -131,6 +131,9 @@ impl KvMachine {
         if let Err(reason) = self.check(shard, ops) {
             return Ok(Response::Invalid(reason).into());
         }
+        if let Some(reason) = self.lacks_space_for(rows, ops) {
+            return Ok(Response::Full(reason).into());
+        }
         let Some(here) = self.shards.get_mut(&shard) else {
             return Ok(Response::Busy.into());
         };
@@ -177,6 +180,9 @@ impl KvMachine {
         }
         if let Err(reason) = self.check(shard, ops) {
             return Ok(Response::Invalid(reason));
+        }
+        if let Some(reason) = self.lacks_space_for(rows, ops) {
+            return Ok(Response::Full(reason));
         }
         let Some(incarnation) = self.shards.get(&shard).map(|here| here.row.incarnation) else {
             return Ok(Response::Busy);

@@ -13,14 +13,19 @@ use super::state::{Cursor, Run};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use kv_client::api::Op;
+use raft::protocol::NodeId;
 use raft::session::Seq;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use world::codec::{encode, try_decode};
 
 /// The highest feature level that this build can read.
 pub const LEVEL: u32 = kv_redis::level::NEWEST;
 /// The lowest feature level at which a group serves. One of level 1 is converted first.
 pub const LEAST_LEVEL: u32 = 2;
+
+/// The number of the variant [`Command::Dated`].
+const DATED: u32 = 13;
 
 /// A command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,8 +92,8 @@ pub enum Command {
         /// The configuration in which it left.
         num: ConfigNum,
     },
-    /// Deletes a bounded number of rows of a copy that was handed off, or of keys that were
-    /// flushed.
+    /// Deletes the rows of a copy that was handed off, or of keys that were flushed. Below level 3,
+    /// a bounded number of them.
     Sweep {
         /// The shard.
         shard: ShardId,
@@ -137,6 +142,20 @@ pub enum Command {
         shard: ShardId,
         /// The configuration in which it arrives.
         num: ConfigNum,
+    },
+    /// Sets the [quota](super::quota). Level 3.
+    Quota {
+        /// The bytes of rows that the disk of each voter holds.
+        disks: BTreeMap<NodeId, u64>,
+    },
+    /// Sets a part of the quota aside for an Arriving shard. Refused if it does not fit. Level 3.
+    Reserve {
+        /// The shard.
+        shard: ShardId,
+        /// The configuration in which it arrives.
+        num: ConfigNum,
+        /// Bytes of its rows.
+        bytes: u64,
     },
 }
 
@@ -212,7 +231,9 @@ impl Command {
             Command::Backup(_)
             | Command::Turn(_)
             | Command::Update { .. }
-            | Command::Salvage { .. } => 3,
+            | Command::Salvage { .. }
+            | Command::Quota { .. }
+            | Command::Reserve { .. } => 3,
         }
     }
 
@@ -240,6 +261,8 @@ impl Command {
             | Command::Turn(_)
             | Command::Update { .. }
             | Command::Salvage { .. }
+            | Command::Quota { .. }
+            | Command::Reserve { .. }
             | Command::Release { .. }
             | Command::Sweep { .. } => None,
         }
@@ -275,6 +298,11 @@ impl Command {
     /// Encodes the command for the log.
     pub fn to_bytes(&self) -> Bytes {
         encode(self)
+    }
+
+    /// The bytes of a [`Command::Dated`] around this one.
+    pub fn to_dated_bytes(&self, unix_ms: u64) -> Bytes {
+        encode(&(DATED, unix_ms, self))
     }
 
     /// Decodes a command. `None`: this build does not know it, or other bytes follow it.
@@ -315,5 +343,17 @@ impl Ack {
     pub fn from_bytes(bytes: &[u8]) -> Ack {
         try_decode(bytes)
             .unwrap_or_else(|_| Ack::Refused("not a reply to such a command".to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_is_dated_without_a_copy() {
+        let (unix_ms, command) = (300, Box::new(Command::Expire { shard: 7 }));
+        let bytes = command.to_dated_bytes(unix_ms);
+        assert_eq!(bytes, Command::Dated { unix_ms, command }.to_bytes());
     }
 }

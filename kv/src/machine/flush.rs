@@ -1,7 +1,7 @@
 //! Deletes all keys of a shard in one command, from level 3 on.
 //!
-//! The copy begins a new generation of keys, and the rows of the old one are deleted in bounded
-//! steps. Sessions and the counter of versions continue. A move in rounds begins anew.
+//! The copy begins a new generation of keys, and the store drops the rows of the old one unread.
+//! Sessions and the counter of versions continue. A move in rounds begins anew.
 
 use super::state::{Counters, Row, Tombstone};
 use super::{KvMachine, absence, keys};
@@ -32,10 +32,7 @@ impl KvMachine {
         let copy = (shard, here.row.incarnation);
         absence::deleted(rows, copy, absence::ALL_KEYS, before.more.created)?;
         self.bury(rows, shard, old, before.bytes)?;
-        // One step that deletes and one that finds nothing: most shards need no further command.
-        for _ in 0..2 {
-            self.sweep(rows, shard, old)?;
-        }
+        self.sweep(rows, shard, old)?;
         self.wakeup.changed();
         Ok(())
     }

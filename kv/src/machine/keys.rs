@@ -25,6 +25,12 @@
 //!  ┌────┐
 //!  │ 07 │                                the last hold, backup and restore (level 3)
 //!  └────┘
+//!  ┌────┐
+//!  │ 08 │                                Quota: what the members' disks hold (level 3)
+//!  └────┘
+//!  ┌────┬───────────┐
+//!  │ 09 │ shard u32 │                    bytes reserved for an arriving shard (level 3)
+//!  └────┴───────────┘
 //!  ┌────┬───────────┬─────────────────┐
 //!  │ 10 │ shard u32 │ incarnation u64 │  prefix of all rows of one copy of a shard
 //!  └────┴───────────┴─────────────────┘
@@ -62,8 +68,8 @@
 //! All rows of one copy of a shard have a common prefix, `copy`, and a move copies the rows under
 //! it. The incarnation is the number of the configuration with which the copy came to the group. So
 //! a shard that comes back does not see rows of an older copy that are still being deleted. When a
-//! shard is handed off, a row 04 replaces its row 02, and the rows of the copy are deleted in
-//! bounded steps.
+//! shard is handed off, a row 04 replaces its row 02, and the rows of the copy are deleted.
+//! The rows of one kind in a copy are a family of the store, which drops them unread.
 //!
 //! The rows of keys (64 to 70) are the *generation* of a copy. A flush begins a new generation,
 //! which has a prefix of its own with another number in place of the incarnation, and the old one
@@ -76,7 +82,7 @@
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::slot;
 use kv_redis::Deadline;
-use raft::store::Key;
+use raft::store::{FAMILY_LEN, FAMILY_TAG, Key};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Key of the group's own row.
@@ -89,10 +95,13 @@ pub const TIME_OF_DAY: &[u8] = &[0x05];
 pub(super) const CONVERSION: &[u8] = &[0x06];
 /// Key of the row about backups.
 pub const BACKUPS: &[u8] = &[0x07];
+/// Key of the row of the quota.
+pub const QUOTA: &[u8] = &[0x08];
 const SHARD: u8 = 0x02;
 const COUNTERS: u8 = 0x03;
 const DEAD: u8 = 0x04;
-const COPY: u8 = 0x10;
+const RESERVED: u8 = 0x09;
+const COPY: u8 = FAMILY_TAG;
 /// First byte after the prefix of a copy: the index of deadlines that are times of day.
 pub const DATES: u8 = b'd';
 /// First byte after the prefix of a copy: the index of deadlines.
@@ -108,7 +117,7 @@ pub const DELETIONS: u8 = b't';
 /// First byte after the prefix of a copy: the time of day at which it was frozen.
 pub const FROZEN_AT: u8 = b'u';
 /// Length of the prefix of a copy, bytes.
-pub const COPY_LEN: usize = 13;
+pub const COPY_LEN: usize = FAMILY_LEN - 1;
 
 fn tagged(tag: u8, shard: ShardId) -> [u8; 5] {
     let mut key = [tag, 0, 0, 0, 0];
@@ -136,6 +145,16 @@ pub fn all_shards() -> ([u8; 1], [u8; 1]) {
 /// Key of a shard's counters.
 pub fn counters(shard: ShardId) -> [u8; 5] {
     tagged(COUNTERS, shard)
+}
+
+/// Key of the reservation of an arriving shard.
+pub fn reserved(shard: ShardId) -> [u8; 5] {
+    tagged(RESERVED, shard)
+}
+
+/// The range of all reservations: first key, and end (exclusive).
+pub(super) fn all_reserved() -> ([u8; 1], [u8; 1]) {
+    ([RESERVED], [RESERVED + 1])
 }
 
 /// Key of the tombstone of a copy that was handed off.

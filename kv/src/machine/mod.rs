@@ -33,6 +33,7 @@ pub(crate) mod level_1;
 mod moves;
 mod moving;
 pub mod query;
+pub mod quota;
 mod read;
 pub mod record;
 pub mod reply;
@@ -91,6 +92,7 @@ pub struct KvMachine {
     /// Copies that were handed off, and generations that were flushed, which still have rows.
     dead: BTreeMap<(ShardId, ConfigNum), Tombstone>,
     backups: Backups,
+    space: quota::Space,
 }
 
 /// A shard that is not Absent.
@@ -131,6 +133,7 @@ impl KvMachine {
             moving: Moving::default(),
             dead: BTreeMap::new(),
             backups: Backups::default(),
+            space: Default::default(),
         }
     }
 
@@ -234,10 +237,20 @@ impl KvMachine {
                 num,
                 from,
                 chunk,
-            } => self.install(rows, at, shard, num, &from, &chunk)?,
+            } => self.arriving(rows, shard, |machine, rows| {
+                machine.install(rows, at, shard, num, &from, &chunk)
+            })?,
             Command::Turn(turn) => self.turn(rows, at, turn)?,
-            Command::Update { shard, num, delta } => self.update(rows, at, shard, num, &delta)?,
-            Command::Salvage { shard, num } => self.salvage(rows, at, shard, num)?,
+            Command::Update { shard, num, delta } => {
+                self.arriving(rows, shard, |machine, rows| {
+                    machine.update(rows, at, shard, num, &delta)
+                })?
+            }
+            Command::Salvage { shard, num } => self.arriving(rows, shard, |machine, rows| {
+                machine.salvage(rows, at, shard, num)
+            })?,
+            Command::Quota { disks } => self.set_quota(rows, disks)?,
+            Command::Reserve { shard, num, bytes } => self.reserve(rows, shard, num, bytes)?,
             Command::Release { shard, num } => self.release(rows, at, shard, num)?,
             Command::Sweep { shard, incarnation } => self.sweep(rows, shard, incarnation)?,
             Command::Expire { shard } => self.expire(rows, at, shard)?,
@@ -342,6 +355,7 @@ impl Machine for KvMachine {
             Some(row) => Backups::from_row(&row)?,
             None => Backups::default(),
         };
+        self.space = quota::Space::load(rows)?;
         self.shards.clear();
         self.moving = Moving::default();
         self.dead.clear();

@@ -390,7 +390,8 @@ impl KvMachine {
         Ok(Ack::Done)
     }
 
-    /// Deletes some rows under a prefix that has a tombstone. When none are left, deletes that too.
+    /// Deletes rows under a prefix that has a tombstone: from level 3 on all of them, unread. When
+    /// none are left, deletes that too.
     pub(super) fn sweep(
         &mut self,
         rows: &mut Rows,
@@ -418,6 +419,11 @@ impl KvMachine {
             Some(here) if here.row.incarnation == incarnation => keys::sessions(shard, incarnation),
             _ => keys::copy_end(shard, incarnation).to_vec(),
         };
+        if self.meta.level >= 3 {
+            for (family, _) in rows.families(&prefix, &end) {
+                rows.drop_family(family);
+            }
+        }
         let found = rows.range(&start, &end, SWEEP_ROWS, SWEEP_BYTES)?;
         for (row, value) in &found {
             rows.delete(row)?;

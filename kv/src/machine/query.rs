@@ -2,6 +2,7 @@
 
 use super::backup::History;
 use super::chunk::Chunk;
+use super::quota::Usage;
 use super::rounds::{Delta, Position, Turn};
 use super::state::Cursor;
 use bytes::Bytes;
@@ -59,7 +60,7 @@ pub enum Query {
         /// The new owner, and its bootstrap id.
         to: (GroupId, u128),
     },
-    /// Bytes of keys and values in a shard. Answered with a `u64`: 0 if the shard is not here.
+    /// Bytes of the rows of a shard. Answered with a `u64`: 0 if the shard is not here.
     Size {
         /// The shard.
         shard: ShardId,
@@ -110,6 +111,15 @@ pub enum Query {
     },
     /// How far the shards are that arrive in rounds. Answered with a list of [`Arriving`].
     Arrivals,
+    /// The quota, and how much of it is taken. Answered with a [`Usage`].
+    Usage,
+    /// GETs of keys of any shards, each a read of its own. Answered with [`Answer::Each`].
+    Gets {
+        /// The keys, with their shards.
+        keys: Vec<(ShardId, Bytes)>,
+        /// Most bytes of each reply.
+        limit: u64,
+    },
 }
 
 /// The answer to a [`Query`]. Its encoding is that of the content alone.
@@ -140,6 +150,11 @@ pub enum Answer {
     Backups(History),
     /// To `Arrivals`.
     Arrivals(Vec<Arriving>),
+    /// To `Usage`.
+    Usage(Usage),
+    /// To `Gets`: the answer to each as a `Read`. `None`: it has to wait for the disk, and should
+    /// be asked alone.
+    Each(Vec<Option<Answer>>),
 }
 
 /// Encodes a deadline in the fixed length that [`Timed`] reads.
@@ -178,7 +193,8 @@ contents!(
     Shards(Vec<ShardId>),
     Size(u64),
     Backups(History),
-    Arrivals(Vec<Arriving>)
+    Arrivals(Vec<Arriving>),
+    Usage(Usage)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.

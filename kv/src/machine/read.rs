@@ -65,6 +65,17 @@ impl KvMachine {
             } => self.read_keys(rows, now_ms, shard, (reads, limit), |replies| {
                 within(replies, limit)
             })?,
+            Query::Gets { ref keys, limit } => {
+                let get = |(shard, key): &(ShardId, Bytes)| {
+                    let get = [kv_redis::Read::Get(key.clone())];
+                    let respond = |replies| within(replies, limit);
+                    match self.read_keys(rows, now_ms, *shard, (&get, limit), respond) {
+                        Err(error) if error.is_cold() => Ok(None),
+                        answer => answer.map(Some),
+                    }
+                };
+                Answer::Each(keys.iter().map(get).collect::<Result<_, _>>()?)
+            }
             Query::Scan { shard, from, count } => {
                 Answer::Response(self.scan(rows, now_ms, shard, from, count)?)
             }
@@ -105,10 +116,8 @@ impl KvMachine {
                 shards.retain(|shard| self.leaving_to(*shard, num, to).is_some());
                 Answer::Shards(shards)
             }
-            Query::Size { shard } => {
-                let here = self.shards.get(&shard);
-                Answer::Size(here.map_or(0, |here| here.counters.bytes))
-            }
+            Query::Size { shard } => Answer::Size(self.row_bytes(rows, shard)),
+            Query::Usage => Answer::Usage(self.space.usage(rows)),
         })
     }
 

@@ -68,6 +68,10 @@ impl KvMachine {
         if let Err(reason) = check_load(load, self.total_shards()) {
             return Ok(Stepped::Invalid(reason));
         }
+        let bytes: usize = load.records.iter().map(Record::bytes).sum();
+        if let Some(reason) = self.lacks_space(rows, bytes as u64) {
+            return Ok(Stepped::Invalid(reason));
+        }
         match self.served(shard).table.judge(rows, at, load.seq)? {
             Verdict::Execute => {}
             Verdict::Repeat(stored) => return Ok(decode(&stored).unwrap_or(Stepped::NoSession)),

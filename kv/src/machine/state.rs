@@ -322,6 +322,7 @@ macro_rules! row {
 row!(Meta, "the group's row");
 row!(Tombstone, "the row of a copy handed off");
 row!(super::backup::Backups, "the row about backups");
+row!(super::quota::Quota, "the row of the quota");
 row!(u64, "a number of a shard");
 
 /// The versions of a shard's row. Those from level 3 on add to the first.

@@ -5,7 +5,8 @@ use crate::backup::History;
 use crate::machine::KvMachine;
 use crate::machine::inspect::inspect;
 use crate::machine::query::{Page, Query};
-use futures_util::future::join;
+use crate::machine::quota::Usage;
+use futures_util::future::join3;
 use kv_client::api::ShardState;
 use raft::Replica;
 use std::time::Duration;
@@ -35,9 +36,24 @@ pub(super) async fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>) {
         .whole(&[], measures.shard_bytes_received.get());
     let page = inspect::<Page>(replica, Query::Page);
     let backups = inspect::<History>(replica, Query::Backups);
-    let Ok((Some(page), Some(backups))) = timeout(PATIENCE, join(page, backups)).await else {
+    let usage = inspect::<Usage>(replica, Query::Usage);
+    let all = timeout(PATIENCE, join3(page, backups, usage)).await;
+    let Ok((Some(page), Some(backups), Some(usage))) = all else {
         return;
     };
+    let quota = sheet.gauge(
+        "holdfast_quota_bytes",
+        "The quota of its group, if it has one.",
+    );
+    if let Some((_, limit)) = usage.quota.limit() {
+        quota.whole(&[], limit);
+    }
+    sheet
+        .gauge(
+            "holdfast_quota_used_bytes",
+            "Its rows, and those of shards that are to arrive.",
+        )
+        .whole(&[], usage.used);
     let help = "The moment of the last finished backup, since 1970; 0: there is none.";
     let last = Duration::from_millis(backups.last_backup_ms.unwrap_or(0));
     sheet

@@ -20,6 +20,7 @@ mod level;
 mod peers;
 pub mod plan;
 mod pull;
+mod quota;
 pub mod wire;
 mod work;
 

@@ -5,6 +5,9 @@ use super::wire::{MoveReply, MoveRequest};
 use super::work::{Pause, Work};
 use crate::machine::chunk::CHUNK_BYTES;
 use crate::machine::command::{Ack, Command};
+use crate::machine::inspect::inspect;
+use crate::machine::query::Query;
+use crate::machine::quota::Usage;
 use crate::machine::rounds::Position;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use std::sync::Arc;
@@ -82,9 +85,25 @@ impl Work {
     ) -> Result<(), String> {
         let request = MoveRequest::Size { shard };
         match self.mover.peers.ask(self.me(), from, num, request).await? {
-            MoveReply::Size(bytes) => self.check_space(shard, bytes),
+            MoveReply::Size(bytes) => {
+                self.check_space(shard, bytes)?;
+                self.reserve(shard, num, bytes).await
+            }
             // An earlier build does not know the question. Any other reason shows in the next one.
             _ => Ok(()),
+        }
+    }
+
+    /// Fails unless `bytes` of the quota are set aside for the shard, or there is no quota.
+    async fn reserve(&self, shard: ShardId, num: ConfigNum, bytes: u64) -> Result<(), String> {
+        let usage: Option<Usage> = inspect(&self.mover.replica, Query::Usage).await;
+        if bytes == 0 || usage.ok_or("this member is busy")?.quota.disks.is_empty() {
+            return Ok(());
+        }
+        let reserve = Command::Reserve { shard, num, bytes };
+        match self.mover.propose(reserve).await? {
+            Ack::Done => Ok(()),
+            Ack::Refused(reason) => Err(reason),
         }
     }
 

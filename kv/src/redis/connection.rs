@@ -12,18 +12,18 @@ mod inbox;
 mod intake;
 mod monitoring;
 mod outbox;
+mod pending;
 mod watch;
 
 use super::port::Port;
 use super::session::{Begun, Done, LongRead, Phase, SHORT, Session, Shown};
 use super::stop::Running;
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesOrdered;
 use inbox::Inbox;
 use intake::Intake;
 use kv_redis::Reply;
 use outbox::Outbox;
+use pending::{Pending, Work};
 use raft::measure::Limit;
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -85,7 +85,7 @@ struct Served<'a> {
     watch: Watch,
     intake: Intake,
     /// Commands begun, in order.
-    pending: FuturesOrdered<BoxFuture<Done>>,
+    pending: Pending,
     /// Commands before those that are done, and wait for room in the outbox.
     done: VecDeque<Done>,
     /// Bytes counted for each command of `done`, `pending` and `next`, and for all.
@@ -94,7 +94,7 @@ struct Served<'a> {
     /// Of the commands under way.
     phase: Phase,
     /// A command that waits until none is under way.
-    next: Option<(Phase, BoxFuture<Done>)>,
+    next: Option<(Phase, Work)>,
     /// A request that must not be begun before that.
     request: Option<Vec<Bytes>>,
     /// On a new server: until it has heard who the users are, commands about keys wait for this.
@@ -127,7 +127,7 @@ impl<'a> Served<'a> {
             outbox: Outbox::default(),
             watch: Watch::new(),
             intake: Intake::Open,
-            pending: FuturesOrdered::new(),
+            pending: Pending::default(),
             done: VecDeque::new(),
             sizes: VecDeque::new(),
             pending_bytes: 0,
@@ -217,7 +217,7 @@ impl<'a> Served<'a> {
     /// Gives back what is not needed while the task sleeps.
     fn rest(&mut self, cx: &mut Context<'_>) {
         if self.sizes.is_empty() && self.sizes.capacity() > IDLE_ROOM {
-            self.pending = FuturesOrdered::new();
+            self.pending = Pending::default();
             (self.done, self.sizes) = Default::default();
         }
         let held = self.held();
@@ -327,17 +327,21 @@ impl<'a> Served<'a> {
                 self.close_intake();
                 self.push_done(done);
             }
-            Begun::Later(phase, command) => {
-                let goes = self.phase.goes_with(phase) || !self.is_under_way();
-                self.count(size + if phase == Phase::Write { 0 } else { SHORT });
-                match goes {
-                    true => self.push(phase, command),
-                    false => self.next = Some((phase, command)),
-                }
-            }
+            Begun::Later(phase, command) => self.queue(phase, Work::Future(command), size),
+            Begun::Get(get) => self.queue(Phase::Read, Work::Get(get), size),
         }
         let hoards = self.session.held() > FLOOR;
         self.watch.hoards = hoards.then(|| self.watch.hoards.unwrap_or_else(now));
+    }
+
+    /// Lets a command of `size` bytes run, now or when those before it have ended.
+    fn queue(&mut self, phase: Phase, command: Work, size: usize) {
+        let goes = self.phase.goes_with(phase) || !self.is_under_way();
+        self.count(size + if phase == Phase::Write { 0 } else { SHORT });
+        match goes {
+            true => self.push(phase, command),
+            false => self.next = Some((phase, command)),
+        }
     }
 
     fn count(&mut self, bytes: usize) {
@@ -345,10 +349,10 @@ impl<'a> Served<'a> {
         self.pending_bytes += bytes;
     }
 
-    fn push(&mut self, phase: Phase, command: BoxFuture<Done>) {
+    fn push(&mut self, phase: Phase, command: Work) {
         self.phase = phase;
         self.session.started();
-        self.pending.push_back(command);
+        self.pending.push(command, &self.session);
     }
 
     fn push_done(&mut self, done: Done) {
@@ -356,13 +360,14 @@ impl<'a> Served<'a> {
             return self.finish(done);
         }
         self.count(COMMAND_BYTES + done.size());
-        self.pending.push_back(Box::pin(std::future::ready(done)));
+        let ready = Work::Future(Box::pin(std::future::ready(done)));
+        self.pending.push(ready, &self.session);
     }
 
     /// Drives the commands under way, and takes their replies in as far as there is room. Returns
     /// whether there were any.
     fn collect(&mut self, cx: &mut Context<'_>) -> bool {
-        drive(&mut self.pending, &mut self.done, cx);
+        self.pending.drive(&self.session, &mut self.done, cx);
         let mut collected = false;
         while self.takes_reply() {
             if let Some(done) = self.done.pop_front() {
@@ -419,7 +424,7 @@ impl<'a> Served<'a> {
         let repeated = {
             let mut repeating = pin!(self.session.repeat(&read));
             let poll = |cx: &mut Context<'_>| {
-                drive(&mut self.pending, &mut self.done, cx);
+                self.pending.drive(&self.session, &mut self.done, cx);
                 repeating.as_mut().poll(cx)
             };
             poll_fn(poll).await
@@ -431,18 +436,5 @@ impl<'a> Served<'a> {
                 self.long = Some((Shown::Long(read), None));
             }
         }
-    }
-}
-
-/// Lets commands run, whether or not the client takes replies: their time passes, and others may
-/// queue behind them.
-fn drive(
-    pending: &mut FuturesOrdered<BoxFuture<Done>>,
-    done: &mut VecDeque<Done>,
-    cx: &mut Context<'_>,
-) {
-    while let Poll::Ready(Some(mut next)) = pending.poll_next_unpin(cx) {
-        next.ready = Some(now());
-        done.push_back(next);
     }
 }

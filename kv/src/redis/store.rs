@@ -3,11 +3,13 @@
 
 mod cluster;
 mod flow;
+mod gets;
 mod kind;
 mod proxy;
 mod refusal;
 
 pub(super) use flow::Flow;
+pub(super) use gets::{Get, MAX_GETS};
 pub(super) use kind::Kind;
 pub(super) use refusal::in_part;
 
@@ -24,18 +26,25 @@ use kv_client::{Client, ShardSize, WriteError, slot};
 use kv_redis::{Read, Reply};
 use proxy::AnyGroup;
 use refusal::Refusal;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The keys behind a port, as one command sees them: it knows how long that may wait.
 pub(super) struct Store {
-    kind: Kind,
-    service: Arc<KvService>,
-    client: Client,
-    topology: Arc<Topology>,
+    port: Arc<Behind>,
     time: CommandTime,
     /// Scans leave out the keys that these do not let read.
     rights: Rights,
+}
+
+/// What all commands of a port share.
+struct Behind {
+    kind: Kind,
+    service: KvService,
+    client: Client,
+    topology: Arc<Topology>,
+    /// The number of shards, once it is known. It never changes.
+    shards: OnceLock<u32>,
 }
 
 /// Why a read has no reply yet.
@@ -60,11 +69,15 @@ impl Store {
         topology: Arc<Topology>,
         timeout: Duration,
     ) -> Store {
-        Store {
+        let port = Behind {
             kind,
-            service: Arc::new(service),
+            service,
             client,
             topology,
+            shards: OnceLock::new(),
+        };
+        Store {
+            port: Arc::new(port),
             time: CommandTime::PerStep(timeout),
             rights: Rights::none(),
         }
@@ -83,10 +96,7 @@ impl Store {
     /// The same keys for a command that a connection begins now.
     pub(super) fn within(&self, timeouts: &Arc<Timeouts>, rights: Rights) -> Store {
         Store {
-            kind: self.kind,
-            service: self.service.clone(),
-            client: self.client.clone(),
-            topology: self.topology.clone(),
+            port: self.port.clone(),
             time: CommandTime::Begun(timeouts.clone(), world::clock::now()),
             rights,
         }
@@ -94,7 +104,7 @@ impl Store {
 
     /// The server's users.
     pub(super) fn guard(&self) -> &Guard {
-        &self.service.guard
+        &self.port.service.guard
     }
 
     /// The time that the next step may wait for a place, or the reply if it has none.
@@ -104,25 +114,25 @@ impl Store {
 
     /// The reply to a command that was not carried out, and never will be.
     pub(super) fn unavailable(&self, reason: &str) -> Reply {
-        Refusal::unavailable(reason).reply(self.kind)
+        Refusal::unavailable(reason).reply(self.port.kind)
     }
 
     /// A result with its refusal in the words of this port.
     fn told<T>(&self, result: Result<T, Refusal>) -> Result<T, Reply> {
-        result.map_err(|refusal| refusal.reply(self.kind))
+        result.map_err(|refusal| refusal.reply(self.port.kind))
     }
 
     fn any_group(&self) -> AnyGroup<'_> {
         AnyGroup {
-            client: &self.client,
+            client: &self.port.client,
             time: &self.time,
         }
     }
 
     fn own_group(&self, slot: u32, shard: ShardId) -> Result<OwnGroup<'_>, Reply> {
         Ok(OwnGroup {
-            service: &self.service,
-            topology: &self.topology,
+            service: &self.port.service,
+            topology: &self.port.topology,
             slot,
             shard,
             allowed: self.allow(Place::Shard(shard))?,
@@ -139,18 +149,18 @@ impl Store {
     }
 
     pub(super) fn kind(&self) -> Kind {
-        self.kind
+        self.port.kind
     }
 
     /// The sizes of the shards that this server's group serves, as far as this member knows.
     pub(super) async fn own_sizes(&self) -> Result<Vec<ShardSize>, Reply> {
-        let sizes = self.service.sizes().await;
+        let sizes = self.port.service.sizes().await;
         sizes.ok_or_else(|| self.unavailable("this member does not know its shards yet"))
     }
 
     /// The shards that this server's group serves, receives or hands over.
     pub(super) async fn present_shards(&self) -> Result<Vec<ShardId>, Reply> {
-        let shards = self.service.present().await;
+        let shards = self.port.service.present().await;
         shards.ok_or_else(|| self.unavailable("this member does not know its shards yet"))
     }
 
@@ -160,21 +170,25 @@ impl Store {
     }
 
     pub(super) fn status(&self) -> raft_api::ReplicaStatus {
-        self.service.replica.status()
+        self.port.service.replica.status()
     }
 
     /// Keys of this server's group that it has deleted because they had expired.
     pub(super) fn expired_keys(&self) -> u64 {
-        self.service.wakeup.expired.get()
+        self.port.service.wakeup.expired.get()
     }
 
     pub(super) fn leads(&self) -> bool {
-        self.service.replica.is_leader()
+        self.port.service.replica.is_leader()
     }
 
     /// Number of shards of the cluster.
     pub(super) async fn shards(&self) -> Result<u32, Reply> {
-        Ok(self.told(self.any_group().config().await)?.shards.len() as u32)
+        if let Some(shards) = self.port.shards.get() {
+            return Ok(*shards);
+        }
+        let config = self.told(Box::pin(self.any_group().config()).await)?;
+        Ok(*self.port.shards.get_or_init(|| config.shards.len() as u32))
     }
 
     /// The reply that an outcome is.
@@ -199,11 +213,14 @@ impl Store {
         let slot = self.told(one_slot(ops.iter().flat_map(Op::keys)))?;
         let shards = {
             // The first commands of a server wait for a configuration, and are woken in any order.
-            let _turn = flow.turn.lock().await;
+            let _turn = match flow.turn.try_lock() {
+                Ok(turn) => turn,
+                Err(_) => Box::pin(flow.turn.lock()).await,
+            };
             self.shards().await?
         };
         let shard = slot::shard_of(slot, shards);
-        self.told(match self.kind {
+        self.told(match self.port.kind {
             Kind::Cluster => self.own_group(slot, shard)?.write(ops, flow).await,
             Kind::Proxy => self.any_group().write(shard, ops).await,
         })
@@ -220,7 +237,7 @@ impl Store {
         let slot = self.told(one_slot(read.keys()))?;
         let (reads, limit) = (vec![read], limit as u64);
         let shard = slot::shard_of(slot, self.shards().await?);
-        let found = self.told(match self.kind {
+        let found = self.told(match self.port.kind {
             Kind::Cluster => {
                 self.own_group(slot, shard)?
                     .read(reads, read_only, limit)
@@ -240,7 +257,7 @@ impl Store {
         from: u64,
         count: u32,
     ) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
-        let (mut keys, next) = self.told(match self.kind {
+        let (mut keys, next) = self.told(match self.port.kind {
             Kind::Cluster => {
                 let slot = slot::slots(shard, self.shards().await?).0;
                 self.own_group(slot, shard)?.scan(from, count).await

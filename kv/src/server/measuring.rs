@@ -46,6 +46,7 @@ pub(super) fn count_limits(measures: &Measures, reply: &Reply) {
     };
     match response {
         Response::Refused(Refusal::Busy) => measures.hit(Limit::Sessions),
+        Response::Full(_) => measures.hit(Limit::DiskFull),
         Response::Written(all) if all.iter().any(is_too_large) => measures.hit(Limit::RequestSize),
         _ => {}
     }

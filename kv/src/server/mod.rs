@@ -220,6 +220,7 @@ impl Member {
         let mut reporting = Box::pin(mover.report_addresses());
         let mut following = Box::pin(mover.follow_era());
         let mut rising = Box::pin(mover.follow_level(self.reads));
+        let mut sizing = Box::pin(mover.follow_disks());
         let mut guarding = Box::pin(follow_users(self.guard.clone(), ctrlers.clone()));
         let mut learning = Box::pin(remember_controllers(replica, ctrlers, flags));
         let mut expiring = Box::pin(expiry::run(
@@ -244,6 +245,7 @@ impl Member {
                 () = &mut reporting => return "the report of addresses ended".to_owned(),
                 () = &mut following => return "the look-up of the era ended".to_owned(),
                 () = &mut rising => return "the look-up of the level ended".to_owned(),
+                () = &mut sizing => return "the setting of the quota ended".to_owned(),
                 () = &mut serving => return "the port was closed".to_owned(),
                 () = &mut redis => return "a Redis port was closed".to_owned(),
                 reason = &mut guarding => return reason,

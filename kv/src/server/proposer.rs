@@ -42,7 +42,7 @@ impl Proposer {
     /// The bytes of a command. Waits at most `deadline` if this member was elected a moment ago.
     pub(super) async fn encode(
         &self,
-        command: Command,
+        command: &Command,
         deadline: Duration,
     ) -> Result<Bytes, Unfit> {
         let level = self.level(deadline).await?;
@@ -58,10 +58,7 @@ impl Proposer {
         match (level >= 3).then(|| self.replica.time_of_day()).flatten() {
             None if command.names_time_of_day() => Err(Unfit::NotLeader),
             None => Ok(command.to_bytes()),
-            Some(unix_ms) => {
-                let command = Box::new(command);
-                Ok(Command::Dated { unix_ms, command }.to_bytes())
-            }
+            Some(unix_ms) => Ok(command.to_dated_bytes(unix_ms)),
         }
     }
 
@@ -81,7 +78,7 @@ impl Proposer {
     /// Commits a command that advances the group's time and deletes expired keys of a shard. After
     /// an error the caller looks again, here or on the new leader.
     pub(super) async fn expire(&self, shard: ShardId, deadline: Duration) {
-        if let Ok(command) = self.encode(Command::Expire { shard }, deadline).await {
+        if let Ok(command) = self.encode(&Command::Expire { shard }, deadline).await {
             let _ = self.replica.propose_own(command, deadline).await;
         }
     }

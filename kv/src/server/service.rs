@@ -31,6 +31,7 @@ use raft::Replica;
 use raft::measure::{Port, Stopwatch};
 use raft::protocol::NodeId;
 use raft::replica::{ChangeError, TransferError};
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 use world::codec::{decode, encode};
@@ -150,7 +151,7 @@ impl KvService {
         drop(body);
         let operation = measuring::begin(self.replica.measures(), Some(Port::Native), &request);
         if matches!(request, Request::Status) {
-            let status = self.status().await;
+            let status = Box::pin(self.status()).await;
             operation.end(measuring::outcome(&status));
             return match status {
                 Response::Status(page) => kv_client::status_wire::to_bytes(page, protocol),
@@ -198,31 +199,37 @@ impl KvService {
                 Ok(()) => {
                     let grows = ops.iter().any(Op::stores);
                     let command = Command::Write { shard, seq, ops };
-                    self.write(command, grows, deadline, watch).await
+                    self.write(Cow::Owned(command), grows, deadline, watch)
+                        .await
                 }
                 Err(reason) => self.too_large(reason),
             },
             // A session takes little space, and clients need one to delete keys on a full disk.
             Request::Open { shard } => {
-                self.write(Command::Open { shard }, false, deadline, watch)
+                self.write(Cow::Owned(Command::Open { shard }), false, deadline, watch)
                     .await
             }
             Request::Close { shard, session } => {
                 let command = Command::Close { shard, session };
-                self.write(command, false, deadline, watch).await
+                self.write(Cow::Owned(command), false, deadline, watch)
+                    .await
             }
-            Request::Doors => self.ports().await.into(),
-            Request::Identify => self.identify().await.into(),
-            Request::Status => self.status().await.into(),
-            Request::Transfer { to } => Served::from(match self.replica.transfer(to).await {
-                Ok(leader) => Response::Leader(leader),
-                Err(TransferError::NotLeader { leader }) => self.not_leader(leader),
-                Err(error @ TransferError::Nobody { .. }) => Response::Invalid(error.to_string()),
-                Err(TransferError::Stopped) => Response::Busy,
-            }),
+            // Boxed, or the future of every request would be as large as these.
+            Request::Doors => Box::pin(self.ports()).await.into(),
+            Request::Identify => Box::pin(self.identify()).await.into(),
+            Request::Status => Box::pin(self.status()).await.into(),
+            Request::Transfer { to } => {
+                Served::from(match Box::pin(self.replica.transfer(to)).await {
+                    Ok(leader) => Response::Leader(leader),
+                    Err(TransferError::NotLeader { leader }) => self.not_leader(leader),
+                    Err(error @ TransferError::Nobody { .. }) => {
+                        Response::Invalid(error.to_string())
+                    }
+                    Err(TransferError::Stopped) => Response::Busy,
+                })
+            }
             Request::Members => Response::Members(self.replica.members()).into(),
             Request::ChangeMembers(change) => {
-                // Boxed, or the future of every request would be as large as this one.
                 Served::from(match Box::pin(self.replica.change_members(change)).await {
                     Ok(node) => Response::Member(node),
                     Err(ChangeError::NotLeader { leader }) => self.not_leader(leader),

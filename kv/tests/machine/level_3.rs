@@ -5,7 +5,7 @@ mod growth;
 
 use super::harness::{One, append};
 use super::redis::{op, parsed};
-use kv::machine::command::{Ack, Command, LEVEL};
+use kv::machine::command::{Command, LEVEL};
 use kv::machine::query::{PendingWork, Query, Timed};
 use kv::machine::{KvMachine, keys};
 use kv_client::ShardSize;
@@ -273,7 +273,7 @@ fn a_watched_key_that_comes_and_goes_has_changed() {
 }
 
 #[test]
-fn a_flush_drops_keys_at_once_and_their_rows_in_steps() {
+fn a_flush_drops_keys_and_their_rows_at_once() {
     let mut one = One::at_level(LEVEL);
     let session = one.open();
     let mut seq = 0;
@@ -307,11 +307,7 @@ fn a_flush_drops_keys_at_once_and_their_rows_in_steps() {
     }
 
     let pending: PendingWork = postcard::from_bytes(&one.query(&Query::PendingWork)).unwrap();
-    assert_eq!(pending.dead.len(), 3);
-    for (shard, incarnation) in pending.dead {
-        let sweep = Command::Sweep { shard, incarnation }.to_bytes();
-        while Ack::from_bytes(&one.apply(&sweep)) == Ack::Done {}
-    }
+    assert_eq!(pending.dead, []);
     let (from, to) = (keys::copy(0, 0), keys::copy(1, 0));
     let rows = one.rows.range(&from, &to, usize::MAX, usize::MAX).unwrap();
     let of_keys = rows
@@ -351,6 +347,20 @@ fn the_bytes_of_rounds() {
         (Command::Turn(turn), "0f0904010201"),
         (end, "100904010200020161010162016300ac02010506"),
         (Command::Salvage { shard, num }, "110904"),
+        (
+            Command::Quota {
+                disks: [(2, 300)].into(),
+            },
+            "120102ac02",
+        ),
+        (
+            Command::Reserve {
+                shard,
+                num,
+                bytes: 7,
+            },
+            "13090407",
+        ),
     ] {
         assert_eq!(
             (hex(&command.to_bytes()), command.level()),

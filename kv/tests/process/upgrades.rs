@@ -253,10 +253,10 @@ fn up_changes_no_directory_if_it_has_to_refuse_one() {
     fs::write(last.join("IDENTITY"), sound).expect("restored");
     swap(&data.join("ctrler-1"), &other.data().join("ctrler-1"));
 
-    // Format 3 of the file that names the state, with its checksum.
+    // Format 4 of the file that names the state, with its checksum.
     let current = fs::read(last.join("CURRENT")).expect("a state");
-    fs::write(last.join("CURRENT"), [2, 161, 142, 12, 60]).expect("written");
-    refused("format 3 is not known");
+    fs::write(last.join("CURRENT"), [3, 55, 190, 11, 75]).expect("written");
+    refused("format 4 is not known");
     fs::write(last.join("CURRENT"), current).expect("restored");
 
     // A later build has raised the level, and the state does not have that entry yet.

@@ -50,6 +50,13 @@ pub fn plan(seed: u64) -> Plan {
     drawing.options.long_pipelines = drawing.options.redis > 0 && pipelines.percent(30);
     drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x4241_434b);
     drawing.backups();
+    let mut store = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5354_4f52);
+    // Reads that wait for the disk take longer than such a plan promises.
+    if drawing.options.answered_ms == 0 {
+        drawing.options.cached_reads = store.pick(&[0, 0, 0, 64]);
+    }
+    drawing.options.no_filters = store.percent(15);
+    drawing.options.no_quota = store.percent(40);
     drawing.events.sort_by_key(|e| e.at_ms);
     Plan {
         seed,

@@ -85,10 +85,13 @@ pub const EXPECTED: &[&str] = &[
     "propose: commands wait for those before to be applied",
     "propose: no room until the deadline",
     "proxy: its own server leads, and is called directly",
+    "quota: refuses what would store something",
+    "read: a GET of a batch is asked again alone",
     "read: a follower is refused",
     "read: a key has expired since the last command",
     "read: asked of a leader before its term has committed anything",
     "read: leadership is lost while it waits",
+    "read: waits for a block of the disk",
     "read: waits until its index is applied",
     "round: a further one",
     "round: a key arrives with its deadline",
@@ -118,6 +121,7 @@ pub const EXPECTED: &[&str] = &[
     "store: a pin gives up its space",
     "store: a state of the former format is converted",
     "store: an install replaces the state",
+    "store: no memory for a filter",
     "store: no room for a merge",
     "store: runs are merged",
     "store: the newest runs of a part are merged",
@@ -137,6 +141,10 @@ pub const EXPECTED: &[&str] = &[
 /// thousands (it has few clients), messages that only a faulty server or a corrupt disk causes,
 /// races of a few milliseconds, and guards of the state machine that correct leaders never trigger.
 pub const ELSEWHERE: &[(&str, &str)] = &[
+    (
+        "store: parts are dropped unread",
+        "raft/tests/store_family.rs::a_family_is_dropped_without_reading_it",
+    ),
     (
         "members: the group has continued without this one",
         "sim-tests/tests/kv_scenarios/members.rs::a_group_continues_without_its_majority",
@@ -294,6 +302,7 @@ pub const RARE: &[&str] = &[
     "mover: the controllers' record says that a shard has arrived",
     "propose: commands wait for those before to be applied",
     "propose: no room until the deadline",
+    "quota: refuses what would store something",
     "read: a key has expired since the last command",
     "round: a further one",
     "round: a key arrives with its deadline",

@@ -81,6 +81,12 @@ pub struct Options {
     /// Percentage of the un-synced sectors behind the synced end that hold garbage after a power
     /// failure.
     pub garbage_percent: u64,
+    /// The system's cache has this number of the latest reads of a disk; 0: everything.
+    pub cached_reads: usize,
+    /// No member has memory for the filters of its runs.
+    pub no_filters: bool,
+    /// The disks report no size, so only their free space limits a group, and no quota.
+    pub no_quota: bool,
     /// Capacity of each disk (KiB), of which files use only what was written to them; 0: unlimited.
     pub disk_kib: u64,
     /// How long the log is kept for a member that lags (ms), with small limits.
@@ -189,6 +195,9 @@ impl Default for Options {
             disk_us: (100, 4000),
             stall_ppm: 0,
             garbage_percent: 5,
+            cached_reads: 0,
+            no_filters: false,
+            no_quota: false,
             disk_kib: 0,
             patience_ms: 0,
             kept_kib: 256,

@@ -13,19 +13,19 @@ use std::time::Duration;
 use tokio::time::sleep;
 use world::disk::SimDiskOptions;
 
-const LONG: Duration = Duration::from_secs(120);
+pub(super) const LONG: Duration = Duration::from_secs(120);
 /// Capacity of a disk.
-const DISK: u64 = 7 << 20;
+pub(super) const DISK: u64 = 7 << 20;
 /// A disk with less free space than this is short: logs and flushes are kept small. So all disks
 /// here are short all the time.
 const SHORT: u64 = 8 << 20;
 /// A disk with less free space than this is nearly full: writes are refused.
 const KEPT: u64 = 1 << 20;
 /// Length of a value.
-const VALUE: usize = 8_000;
+pub(super) const VALUE: usize = 8_000;
 
 /// Groups of three on small disks. The controllers' disks are small too.
-fn small_disks(groups: u64) -> KvOptions {
+pub(super) fn small_disks(groups: u64) -> KvOptions {
     let disk = SimDiskOptions {
         capacity: DISK,
         sparse: true,
@@ -51,12 +51,12 @@ fn small_disks(groups: u64) -> KvOptions {
     }
 }
 
-fn key(n: usize) -> Vec<u8> {
+pub(super) fn key(n: usize) -> Vec<u8> {
     format!("key {n}").into_bytes()
 }
 
 /// Puts a value of one repeated byte under each of these keys.
-async fn put_all(cluster: &KvCluster, keys: Range<usize>, byte: fn(usize) -> u8) {
+pub(super) async fn put_all(cluster: &KvCluster, keys: Range<usize>, byte: fn(usize) -> u8) {
     let c = cluster.clone();
     let put = async move {
         let client = c.client();
@@ -69,7 +69,7 @@ async fn put_all(cluster: &KvCluster, keys: Range<usize>, byte: fn(usize) -> u8)
 }
 
 /// Checks that the values of [`put_all`] are there.
-async fn read_all(cluster: &KvCluster, keys: Range<usize>, byte: fn(usize) -> u8) {
+pub(super) async fn read_all(cluster: &KvCluster, keys: Range<usize>, byte: fn(usize) -> u8) {
     let c = cluster.clone();
     let read = async move {
         let client = c.client();
@@ -82,7 +82,7 @@ async fn read_all(cluster: &KvCluster, keys: Range<usize>, byte: fn(usize) -> u8
 }
 
 /// Deletes these keys, up to the first that is not there, and returns how many there were.
-async fn delete_all(cluster: &KvCluster, keys: Range<usize>) -> usize {
+pub(super) async fn delete_all(cluster: &KvCluster, keys: Range<usize>) -> usize {
     let c = cluster.clone();
     let deleted = async move {
         let client = c.client();

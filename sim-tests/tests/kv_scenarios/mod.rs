@@ -11,6 +11,7 @@ mod members;
 mod moves;
 mod one_group;
 mod power;
+mod quota;
 mod rounds;
 mod scale;
 mod upgrades;

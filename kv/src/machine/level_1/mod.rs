@@ -151,7 +151,9 @@ impl KvMachine {
 pub(super) fn refusal(query: &Query) -> Option<Answer> {
     match query {
         Query::Get { .. } | Query::Read { .. } => Some(Answer::Timed(None, Response::Busy)),
-        Query::Scan { .. } | Query::Sizes { .. } => Some(Answer::Response(Response::Busy)),
+        Query::Scan { .. } | Query::Sizes { .. } | Query::Gets { .. } => {
+            Some(Answer::Response(Response::Busy))
+        }
         Query::Deadline | Query::Date => Some(Answer::Deadline(None)),
         Query::Pull { .. } | Query::Copy { .. } => Some(Answer::Pull(PullReply::NotYet)),
         Query::PendingWork
@@ -161,6 +163,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Size { .. }
         | Query::Backups
         | Query::Arrivals
+        | Query::Usage
         | Query::Converted => None,
     }
 }

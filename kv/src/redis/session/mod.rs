@@ -8,7 +8,7 @@ use super::clients::Client;
 use super::errors::wrong_number;
 use super::instruments::{Calls, Feed};
 use super::port::Port;
-use super::store::{Flow, Store, Unread};
+use super::store::{Flow, Get, Store, Unread};
 use super::timeouts::{Place, Timeouts};
 use super::{all_keys, cluster, info, keys};
 use crate::access;
@@ -56,6 +56,8 @@ pub(super) enum Begun {
     Quit(Done),
     /// It is carried out when the future is polled.
     Later(Phase, BoxFuture<Done>),
+    /// A GET that may share a query with its neighbours: see [`Session::get_each`].
+    Get(Get),
 }
 
 /// A reply, and what the connection remembers from now on.
@@ -107,6 +109,23 @@ impl Done {
             counted: false,
             ready: None,
             permit: None,
+        }
+    }
+
+    /// That of a read that has found this.
+    fn read(found: Result<Reply, Unread>, read: impl FnOnce() -> Read, read_only: bool) -> Done {
+        let reply = match found {
+            Ok(reply) | Err(Unread::Error(reply)) => Shown::Reply(reply),
+            Err(Unread::Long(bytes)) => Shown::Long(LongRead {
+                bytes,
+                read: read(),
+                read_only,
+            }),
+        };
+        Done {
+            reply,
+            counted: true,
+            ..Done::reply(Reply::Null)
         }
     }
 }
@@ -264,7 +283,7 @@ impl Session {
         let begun = self.take(&arguments, began);
         let reply = match &begun {
             Begun::Now(done) | Begun::Quit(done) => done.reply.reply(),
-            Begun::Later(..) => None,
+            Begun::Later(..) | Begun::Get(_) => None,
         };
         self.calls.begin(arguments, began, reply);
         let mut shown = lock(&self.client.shown);
@@ -411,23 +430,17 @@ impl Session {
         if let Err(why) = access::check_redis(&self.rights, &op) {
             return self.now(noperm(why));
         }
+        if let kv_redis::Op::Read(Read::Get(key)) = &op
+            && let Some(shard) = self.port.store.led_shard(key)
+        {
+            return Begun::Get((shard, key.clone()));
+        }
         let (store, flow, read_only) = (self.store(), self.flow.clone(), self.read_only);
         match op {
             kv_redis::Op::Read(read) => {
                 let command = async move {
-                    let shown = match keys::read(&store, read.clone(), read_only, SHORT).await {
-                        Ok(reply) | Err(Unread::Error(reply)) => Shown::Reply(reply),
-                        Err(Unread::Long(bytes)) => Shown::Long(LongRead {
-                            bytes,
-                            read,
-                            read_only,
-                        }),
-                    };
-                    Done {
-                        reply: shown,
-                        counted: true,
-                        ..Done::reply(Reply::Null)
-                    }
+                    let found = keys::read(&store, read.clone(), read_only, SHORT).await;
+                    Done::read(found, || read, read_only)
                 };
                 Begun::Later(Phase::Read, Box::pin(command))
             }
@@ -442,5 +455,15 @@ impl Session {
                 keys::write(&store, write, &flow).await
             }),
         }
+    }
+
+    /// Carries out GETs that were begun one after the other.
+    pub(super) fn get_each(&self, gets: Vec<Get>) -> BoxFuture<Vec<Done>> {
+        let (store, read_only) = (self.store(), self.read_only);
+        Box::pin(async move {
+            let found = store.get_each(&gets, read_only, SHORT).await;
+            let done = |(found, (_, key))| Done::read(found, || Read::Get(key), read_only);
+            found.into_iter().zip(gets).map(done).collect()
+        })
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, Request, Response};
 use kv_redis::{Read, Reply};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{Instant, now, sleep, timeout};
@@ -129,7 +130,12 @@ impl OwnGroup<'_> {
     }
 
     /// What follows an answer without a result, decided in the time that the command has left.
-    async fn next(&self, response: Response, started: Instant) -> Next {
+    /// Boxed, or the future of every command would be as large as this one.
+    fn next(&self, response: Response, started: Instant) -> Pin<Box<impl Future<Output = Next>>> {
+        Box::pin(self.decide(response, started))
+    }
+
+    async fn decide(&self, response: Response, started: Instant) -> Next {
         let left = self.allowed.left();
         let next = match response {
             Response::WrongGroup { .. } => timeout(left, self.find_group(started)).await,

@@ -6,12 +6,15 @@ use crate::machine::query::{Answer, Query};
 use crate::server::measuring;
 use crate::server::proposer::Unfit;
 use crate::server::served::Served;
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::Response;
-use raft::measure::{Kind, Limit, Operation, Stopwatch};
+use kv_redis::Deadline;
+use raft::measure::{Kind, Limit, Operation, Outcome, Stopwatch};
 use raft::replica::{Charge, Class, FullDisk, ProposeError, ReadError};
+use std::borrow::Cow;
 use std::time::Duration;
-use world::clock::{now, sleep, unix_ms};
+use world::clock::{now, sleep, timeout, unix_ms};
 
 /// How long a follower waits for its leader to expire a key whose time of day has come by its own
 /// clock, and how often it looks. Then it answers: its clock may be ahead.
@@ -42,16 +45,50 @@ impl KvService {
                 if !is_due || start.elapsed() >= EXPIRY_WAIT.0.min(deadline / 2) {
                     return served;
                 }
-                sleep(EXPIRY_WAIT.1).await;
+                // Boxed, as below: every read would carry this future, and few need it.
+                Box::pin(sleep(EXPIRY_WAIT.1)).await;
                 continue;
             };
-            let has_come = |date| self.replica.time_of_day().is_some_and(|now| date <= now);
-            if expires.log_ms > log_ms && !expires.unix_ms.is_some_and(has_come) {
+            if !self.has_come(expires, log_ms) {
                 return served;
             }
             world::mark!("read: a key has expired since the last command");
-            self.proposer.expire(shard, left).await;
+            Box::pin(self.proposer.expire(shard, left)).await;
         }
+    }
+
+    /// Whether a deadline has passed for a leader whose log time is `log_ms`.
+    fn has_come(&self, deadline: Deadline, log_ms: u64) -> bool {
+        let has_come = |date| self.replica.time_of_day().is_some_and(|now| date <= now);
+        deadline.log_ms <= log_ms || deadline.unix_ms.is_some_and(has_come)
+    }
+
+    /// Reads the values of several keys with one query, on a leader. Has the response to each GET
+    /// that needs nothing more: its reply, or the size of that if it is above `limit`.
+    pub(crate) async fn get_each(
+        &self,
+        keys: Vec<(ShardId, Bytes)>,
+        limit: u64,
+        deadline: Duration,
+    ) -> Vec<Option<Response>> {
+        let operation = Operation::begin(self.replica.measures(), None, Kind::Read, None);
+        let read = self.read(Query::Gets { keys, limit }, deadline, operation.watch());
+        // The replica's own deadline begins when it has room for the read.
+        let answers = match timeout(deadline, read).await {
+            Ok(Ok((Answer::Each(answers), _charge))) => answers,
+            _ => Vec::new(),
+        };
+        let log_ms = self.replica.log_time();
+        let holds = |deadline| log_ms.is_some_and(|log_ms| !self.has_come(deadline, log_ms));
+        let response = |answer| match answer? {
+            Answer::Timed(deadline, found @ (Response::Replies(_) | Response::Long(_))) => {
+                deadline.is_none_or(holds).then_some(found)
+            }
+            _ => None,
+        };
+        let responses: Vec<_> = answers.into_iter().map(response).collect();
+        operation.end_all(Outcome::Ok, responses.iter().flatten().count());
+        responses
     }
 
     pub(super) async fn read(
@@ -81,7 +118,7 @@ impl KvService {
     /// Proposes a client's command. `grows`: it may make the state grow, so a full disk refuses it.
     pub(super) async fn write(
         &self,
-        command: Command,
+        command: Cow<'_, Command>,
         grows: bool,
         deadline: Duration,
         watch: &Stopwatch,
@@ -92,7 +129,7 @@ impl KvService {
         let Some((_inside, deadline)) = self.wakeup.door().enter(deadline).await else {
             return Response::Busy.into();
         };
-        let bytes = match self.proposer.encode(command, deadline).await {
+        let bytes = match self.proposer.encode(&command, deadline).await {
             Ok(bytes) => bytes,
             Err(Unfit::NotLeader) if self.replica.is_elected() => return Response::Busy.into(),
             Err(Unfit::NotLeader) => return self.not_the_leader().into(),
@@ -104,6 +141,8 @@ impl KvService {
                 return Response::Malformed(reason).into();
             }
         };
+        // While the command waits, only its bytes are needed.
+        drop(command);
         if self.replica.is_catching_up() {
             return Response::Busy.into();
         }
@@ -153,18 +192,14 @@ impl KvService {
         grows: bool,
         deadline: Duration,
     ) -> Response {
-        let mut command = command.clone();
+        let (shard, mut command) = (command.changes(), Cow::Borrowed(command));
         // Decided before it is proposed, so that the commands of a pipeline keep their order.
-        if let Command::Execute { ops, .. } = &mut command
-            && let Some(older) = kv_client::older::ops(ops)
+        if let Command::Execute { shard, ref ops } = *command
+            && let Some(ops) = kv_client::older::ops(ops)
             && matches!(self.proposer.level(deadline).await, Ok(..3))
         {
-            *ops = older;
+            command = Cow::Owned(Command::Execute { shard, ops });
         }
-        let shard = match &command {
-            Command::Execute { shard, .. } => Some(*shard),
-            _ => None,
-        };
         let operation = Operation::begin(self.replica.measures(), None, Kind::Write, shard);
         let served = self
             .write(command, grows, deadline, operation.watch())

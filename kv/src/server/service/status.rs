@@ -3,12 +3,17 @@
 use super::KvService;
 use crate::machine::inspect::inspect;
 use crate::machine::query::Query;
+use crate::machine::quota::Usage;
 use bytes::Bytes;
 use ctrler::report;
 use ctrler_client::config::ShardId;
 use ctrler_client::level::{self, Build};
 use kv_client::ShardSize;
 use kv_client::api::{KvStatus, Response, ShardState, ShardStatus};
+
+/// Bytes of the writes of which the status says whether they are refused.
+const SHORT_WRITE: u64 = 1 << 10;
+const LONG_WRITE: u64 = 1 << 20;
 
 impl KvService {
     /// The shards that this group serves, with the number of their keys. A follower may be behind.
@@ -93,12 +98,25 @@ impl KvService {
         }
     }
 
+    /// Why the quota refuses writes, or long ones.
+    async fn over_quota(&self) -> Option<String> {
+        let Usage { quota, used } = inspect(&self.replica, Query::Usage).await?;
+        let sizes = [(SHORT_WRITE, ""), (LONG_WRITE, " when they are long")];
+        let refused =
+            |(bytes, which)| Some(format!("refused{which}: {}", quota.refusal(used, bytes)?));
+        sizes.into_iter().find_map(refused)
+    }
+
     pub(super) async fn status(&self) -> Response {
         let Some(page) = self.page().await else {
             return Response::Busy;
         };
+        let mut replica = self.replica.status();
+        if replica.writes_limited.is_none() && self.replica.is_leader() {
+            replica.writes_limited = self.over_quota().await;
+        }
         Response::Status(Box::new(KvStatus {
-            replica: self.replica.status(),
+            replica,
             config: page.config,
             shards: page.shards,
             sweeping: page.sweeping,

@@ -57,6 +57,9 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         replica.store.reserve_bytes = disk / if fills_disks { 4 } else { 8 };
         replica.log.segment_bytes = replica.log.segment_bytes.min(disk / 8);
     }
+    if options.no_filters {
+        replica.store.index_bytes = 0;
+    }
     replica.max_append_bytes = options.append_bytes;
     if options.uncommitted_kib > 0 {
         replica.max_uncommitted_bytes = (options.uncommitted_kib << 10) as usize;
@@ -73,6 +76,7 @@ pub(super) fn disk_options(plan: &Plan) -> SimDiskOptions {
         garbage: options.garbage_percent as f64 / 100.0,
         keep_stale: options.families.iter().any(|f| f == "damage"),
         sparse: options.disk_kib > 0,
+        cached_reads: Some(options.cached_reads).filter(|reads| *reads > 0),
         ..SimDiskOptions::default()
     }
 }
@@ -81,8 +85,10 @@ pub(super) fn disk_options(plan: &Plan) -> SimDiskOptions {
 pub(super) fn reset_disks(machines: &Machines, plan: &Plan) {
     for key in machines.all() {
         let disk = machines.cluster.nodes.disk(key);
+        let capacity = capacity(plan, machines.site(key));
         disk.set_options(SimDiskOptions {
-            capacity: capacity(plan, machines.site(key)),
+            capacity,
+            size: (capacity < u64::MAX && !plan.options.no_quota).then_some(capacity),
             ..disk_options(plan)
         });
     }

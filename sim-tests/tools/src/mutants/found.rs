@@ -55,7 +55,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             edit(
                 "raft::start_merge",
                 "world::mark!(\"store: no room for a merge\");",
-                "super::error::check_free(&directory.disk, &directory.disk.path(\"\"), u64::MAX)?;",
+                "directory.check_free(u64::MAX)?;",
             ),
         ],
         tests: &["raft/store_merge::deleting_a_tenth"],

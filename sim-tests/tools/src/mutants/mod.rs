@@ -10,9 +10,9 @@
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
 //!   leadership), U (upgrades), A (backups), G (users and TLS), P (runs of the state), J (moves
-//!   in rounds) and X: bugs that this code base had, and shortcuts that would lose data or
-//!   availability in this design. Instead of a reference they name the consequence or the broken
-//!   rule.
+//!   in rounds), D (quota, dropped families, cold reads) and X: bugs that this code base had, and
+//!   shortcuts that would lose data or availability in this design. Instead of a reference they
+//!   name the consequence or the broken rule.
 
 mod access;
 mod backups;
@@ -37,6 +37,7 @@ mod runs;
 mod sessions;
 mod shards;
 mod sources;
+mod space;
 mod state;
 mod upgrades;
 mod values;
@@ -72,16 +73,20 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
             "G13",
         ],
     ),
+    (
+        "in the campaign, no dropped family is written again",
+        &["D06"],
+    ),
     ("the campaign never restores", &["A13", "A14", "A15"]),
     (
         "the bug costs only refusals that clients may get for other reasons",
-        &["A11"],
+        &["A11", "D03", "D04"],
     ),
     ("the campaign's clients never flush", &["K34", "J06", "J07"]),
     (
         "the bug costs only time or memory",
         &[
-            "S07", "V04", "X55", "X95", "X97", "X117", "N13", "J09", "J10", "J11",
+            "S07", "V04", "X55", "X95", "X97", "X117", "N13", "J09", "J10", "J11", "D07",
         ],
     ),
 ];
@@ -95,6 +100,7 @@ const FAMILIES: &[&[Mutant]] = &[
     net::MUTANTS,
     state::MUTANTS,
     runs::MUTANTS,
+    space::MUTANTS,
     sessions::MUTANTS,
     shards::MUTANTS,
     rounds::MUTANTS,

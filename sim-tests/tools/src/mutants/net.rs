@@ -109,9 +109,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "long values that a client does not read use up the memory for short replies",
         seen: "another client's read waits 10 s",
         edits: &[edit(
-            "raft::answer",
-            "                let short = answer <= left / 4;",
-            "                let short = answer > usize::MAX / 2;",
+            "raft::read_within",
+            "let short = answer <= left / 4;",
+            "let short = answer > usize::MAX / 2;",
         )],
         tests: &["raft/lib::replica::apply::tests::replies_that"],
     },

@@ -116,10 +116,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a client takes the reply to one command for that to another",
         edits: &[edit(
             "kv::push",
-            "        self.session.started();
-        self.pending.push_back(command);",
-            "        self.session.started();
-        self.pending.push_front(command);",
+            "self.running.push_back(Running::One(future))",
+            "self.running.push_front(Running::One(future))",
         )],
         tests: &["sim-tests/redis::a_pipeline_keeps"],
     },
@@ -155,8 +153,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "the simulation, when it got its first Redis client",
         edits: &[edit(
             "kv::write",
-            "            let _turn = flow.turn.lock().await;",
-            "            let _turn = flow.turn.try_lock();",
+            "Err(_) => Box::pin(flow.turn.lock()).await,",
+            "Err(_) => Box::leak(Box::new(tokio::sync::Mutex::new(()))).lock().await,",
         )],
         tests: &["sim-tests/redis::a_pipeline_keeps"],
     },

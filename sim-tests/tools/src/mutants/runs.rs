@@ -54,8 +54,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "that manifest may be the one that a start finds",
         edits: &[edit(
             "raft::commit",
-            "self.runs().for_each(|run| run.set_listed(true));\n        Current::V2(manifest).write(&directory.disk)?;",
-            "Current::V2(manifest).write(&directory.disk)?;\n self.runs().for_each(|run| run.set_listed(true));",
+            "self.runs().for_each(|run| run.set_listed(true));\nCurrent::V3(manifest, families).write(&directory.disk)?;",
+            "Current::V3(manifest, families).write(&directory.disk)?;\n self.runs().for_each(|run| run.set_listed(true));",
         )],
         tests: &["raft/store_walk::a_start_makes_durable"],
     },
@@ -66,8 +66,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "an overwritten value is read",
         edits: &[edit(
             "raft::get",
-            "part.runs.iter().rev()",
-            "part.runs.iter()",
+            ".skip(part.holes.hidden(key.bytes)).rev()",
+            ".skip(part.holes.hidden(key.bytes))",
         )],
         tests: &["raft/store_walk::a_walk_agrees"],
     },

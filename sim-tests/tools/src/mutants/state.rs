@@ -75,9 +75,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a flush ends each snapshot on a nearly full disk",
         seen: "one write per transfer, and a member that is behind never returns",
         edits: &[edit(
-            "raft::make_way",
-            "free < reserve && kept > reserve / 8",
-            "free < reserve",
+            "raft::pin_yields",
+            "free < floor && kept > floor / 8",
+            "free < floor",
         )],
         tests: &["raft/store_pin::a_snapshot_needs_no_space"],
     },

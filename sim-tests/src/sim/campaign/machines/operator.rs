@@ -129,6 +129,7 @@ impl Machines {
                 if status.is_some_and(|s| s.role != Role::Leader && s.writes_limited.is_some()) {
                     disk.set_options(SimDiskOptions {
                         capacity,
+                        size: disk.options().size.map(|_| capacity),
                         ..disk.options()
                     });
                 }

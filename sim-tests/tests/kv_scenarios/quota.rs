@@ -1,0 +1,108 @@
+//! The quota that the smallest disk of a group sets.
+
+use super::disks::{DISK, LONG, VALUE, delete_all, key, put_all, read_all, small_disks};
+use kv_client::WriteError;
+use sim_tests::sim::nodes::eventually;
+use sim_tests::sim::{KvCluster, KvOptions};
+use std::time::Duration;
+use tokio::time::sleep;
+use world::disk::SimDiskOptions;
+
+/// Time in which a leader learns the sizes of the disks.
+const NOTICE: Duration = Duration::from_secs(4);
+
+fn resize(cluster: &KvCluster, group: u64, node: u64, bytes: u64) {
+    let disk = cluster.nodes.disk(cluster.key(group, node));
+    disk.set_options(SimDiskOptions {
+        capacity: bytes,
+        size: Some(bytes),
+        ..disk.options()
+    });
+}
+
+/// Puts values under the keys from `first` on. Returns the key that is refused, and why.
+async fn fill(cluster: &KvCluster, first: usize) -> (usize, String) {
+    let c = cluster.clone();
+    let filling = async move {
+        let client = c.client();
+        for n in first..10_000 {
+            match client.put(&key(n), &[n as u8; VALUE]).await {
+                Ok(()) => {}
+                Err(WriteError::Full(why)) => return (n, why),
+                Err(other) => panic!("put {n}: {other}"),
+            }
+        }
+        panic!("nothing is refused");
+    };
+    cluster.nodes.run(filling).await
+}
+
+/// Nobody who runs has heard of the small disk since the restart.
+#[madsim::test]
+async fn a_group_does_not_outgrow_a_member_that_is_away() {
+    let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
+    resize(&cluster, 1, 3, DISK / 2);
+    sleep(NOTICE).await;
+    cluster.kill_group(1);
+    [1, 2]
+        .into_iter()
+        .for_each(|node| cluster.nodes.start(cluster.key(1, node)));
+    sleep(NOTICE).await;
+    let (count, why) = fill(&cluster, 0).await;
+    assert!(why.contains("the disk of node 3 sets"), "{why}");
+    assert!((200..260).contains(&count), "{count}");
+    let leader = cluster.replica(1, cluster.leader(1).await).await;
+    let said = leader.and_then(|status| status.writes_limited);
+    assert!(said.is_some_and(|why| why.contains("quota")));
+
+    cluster.nodes.start(cluster.key(1, 3));
+    cluster.agreed(1).await;
+    resize(&cluster, 1, 3, DISK);
+    sleep(NOTICE).await;
+    put_all(&cluster, count..2 * count, |n| n as u8).await;
+    cluster.nodes.assert_no_fatal();
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn deleting_a_tenth_lets_writes_in_again_at_once() {
+    let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
+    (1..=3).for_each(|node| resize(&cluster, 1, node, DISK));
+    sleep(NOTICE).await;
+    let (count, why) = fill(&cluster, 0).await;
+    assert!(why.contains("quota") && count > 500, "{count}: {why}");
+    assert_eq!(delete_all(&cluster, 0..count / 10).await, count / 10);
+    let (end, _) = fill(&cluster, count).await;
+    assert!(end - count >= count / 10 - 2, "{count}, then {end}");
+    cluster.nodes.assert_no_fatal();
+    cluster.nodes.finish().await;
+}
+
+/// The member with the small disk is away, so only the quota knows of it.
+#[madsim::test]
+async fn a_shard_waits_until_its_share_of_the_quota_is_free() {
+    let options = KvOptions {
+        shards: 1,
+        ..small_disks(2)
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.move_shard(0, 1).await;
+    cluster.settled().await;
+    put_all(&cluster, 0..300, |n| n as u8).await;
+    resize(&cluster, 2, 3, DISK / 2);
+    sleep(NOTICE).await;
+    cluster.nodes.kill(cluster.key(2, 3));
+    sleep(NOTICE).await;
+    cluster.move_shard(0, 2).await;
+    let keys = || async {
+        let status = cluster.status(2, 1).await.expect("it answers");
+        status.shards.iter().map(|shard| shard.keys).sum::<u64>()
+    };
+    sleep(5 * NOTICE).await;
+    assert_eq!(keys().await, 0);
+
+    assert_eq!(delete_all(&cluster, 100..300).await, 200);
+    eventually("it moves", LONG, || async { keys().await == 100 }).await;
+    read_all(&cluster, 0..100, |n| n as u8).await;
+    cluster.nodes.finish().await;
+}
