@@ -15,15 +15,17 @@ use kv_redis::request::{Limits, Parser};
 use kv_redis::{Protocol, Reply};
 use raft::store::{Opened, Store, StoreOptions};
 use raft::{LogPosition, TypedMachine};
-use stats_alloc::StatsAlloc;
+use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
+use std::alloc::System;
 use std::hint::black_box;
 use std::time::Duration;
 use world::clock::now;
 use world::disk::Disk;
 use world::rng::Rng;
 
+/// The system's allocator, which is a little slower than that of the servers.
 #[global_allocator]
-static ALLOCATOR: StatsAlloc<mimalloc::MiMalloc> = StatsAlloc::new(mimalloc::MiMalloc);
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const KEYS: u64 = 1_000_000;
 const BATCH: usize = 64;
