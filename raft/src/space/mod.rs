@@ -1,4 +1,4 @@
-//! The space of a member's disk. The [`Ledger`] knows how much there is, and [`policy`] who may
+//! The space of a member's disk. The [`Ledger`] knows how much there is, and `policy` who may
 //! take it.
 
 mod ledger;
