@@ -3,6 +3,7 @@
 use super::words::{list, replace, time};
 use super::{Check, Finding};
 use crate::ctl::table::size;
+use crate::machine::quota::BY_QUOTA;
 use crate::survey::{Group, Server, Survey};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +26,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let usual = usual_clock(survey);
     for (group, server) in survey.servers() {
         let found = [
+            quota(group, server),
             disk(group, server),
             sync(group, server),
             usual.and_then(|usual| clock(group, server, usual)),
@@ -37,6 +39,17 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         findings.extend(hosts(survey));
     }
     findings
+}
+
+/// Only a leader speaks of the quota.
+fn quota(group: &Group, server: &Server) -> Option<Finding> {
+    let why = server.said()?.status.writes_limited.as_ref();
+    let why = why.filter(|why| why.contains(BY_QUOTA))?;
+    let problem = format!("{} is full. Writes are {why}.", group.name());
+    let remedy =
+        "Delete keys, or enlarge the disk of that node. Or let another group take a shard:";
+    let mend = (remedy, "kvctl move SHARD GROUP");
+    Some(Finding::new(Check::Disk, &problem, mend).critical_if(true))
 }
 
 fn disk(group: &Group, server: &Server) -> Option<Finding> {

@@ -15,6 +15,12 @@ use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Bytes of the writes of which [`Usage::limitation`] says whether they are refused.
+const SHORT_WRITE: u64 = 1 << 10;
+const LONG_WRITE: u64 = 1 << 20;
+/// Words that every refusal by the quota has.
+pub(crate) const BY_QUOTA: &str = "of its quota";
+
 /// The row of the quota.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
@@ -34,6 +40,17 @@ pub struct Usage {
     pub used: u64,
 }
 
+impl Usage {
+    /// Why the quota refuses writes, or long ones.
+    pub(crate) fn limitation(&self) -> Option<String> {
+        let sizes = [(SHORT_WRITE, ""), (LONG_WRITE, " when they are long")];
+        sizes.into_iter().find_map(|(bytes, which)| {
+            let why = self.quota.refusal(self.used, bytes)?;
+            Some(format!("refused{which}: {why}"))
+        })
+    }
+}
+
 impl Quota {
     /// The member with the smallest disk, and the limit in bytes. `None`: there is no limit.
     pub fn limit(&self) -> Option<(NodeId, u64)> {
@@ -46,7 +63,7 @@ impl Quota {
         let (node, limit) = self.limit()?;
         (used.saturating_add(more) > limit).then(|| {
             format!(
-                "{used} bytes of its quota of {limit} are taken, which the disk of node {node} sets"
+                "{used} bytes {BY_QUOTA} of {limit} are taken, which the disk of node {node} sets"
             )
         })
     }

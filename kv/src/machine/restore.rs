@@ -68,16 +68,16 @@ impl KvMachine {
         if let Err(reason) = check_load(load, self.total_shards()) {
             return Ok(Stepped::Invalid(reason));
         }
-        let bytes: usize = load.records.iter().map(Record::bytes).sum();
-        if let Some(reason) = self.lacks_space(rows, bytes as u64) {
-            return Ok(Stepped::Invalid(reason));
-        }
         match self.served(shard).table.judge(rows, at, load.seq)? {
             Verdict::Execute => {}
             Verdict::Repeat(stored) => return Ok(decode(&stored).unwrap_or(Stepped::NoSession)),
             Verdict::Refused(Refusal::SessionExpired) => return Ok(Stepped::NoSession),
             Verdict::Refused(Refusal::Busy) => return Ok(Stepped::Busy),
             Verdict::Refused(refusal) => return Ok(Stepped::Invalid(refusal.to_string())),
+        }
+        let bytes: usize = load.records.iter().map(Record::bytes).sum();
+        if let Some(reason) = self.lacks_space(rows, bytes as u64) {
+            return Ok(Stepped::Invalid(reason));
         }
         let mut expiries = load.records.iter().filter_map(|record| record.expiry);
         if expiries.any(|expiry| expiry.dated) {

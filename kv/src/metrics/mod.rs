@@ -22,9 +22,23 @@ pub(crate) async fn scrape(subject: &Subject, format: Format) -> String {
     let node = match &subject.seen {
         Seen::Member(watch) => {
             let server = watch.get();
-            let node = common(&mut sheet, subject, "kv", &Port::ALL, server.as_ref());
+            let applied = match &server {
+                Some(server) => shards::applied(&server.replica).await,
+                None => None,
+            };
+            let is_full = applied
+                .as_ref()
+                .is_some_and(|a| a.usage.limitation().is_some());
+            let node = common(
+                &mut sheet,
+                subject,
+                "kv",
+                &Port::ALL,
+                server.as_ref(),
+                is_full,
+            );
             if let Some(server) = server {
-                shards::add(&mut sheet, &server.replica).await;
+                shards::add(&mut sheet, &server.replica, applied);
             }
             node
         }
@@ -36,19 +50,22 @@ pub(crate) async fn scrape(subject: &Subject, format: Format) -> String {
                 "ctrler",
                 &[Port::Native],
                 server.as_ref(),
+                false,
             )
         }
     };
     sheet.into_text(subject.group, node, format)
 }
 
-/// Adds what both programs have, and returns the server's number.
+/// Adds what both programs have, and returns the server's number. `is_full`: the quota refuses
+/// writes.
 fn common<M: Machine>(
     sheet: &mut Sheet,
     subject: &Subject,
     program: &str,
     ports: &[Port],
     server: Option<&Arc<Watched<M>>>,
+    is_full: bool,
 ) -> u64 {
     let build = [("program", program), ("version", env!("CARGO_PKG_VERSION"))];
     sheet
@@ -61,7 +78,7 @@ fn common<M: Machine>(
     let Some(server) = server else {
         return subject.node;
     };
-    replica::add(sheet, subject, &server.replica);
+    replica::add(sheet, subject, &server.replica, is_full);
     requests::add(sheet, server.replica.measures(), ports);
     requests::connections(sheet, &server.usage);
     requests::limits(sheet, subject, server.replica.measures(), &server.usage);

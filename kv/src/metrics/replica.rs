@@ -7,7 +7,12 @@ use raft::protocol::Role;
 use raft::replica::{Follower, Held, ReplicaStatus};
 use raft::{Machine, Replica};
 
-pub(super) fn add<M: Machine>(sheet: &mut Sheet, subject: &Subject, replica: &Replica<M>) {
+pub(super) fn add<M: Machine>(
+    sheet: &mut Sheet,
+    subject: &Subject,
+    replica: &Replica<M>,
+    is_full: bool,
+) {
     let (status, measures, held) = (replica.status(), replica.measures(), replica.held());
     sheet
         .gauge("holdfast_feature_level", "Feature level of the state.")
@@ -23,6 +28,12 @@ pub(super) fn add<M: Machine>(sheet: &mut Sheet, subject: &Subject, replica: &Re
     log(sheet, &status, measures);
     times(sheet, measures);
     disk(sheet, subject, &status, &held);
+    sheet
+        .gauge(
+            "holdfast_writes_limited",
+            "1 if writes are refused or slowed.",
+        )
+        .whole(&[], is_full || status.writes_limited.is_some());
     memory(sheet, &held);
 }
 
@@ -153,12 +164,6 @@ fn disk(sheet: &mut Sheet, subject: &Subject, status: &ReplicaStatus, held: &Hel
         .gauge("holdfast_disk_used_bytes", "Size of its files.")
         .whole(&[("part", "log")], held.log_files)
         .whole(&[("part", "state")], held.state_files);
-    sheet
-        .gauge(
-            "holdfast_writes_limited",
-            "1 if writes are refused or slowed.",
-        )
-        .whole(&[], status.writes_limited.is_some());
 }
 
 fn memory(sheet: &mut Sheet, held: &Held) {

@@ -23,7 +23,27 @@ const STATES: [(&str, ShardState); 4] = [
     ("held", ShardState::Held),
 ];
 
-pub(super) async fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>) {
+/// What the state machine says.
+pub(super) struct Applied {
+    page: Page,
+    backups: History,
+    pub(super) usage: Usage,
+}
+
+/// Asks the state machine. `None`: it has not answered in time.
+pub(super) async fn applied(replica: &Replica<KvMachine>) -> Option<Applied> {
+    let page = inspect(replica, Query::Page);
+    let backups = inspect(replica, Query::Backups);
+    let usage = inspect(replica, Query::Usage);
+    let (page, backups, usage) = timeout(PATIENCE, join3(page, backups, usage)).await.ok()?;
+    Some(Applied {
+        page: page?,
+        backups: backups?,
+        usage: usage?,
+    })
+}
+
+pub(super) fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>, applied: Option<Applied>) {
     let measures = replica.measures();
     sheet
         .counter(
@@ -34,11 +54,12 @@ pub(super) async fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>) {
     sheet
         .counter("holdfast_shards_received_bytes", "Their rows, so far.")
         .whole(&[], measures.shard_bytes_received.get());
-    let page = inspect::<Page>(replica, Query::Page);
-    let backups = inspect::<History>(replica, Query::Backups);
-    let usage = inspect::<Usage>(replica, Query::Usage);
-    let all = timeout(PATIENCE, join3(page, backups, usage)).await;
-    let Ok((Some(page), Some(backups), Some(usage))) = all else {
+    let Some(Applied {
+        page,
+        backups,
+        usage,
+    }) = applied
+    else {
         return;
     };
     let quota = sheet.gauge(

@@ -11,10 +11,6 @@ use ctrler_client::level::{self, Build};
 use kv_client::ShardSize;
 use kv_client::api::{KvStatus, Response, ShardState, ShardStatus};
 
-/// Bytes of the writes of which the status says whether they are refused.
-const SHORT_WRITE: u64 = 1 << 10;
-const LONG_WRITE: u64 = 1 << 20;
-
 impl KvService {
     /// The shards that this group serves, with the number of their keys. A follower may be behind.
     async fn served(&self) -> Vec<(ShardId, u64)> {
@@ -98,22 +94,14 @@ impl KvService {
         }
     }
 
-    /// Why the quota refuses writes, or long ones.
-    async fn over_quota(&self) -> Option<String> {
-        let Usage { quota, used } = inspect(&self.replica, Query::Usage).await?;
-        let sizes = [(SHORT_WRITE, ""), (LONG_WRITE, " when they are long")];
-        let refused =
-            |(bytes, which)| Some(format!("refused{which}: {}", quota.refusal(used, bytes)?));
-        sizes.into_iter().find_map(refused)
-    }
-
     pub(super) async fn status(&self) -> Response {
         let Some(page) = self.page().await else {
             return Response::Busy;
         };
         let mut replica = self.replica.status();
         if replica.writes_limited.is_none() && self.replica.is_leader() {
-            replica.writes_limited = self.over_quota().await;
+            let usage = inspect::<Usage>(&self.replica, Query::Usage).await;
+            replica.writes_limited = usage.and_then(|usage| usage.limitation());
         }
         Response::Status(Box::new(KvStatus {
             replica,
