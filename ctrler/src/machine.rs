@@ -13,6 +13,10 @@
 //!
 //! Queries are [`Request`]s. Replies to commands and queries are [`Response`]s.
 
+mod command;
+
+pub use command::{ClusterInfo, Command, CommandV1};
+
 use crate::change::{self, Effect, Records};
 use crate::history::{self, Version, damaged, decode_row, encode_row};
 use bytes::Bytes;
@@ -23,46 +27,10 @@ use raft::machine::{LogPosition, Machine};
 use raft::session::{Seq, Table, Verdict};
 use raft::store::{Rows, StoreError};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use world::codec::{decode, encode};
 use world::{Event, Site, observe};
-
-/// A command in the log. Its first byte is the version.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
-    /// Version 1.
-    V1(CommandV1),
-}
-
-/// A command of version 1.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CommandV1 {
-    /// Bootstraps the cluster with its id and number of shards. Only the first one has an effect.
-    Bootstrap(ClusterInfo),
-    /// Opens a session.
-    Open,
-    /// Closes a session.
-    Close(u64),
-    /// Makes a change, exactly once.
-    Write(Seq, Change),
-    /// Raises the feature level: every controller can read commands and rows of this level. A
-    /// controller whose build does not know the level stops here, and refuses to start with a state
-    /// of that level.
-    Level(u32),
-    /// Like [`CommandV1::Bootstrap`], and the cluster begins at this level. The first two
-    /// releases do not read it.
-    BootstrapAt(ClusterInfo, u32),
-    /// Replaces the users, if they are still those of the change `after`. The reply is a
-    /// [`wire::Response`]. The first two releases do not read it.
-    Users {
-        /// The change whose table the new one was made from.
-        after: u128,
-        /// The new table.
-        users: Users,
-    },
-}
 
 /// The highest feature level that this build can read. New kinds of commands and new versions of
 /// rows belong to a higher level, and are proposed only after the cluster has reached it.
@@ -85,33 +53,6 @@ const USERS_QUERY: &[u8] = b"\xffusers";
 /// [`wire::Response`].
 pub(crate) fn users_query(known: Option<u128>) -> Bytes {
     [USERS_QUERY, &encode(&known)].concat().into()
-}
-
-impl CommandV1 {
-    /// The feature level to which the command belongs.
-    fn level(&self) -> u32 {
-        match self {
-            CommandV1::Write(_, Change::Addresses { .. }) => 2,
-            CommandV1::Users { .. } => USERS_LEVEL,
-            _ => 1,
-        }
-    }
-}
-
-impl Command {
-    /// Encodes a command for the log.
-    pub fn encode(command: CommandV1) -> Bytes {
-        encode(&Command::V1(command))
-    }
-}
-
-/// The properties of a cluster that never change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterInfo {
-    /// The random id of the cluster.
-    pub cluster: u128,
-    /// The number of shards.
-    pub shards: u32,
 }
 
 /// Most expired sessions that one command drops, so that no command takes long.

@@ -3,19 +3,16 @@
 use super::apply::events::{Apply, Asked, Query, Waiter};
 use super::apply::typed::{QuerySlot, TypedCommand};
 use super::consensus::events::Event;
-use super::error::{ChangeError, ProposeError, ReadError, TransferError};
+use super::error::{ProposeError, ReadError, TransferError};
 use super::flow::admission::{Admission, Admitted};
 use super::flow::reply_budget::Charge;
-use super::members::{self, handshake};
 use super::net::wire::wrap;
 use super::shared::Shared;
 use super::snapshot::receive::Receiver;
 use super::space::{FullDisk, Space};
-use crate::identity::Identity;
 use crate::machine::{Machine, TypedMachine};
 use crate::measure::{Limit, Stopwatch};
 use bytes::Bytes;
-use raft_api::{MemberChange, Members};
 use raft_protocol::{NodeId, Term};
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -304,67 +301,6 @@ impl<M: Machine> Replica<M> {
         self.seen.store(version, Ordering::Relaxed);
     }
 
-    /// The present identity of this member.
-    pub fn identity(&self) -> Identity {
-        self.shared.identity.read().clone()
-    }
-
-    /// Records durably to which cluster this data directory belongs. An error if it belongs to
-    /// another one.
-    pub async fn set_cluster(&self, cluster: u128) -> Result<(), String> {
-        match self.shared.identity.read().cluster {
-            Some(known) if known == cluster => return Ok(()),
-            Some(known) => {
-                return Err(format!(
-                    "this data directory belongs to cluster {known:032x}, not to {cluster:032x}"
-                ));
-            }
-            None => {}
-        }
-        // Another call may record it at the same time. The first one counts.
-        let stamp = |own: &mut Identity| {
-            own.cluster.get_or_insert(cluster);
-        };
-        self.shared
-            .identity
-            .update(stamp)
-            .await
-            .map_err(|error| error.to_string())?;
-        match self.shared.identity.read().cluster {
-            Some(known) if known != cluster => Err(format!(
-                "this data directory belongs to cluster {known:032x}, not to {cluster:032x}"
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    /// Whether this group has continued without a majority (see
-    /// [`unsafe_recovery`](super::unsafe_recovery)) and may lack what it had settled with others.
-    /// Until the application calls [`Replica::caught_up`] it should serve nothing, and no member
-    /// can be added.
-    pub fn is_catching_up(&self) -> bool {
-        self.shared.members.is_catching_up()
-    }
-
-    /// Records durably that nothing is missing that the group had settled with others.
-    pub async fn caught_up(&self) {
-        let era = self.shared.members.era();
-        // An error ends the replica by itself.
-        let _ = self.shared.identity.update(|own| own.later.era = era).await;
-    }
-
-    /// Records durably where the controllers are reached, for later starts.
-    pub async fn set_controllers(&self, controllers: Vec<String>) {
-        if !controllers.is_empty() && self.shared.identity.read().later.controllers != controllers {
-            // An error ends the replica by itself.
-            let _ = self
-                .shared
-                .identity
-                .update(|own| own.later.controllers = controllers)
-                .await;
-        }
-    }
-
     /// Prepares a planned stop: if this node leads, another member takes over, and the commands
     /// accepted before are answered. Clients then wait for a few round trips instead of an election
     /// timeout. Takes at most about two election timeouts. This node leads no more, unless nobody
@@ -391,55 +327,6 @@ impl<M: Machine> Replica<M> {
             true => result.await.unwrap_or(Err(TransferError::Stopped)),
             false => Err(TransferError::Stopped),
         }
-    }
-
-    /// Changes the members of the group, and waits until that is committed. Returns the number of
-    /// the member that this concerns. Only the leader can do it. To repeat a change is safe.
-    ///
-    /// A member that is added starts as a learner. Whoever leads takes the further steps: see
-    /// [`Replica::members`].
-    pub async fn change_members(&self, change: MemberChange) -> Result<NodeId, ChangeError> {
-        members::change::change(&self.shared, change).await
-    }
-
-    /// The members of the group, as this one knows them.
-    pub fn members(&self) -> Members {
-        self.shared.members.list(self.leader().0)
-    }
-
-    /// The addresses of the members whose votes count, by number. An address that a member shares
-    /// with the one that it replaces is listed once, under the new number.
-    pub fn addresses(&self) -> BTreeMap<NodeId, String> {
-        self.shared.members.voters()
-    }
-
-    /// The same from a leader, with an era and an index at which they were in force. The higher
-    /// pair is newer, whichever member led then. `None` while this node does not lead, or while
-    /// the newest membership is not committed.
-    pub fn committed_addresses(&self) -> Option<((u64, u64), BTreeMap<NodeId, String>)> {
-        let at = self.shared.committed_membership()?;
-        let addresses = self.shared.members.voters();
-        // It may have changed in between.
-        (self.shared.committed_membership()? == at).then_some((at, addresses))
-    }
-
-    /// Tells this member the era of its group, as others know it; see
-    /// [`unsafe_recovery`](super::unsafe_recovery). If the group has continued without this member,
-    /// the replica ends.
-    pub fn continued_in(&self, era: u64) {
-        // The reason ends the replica.
-        let _ = handshake::continued_in(&self.shared, era);
-    }
-
-    /// The highest feature level that the builds of all members can read; 0 if one of them was not
-    /// reached yet.
-    pub fn common_level(&self) -> u32 {
-        self.shared.members.common_level()
-    }
-
-    /// Where a member is reached, if this one knows it.
-    pub fn address(&self, node: NodeId) -> Option<String> {
-        self.shared.members.address(node)
     }
 
     /// Stops the replica. Commands that wait get [`ProposeError::Unknown`], and the state is

@@ -2,7 +2,7 @@
 //! order requests reach the inbox.
 
 use super::*;
-use crate::identity;
+use crate::identity::{self, Identity};
 use crate::replica::consensus::events::INBOX;
 use crate::replica::flow::admission::COMMAND_BYTES;
 use crate::replica::net::wire::{Answer, Call, decode, encode, encode_messages, unwrap};

@@ -8,6 +8,7 @@
 pub(super) mod bootstrap;
 pub(super) mod change;
 pub(super) mod first_release;
+mod handle;
 pub(super) mod handshake;
 pub(super) mod identity_file;
 pub(super) mod roster;
