@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kv_client::slot;
 use kv_redis::table::Cluster;
 use kv_redis::{Reply, number};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
@@ -181,6 +181,15 @@ fn has_failed(member: &Member, master: bool) -> bool {
     !member.answers || (master && !member.leads)
 }
 
+/// The first and the last slot of each range that a group owns.
+fn ranges_by_group(view: &View) -> BTreeMap<u64, Vec<(u32, u32)>> {
+    let mut ranges: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (first, last, group) in view.ranges() {
+        ranges.entry(group).or_default().push((first, last));
+    }
+    ranges
+}
+
 fn shards(view: &View) -> Reply {
     let pairs = |pairs: Vec<(&str, Reply)>| {
         let pairs = pairs
@@ -207,12 +216,10 @@ fn shards(view: &View) -> Reply {
             ),
         ])
     };
+    let mut ranges = ranges_by_group(view);
     let groups = view.groups().into_iter().map(|group| {
-        let ranges = view
-            .ranges()
-            .into_iter()
-            .filter(|(.., owner)| *owner == group);
-        let slots = ranges.flat_map(|(first, last, _)| [first, last]);
+        let ranges = ranges.remove(&group).into_iter().flatten();
+        let slots = ranges.flat_map(|(first, last)| [first, last]);
         let slots = slots.map(|slot| Reply::Integer(slot.into())).collect();
         let nodes = view.members(group).into_iter().enumerate();
         let nodes = nodes.map(node).collect();
@@ -226,7 +233,7 @@ fn shards(view: &View) -> Reply {
 
 /// A line for each member, or for the followers of one.
 fn nodes(view: &View, own: (u64, u64), followers_of: Option<&Bytes>) -> String {
-    let mut lines = String::new();
+    let (mut lines, ranges) = (String::new(), ranges_by_group(view));
     for group in view.groups() {
         let members = view.members(group);
         let leader = members.first().map(|master| id(group, master.node));
@@ -265,7 +272,7 @@ fn nodes(view: &View, own: (u64, u64), followers_of: Option<&Bytes>) -> String {
                 view.num
             );
             if is_master {
-                for (first, last, _) in view.ranges().iter().filter(|(.., g)| *g == group) {
+                for (first, last) in ranges.get(&group).into_iter().flatten() {
                     lines += &match first == last {
                         true => format!(" {first}"),
                         false => format!(" {first}-{last}"),
