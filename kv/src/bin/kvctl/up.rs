@@ -183,55 +183,65 @@ async fn live(
 ) -> Failure {
     let mut pids: BTreeMap<usize, u32> = BTreeMap::new();
     let mut running: BTreeSet<usize> = BTreeSet::new();
+    let mut ended: BTreeSet<usize> = BTreeSet::new();
     let mut ready = Box::pin(join(plan.clone(), secure.clone()));
     let mut is_ready = false;
     let mut shown = false;
     loop {
         tokio::select! {
-            biased;
-            event = news.recv() => match event {
-                None => return Failure::no("no server can be started"),
-                Some(News::Failed(why)) => return Failure::no(why),
-                Some(News::Said(text)) => say(text),
-                Some(News::Ended(number, text)) => {
-                    running.remove(&number);
-                    say(text);
-                }
-                Some(News::Started(number, pid)) => {
-                    running.insert(number);
-                    let again = pids.insert(number, pid).is_some();
-                    if again {
-                        say(format_args!("{} runs again (pid {pid})", servers[number].name));
-                    }
-                    if !shown && pids.len() == servers.len() {
-                        shown = true;
-                        show(servers, &pids, dir);
-                    }
-                }
-            },
-            joined = &mut ready, if !is_ready => {
-                if let Err(failure) = joined {
-                    return failure;
-                }
-                is_ready = true;
-                let down: Vec<&str> = servers
-                    .iter()
-                    .zip(0..)
-                    .filter(|(_, number)| !running.contains(number))
-                    .map(|(server, _)| server.name.as_str())
-                    .collect();
-                say("\nready");
-                if !down.is_empty() {
-                    say(format_args!("not running (see above): {}", down.join(", ")));
-                }
-                if let Some(page) = &page {
-                    let scheme = if secure.is_some() { "https" } else { "http" };
-                    say(format_args!("In a browser: {scheme}://{page}/"));
-                }
-                say_how(plan, secure.as_ref());
-            }
-        }
+                   biased;
+                   event = news.recv() => match event {
+                       None => return Failure::no("no server can be started"),
+                       Some(News::Failed(why)) => return Failure::no(why),
+                       Some(News::Said(text)) => say(text),
+                       Some(News::Ended(number, text)) => {
+                           running.remove(&number);
+        ended.insert(number);
+                           say(text);
+                       }
+                       Some(News::Started(number, pid)) => {
+                           running.insert(number);
+                           let again = pids.insert(number, pid).is_some();
+                           if again {
+                               say(format_args!("{} runs again (pid {pid})", servers[number].name));
+                           }
+                           if !shown && pids.len() == servers.len() {
+                               shown = true;
+                               show(servers, &pids, dir);
+                           }
+                       }
+                   },
+                   joined = &mut ready, if !is_ready => {
+                       if let Err(failure) = joined {
+                           return failure;
+                       }
+                       is_ready = true;
+                       let mut down = Vec::new();
+                       for (number, server) in servers.iter().enumerate() {
+                           // One that has failed before runs for a moment at each new start.
+                           let is_doubtful = ended.contains(&number);
+                           if !running.contains(&number) || is_doubtful && !answers(server).await {
+                               down.push(server.name.as_str());
+                           }
+                       }
+                       say("\nready");
+                       if !down.is_empty() {
+                           say(format_args!("not running (see above): {}", down.join(", ")));
+                       }
+                       if let Some(page) = &page {
+                           let scheme = if secure.is_some() { "https" } else { "http" };
+                           say(format_args!("In a browser: {scheme}://{page}/"));
+                       }
+                       say_how(plan, secure.as_ref());
+                   }
+               }
     }
+}
+
+/// Whether a member of a group answers. Controllers are not asked.
+async fn answers(server: &Server) -> bool {
+    let address = std::slice::from_ref(&server.address);
+    server.group == 0 || leader_status(address, QUESTION).await.is_some()
 }
 
 /// Prints the table of servers.
