@@ -15,8 +15,11 @@ pub(super) const DIR: &str = "log";
 const NEW: &str = "log/new.tmp";
 /// A zero-filled file waiting to become the next segment.
 const SPARE: &str = "log/spare.tmp";
-/// Bytes of one read, and of one write of zeros.
+/// Bytes of one read.
 pub(super) const WINDOW: usize = 1 << 20;
+/// Bytes of one write of zeros. Linux caches a file in units as large as the write that made them,
+/// and each later sync of a record works through its whole unit.
+const ZERO_WRITE: usize = 32 << 10;
 
 /// The path of a segment on its disk.
 pub(super) fn name(number: u64) -> String {
@@ -73,9 +76,9 @@ pub(super) struct Spare {
 
 /// Writes `len` zeros at `from`.
 pub(super) fn zero(file: &File, mut from: u64, mut len: u64) -> io::Result<()> {
-    static ZEROED: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; WINDOW]);
+    static ZEROED: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; ZERO_WRITE]);
     while len > 0 {
-        let n = len.min(WINDOW as u64);
+        let n = len.min(ZERO_WRITE as u64);
         file.write_all_at(&ZEROED[..n as usize], from)?;
         from += n;
         len -= n;
