@@ -2,6 +2,7 @@
 
 use crate::api::{Outcome, Response};
 use crate::older;
+use crate::step::Stepped;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use raft_api::Refusal;
@@ -12,6 +13,8 @@ use world::net::CallError;
 pub enum Answer {
     /// The write was executed, by this attempt or an earlier one. These are its outcomes.
     Written(Vec<Outcome>),
+    /// The same for a step.
+    Stepped(Stepped),
     /// The value that was read.
     Value(Option<Bytes>),
     /// The id of the session that was opened.
@@ -137,6 +140,7 @@ impl From<Response> for Answer {
     fn from(response: Response) -> Answer {
         Answer::RouteError(match response {
             Response::Written(outcomes) => return Answer::Written(outcomes),
+            Response::Stepped(stepped) => return Answer::Stepped(stepped),
             Response::Value(value) => return Answer::Value(value),
             Response::Replies(replies) => return Answer::Replies(replies),
             Response::Long(bytes) => return Answer::Long(bytes),

@@ -6,6 +6,7 @@
 
 mod op;
 
+use crate::step::{Step, Stepped};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 pub use op::{
@@ -16,6 +17,7 @@ use raft_api::{MemberChange, Members, Refusal, ReplicaStatus, Seq};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 /// The channel of a server's port that takes a client's [`Request`]s.
 pub const CHANNEL: u8 = 1;
@@ -30,7 +32,7 @@ pub const FORWARD_CHANNEL: u8 = 3;
 /// Decodes a batch, and fails far above [`MAX_BATCH`]. Otherwise a frame full of tiny operations
 /// would take fifty times its size in memory before its length is checked. A batch slightly over
 /// the limit is decoded, so that the server can answer which limit it exceeds.
-fn bounded<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+pub(crate) fn bounded<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
     struct Bounded<T>(PhantomData<T>);
@@ -121,6 +123,16 @@ pub enum Request {
     Members,
     /// Asks the leader to change the members.
     ChangeMembers(MemberChange),
+    /// Carries out a step, exactly once. Feature level 3.
+    #[doc(hidden)]
+    Step {
+        /// Its home.
+        shard: ShardId,
+        /// The session, and the step's number in it.
+        seq: Seq,
+        /// The step.
+        step: Arc<Step>,
+    },
 }
 
 /// The answer of a server.
@@ -201,6 +213,9 @@ pub enum Response {
     Members(Members),
     /// To ChangeMembers: the change is committed. The number of the member that it concerns.
     Member(u64),
+    /// To Step.
+    #[doc(hidden)]
+    Stepped(Stepped),
 }
 
 /// The state of a shard in one group. `kv/docs/shards.md` has the transitions.

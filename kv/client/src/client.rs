@@ -18,11 +18,13 @@ use crate::api::{Op, Outcome};
 use crate::error::{BuildError, ReadError, WriteError};
 use crate::local::LocalServer;
 use crate::router::Router;
+use crate::step::{Step, Stepped};
 use crate::writers::Writers;
 use crate::{api, limits};
 use bytes::Bytes;
 use commands::unexpected;
-use ctrler_client::config::Config;
+use ctrler_client::config::{Config, ShardId};
+use futures_util::future::join;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use world::clock::now;
@@ -162,7 +164,9 @@ struct Inner {
     controllers: Vec<String>,
     credentials: Credentials,
     router: Arc<Router>,
-    writers: Writers,
+    writers: Writers<Vec<Op>>,
+    /// They have sessions of their own, so they never queue behind a write.
+    steps: Writers<Step>,
 }
 
 impl Client {
@@ -184,6 +188,7 @@ impl Client {
             timeout,
             inner: Arc::new(Inner {
                 writers: Writers::new(router.clone()),
+                steps: Writers::new(router.clone()),
                 router,
                 controllers,
                 credentials,
@@ -394,7 +399,16 @@ impl Client {
         let shards = config.shards.len() as u32;
         let shard = limits::one_shard(&ops, shards).map_err(WriteError::Invalid)?;
         let writers = &self.inner.writers;
-        writers.write(shard, ops, deadline, self.timeout).await
+        writers
+            .write(shard, ops.into(), deadline, self.timeout)
+            .await
+    }
+
+    /// For Holdfast's own servers: carries out a step whose home is `shard`, exactly once.
+    #[doc(hidden)]
+    pub async fn step(&self, shard: ShardId, step: Arc<Step>) -> Result<Stepped, WriteError> {
+        let (steps, deadline) = (&self.inner.steps, now() + self.timeout);
+        steps.write(shard, step, deadline, self.timeout).await
     }
 
     /// Closes the sessions of this client and its clones, waiting at most `timeout`. Optional:
@@ -403,7 +417,8 @@ impl Client {
     /// A session with a write in flight stays open. The client remains usable, and its next write
     /// opens a new session.
     pub async fn close(&self, timeout: Duration) {
-        let _ = world::clock::timeout(timeout, self.inner.writers.close()).await;
+        let both = join(self.inner.writers.close(), self.inner.steps.close());
+        let _ = world::clock::timeout(timeout, both).await;
     }
 }
 

@@ -2,9 +2,9 @@
 //! answers.
 
 use crate::answer::{Answer, RouteError};
-use crate::api::{Op, Request};
+use crate::api::Request;
 use crate::router::{self, Route, Router};
-use crate::stream::{Attempt, Sending, Step, Stream};
+use crate::stream::{Attempt, Payload, Sending, Step, Stream};
 use crate::write_handle::Pending;
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
@@ -26,9 +26,9 @@ pub const INBOX: usize = 256;
 const SESSION_IDLE: Duration = Duration::from_secs(50);
 
 /// A request to the task.
-pub enum Message {
+pub enum Message<P: Payload> {
     /// Execute a write.
-    Write(Vec<Op>, Pending),
+    Write(Arc<P>, Pending<P::Done>),
     /// Close the session, unless a caller waits for a write. Sends or drops the sender when done.
     Close(oneshot::Sender<()>),
 }
@@ -73,10 +73,10 @@ enum Call {
 
 type Answered = (Call, Route, Answer);
 
-struct Task {
+struct Task<P: Payload> {
     shard: ShardId,
     router: Arc<Router>,
-    stream: Stream<Pending>,
+    stream: Stream<Pending<P::Done>, P>,
     calls: FuturesUnordered<BoxFuture<Answered>>,
     /// While the stream is halted: completes when it may continue.
     pause: Option<BoxFuture<()>>,
@@ -86,10 +86,10 @@ struct Task {
 }
 
 /// Runs the stream of a shard until every sender of `inbox` is dropped.
-pub async fn run(
+pub async fn run<P: Payload>(
     shard: ShardId,
     router: Arc<Router>,
-    mut inbox: mpsc::Receiver<Message>,
+    mut inbox: mpsc::Receiver<Message<P>>,
     errors: SharedErrors,
 ) {
     let mut task = Task {
@@ -141,8 +141,8 @@ async fn ready<F: Future + Unpin>(mut future: F) -> Option<F::Output> {
     .await
 }
 
-impl Task {
-    fn message(&mut self, message: Message) {
+impl<P: Payload> Task<P> {
+    fn message(&mut self, message: Message<P>) {
         match message {
             Message::Write(ops, handle) => {
                 if self.stream.is_idle()
@@ -175,7 +175,7 @@ impl Task {
         }
     }
 
-    fn send_writes(&mut self, writes: Vec<Sending>) {
+    fn send_writes(&mut self, writes: Vec<Sending<P>>) {
         let Some(route) = self.route() else {
             // Nothing was sent, so every attempt certainly had no effect.
             for Sending { attempt, .. } in writes {
@@ -190,15 +190,12 @@ impl Task {
             ops,
         } in writes
         {
-            let request = Request::Write {
-                shard: self.shard,
-                seq: Seq {
-                    session: attempt.session,
-                    seq: attempt.seq,
-                    acked,
-                },
-                ops: ops.to_vec(),
+            let seq = Seq {
+                session: attempt.session,
+                seq: attempt.seq,
+                acked,
             };
+            let request = ops.request(self.shard, seq);
             self.call(Call::Write(attempt), route.clone(), request);
         }
     }

@@ -132,6 +132,8 @@ pub mod slot;
 #[doc(hidden)]
 pub mod status_wire;
 #[doc(hidden)]
+pub mod step;
+#[doc(hidden)]
 pub mod stream;
 #[doc(hidden)]
 pub mod write_handle;

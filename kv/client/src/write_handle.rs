@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 use tokio::sync::oneshot;
 
 /// The stream's view of a caller.
-pub trait WriteHandle {
+pub trait WriteHandle<D = Vec<Outcome>> {
     /// Marks the write as sent. False when the caller has given up: the write must not be sent.
     fn start(&self) -> bool;
     /// Marks the write as not sent, because every attempt certainly had no effect.
@@ -19,11 +19,11 @@ pub trait WriteHandle {
     /// True while the caller waits.
     fn wanted(&self) -> bool;
     /// Hands the result to the caller.
-    fn finish(self, result: WriteResult);
+    fn finish(self, result: WriteResult<D>);
 }
 
 /// One outcome per operation, or why the write failed.
-pub type WriteResult = Result<Vec<Outcome>, WriteError>;
+pub type WriteResult<D = Vec<Outcome>> = Result<D, WriteError>;
 
 /// Not sent, or sent certainly without effect.
 const WAITING: u8 = 0;
@@ -33,19 +33,19 @@ const SENT: u8 = 1;
 const GONE: u8 = 2;
 
 /// The stream's half.
-pub struct Pending {
+pub struct Pending<D = Vec<Outcome>> {
     state: Arc<AtomicU8>,
-    reply: oneshot::Sender<WriteResult>,
+    reply: oneshot::Sender<WriteResult<D>>,
 }
 
 /// The caller's half. Dropping it gives up.
-pub struct Waiter {
+pub struct Waiter<D = Vec<Outcome>> {
     state: Arc<AtomicU8>,
-    reply: oneshot::Receiver<WriteResult>,
+    reply: oneshot::Receiver<WriteResult<D>>,
 }
 
 /// Creates both halves for one write.
-pub fn pair() -> (Pending, Waiter) {
+pub fn pair<D>() -> (Pending<D>, Waiter<D>) {
     let state = Arc::new(AtomicU8::new(WAITING));
     let (sender, receiver) = oneshot::channel();
     (
@@ -60,7 +60,7 @@ pub fn pair() -> (Pending, Waiter) {
     )
 }
 
-impl WriteHandle for Pending {
+impl<D> WriteHandle<D> for Pending<D> {
     fn start(&self) -> bool {
         match self.state.compare_exchange(WAITING, SENT, SeqCst, SeqCst) {
             Ok(_) => true,
@@ -77,20 +77,20 @@ impl WriteHandle for Pending {
         self.state.load(SeqCst) != GONE
     }
 
-    fn finish(self, result: WriteResult) {
+    fn finish(self, result: WriteResult<D>) {
         let _ = self.reply.send(result);
     }
 }
 
-impl Waiter {
+impl<D> Waiter<D> {
     /// Waits for the result. `None` when the stream ended without one.
-    pub async fn result(&mut self) -> Option<WriteResult> {
+    pub async fn result(&mut self) -> Option<WriteResult<D>> {
         (&mut self.reply).await.ok()
     }
 
     /// Gives up. Returns the result if it has arrived by now. Otherwise the error is true when an
     /// attempt may have had an effect.
-    pub fn give_up(mut self) -> Result<WriteResult, bool> {
+    pub fn give_up(mut self) -> Result<WriteResult<D>, bool> {
         let before = self.state.swap(GONE, SeqCst);
         match self.reply.try_recv() {
             Ok(result) => Ok(result),
@@ -99,7 +99,7 @@ impl Waiter {
     }
 }
 
-impl Drop for Waiter {
+impl<D> Drop for Waiter<D> {
     fn drop(&mut self) {
         self.state.store(GONE, SeqCst);
     }

@@ -3,10 +3,10 @@
 //! The task owns the shard's numbered stream of writes, so a caller that stops waiting cannot leave
 //! a hole in it.
 
-use crate::api::Op;
 use crate::driver::{self, Message, SharedErrors};
 use crate::error::WriteError;
 use crate::router::Router;
+use crate::stream::Payload;
 use crate::write_handle::{self, WriteResult};
 use ctrler_client::config::ShardId;
 use std::collections::BTreeMap;
@@ -17,20 +17,19 @@ use world::clock::{Instant, now};
 use world::sync::lock;
 
 /// The tasks of a client and its clones, one per shard that they have written to.
-pub struct Writers {
+pub struct Writers<P: Payload> {
     router: Arc<Router>,
-    tasks: Mutex<BTreeMap<ShardId, Writer>>,
+    tasks: Mutex<BTreeMap<ShardId, Arc<Writer<P>>>>,
 }
 
 /// Access to the task of one shard.
-#[derive(Clone)]
-struct Writer {
-    inbox: mpsc::Sender<Message>,
+struct Writer<P: Payload> {
+    inbox: mpsc::Sender<Message<P>>,
     errors: SharedErrors,
 }
 
-impl Writers {
-    pub fn new(router: Arc<Router>) -> Writers {
+impl<P: Payload> Writers<P> {
+    pub fn new(router: Arc<Router>) -> Writers<P> {
         Writers {
             router,
             tasks: Mutex::default(),
@@ -41,10 +40,10 @@ impl Writers {
     pub async fn write(
         &self,
         shard: ShardId,
-        ops: Vec<Op>,
+        ops: Arc<P>,
         deadline: Instant,
         timeout: Duration,
-    ) -> WriteResult {
+    ) -> WriteResult<P::Done> {
         let writer = self.writer(shard);
         let (held, mut waiting) = write_handle::pair();
         let left = deadline.saturating_duration_since(now());
@@ -66,16 +65,16 @@ impl Writers {
     }
 
     /// The task of a shard, started by its first write.
-    fn writer(&self, shard: ShardId) -> Writer {
+    fn writer(&self, shard: ShardId) -> Arc<Writer<P>> {
         let spawn = || {
             let (sender, inbox) = mpsc::channel(driver::INBOX);
             let errors = SharedErrors::default();
             let router = self.router.clone();
             tokio::spawn(driver::run(shard, router, inbox, errors.clone()));
-            Writer {
+            Arc::new(Writer {
                 inbox: sender,
                 errors,
-            }
+            })
         };
         let mut tasks = lock(&self.tasks);
         tasks.entry(shard).or_insert_with(spawn).clone()
@@ -83,7 +82,7 @@ impl Writers {
 
     /// Closes all sessions without a write in flight.
     pub async fn close(&self) {
-        let writers: Vec<Writer> = lock(&self.tasks).values().cloned().collect();
+        let writers: Vec<_> = lock(&self.tasks).values().cloned().collect();
         let mut closing = Vec::new();
         for writer in writers {
             let (done, closed) = oneshot::channel();
@@ -97,7 +96,7 @@ impl Writers {
     }
 }
 
-impl Writer {
+impl<P: Payload> Writer<P> {
     /// The error of a write that its caller gave up. `sent`: an attempt may have had an effect.
     /// `closed`: the task has ended, with its runtime.
     fn unanswered(&self, sent: bool, closed: bool, timeout: Duration) -> WriteError {

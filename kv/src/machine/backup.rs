@@ -228,6 +228,7 @@ impl KvMachine {
             Command::Open { .. }
             | Command::Close { .. }
             | Command::Write { .. }
+            | Command::Step { .. }
             | Command::Execute { .. } => Response::Busy.into(),
             _ => Reply::Ack(Ack::Refused("the group holds for a backup".to_owned())),
         };

@@ -9,6 +9,8 @@ use super::chunk::{CHUNK_BYTES, CHUNK_ROWS};
 use super::command::Command;
 use super::rounds::{Delta, Next};
 use ctrler_client::config::ShardId;
+use kv_client::slot;
+use kv_client::step::Step;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -26,6 +28,11 @@ const BURST: i64 = CHUNK_BYTES as i64;
 const LEAST_RATE: i64 = 1;
 /// The brake is off when the new owner has not asked for this long.
 const LAPSE: Duration = Duration::from_millis(500);
+
+/// The weight of an operation. Most change the row of a key and one of their session.
+fn weight(bytes: usize) -> usize {
+    bytes + 2 * ROW
+}
 
 /// What the writers of a shard may still write.
 #[derive(Clone, Copy, Debug)]
@@ -109,11 +116,35 @@ impl Brake {
     /// Lets a command pass, behind the earlier ones of its shard. Returns what is left of
     /// `deadline`; `None` when that is over.
     pub(crate) async fn pass(&self, command: &Command, deadline: Duration) -> Option<Duration> {
-        let Some(lane) = self.lane(command) else {
-            return Some(deadline);
-        };
-        // Most operations change the row of a key and one of their session.
-        let weight: usize = command.sizes().map(|bytes| bytes + 2 * ROW).sum();
+        match self.lane(command) {
+            Some(lane) => Brake::pay(&lane, command.sizes().map(weight).sum(), deadline).await,
+            None => Some(deadline),
+        }
+    }
+
+    /// The same for a step, which pays in each of its shards. The cluster has `shards`.
+    pub(crate) async fn pass_step(
+        &self,
+        step: &Step,
+        shards: u32,
+        mut deadline: Duration,
+    ) -> Option<Duration> {
+        let mut weights: BTreeMap<ShardId, usize> = BTreeMap::new();
+        if self.is_on.load(SeqCst) {
+            for op in step.ops() {
+                let shard = op.keys().first().map_or(0, |key| slot::shard(key, shards));
+                *weights.entry(shard).or_default() += weight(op.bytes());
+            }
+        }
+        for (shard, weight) in weights {
+            if let Some(lane) = self.lane_of(shard) {
+                deadline = Brake::pay(&lane, weight, deadline).await?;
+            }
+        }
+        Some(deadline)
+    }
+
+    async fn pay(lane: &Lane, weight: usize, deadline: Duration) -> Option<Duration> {
         let since = now();
         let paying = lane.line.pass(async {
             loop {
@@ -130,15 +161,19 @@ impl Brake {
         Some(deadline.saturating_sub(since.elapsed()))
     }
 
-    /// The lane of a command, if it has one. Drops those that are off and empty.
     fn lane(&self, command: &Command) -> Option<Arc<Lane>> {
+        self.lane_of(command.changes()?)
+    }
+
+    /// The lane of a shard, if it has one. Drops those that are off and empty.
+    fn lane_of(&self, shard: ShardId) -> Option<Arc<Lane>> {
         if !self.is_on.load(SeqCst) {
             return None;
         }
         let (mut lanes, now) = (lock(&self.lanes), now());
         lanes.retain(|_, lane| Arc::strong_count(lane) > 1 || now < lock(&lane.credit).until);
         self.is_on.store(!lanes.is_empty(), SeqCst);
-        lanes.get(&command.changes()?).cloned()
+        lanes.get(&shard).cloned()
     }
 }
 

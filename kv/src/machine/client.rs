@@ -38,7 +38,7 @@ fn observe_dropped(site: Site, at: LogPosition, shard: ShardId, table: &Table) {
 
 impl KvMachine {
     /// Executes operations on a shard that is served here, and stores its new size.
-    fn run(
+    pub(super) fn run(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
@@ -115,8 +115,9 @@ impl KvMachine {
         Ok(Response::Closed)
     }
 
-    /// Executes a write exactly once. Ownership and limits are checked before the session: a
-    /// refusal uses up no number, and is not stored.
+    /// Executes a write exactly once. Ownership and limits are checked before the session, and the
+    /// quota after it: the write's own first attempt may have filled that. A refusal uses up no
+    /// number, and is not stored.
     pub(super) fn write(
         &mut self,
         rows: &mut Rows,
@@ -131,37 +132,67 @@ impl KvMachine {
         if let Err(reason) = self.check(shard, ops) {
             return Ok(Response::Invalid(reason).into());
         }
+        if let Some(instead) = self.judge_number(rows, at, shard, seq)? {
+            return Ok(instead);
+        }
         if let Some(reason) = self.lacks_space_for(rows, ops) {
             return Ok(Response::Full(reason).into());
         }
-        let Some(here) = self.shards.get_mut(&shard) else {
-            return Ok(Response::Busy.into());
-        };
+        let outcomes = self.run(rows, at, shard, ops)?;
+        let forgotten = |_: &Response| Response::Written(vec![Outcome::Forgotten; ops.len()]);
+        self.store_reply(
+            rows,
+            at,
+            (shard, seq),
+            Response::Written(outcomes),
+            forgotten,
+        )
+    }
+
+    /// The reply to a number that is not the next of its session. The shard is served here.
+    pub(super) fn judge_number(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        seq: Seq,
+    ) -> Result<Option<Reply>, StoreError> {
+        let site = self.site;
+        let here = self.served(shard);
         if at.index.is_multiple_of(EXPIRE_EVERY) {
             here.table.expire(rows, at, EXPIRE_MAX)?;
-            observe_dropped(self.site, at, shard, &here.table);
+            observe_dropped(site, at, shard, &here.table);
         }
         let verdict = here.table.judge(rows, at, seq)?;
-        observe_dropped(self.site, at, shard, &here.table);
-        match verdict {
-            Verdict::Repeat(stored) => return Ok(Reply::Stored(stored)),
+        observe_dropped(site, at, shard, &here.table);
+        Ok(match verdict {
+            Verdict::Repeat(stored) => Some(Reply::Stored(stored)),
             Verdict::Refused(refusal) => {
                 if refusal == Refusal::SessionExpired {
-                    observe_expired(self.site, at, shard, seq.session);
+                    observe_expired(site, at, shard, seq.session);
                 }
-                return Ok(Response::Refused(refusal).into());
+                Some(Response::Refused(refusal).into())
             }
-            Verdict::Execute => {}
-        }
-        let outcomes = self.run(rows, at, shard, ops)?;
+            Verdict::Execute => None,
+        })
+    }
+
+    /// Uses up a number. `shortened` makes what the session keeps of a response that is too long.
+    pub(super) fn store_reply(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        (shard, seq): (ShardId, Seq),
+        response: Response,
+        shortened: impl FnOnce(&Response) -> Response,
+    ) -> Result<Reply, StoreError> {
         let here = self.served(shard);
-        let response = Response::Written(outcomes);
         let answer = encode(&response);
         if answer.len() <= MAX_REPLY {
             here.table.store(rows, at, seq, &answer)?;
         } else {
-            let forgotten = Response::Written(vec![Outcome::Forgotten; ops.len()]);
-            here.table.store(rows, at, seq, &encode(&forgotten))?;
+            here.table
+                .store(rows, at, seq, &encode(&shortened(&response)))?;
         }
         self.observe_write(at, shard, seq);
         Ok(Reply::Written(response, answer))

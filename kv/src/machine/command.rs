@@ -17,6 +17,7 @@ use raft::protocol::NodeId;
 use raft::session::Seq;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use world::codec::{encode, try_decode};
 
 /// The highest feature level that this build can read.
@@ -157,6 +158,16 @@ pub enum Command {
         /// Bytes of its rows.
         bytes: u64,
     },
+    /// Carries out a step of a client. Level 3.
+    Step {
+        /// Its home.
+        shard: ShardId,
+        /// The session, and the number of this step in it. Without one it is carried out as often
+        /// as the command is in the log.
+        seq: Option<Seq>,
+        /// The step.
+        step: Arc<kv_client::step::Step>,
+    },
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -227,6 +238,7 @@ impl Command {
             | Command::Sweep { .. }
             | Command::Skip(_)
             | Command::Expire { .. } => LEAST_LEVEL,
+            Command::Step { step, .. } => step.ops().map(op_level).fold(3, u32::max),
             Command::Dated { command, .. } => command.level().max(3),
             Command::Backup(_)
             | Command::Turn(_)
@@ -263,6 +275,8 @@ impl Command {
             | Command::Salvage { .. }
             | Command::Quota { .. }
             | Command::Reserve { .. }
+            // It may change several, and keeps their journals itself.
+            | Command::Step { .. }
             | Command::Release { .. }
             | Command::Sweep { .. } => None,
         }
@@ -270,15 +284,18 @@ impl Command {
 
     /// Bytes of the keys and values in each of its operations.
     pub fn sizes(&self) -> impl Iterator<Item = usize> {
-        self.ops().iter().map(Op::bytes)
+        self.ops().map(Op::bytes)
     }
 
     /// The operations of a client's write.
-    fn ops(&self) -> &[Op] {
-        match self {
-            Command::Write { ops, .. } | Command::Execute { ops, .. } => ops,
-            _ => &[],
-        }
+    fn ops(&self) -> impl Iterator<Item = &Op> {
+        let (ops, step) = match self {
+            Command::Write { ops, .. } | Command::Execute { ops, .. } => (&ops[..], None),
+            Command::Step { step, .. } => (&[][..], Some(step)),
+            _ => (&[][..], None),
+        };
+        ops.iter()
+            .chain(step.into_iter().flat_map(|step| step.ops()))
     }
 
     /// Whether one of its operations names a time of day.
@@ -289,7 +306,7 @@ impl Command {
 
     /// Its Redis commands.
     fn redis(&self) -> impl Iterator<Item = &kv_redis::Op> {
-        self.ops().iter().filter_map(|op| match op {
+        self.ops().filter_map(|op| match op {
             Op::Redis(op) => Some(op),
             _ => None,
         })

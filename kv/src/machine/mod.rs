@@ -40,6 +40,7 @@ pub mod reply;
 pub mod restore;
 pub mod rounds;
 pub mod state;
+mod step;
 mod target;
 pub mod value;
 pub mod wakeup;
@@ -219,6 +220,11 @@ impl KvMachine {
     ) -> Result<Reply, StoreError> {
         let ack = match command {
             Command::Write { shard, seq, ops } => return self.write(rows, at, shard, seq, &ops),
+            Command::Step { shard, seq, step } => {
+                return self.journaling(rows, |machine, rows| {
+                    machine.step(rows, at, shard, seq, &step)
+                });
+            }
             Command::Open { shard } => return Ok(self.open(rows, at, shard)?.into()),
             Command::Close { shard, session } => {
                 return Ok(self.close(rows, shard, session)?.into());
@@ -350,6 +356,7 @@ impl Machine for KvMachine {
             None => Layout::default(),
         };
         self.wakeup.set_level(self.meta.level);
+        self.wakeup.set_shards(self.total_shards());
         self.unix_ms = state::number(rows, keys::TIME_OF_DAY)?;
         self.backups = match rows.get(keys::BACKUPS)? {
             Some(row) => Backups::from_row(&row)?,

@@ -164,6 +164,7 @@ impl KvMachine {
         layout: Layout,
     ) -> Result<(), StoreError> {
         self.layout = layout;
+        self.wakeup.set_shards(self.total_shards());
         rows.put(keys::LAYOUT, &self.layout.to_row())?;
         self.meta.config = num;
         self.put_meta(rows)

@@ -17,6 +17,7 @@ pub struct Wakeup {
     arrived: Notify,
     deadline: Notify,
     level: AtomicU32,
+    shards: AtomicU32,
     /// Keys that were deleted because they had expired, for INFO.
     pub(crate) expired: raft::measure::Counter,
     kept: Kept,
@@ -48,6 +49,16 @@ impl Wakeup {
     /// The feature level of the group, as far as this member has applied the log. It only rises.
     pub fn level(&self) -> u32 {
         self.level.load(Ordering::Relaxed)
+    }
+
+    /// Notifies of the cluster's number of shards.
+    pub(super) fn set_shards(&self, shards: u32) {
+        self.shards.store(shards, Ordering::Relaxed);
+    }
+
+    /// The cluster's number of shards; 0 before the group's first configuration.
+    pub(crate) fn shards(&self) -> u32 {
+        self.shards.load(Ordering::Relaxed)
     }
 
     /// Notifies that shards, the configuration or the copies to delete have changed.

@@ -1,7 +1,7 @@
 //! A connection: bytes in, commands in their order, replies out in the same order.
 //!
-//! The commands of a pipeline take effect one after the other. Consecutive writes are proposed at
-//! once, so that they share a sync; so are consecutive reads. Between a write and a read the
+//! The commands of a pipeline take effect one after the other. Consecutive writes go together,
+//! so that they share a log entry; so do consecutive reads. Between a write and a read the
 //! connection waits.
 //!
 //! Many clients send a whole pipeline before they read a reply. While such a client takes none, no
@@ -251,7 +251,7 @@ impl<'a> Served<'a> {
 
     /// Whether another command may be begun. One at a time always may, whatever others hold.
     fn has_room(&mut self) -> bool {
-        let may = self.next.is_none() && self.phase != Phase::Alone && !self.session.waits();
+        let may = self.next.is_none() && self.phase != Phase::Alone;
         let bytes = self.held() + COMMAND_BYTES + SHORT;
         (may && self.sizes.len() < MAX_PENDING && self.takes_reply())
             && (self.is_answered() || self.memory.try_hold(bytes))
@@ -328,6 +328,7 @@ impl<'a> Served<'a> {
                 self.push_done(done);
             }
             Begun::Later(phase, command) => self.queue(phase, Work::Future(command), size),
+            Begun::Write(write) => self.queue(Phase::Write, Work::Write(write), size),
             Begun::Get(get) => self.queue(Phase::Read, Work::Get(get), size),
         }
         let hoards = self.session.held() > FLOOR;
@@ -351,7 +352,6 @@ impl<'a> Served<'a> {
 
     fn push(&mut self, phase: Phase, command: Work) {
         self.phase = phase;
-        self.session.started();
         self.pending.push(command, &self.session);
     }
 
@@ -360,8 +360,7 @@ impl<'a> Served<'a> {
             return self.finish(done);
         }
         self.count(COMMAND_BYTES + done.size());
-        let ready = Work::Future(Box::pin(std::future::ready(done)));
-        self.pending.push(ready, &self.session);
+        self.pending.push(Work::Ready(done), &self.session);
     }
 
     /// Drives the commands under way, and takes their replies in as far as there is room. Returns

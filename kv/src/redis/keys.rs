@@ -1,7 +1,7 @@
 //! Commands on keys. On the proxy port those of MGET, EXISTS and DEL may be anywhere: the command
 //! is then carried out in parts, one for each shard.
 
-use super::store::{Flow, Kind, Store, Unread, in_part};
+use super::store::{Kind, Store, Unread, in_part};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::{StreamExt, stream};
@@ -9,7 +9,6 @@ use kv_client::api::{MAX_VALUE, Op, Outcome};
 use kv_client::{Client, slot};
 use kv_redis::{Read, Reply, Write};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Parts of one MGET that are read at once.
 const GETS: usize = 16;
@@ -40,12 +39,12 @@ pub(super) fn has_parts(store: &Store, write: &Write) -> bool {
 }
 
 /// Carries out a command that may change keys.
-pub(super) async fn write(store: &Store, write: Write, flow: &Arc<Flow>) -> Reply {
+pub(super) async fn write(store: &Store, write: Write) -> Reply {
     let result = match write {
         Write::Delete(ref keys) if has_parts(store, &write) => delete(store, keys).await,
         write => {
             let op = Op::Redis(kv_redis::Op::Write(write));
-            store.write(vec![op], flow).await.map(only_reply)
+            store.write(vec![op]).await.map(only_reply)
         }
     };
     result.unwrap_or_else(|error| error)
@@ -55,7 +54,7 @@ fn no_reply() -> Reply {
     Reply::error("the server gave no reply to this command")
 }
 
-fn only_reply(mut outcomes: Vec<Outcome>) -> Reply {
+pub(super) fn only_reply(mut outcomes: Vec<Outcome>) -> Reply {
     outcomes.pop().map_or_else(no_reply, Store::reply)
 }
 

@@ -2,16 +2,16 @@
 //! that has the key ([`proxy`]). [`refusal`] has the errors of both.
 
 mod cluster;
-mod flow;
 mod gets;
 mod kind;
 mod proxy;
 mod refusal;
+mod writes;
 
-pub(super) use flow::Flow;
 pub(super) use gets::{Get, MAX_GETS};
 pub(super) use kind::Kind;
 pub(super) use refusal::in_part;
+pub(super) use writes::Outcomes;
 
 use super::timeouts::{Allowed, CommandTime, Place, Timeouts};
 use super::topology::Topology;
@@ -205,23 +205,16 @@ impl Store {
     }
 
     /// Carries operations out, atomically. All keys are in one slot.
-    pub(super) async fn write(
-        &self,
-        ops: Vec<Op>,
-        flow: &Arc<Flow>,
-    ) -> Result<Vec<Outcome>, Reply> {
+    pub(super) async fn write(&self, ops: Vec<Op>) -> Outcomes {
+        self.write_once(ops, true).await
+    }
+
+    /// `repeats`: after a refusal that may pass, the cluster port waits and proposes it again.
+    async fn write_once(&self, ops: Vec<Op>, repeats: bool) -> Outcomes {
         let slot = self.told(one_slot(ops.iter().flat_map(Op::keys)))?;
-        let shards = {
-            // The first commands of a server wait for a configuration, and are woken in any order.
-            let _turn = match flow.turn.try_lock() {
-                Ok(turn) => turn,
-                Err(_) => Box::pin(flow.turn.lock()).await,
-            };
-            self.shards().await?
-        };
-        let shard = slot::shard_of(slot, shards);
+        let shard = slot::shard_of(slot, self.shards().await?);
         self.told(match self.port.kind {
-            Kind::Cluster => self.own_group(slot, shard)?.write(ops, flow).await,
+            Kind::Cluster => self.own_group(slot, shard)?.write(ops, repeats).await,
             Kind::Proxy => self.any_group().write(shard, ops).await,
         })
     }

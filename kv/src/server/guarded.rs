@@ -153,6 +153,10 @@ fn limited(
             ops.iter().try_for_each(|op| access::check(&rights, op))?;
             seq.session = reveal(seq.session);
         }
+        Request::Step { seq, step, .. } => {
+            step.ops().try_for_each(|op| access::check(&rights, op))?;
+            seq.session = reveal(seq.session);
+        }
         Request::Close { session, .. } => *session = reveal(*session),
         Request::Open { .. } | Request::Scan { .. } => {}
         _ => rights.check(Right::Admin, b"")?,

@@ -2,6 +2,7 @@
 
 use crate::machine::reply::Reply;
 use kv_client::api::{self, Request, Response};
+use kv_client::step::Stepped;
 use raft::measure::{Kind, Limit, Measures, Operation, Outcome, Port};
 use raft::session::Refusal;
 
@@ -13,7 +14,7 @@ pub(super) fn begin<'a>(
 ) -> Operation<'a> {
     let (kind, shard) = match request {
         Request::Get { shard, .. } | Request::Read { shard, .. } => (Kind::Read, Some(*shard)),
-        Request::Write { shard, .. } => (Kind::Write, Some(*shard)),
+        Request::Write { shard, .. } | Request::Step { shard, .. } => (Kind::Write, Some(*shard)),
         Request::Scan { shard, .. } => (Kind::Scan, Some(*shard)),
         Request::Open { shard } | Request::Close { shard, .. } => (Kind::Session, Some(*shard)),
         Request::Identify
@@ -48,6 +49,15 @@ pub(super) fn count_limits(measures: &Measures, reply: &Reply) {
         Response::Refused(Refusal::Busy) => measures.hit(Limit::Sessions),
         Response::Full(_) => measures.hit(Limit::DiskFull),
         Response::Written(all) if all.iter().any(is_too_large) => measures.hit(Limit::RequestSize),
+        Response::Stepped(Stepped::Ran(written, _)) => {
+            for written in written {
+                match written {
+                    Ok(all) if all.iter().any(is_too_large) => measures.hit(Limit::RequestSize),
+                    Ok(_) => {}
+                    Err(_) => measures.hit(Limit::DiskFull),
+                }
+            }
+        }
         _ => {}
     }
 }

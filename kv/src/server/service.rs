@@ -115,7 +115,12 @@ impl KvService {
     async fn forwarded(&self, body: Bytes, protocol: (u16, u16), deadline: Duration) -> Bytes {
         let is_write = matches!(
             decode(&body),
-            Some(Request::Write { .. } | Request::Open { .. } | Request::Close { .. })
+            Some(
+                Request::Write { .. }
+                    | Request::Step { .. }
+                    | Request::Open { .. }
+                    | Request::Close { .. }
+            )
         );
         let own = self.replica.identity().node;
         match self.replica.leader() {
@@ -201,6 +206,14 @@ impl KvService {
                     let command = Command::Write { shard, seq, ops };
                     self.write(Cow::Owned(command), grows, deadline, watch)
                         .await
+                }
+                Err(reason) => self.too_large(reason),
+            },
+            Request::Step { shard, seq, step } => match step.check() {
+                Ok(()) => {
+                    let (grows, seq) = (step.stores(), Some(seq));
+                    let command = Cow::Owned(Command::Step { shard, seq, step });
+                    Box::pin(self.write(command, grows, deadline, watch)).await
                 }
                 Err(reason) => self.too_large(reason),
             },

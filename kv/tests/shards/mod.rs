@@ -15,6 +15,7 @@ mod levels;
 mod quota;
 mod rounds;
 mod rules;
+mod runs;
 mod steps;
 mod tasks;
 mod walk;

@@ -79,6 +79,29 @@ fn the_smallest_disk_limits_what_is_stored_and_a_deletion_makes_room_at_once() {
 }
 
 #[test]
+fn a_repeat_gets_its_reply_although_its_first_attempt_has_filled_the_quota() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    let (shard, group) = (0, cluster.owner());
+    let Response::Session(session) = group.serve(Request::Open { shard }, 1) else {
+        panic!("no session");
+    };
+    set(group, used(group) + 1500);
+    let mut write = |seq| {
+        let (acked, ops) = (0, vec![put(seq as usize)]);
+        let seq = Seq {
+            session,
+            seq,
+            acked,
+        };
+        group.serve(Request::Write { shard, seq, ops }, 1)
+    };
+    let first = write(1);
+    assert!(matches!(first, Response::Written(_)));
+    assert!(matches!(write(2), Response::Full(_)));
+    assert_eq!(write(1), first);
+}
+
+#[test]
 fn a_first_quota_is_not_below_the_data_and_a_deletion_is_never_refused() {
     let mut cluster = Cluster::new(&[3], usize::MAX);
     let group = cluster.owner();

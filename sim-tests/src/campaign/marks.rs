@@ -134,6 +134,7 @@ pub const EXPECTED: &[&str] = &[
     "transfer: refused",
     "transfer: the target may take over",
     "vote: refused",
+    "write: one of a run is sent again alone",
     "write: refused, a disk is nearly full",
 ];
 
@@ -141,6 +142,10 @@ pub const EXPECTED: &[&str] = &[
 /// thousands (it has few clients), messages that only a faulty server or a corrupt disk causes,
 /// races of a few milliseconds, and guards of the state machine that correct leaders never trigger.
 pub const ELSEWHERE: &[(&str, &str)] = &[
+    (
+        "step: one of its shards is elsewhere",
+        "kv/tests/shards/runs.rs::a_run_stops_at_a_shard_that_is_elsewhere_and_a_repeat_changes_nothing",
+    ),
     (
         "store: parts are dropped unread",
         "raft/tests/store_family.rs::a_family_is_dropped_without_reading_it",
@@ -336,6 +341,7 @@ pub const RARE: &[&str] = &[
     "transfer: because the disk is short",
     "transfer: not complete when the server stops",
     "transfer: refused",
+    "write: one of a run is sent again alone",
 ];
 
 /// The marks that every ensemble must hit, rare ones excepted, and that `hits` does not contain.

@@ -5,6 +5,7 @@ mod connections;
 mod deadlines;
 mod flush;
 mod outage;
+mod runs;
 mod time_of_day;
 
 use bytes::Bytes;

@@ -128,7 +128,9 @@ impl Client {
         }
         let flush = vec![Op::Redis(kv_redis::Op::Write(Write::Flush))];
         let writers = &self.inner.writers;
-        let outcomes = writers.write(shard, flush, deadline, self.timeout).await?;
+        let outcomes = writers
+            .write(shard, flush.into(), deadline, self.timeout)
+            .await?;
         // The older form has no operations.
         if outcomes.is_empty() {
             let partly = |error| WriteError::Unknown(format!("some keys may be left: {error}"));

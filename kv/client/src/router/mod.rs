@@ -207,6 +207,7 @@ impl Route {
         if let Some(local) = &self.local {
             let bytes = match &request {
                 Request::Write { ops, .. } => limits::size(ops),
+                Request::Step { step, .. } => step.bytes(),
                 _ => 0,
             };
             let deadline = attempt_deadline(bytes, failures);

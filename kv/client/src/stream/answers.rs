@@ -1,8 +1,7 @@
 //! What each answer means for the stream.
 
-use super::{Attempt, Stream};
+use super::{Attempt, Payload, Stream};
 use crate::answer::{Answer, RouteError};
-use crate::api::Outcome;
 use crate::error::WriteError;
 use crate::write_handle::WriteHandle;
 use raft_api::Refusal;
@@ -10,7 +9,7 @@ use raft_api::Refusal;
 /// Number of gaps in a row after which the stream pauses before it sends again.
 const QUICK_REPAIRS: u32 = 3;
 
-impl<T: WriteHandle> Stream<T> {
+impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
     /// Takes the answer to a request for a session that was sent in `epoch`. An error halts the
     /// stream and is returned.
     pub fn opened(&mut self, epoch: u64, answer: Answer) -> Option<RouteError> {
@@ -48,11 +47,14 @@ impl<T: WriteHandle> Stream<T> {
         if write.answered {
             return None;
         }
-        match answer {
-            Answer::Written(outcomes) => {
+        let answer = match P::done(answer) {
+            Ok(outcomes) => {
                 self.written(at, outcomes, current);
-                None
+                return None;
             }
+            Err(answer) => answer,
+        };
+        match answer {
             Answer::Refused(refusal) => self.refused(at, refusal, current),
             // This answers an earlier attempt, when the number had other operations.
             Answer::Invalid(_) if !current && write.ops.is_empty() => None,
@@ -74,12 +76,7 @@ impl<T: WriteHandle> Stream<T> {
                 }
                 self.failed(current, error)
             }
-            other @ (Answer::Value(_)
-            | Answer::Replies(_)
-            | Answer::Long(_)
-            | Answer::Keys { .. }
-            | Answer::Session(_)
-            | Answer::Closed) => {
+            other => {
                 write.in_doubt = true;
                 let what = format!("unexpected answer to a write: {other:?}");
                 self.failed(current, RouteError::Unreadable(what))
@@ -87,14 +84,14 @@ impl<T: WriteHandle> Stream<T> {
         }
     }
 
-    fn written(&mut self, at: usize, outcomes: Vec<Outcome>, current: bool) {
+    fn written(&mut self, at: usize, outcomes: P::Done, current: bool) {
         if !current {
             world::mark!("client: a late answer to an earlier attempt settles a number");
         }
         let write = &mut self.writes[at];
         let result = match write.given_up.take() {
             // The filler was executed, so no copy of the write was or will be.
-            Some(refusal) if outcomes.is_empty() => {
+            Some(refusal) if P::did_nothing(&outcomes) => {
                 if matches!(refusal, WriteError::Full(_)) {
                     world::mark!("client: a write is given up, the disk is nearly full");
                 }

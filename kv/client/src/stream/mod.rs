@@ -9,13 +9,14 @@
 
 mod answers;
 mod numbered;
+mod payload;
 
 use crate::api::Op;
 use crate::error::WriteError;
-use crate::limits::size;
 use crate::write_handle::WriteHandle;
 use numbered::Numbered;
 pub use numbered::{Attempt, Sending};
+pub use payload::Payload;
 use raft_api::WINDOW_REPLIES;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,27 +28,27 @@ pub const WINDOW_BYTES: usize = 16 << 20;
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum Step<P = Vec<Op>> {
     /// Nothing until an answer, a new write or [`Stream::resume`].
     Idle,
     /// Open a session.
     Open,
     /// Send these writes, in this order.
-    Send(Vec<Sending>),
+    Send(Vec<Sending<P>>),
 }
 
 /// The stream of one shard.
-pub struct Stream<T> {
+pub struct Stream<T, P = Vec<Op>> {
     session: Option<u64>,
     /// A session is being opened.
     opening: bool,
     /// Every number up to this one is answered. `writes[0]` has the next.
     acked: u64,
-    writes: VecDeque<Numbered<T>>,
+    writes: VecDeque<Numbered<T, P>>,
     /// Bytes of `writes`.
     bytes: usize,
     /// Writes without a number yet.
-    waiting: VecDeque<(Arc<Vec<Op>>, T)>,
+    waiting: VecDeque<(Arc<P>, T)>,
     epoch: u64,
     /// Some numbered write may have to be sent again.
     resend: bool,
@@ -57,7 +58,7 @@ pub struct Stream<T> {
     gaps: u32,
 }
 
-impl<T: WriteHandle> Default for Stream<T> {
+impl<T, P> Default for Stream<T, P> {
     fn default() -> Self {
         Stream {
             session: None,
@@ -75,10 +76,10 @@ impl<T: WriteHandle> Default for Stream<T> {
     }
 }
 
-impl<T: WriteHandle> Stream<T> {
+impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
     /// Adds a write.
-    pub fn submit(&mut self, ops: Vec<Op>, handle: T) {
-        self.waiting.push_back((Arc::new(ops), handle));
+    pub fn submit(&mut self, ops: impl Into<Arc<P>>, handle: T) {
+        self.waiting.push_back((ops.into(), handle));
     }
 
     /// True while the stream takes more writes. Otherwise they wait with their callers.
@@ -125,7 +126,7 @@ impl<T: WriteHandle> Stream<T> {
     }
 
     /// What to do next.
-    pub fn step(&mut self) -> Step {
+    pub fn step(&mut self) -> Step<P> {
         if self.halted || (self.waiting.is_empty() && !self.resend) {
             return Step::Idle;
         }
@@ -152,7 +153,7 @@ impl<T: WriteHandle> Stream<T> {
     }
 
     /// Everything unanswered that was not sent in this epoch.
-    fn send_again(&mut self, session: u64, out: &mut Vec<Sending>) {
+    fn send_again(&mut self, session: u64, out: &mut Vec<Sending<P>>) {
         for (seq, write) in (self.acked + 1..).zip(&mut self.writes) {
             if write.answered || write.epoch == self.epoch {
                 continue;
@@ -170,11 +171,11 @@ impl<T: WriteHandle> Stream<T> {
     }
 
     /// Waiting writes, as many as the window allows.
-    fn send_new(&mut self, session: u64, out: &mut Vec<Sending>) {
+    fn send_new(&mut self, session: u64, out: &mut Vec<Sending<P>>) {
         while (self.writes.len() as u64) < WINDOW
             && let Some((ops, handle)) = self.waiting.pop_front()
         {
-            let bytes = size(&ops);
+            let bytes = ops.bytes();
             if !self.writes.is_empty() && self.bytes + bytes > WINDOW_BYTES {
                 self.waiting.push_front((ops, handle));
                 break;

@@ -1,5 +1,6 @@
 //! A write that has a number in the session, and the attempts to send it.
 
+use super::Payload;
 use crate::api::Op;
 use crate::error::WriteError;
 use crate::write_handle::{WriteHandle, WriteResult};
@@ -18,19 +19,19 @@ pub struct Attempt {
 
 /// A write to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sending {
+pub struct Sending<P = Vec<Op>> {
     /// The attempt.
     pub attempt: Attempt,
     /// Every number up to this one is answered, so the server may forget the replies.
     pub acked: u64,
     /// The operations. Empty for a filler: a number whose caller gave up before it was sent.
-    pub ops: Arc<Vec<Op>>,
+    pub ops: Arc<P>,
 }
 
 /// A write with a number, until it and all before it are answered.
-pub struct Numbered<T> {
+pub struct Numbered<T, P> {
     /// The operations. Empty: a filler, which does nothing.
-    pub ops: Arc<Vec<Op>>,
+    pub ops: Arc<P>,
     /// Bytes of the keys and values with which it was submitted.
     pub bytes: usize,
     /// `None` when the caller has its result, or for a filler.
@@ -47,9 +48,9 @@ pub struct Numbered<T> {
     pub answered: bool,
 }
 
-impl<T: WriteHandle> Numbered<T> {
+impl<T: WriteHandle<P::Done>, P: Payload> Numbered<T, P> {
     /// A write with its first attempt in flight.
-    pub fn sent(ops: Arc<Vec<Op>>, bytes: usize, handle: T, epoch: u64) -> Self {
+    pub fn sent(ops: Arc<P>, bytes: usize, handle: T, epoch: u64) -> Self {
         Numbered {
             ops,
             bytes,
@@ -63,7 +64,7 @@ impl<T: WriteHandle> Numbered<T> {
     }
 
     /// Hands the result to the caller, if it still waits for one.
-    pub fn finish(&mut self, result: WriteResult) {
+    pub fn finish(&mut self, result: WriteResult<P::Done>) {
         if let Some(handle) = self.handle.take() {
             handle.finish(result);
         }
@@ -92,7 +93,7 @@ impl<T: WriteHandle> Numbered<T> {
 
     /// True when it may make the stored data grow.
     pub fn stores(&self) -> bool {
-        self.ops.iter().any(Op::stores)
+        self.ops.stores()
     }
 
     /// Gives the write up after a refusal. Another copy of it may still be executed, so a filler
@@ -110,7 +111,7 @@ impl<T: WriteHandle> Numbered<T> {
     }
 
     /// The message for the newest attempt.
-    pub fn sending(&self, session: u64, seq: u64, acked: u64) -> Sending {
+    pub fn sending(&self, session: u64, seq: u64, acked: u64) -> Sending<P> {
         Sending {
             attempt: Attempt {
                 session,

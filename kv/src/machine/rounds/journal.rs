@@ -68,6 +68,33 @@ impl KvMachine {
         Ok(Ack::Done)
     }
 
+    /// Runs a command that may change any shards, and flushes none. Keeps their journals.
+    pub(in crate::machine) fn journaling<T>(
+        &mut self,
+        rows: &mut Rows,
+        command: impl FnOnce(&mut KvMachine, &mut Rows) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        if self.moving.is_empty() {
+            return command(self, rows);
+        }
+        let (reply, changed) = rows.noting(|rows| command(self, rows));
+        let reply = reply?;
+        let shards: BTreeSet<_> = changed
+            .iter()
+            .filter_map(|key| keys::shard_of(key))
+            .collect();
+        for shard in shards {
+            let row = self.shards.get(&shard).map(|here| &here.row);
+            if let Some(generation) = row
+                .filter(|row| row.has_journal())
+                .map(ShardRow::generation)
+            {
+                self.journal(rows, shard, generation, &changed)?;
+            }
+        }
+        Ok(reply)
+    }
+
     /// Notes the rows that a command has changed. `generation` is that of the keys before it.
     pub(in crate::machine) fn journal(
         &mut self,

@@ -1,20 +1,29 @@
 //! The commands of a connection that are under way, in the order of their replies.
 
-use crate::redis::session::{Done, Session};
+use crate::redis::session::{Done, Piped, Session, Slot};
 use crate::redis::store::{Get, MAX_GETS};
 use futures_util::future::Either;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
+use kv_client::api::{MAX_BATCH, Op};
+use kv_client::step::MAX_RUN;
 use std::collections::VecDeque;
+use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use world::clock::now;
 use world::net::BoxFuture;
 
+/// Writes go together while they have at most this many bytes.
+const RUN_BYTES: usize = 1 << 20;
+
 /// What a command has yet to do.
 pub(super) enum Work {
     Future(BoxFuture<Done>),
     Get(Get),
+    Write(Piped),
+    /// Nothing.
+    Ready(Done),
 }
 
 #[derive(Default)]
@@ -22,6 +31,8 @@ pub(super) struct Pending {
     running: FuturesOrdered<Running>,
     /// GETs behind those, which will run together.
     gets: Vec<Get>,
+    /// Or writes behind those. They begin when nothing runs, so none overtakes another.
+    writes: VecDeque<Slot>,
 }
 
 enum Running {
@@ -42,17 +53,47 @@ impl Future for Running {
 
 impl Pending {
     pub(super) fn is_empty(&self) -> bool {
-        self.running.is_empty() && self.gets.is_empty()
+        self.running.is_empty() && self.gets.is_empty() && self.writes.is_empty()
     }
 
     pub(super) fn push(&mut self, work: Work, session: &Session) {
-        if matches!(work, Work::Future(_)) || self.gets.len() >= MAX_GETS {
+        if !matches!(work, Work::Get(_)) || self.gets.len() >= MAX_GETS {
             self.start_gets(session);
         }
         match work {
             Work::Future(future) => self.running.push_back(Running::One(future)),
             Work::Get(get) => self.gets.push(get),
+            Work::Write(write) => self.writes.push_back(Slot::Write(write)),
+            Work::Ready(done) if !self.writes.is_empty() => {
+                self.writes.push_back(Slot::Ready(done.into()))
+            }
+            Work::Ready(done) => self.push(Work::Future(Box::pin(ready(done))), session),
         }
+    }
+
+    /// Begins as many writes as one step takes, if nothing runs. Returns whether it has.
+    fn start_writes(&mut self, session: &Session) -> bool {
+        if !self.running.is_empty() || self.writes.is_empty() {
+            return false;
+        }
+        let (mut writes, mut ops, mut bytes) = (0, 0, 0);
+        let fits = |slot: &&Slot| {
+            let Slot::Write(write) = slot else {
+                return true;
+            };
+            writes += 1;
+            ops += write.ops.len();
+            bytes += write.ops.iter().map(Op::bytes).sum::<usize>();
+            writes == 1 || writes <= MAX_RUN && ops <= MAX_BATCH && bytes <= RUN_BYTES
+        };
+        let count = self.writes.iter().take_while(fits).count();
+        let mut slots = self.writes.drain(..count).peekable();
+        let alone = slots.next_if(|slot| count == 1 && matches!(slot, Slot::Write(_)));
+        self.running.push_back(match alone {
+            Some(Slot::Write(write)) => Running::One(session.write_one(write)),
+            _ => Running::Many(session.write_each(slots)),
+        });
+        true
     }
 
     fn start_gets(&mut self, session: &Session) {
@@ -72,10 +113,12 @@ impl Pending {
     ) {
         self.start_gets(session);
         let before = done.len();
-        while let Poll::Ready(Some(ended)) = self.running.poll_next_unpin(cx) {
-            match ended {
-                Either::Left(one) => done.push_back(one),
-                Either::Right(many) => done.extend(many),
+        loop {
+            match self.running.poll_next_unpin(cx) {
+                Poll::Ready(Some(Either::Left(one))) => done.push_back(one),
+                Poll::Ready(Some(Either::Right(many))) => done.extend(many),
+                _ if self.start_writes(session) => {}
+                _ => break,
             }
         }
         let at = (done.len() > before).then(now);

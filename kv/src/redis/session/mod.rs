@@ -1,14 +1,17 @@
 //! What a connection remembers, and what each request does with it.
 
 mod login;
+mod piped;
 mod settings;
 mod transaction;
+
+pub(super) use piped::{Piped, Slot};
 
 use super::clients::Client;
 use super::errors::wrong_number;
 use super::instruments::{Calls, Feed};
 use super::port::Port;
-use super::store::{Flow, Get, Store, Unread};
+use super::store::{Get, Store, Unread};
 use super::timeouts::{Place, Timeouts};
 use super::{all_keys, cluster, info, keys};
 use crate::access;
@@ -58,6 +61,8 @@ pub(super) enum Begun {
     Later(Phase, BoxFuture<Done>),
     /// A GET that may share a query with its neighbours: see [`Session::get_each`].
     Get(Get),
+    /// A write that may share an entry with its neighbours: see [`Session::write_each`].
+    Write(Piped),
 }
 
 /// A reply, and what the connection remembers from now on.
@@ -149,7 +154,6 @@ pub(super) struct Session {
     closing: bool,
     transaction: Option<Transaction>,
     watched: Watch,
-    flow: Arc<Flow>,
     timeouts: Arc<Timeouts>,
     calls: Calls,
     /// MONITOR was sent: the lines that wait for this connection.
@@ -182,7 +186,6 @@ impl Session {
             closing: false,
             transaction: None,
             watched: Watch::default(),
-            flow: Arc::default(),
         }
     }
 
@@ -212,16 +215,6 @@ impl Session {
         self.transaction.is_some()
     }
 
-    /// Whether a command waits for its shard to arrive: those behind it must not overtake it.
-    pub(super) fn waits(&self) -> bool {
-        self.flow.waits()
-    }
-
-    /// A command is under way from now on.
-    pub(super) fn started(&self) {
-        self.flow.begin();
-    }
-
     /// All that has arrived is answered: the next command has the whole time, also when those
     /// before it have run out of theirs.
     pub(super) fn caught_up(&self) {
@@ -236,7 +229,6 @@ impl Session {
     /// Takes in what a command did. Returns what is sent, unless the client wants no reply.
     pub(super) fn finish(&mut self, done: Done) -> Option<(Shown, Option<OwnedSemaphorePermit>)> {
         if done.counted {
-            self.flow.end();
             self.timeouts.replied();
         }
         let shown = match done.reply {
@@ -283,7 +275,7 @@ impl Session {
         let begun = self.take(&arguments, began);
         let reply = match &begun {
             Begun::Now(done) | Begun::Quit(done) => done.reply.reply(),
-            Begun::Later(..) | Begun::Get(_) => None,
+            Begun::Later(..) | Begun::Get(_) | Begun::Write(_) => None,
         };
         self.calls.begin(arguments, began, reply);
         let mut shown = lock(&self.client.shown);
@@ -435,9 +427,9 @@ impl Session {
         {
             return Begun::Get((shard, key.clone()));
         }
-        let (store, flow, read_only) = (self.store(), self.flow.clone(), self.read_only);
         match op {
             kv_redis::Op::Read(read) => {
+                let (store, read_only) = (self.store(), self.read_only);
                 let command = async move {
                     let found = keys::read(&store, read.clone(), read_only, SHORT).await;
                     Done::read(found, || read, read_only)
@@ -445,14 +437,19 @@ impl Session {
                 Begun::Later(Phase::Read, Box::pin(command))
             }
             kv_redis::Op::Write(write) if write.returns_value() => {
-                self.later_with_value(async move { keys::write(&store, write, &flow).await })
+                let store = self.store();
+                self.later_with_value(async move { keys::write(&store, write).await })
             }
-            kv_redis::Op::Write(write) if keys::has_parts(&store, &write) => self
-                .later(Phase::Alone, async move {
-                    keys::write(&store, write, &flow).await
-                }),
-            kv_redis::Op::Write(write) => self.later(Phase::Write, async move {
-                keys::write(&store, write, &flow).await
+            kv_redis::Op::Write(write) if keys::has_parts(&self.port.store, &write) => {
+                let store = self.store();
+                self.later(
+                    Phase::Alone,
+                    async move { keys::write(&store, write).await },
+                )
+            }
+            op => Begun::Write(Piped {
+                ops: vec![kv_client::Op::Redis(op)],
+                queued: None,
             }),
         }
     }

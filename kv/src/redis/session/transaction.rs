@@ -2,7 +2,7 @@
 //! changed.
 
 use super::login::{Login, noperm};
-use super::{Begun, Done, Phase, Session};
+use super::{Begun, Done, Phase, Piped, Session};
 use crate::access;
 use crate::redis::instruments::Request;
 use crate::redis::store::{Store, Unread};
@@ -191,19 +191,27 @@ impl Session {
             Op::Redis(kv_redis::Op::Read(_)) => true,
             _ => false,
         });
-        let (store, flow) = (self.store(), self.flow.clone());
+        let queued = Queued {
+            replies,
+            expectations,
+        };
+        if !returns_value && local.is_empty() && !ops.is_empty() {
+            let queued = Some(Box::new(queued));
+            return Begun::Write(Piped { ops, queued });
+        }
+        let store = self.store();
         let command = async move {
             if ops.is_empty() {
-                return Reply::Array(replies.into_iter().flatten().collect());
+                return queued.reply(Vec::new());
             }
-            match store.write(ops, &flow).await {
-                Ok(outcomes) => transacted(replies, outcomes, expectations),
+            match store.write(ops).await {
+                Ok(outcomes) => queued.reply(outcomes),
                 Err(error) => error,
             }
         };
         let begun = match returns_value {
             true => self.later_with_value(command),
-            false => self.later(Phase::Write, command),
+            false => self.later(Phase::Alone, command),
         };
         match begun {
             Begun::Later(_, done) if !local.is_empty() => {
@@ -288,15 +296,26 @@ impl Session {
     }
 }
 
-/// The reply to EXEC. `replies` has a place for each command; the outcomes fill the empty ones.
-fn transacted(replies: Vec<Option<Reply>>, outcomes: Vec<Outcome>, expectations: usize) -> Reply {
-    if outcomes.contains(&Outcome::Changed) {
-        return Reply::NullArray;
+/// What the reply to EXEC is made of, besides the outcomes.
+pub(super) struct Queued {
+    /// A place for each command. The outcomes fill the empty ones.
+    replies: Vec<Option<Reply>>,
+    /// So many outcomes come first, and are those of watched keys.
+    expectations: usize,
+}
+
+impl Queued {
+    /// The reply to EXEC.
+    pub(super) fn reply(self, outcomes: Vec<Outcome>) -> Reply {
+        if outcomes.contains(&Outcome::Changed) {
+            return Reply::NullArray;
+        }
+        let mut outcomes = outcomes
+            .into_iter()
+            .skip(self.expectations)
+            .map(Store::reply);
+        let missing = || Reply::error("the server gave no reply to this command");
+        let fill = |reply: Option<Reply>| reply.or_else(|| outcomes.next()).unwrap_or_else(missing);
+        Reply::Array(self.replies.into_iter().map(fill).collect())
     }
-    let mut outcomes = outcomes.into_iter().skip(expectations).map(Store::reply);
-    let missing = || Reply::error("the server gave no reply to this command");
-    let replies = replies
-        .into_iter()
-        .map(|reply| reply.unwrap_or_else(|| outcomes.next().unwrap_or_else(missing)));
-    Reply::Array(replies.collect())
 }

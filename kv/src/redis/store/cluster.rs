@@ -1,7 +1,6 @@
 //! Commands of the cluster port: this server's replica carries them out, or the client is told
 //! where to go. A write has no session, so it is proposed again only if it was refused.
 
-use super::flow::Flow;
 use super::refusal::Refusal;
 use crate::machine::command::Command;
 use crate::redis::timeouts::Allowed;
@@ -10,6 +9,7 @@ use crate::server::service::KvService;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, Request, Response};
+use kv_client::step::{Step, Stepped};
 use kv_redis::{Read, Reply};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -41,16 +41,11 @@ enum Next {
 }
 
 impl OwnGroup<'_> {
-    pub(super) async fn write(
-        self,
-        ops: Vec<Op>,
-        flow: &Arc<Flow>,
-    ) -> Result<Vec<Outcome>, Refusal> {
+    pub(super) async fn write(self, ops: Vec<Op>, repeats: bool) -> Result<Vec<Outcome>, Refusal> {
         let (shard, allowed) = (self.shard, &self.allowed);
         let grows = ops.iter().any(Op::stores);
         let command = Command::Execute { shard, ops };
         let started = now();
-        let mut hold = None;
         loop {
             let next = match self.service.execute(&command, grows, allowed.left()).await {
                 Response::Written(outcomes) => return Ok(outcomes),
@@ -58,16 +53,25 @@ impl OwnGroup<'_> {
             };
             match next {
                 Next::Refuse(refusal) => return Err(refusal),
-                Next::Wait(refusal) if gives_up(started, allowed) => return Err(refusal),
-                Next::Wait(refusal) => {
-                    if hold.is_none() {
-                        hold = flow.hold();
-                    }
-                    if hold.is_none() {
-                        return Err(refusal);
-                    }
-                    sleep(PAUSE).await;
-                }
+                Next::Wait(_) if repeats && !gives_up(started, allowed) => sleep(PAUSE).await,
+                Next::Wait(refusal) => return Err(refusal),
+            }
+        }
+    }
+
+    /// Proposes a step, once.
+    pub(super) async fn step(self, step: Arc<Step>) -> Result<Stepped, Refusal> {
+        let (shard, seq, grows) = (self.shard, None, step.stores());
+        let command = Command::Step { shard, seq, step };
+        match self
+            .service
+            .execute(&command, grows, self.allowed.left())
+            .await
+        {
+            Response::Stepped(stepped) => Ok(stepped),
+            other => {
+                self.allowed.failed();
+                Err(other.into())
             }
         }
     }

@@ -6,6 +6,7 @@ use crate::redis::timeouts::{Allowed, CommandTime, Place};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
 use kv_client::api::{Op, Outcome};
+use kv_client::step::{Step, Stepped};
 use kv_client::{Client, ShardSize, WriteError};
 use kv_redis::{Read, Reply};
 use std::sync::Arc;
@@ -21,6 +22,11 @@ impl AnyGroup<'_> {
     pub(super) async fn write(self, shard: ShardId, ops: Vec<Op>) -> Result<Vec<Outcome>, Refusal> {
         let write = |client: Client| async move { client.batch(ops).await };
         self.carry(shard, write).await
+    }
+
+    pub(super) async fn step(self, home: ShardId, step: Arc<Step>) -> Result<Stepped, Refusal> {
+        let step = |client: Client| async move { client.step(home, step).await };
+        self.carry(home, step).await
     }
 
     /// The replies, or their size if that is above `limit`.

@@ -123,7 +123,12 @@ impl KvService {
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
-        let Some(deadline) = self.wakeup.brake().pass(&command, deadline).await else {
+        let (brake, shards) = (self.wakeup.brake(), self.wakeup.shards());
+        let passed = match &*command {
+            Command::Step { step, .. } => Box::pin(brake.pass_step(step, shards, deadline)).await,
+            command => brake.pass(command, deadline).await,
+        };
+        let Some(deadline) = passed else {
             return Response::Busy.into();
         };
         let Some((_inside, deadline)) = self.wakeup.door().enter(deadline).await else {

@@ -80,7 +80,7 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
     ("the campaign never restores", &["A13", "A14", "A15"]),
     (
         "the bug costs only refusals that clients may get for other reasons",
-        &["A11", "D03", "D04"],
+        &["A11", "D03", "D04", "D08"],
     ),
     ("the campaign's clients never flush", &["K34", "J06", "J07"]),
     (

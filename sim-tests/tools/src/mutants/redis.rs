@@ -139,23 +139,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a refused command of a pipeline is proposed again after those behind it",
         seen: "the commands of a pipeline take effect in their order",
         edits: &[edit(
-            "kv::hold",
-            "        if self.under_way.load(Ordering::Relaxed) > 1 {",
-            "        if self.under_way.load(Ordering::Relaxed) > 1_000_000 {",
+            "kv::write_in_order",
+            "let repeats = rest.len() == 1;",
+            "let repeats = true;",
         )],
         tests: &["sim-tests/redis::a_pipeline_keeps"],
     },
     Mutant {
         id: "K12",
         star: false,
-        what: "the first pipeline of a server takes effect in any order: its commands wait for a \
-               configuration, and are woken at random",
-        seen: "the simulation, when it got its first Redis client",
-        edits: &[edit(
-            "kv::write",
-            "Err(_) => Box::pin(flow.turn.lock()).await,",
-            "Err(_) => Box::leak(Box::new(tokio::sync::Mutex::new(()))).lock().await,",
-        )],
+        what: "the writes of a pipeline begin while those before them are under way",
+        seen: "one that is sent again takes effect after those behind it",
+        edits: &[edit("kv::start_writes", "!self.running.is_empty() || ", "")],
         tests: &["sim-tests/redis::a_pipeline_keeps"],
     },
     Mutant {
@@ -293,5 +288,29 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "self.may_read_ahead() && self.is_stalled() && self.outbox.is_empty()",
         )],
         tests: &["sim-tests/redis::connections::a_pipeline_that_is_sent_whole"],
+    },
+    Mutant {
+        id: "K40",
+        star: false,
+        what: "a run goes on behind a write whose shard is elsewhere",
+        seen: "replies belong to other commands",
+        edits: &[edit(
+            "kv::run_each",
+            "return Ok(Stepped::Ran(written, Some(Obstacle::Split)));",
+            "continue;",
+        )],
+        tests: &["kv/shards::runs::a_run_stops", "sim-tests/redis::runs::"],
+    },
+    Mutant {
+        id: "K41",
+        star: false,
+        what: "the changes of a step are not in the journal of a move",
+        seen: "acknowledged writes are lost",
+        edits: &[edit(
+            "kv::journaling",
+            "if self.moving.is_empty() {",
+            "if self.meta.level > 0 {",
+        )],
+        tests: &["kv/shards::runs::what_a_run_changes"],
     },
 ];

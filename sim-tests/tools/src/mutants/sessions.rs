@@ -2,11 +2,12 @@
 
 use super::mutant::{Mutant, edit};
 
-const REPEAT: &str = "            Verdict::Repeat(stored) => return Ok(Reply::Stored(stored)),";
-const AGAIN: &str = "            Verdict::Repeat(_) => {
+const REPEAT: &str = "return Ok(instead);";
+const AGAIN: &str = "if matches!(instead, Reply::Stored(_)) {
                 let outcomes = self.run(rows, at, shard, ops)?;
                 return Ok(Response::Written(outcomes).into());
-            }";
+            }
+            return Ok(instead);";
 
 pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {

@@ -71,4 +71,19 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["raft/lib::a_read_that_waits_for_the_disk"],
     },
+    Mutant {
+        id: "D08",
+        star: false,
+        what: "the quota is judged before the session",
+        seen: "a write that was stored is answered as refused",
+        edits: &[edit(
+            "kv::write",
+            "if let Some(instead) = self.judge_number(",
+            "if let Some(reason) = self.lacks_space_for(rows, ops) {
+                return Ok(Response::Full(reason).into());
+            }
+            if let Some(instead) = self.judge_number(",
+        )],
+        tests: &["kv/shards::quota::a_repeat_gets_its_reply"],
+    },
 ];

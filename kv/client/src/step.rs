@@ -1,0 +1,91 @@
+//! Steps: numbered requests that may concern several shards of one group. From feature level 3 on.
+//!
+//! A step belongs to a session of its *home*, one of those shards. Whatever it results in uses up
+//! its number and is stored, also a refusal: a late copy must not run when the reason has passed.
+//! Logs contain steps and sessions their results, so variants are only appended.
+
+use crate::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, bounded, check_write};
+use crate::limits::size;
+use kv_redis::Write;
+use serde::{Deserialize, Serialize};
+
+/// Most writes of one [`Step::Run`].
+pub const MAX_RUN: usize = 256;
+
+/// A step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    /// Only uses up its number.
+    #[default]
+    Nothing,
+    /// Executes writes in their order, until one meets an [`Obstacle`].
+    Run(#[serde(deserialize_with = "bounded")] Vec<Batch>),
+}
+
+/// The operations of one write: all take effect, or none does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch(#[serde(deserialize_with = "bounded")] pub Vec<Op>);
+
+/// What a step did.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stepped {
+    /// To Nothing.
+    Nothing,
+    /// To Run: the results of the first writes, and what has stopped the others.
+    Ran(Vec<Written>, Option<Obstacle>),
+}
+
+/// The result of a write. The error is the reason for which the quota refuses it.
+pub type Written = Result<Vec<Outcome>, String>;
+
+/// Why a step, or the rest of one, did nothing. It may work under another number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// One of its shards is not served by the group of its home.
+    Split,
+}
+
+impl Step {
+    /// The operations of its writes.
+    pub fn ops(&self) -> impl Iterator<Item = &Op> {
+        let writes = match self {
+            Step::Run(writes) => &writes[..],
+            Step::Nothing => &[],
+        };
+        writes.iter().flat_map(|write| &write.0)
+    }
+
+    /// Bytes of its keys and values.
+    pub fn bytes(&self) -> usize {
+        self.ops().map(Op::bytes).sum()
+    }
+
+    /// Whether it may make the stored data grow.
+    pub fn stores(&self) -> bool {
+        self.ops().any(Op::stores)
+    }
+
+    /// The limits of a step, whatever the state is. Every member looks when it applies one.
+    ///
+    /// # Errors
+    /// The reason names the limit.
+    pub fn check(&self) -> Result<(), String> {
+        let Step::Run(writes) = self else {
+            return Ok(());
+        };
+        let (mut ops, mut bytes) = (0, 0);
+        for Batch(write) in writes {
+            check_write(write)?;
+            if matches!(write[..], [Op::Redis(kv_redis::Op::Write(Write::Flush))]) {
+                return Err("a flush must be a write of its own".into());
+            }
+            (ops, bytes) = (ops + write.len(), bytes + size(write));
+        }
+        if writes.len() > MAX_RUN || ops > MAX_BATCH || bytes > MAX_BATCH_BYTES {
+            return Err(format!(
+                "a run may have {MAX_RUN} writes, {MAX_BATCH} operations and {MAX_BATCH_BYTES} bytes"
+            ));
+        }
+        Ok(())
+    }
+}
