@@ -75,6 +75,11 @@ impl Payload for Step {
     }
 
     fn request(self: Arc<Self>, shard: ShardId, seq: Seq) -> Request {
+        // A group of level 2 refuses every step. Its session goes on if it takes the filler.
+        if self.is_empty() {
+            let ops = Vec::new();
+            return Request::Write { shard, seq, ops };
+        }
         let step = self;
         Request::Step { shard, seq, step }
     }
@@ -82,6 +87,7 @@ impl Payload for Step {
     fn done(answer: Answer) -> Result<Stepped, Answer> {
         match answer {
             Answer::Stepped(stepped) => Ok(stepped),
+            Answer::Written(outcomes) if outcomes.is_empty() => Ok(Stepped::Nothing),
             other => Err(other),
         }
     }

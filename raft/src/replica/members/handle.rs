@@ -45,9 +45,9 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Whether this group has continued without a majority (see
-    /// [`unsafe_recovery`](crate::replica::unsafe_recovery)) and may lack what it had settled with others.
-    /// Until the application calls [`Replica::caught_up`] it should serve nothing, and no member
-    /// can be added.
+    /// [`unsafe_recovery`](crate::replica::unsafe_recovery)) and may lack what it had settled with
+    /// others. Until the application calls [`Replica::caught_up`] it should serve nothing, and no
+    /// member can be added.
     pub fn is_catching_up(&self) -> bool {
         self.shared.members.is_catching_up()
     }
@@ -102,8 +102,8 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Tells this member the era of its group, as others know it; see
-    /// [`unsafe_recovery`](crate::replica::unsafe_recovery). If the group has continued without this member,
-    /// the replica ends.
+    /// [`unsafe_recovery`](crate::replica::unsafe_recovery). If the group has continued without
+    /// this member, the replica ends.
     pub fn continued_in(&self, era: u64) {
         // The reason ends the replica.
         let _ = handshake::continued_in(&self.shared, era);

@@ -77,6 +77,7 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         "in the campaign, no dropped family is written again",
         &["D06"],
     ),
+    ("each pipeline of the campaign has one key", &["K40"]),
     ("the campaign never restores", &["A13", "A14", "A15"]),
     (
         "the bug costs only refusals that clients may get for other reasons",
