@@ -84,6 +84,8 @@ fn commands_on_many_keys_cost_an_entry_per_shard() {
     );
     assert_eq!(redis.ask(&format!("exists none{some}")), "1000");
 
+    // Opens the sessions of single writes, which the pipeline above has not used.
+    assert_eq!(redis.ask(&format!("del{}", some.replace('k', "none"))), "0");
     let before = entries(&up);
     // What follows a deletion in parts comes after all of them.
     let after = redis.pipeline(&[&format!("del{some}"), "set k7 new", "dbsize"]);
