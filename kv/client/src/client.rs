@@ -18,7 +18,7 @@ use crate::api::{Op, Outcome};
 use crate::error::{BuildError, ReadError, WriteError};
 use crate::local::LocalServer;
 use crate::router::Router;
-use crate::step::{Step, Stepped};
+use crate::step::{Lane, Step, Stepped};
 use crate::writers::Writers;
 use crate::{api, limits};
 use bytes::Bytes;
@@ -409,6 +409,19 @@ impl Client {
     pub async fn step(&self, shard: ShardId, step: Arc<Step>) -> Result<Stepped, WriteError> {
         let (steps, deadline) = (&self.inner.steps, now() + self.timeout);
         steps.write(shard, step, deadline, self.timeout).await
+    }
+
+    /// For Holdfast's own servers: waits until all that was sent in a session has its outcome.
+    #[doc(hidden)]
+    pub async fn settle(&self, lane: Lane) -> Result<(), WriteError> {
+        match lane {
+            Lane::Steps(home) => self.step(home, Arc::default()).await.map(drop),
+            Lane::Writes(shard) => {
+                let (writers, deadline) = (&self.inner.writers, now() + self.timeout);
+                let filler = writers.write(shard, Arc::default(), deadline, self.timeout);
+                filler.await.map(drop)
+            }
+        }
     }
 
     /// Closes the sessions of this client and its clones, waiting at most `timeout`. Optional:

@@ -6,11 +6,21 @@
 
 use crate::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, bounded, check_write};
 use crate::limits::size;
+use ctrler_client::config::ShardId;
 use kv_redis::Write;
 use serde::{Deserialize, Serialize};
 
 /// Most writes of one [`Step::Run`].
 pub const MAX_RUN: usize = 256;
+
+/// One of the sessions of a client. Only within one do writes keep their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    /// That of the writes to a shard.
+    Writes(ShardId),
+    /// That of the steps with this home.
+    Steps(ShardId),
+}
 
 /// A step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -253,11 +253,13 @@ async fn flush(store: &Store) -> Result<Reply, Reply> {
         Kind::Proxy => (0..store.shards().await?).collect(),
         Kind::Cluster => store.present_shards().await?,
     };
+    // A shard that is empty now is left out, so no earlier write may be on its way there.
+    store.settle(Vec::clone(&shards).into_iter()).await?;
     let mut sizes = store.sizes(shards).await?;
     sizes.retain(|size| size.keys > 0);
     let several = sizes.len() > 1;
     let flushes = sizes.into_iter().map(|ShardSize { shard, .. }| {
-        store.carry(shard, move |client: Client| async move {
+        store.change(shard, move |client: Client| async move {
             client.flush_shard(shard).await
         })
     });

@@ -183,7 +183,7 @@ async fn delete_part(store: &Store, shard: ShardId, keys: Vec<Bytes>) -> Result<
     while let Some(keys) = writes.pop() {
         let op = Op::Redis(kv_redis::Op::Write(Write::Delete(keys.clone())));
         let write = |client: Client| async move { client.batch(vec![op]).await };
-        match only_reply(store.carry(shard, write).await?) {
+        match only_reply(store.change(shard, write).await?) {
             Reply::Integer(deleted) => sum += deleted,
             error => match divide(&keys, slot::SLOTS) {
                 slots if slots.len() > 1 => writes.extend(slots.into_iter().map(|part| part.keys)),

@@ -2,12 +2,14 @@
 //! that has the key ([`proxy`]). [`refusal`] has the errors of both.
 
 mod cluster;
+mod doubts;
 mod gets;
 mod kind;
 mod proxy;
 mod refusal;
 mod writes;
 
+pub(super) use doubts::Doubts;
 pub(super) use gets::{Get, MAX_GETS};
 pub(super) use kind::Kind;
 pub(super) use refusal::in_part;
@@ -26,6 +28,7 @@ use kv_client::{Client, ShardSize, WriteError, slot};
 use kv_redis::{Read, Reply};
 use proxy::AnyGroup;
 use refusal::Refusal;
+use std::iter::once;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -33,6 +36,7 @@ use std::time::Duration;
 pub(super) struct Store {
     port: Arc<Behind>,
     time: CommandTime,
+    doubts: Arc<Doubts>,
     /// Scans leave out the keys that these do not let read.
     rights: Rights,
 }
@@ -79,6 +83,7 @@ impl Store {
         Store {
             port: Arc::new(port),
             time: CommandTime::PerStep(timeout),
+            doubts: Arc::default(),
             rights: Rights::none(),
         }
     }
@@ -94,10 +99,16 @@ impl Store {
     }
 
     /// The same keys for a command that a connection begins now.
-    pub(super) fn within(&self, timeouts: &Arc<Timeouts>, rights: Rights) -> Store {
+    pub(super) fn within(
+        &self,
+        timeouts: &Arc<Timeouts>,
+        doubts: Arc<Doubts>,
+        rights: Rights,
+    ) -> Store {
         Store {
             port: self.port.clone(),
             time: CommandTime::Begun(timeouts.clone(), world::clock::now()),
+            doubts,
             rights,
         }
     }
@@ -126,6 +137,7 @@ impl Store {
         AnyGroup {
             client: &self.port.client,
             time: &self.time,
+            doubts: &self.doubts,
         }
     }
 
@@ -146,6 +158,21 @@ impl Store {
         call: impl FnOnce(Client) -> F,
     ) -> Result<T, Reply> {
         self.told(self.any_group().carry(shard, call).await)
+    }
+
+    /// Like [`Store::carry`], for a call that writes. It follows the connection's earlier writes.
+    pub(super) async fn change<T, F: Future<Output = Result<T, WriteError>>>(
+        &self,
+        shard: ShardId,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Reply> {
+        self.settle(once(shard)).await?;
+        self.told(self.any_group().change(shard, call).await)
+    }
+
+    /// Waits until no earlier write of the connection can change these shards any more.
+    pub(super) async fn settle(&self, shards: impl Iterator<Item = ShardId>) -> Result<(), Reply> {
+        self.told(self.any_group().settle(shards).await)
     }
 
     pub(super) fn kind(&self) -> Kind {
@@ -215,7 +242,10 @@ impl Store {
         let shard = slot::shard_of(slot, self.shards().await?);
         self.told(match self.port.kind {
             Kind::Cluster => self.own_group(slot, shard)?.write(ops, repeats).await,
-            Kind::Proxy => self.any_group().write(shard, ops).await,
+            Kind::Proxy => {
+                self.settle(once(shard)).await?;
+                self.any_group().write(shard, ops).await
+            }
         })
     }
 

@@ -11,7 +11,7 @@ use super::clients::Client;
 use super::errors::wrong_number;
 use super::instruments::{Calls, Feed};
 use super::port::Port;
-use super::store::{Get, Store, Unread};
+use super::store::{Doubts, Get, Store, Unread};
 use super::timeouts::{Place, Timeouts};
 use super::{all_keys, cluster, info, keys};
 use crate::access;
@@ -155,6 +155,7 @@ pub(super) struct Session {
     transaction: Option<Transaction>,
     watched: Watch,
     timeouts: Arc<Timeouts>,
+    doubts: Arc<Doubts>,
     calls: Calls,
     /// MONITOR was sent: the lines that wait for this connection.
     feed: Option<Feed>,
@@ -172,6 +173,7 @@ impl Session {
         let client = port.clients.add(peer, local);
         Session {
             timeouts: port.store.timeouts(),
+            doubts: Arc::default(),
             calls: Calls::new(port.instruments.clone(), client.clone()),
             feed: None,
             port,
@@ -223,7 +225,8 @@ impl Session {
 
     /// The keys, for a command that is begun now.
     fn store(&self) -> Store {
-        self.port.store.within(&self.timeouts, self.rights.clone())
+        let (doubts, rights) = (self.doubts.clone(), self.rights.clone());
+        self.port.store.within(&self.timeouts, doubts, rights)
     }
 
     /// Takes in what a command did. Returns what is sent, unless the client wants no reply.

@@ -1,14 +1,16 @@
 //! Commands of the proxy port: the server's own client carries them to the group that has the key,
 //! exactly once. Both ports also ask this client about the cluster as a whole.
 
+use super::doubts::Doubts;
 use super::refusal::Refusal;
 use crate::redis::timeouts::{Allowed, CommandTime, Place};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
 use kv_client::api::{Op, Outcome};
-use kv_client::step::{Step, Stepped};
+use kv_client::step::{Lane, Step, Stepped};
 use kv_client::{Client, ShardSize, WriteError};
 use kv_redis::{Read, Reply};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The server's own client, in the time that one command has.
@@ -16,12 +18,49 @@ use std::sync::Arc;
 pub(super) struct AnyGroup<'a> {
     pub(super) client: &'a Client,
     pub(super) time: &'a CommandTime,
+    pub(super) doubts: &'a Doubts,
 }
 
 impl AnyGroup<'_> {
     pub(super) async fn write(self, shard: ShardId, ops: Vec<Op>) -> Result<Vec<Outcome>, Refusal> {
         let write = |client: Client| async move { client.batch(ops).await };
-        self.carry(shard, write).await
+        self.change(shard, write).await
+    }
+
+    /// A call that writes to one shard.
+    pub(super) async fn change<T, F: Future<Output = Result<T, WriteError>>>(
+        self,
+        shard: ShardId,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Refusal> {
+        let result = self.carry(shard, call).await;
+        if matches!(result, Err(Refusal::Unknown(_))) {
+            self.doubts.add(Lane::Writes(shard), [shard]);
+        }
+        result
+    }
+
+    /// Waits until no earlier write of the connection can change these shards any more.
+    pub(super) async fn settle(self, shards: impl Iterator<Item = ShardId>) -> Result<(), Refusal> {
+        if self.doubts.is_empty() {
+            return Ok(());
+        }
+        let mut settled = BTreeSet::new();
+        for shard in shards {
+            while let Some(lane) = self.doubts.about(shard) {
+                if settled.insert(lane) {
+                    world::mark!("proxy: a write waits for one whose outcome is unknown");
+                    let (Lane::Writes(home) | Lane::Steps(home)) = lane;
+                    let settle = |client: Client| async move { client.settle(lane).await };
+                    // Boxed, or the future of every write would be larger.
+                    Box::pin(self.carry(home, settle)).await.map_err(|_| {
+                        Refusal::unavailable("an earlier write to its shard has no outcome yet")
+                    })?;
+                }
+                self.doubts.remove(shard, lane);
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn step(self, home: ShardId, step: Arc<Step>) -> Result<Stepped, Refusal> {

@@ -7,7 +7,7 @@ use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
 use kv_client::api::{Op, Outcome, check_write};
 use kv_client::slot;
-use kv_client::step::{Batch, Step, Stepped, Written};
+use kv_client::step::{Batch, Lane, Step, Stepped, Written};
 use kv_redis::Reply;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,6 +52,9 @@ impl Store {
 
     /// Carries out valid writes that seem to be of one group.
     async fn write_in_order(&self, mut rest: Vec<Batch>, shards: u32) -> Vec<Outcomes> {
+        if let Err(refusal) = self.settle(shards_of(&rest, shards)).await {
+            return vec![Err(refusal); rest.len()];
+        }
         let mut done = Vec::with_capacity(rest.len());
         while rest.len() > 1 && self.port.service.wakeup.level() >= 3 {
             let home = shard_of(&rest[0], shards).unwrap_or_default();
@@ -63,6 +66,10 @@ impl Store {
             let written = match ran {
                 Ok(written) => written,
                 Err(Refusal::Unknown(reason)) => {
+                    if self.port.kind == Kind::Proxy {
+                        self.doubts
+                            .add(Lane::Steps(home), shards_of(&writes, shards));
+                    }
                     let unknown = self.told(Err(Refusal::Unknown(reason)));
                     done.resize(done.len() + writes.len(), unknown);
                     return done;
@@ -83,6 +90,11 @@ impl Store {
             if done.last().is_some_and(Result::is_err) {
                 break;
             }
+        }
+        // Together, because writes that waited each for itself might go on in another order.
+        if let Err(refusal) = self.settle(shards_of(&rest, shards)).await {
+            done.resize(done.len() + rest.len(), Err(refusal));
+            return done;
         }
         // One that is refused is not sent again: it would take effect after those behind it.
         let repeats = rest.len() == 1;
@@ -107,6 +119,12 @@ impl Store {
             other => Err(Refusal::Unknown(format!("unexpected answer {other:?}"))),
         }
     }
+}
+
+fn shards_of(writes: &[Batch], shards: u32) -> impl Iterator<Item = ShardId> + Send {
+    writes
+        .iter()
+        .filter_map(move |write| shard_of(write, shards).ok())
 }
 
 /// The shard of a write that is within the limits.
