@@ -313,4 +313,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["kv/shards::runs::what_a_run_changes"],
     },
+    Mutant {
+        id: "K42",
+        star: false,
+        what: "a connection's writes do not wait for an earlier one of unknown outcome",
+        seen: "that one overwrites an acknowledged write",
+        edits: &[edit(
+            "kv::settle",
+            "if self.doubts.is_empty() {",
+            "if self.doubts.is_empty() || true {",
+        )],
+        tests: &["sim-tests/redis::runs::a_write_of_unknown_outcome"],
+    },
 ];
