@@ -31,6 +31,16 @@ fn append(log: &mut Log, index: u64, bytes: usize) {
     log.append(&batch).expect("appended");
 }
 
+/// Appends a long record, and so many empty ones that records count as short.
+fn append_among_short(log: &mut Log, index: u64, bytes: usize) {
+    append(log, index, bytes);
+    let empty = Batch {
+        hard_state: hard_state(1, None),
+        ..Batch::default()
+    };
+    (0..64).for_each(|_| log.append(&empty).expect("appended"));
+}
+
 /// Runs all background work that is due.
 fn maintain(log: &mut Log) {
     while let Some(maintenance) = log.maintenance() {
@@ -51,7 +61,7 @@ fn a_small_disk_is_enough_for_a_log_that_is_cut() {
             let disk = disk(mib << 20);
             let mut log = open(&disk);
             for index in 1..=4 * mib {
-                append(&mut log, index, 1 << 20);
+                append_among_short(&mut log, index, 1 << 20);
                 maintain(&mut log);
                 assert!(!has_spare(&disk), "less than the reserve is free");
                 if index > 2 {
@@ -94,7 +104,7 @@ fn the_spare_gives_way_to_a_short_disk() {
         let reserve = LogOptions::default().reserve_bytes;
         let disk = disk(reserve + (48 << 20));
         let mut log = open(&disk);
-        append(&mut log, 1, 9 << 20);
+        append_among_short(&mut log, 1, 9 << 20);
         maintain(&mut log);
         assert!(has_spare(&disk));
 
@@ -109,8 +119,8 @@ fn the_spare_gives_way_to_a_short_disk() {
         // A spare would fit, but leave less than the reserve. So it is not created.
         options.capacity = disk.used() + reserve + (15 << 20);
         disk.set_options(options.clone());
-        append(&mut log, 3, 8 << 20);
-        append(&mut log, 4, 8 << 20);
+        append_among_short(&mut log, 3, 8 << 20);
+        append_among_short(&mut log, 4, 8 << 20);
         maintain(&mut log);
         assert!(!has_spare(&disk));
 
@@ -118,7 +128,7 @@ fn the_spare_gives_way_to_a_short_disk() {
         options.capacity = u64::MAX;
         disk.set_options(options);
         for index in 5..9 {
-            append(&mut log, index, 8 << 20);
+            append_among_short(&mut log, index, 8 << 20);
             maintain(&mut log);
         }
         assert!(has_spare(&disk));
@@ -135,7 +145,7 @@ fn a_spare_that_does_not_fit_is_no_error() {
                 for nth in 1..4 {
                     let disk = disk(u64::MAX);
                     let mut log = open(&disk);
-                    append(&mut log, 1, 9 << 20);
+                    append_among_short(&mut log, 1, 9 << 20);
                     disk.fail_nth(op, nth, kind);
                     maintain(&mut log);
                     disk.clear_faults();
@@ -143,6 +153,27 @@ fn a_spare_that_does_not_fit_is_no_error() {
                     append(&mut log, 2, 10);
                 }
             }
+        }
+    });
+}
+
+#[test]
+fn zeros_are_written_ahead_of_short_records_only() {
+    block_on_test(async {
+        let disk = disk(u64::MAX);
+        let (mut log, mut index) = (open(&disk), 0);
+        for (bytes, tenths) in [(256 << 10, 10..11), (16 << 10, 18..30)] {
+            let (before, total) = (disk.stats().bytes_written, 40 << 20);
+            for _ in 0..total / bytes {
+                index += 1;
+                append(&mut log, index, bytes as usize);
+                maintain(&mut log);
+                if log.prepare_due() {
+                    log.prepare().expect("filled");
+                }
+            }
+            let written = 10 * (disk.stats().bytes_written - before) / total;
+            assert!(tenths.contains(&written), "{written} tenths of {bytes}");
         }
     });
 }

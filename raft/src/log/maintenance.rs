@@ -133,6 +133,7 @@ impl Log {
     fn spare_due(&self) -> bool {
         let left = self.active.length - self.active.end;
         !self.no_spare
+            && self.zeros_pay()
             && left < self.options.segment_bytes / 2
             && self.spare.as_ref().is_none_or(|s| !s.is_full())
     }

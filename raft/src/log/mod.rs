@@ -22,7 +22,8 @@
 //! - Conflicting suffix: a later batch supersedes it. Nothing is cut in place.
 //! - New segment: write and sync the header, rename the file, sync the directory, then append. The
 //!   file already has its full length, and zeros are written ahead of use ([`Maintenance`],
-//!   [`Log::prepare`]), so that the sync of an append changes no metadata.
+//!   [`Log::prepare`]), so that the sync of an append changes no metadata. That is left out while
+//!   records are long.
 //! - Purge: sync a record with the new base, then remove old segments, oldest first.
 //! - Reset: write all that remains into one new segment. Its rename hides the older segments, which
 //!   are removed afterwards.

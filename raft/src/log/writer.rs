@@ -16,6 +16,11 @@ use world::disk::Disk;
 const BUFFER_BYTES: usize = 4 << 20;
 /// Bytes reserved in the buffer for a record besides its entries. Enough when it has no base.
 const SLACK: usize = 1 << 10;
+/// Zeros save the sync of a record a change of metadata. Above this many bytes, it costs more to
+/// write the record's place twice.
+const LONG_RECORD: u64 = 32 << 10;
+/// A record counts in the moving average with one part in this many.
+const AVERAGED: u64 = 16;
 
 /// The log of one replica, in the directory `log/` of its disk. Every method blocks: call it from a
 /// disk job.
@@ -36,6 +41,8 @@ pub struct Log {
     pub(super) ledger: Ledger,
     /// The disk had no space for a spare. Not tried again before the next segment.
     pub(super) no_spare: bool,
+    /// Bytes of a recent record: a moving average.
+    pub(super) usual_record: u64,
     pub(super) hard_state: HardState,
     /// Entries through here are known to be committed.
     pub(super) commit: Index,
@@ -157,7 +164,7 @@ impl Log {
 
     /// True when [`Log::prepare`] has something to do.
     pub fn prepare_due(&self) -> bool {
-        self.failed.is_none() && self.fill_due()
+        self.failed.is_none() && self.zeros_pay() && self.fill_due()
     }
 
     /// Writes zeros ahead of use in the active segment, if that is due: one step of
@@ -209,6 +216,11 @@ impl Log {
     /// Index and term of the last entry, or of the base if there is none.
     pub fn last(&self) -> (Index, Term) {
         self.last
+    }
+
+    /// Whether records are short enough for zeros ahead of use.
+    pub(super) fn zeros_pay(&self) -> bool {
+        self.usual_record <= LONG_RECORD
     }
 
     fn fill_due(&self) -> bool {
@@ -266,6 +278,7 @@ impl Log {
             ..=BUFFER_BYTES => self.buffer.clear(),
             _ => self.buffer = Vec::new(),
         }
+        self.usual_record = (self.usual_record * (AVERAGED - 1) + span) / AVERAGED;
         self.batch += 1;
         self.hard_state = hard_state;
         self.last = last;
