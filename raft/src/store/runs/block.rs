@@ -1,14 +1,12 @@
 //! The bytes of rows and blocks.
 
 use bytes::BufMut;
+use std::borrow::Cow;
 use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const PLAIN: u8 = 0;
 const LZ4: u8 = 1;
-
-/// Bytes of a block besides its contents.
-pub(super) const TRAILER: usize = 9;
 
 /// Appends a row to the contents of a block. `None` is a deletion marker.
 pub(super) fn put_row(contents: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {
@@ -58,21 +56,19 @@ pub(super) fn seed(id: u64, offset: u64) -> u64 {
     id.wrapping_add(offset)
 }
 
-/// Appends a block to `out`. It is compressed if that is allowed, and saves an eighth.
-/// Returns whether it is.
-pub(super) fn seal(out: &mut Vec<u8>, contents: &[u8], seed: u64, compress: bool) -> bool {
-    let start = out.len();
+/// Makes a block of the contents that `out` has from `start` on. It is compressed if that is
+/// allowed, and saves an eighth. Returns whether it is.
+pub(super) fn seal(out: &mut Vec<u8>, start: usize, seed: u64, compress: bool) -> bool {
+    let contents = &out[start..];
     let packed = compress.then(|| lz4_flex::block::compress_prepend_size(contents));
     let packed = packed.filter(|packed| packed.len() < contents.len() - contents.len() / 8);
     match &packed {
         Some(packed) => {
+            out.truncate(start);
             out.extend_from_slice(packed);
             out.push(LZ4);
         }
-        None => {
-            out.extend_from_slice(contents);
-            out.push(PLAIN);
-        }
+        None => out.push(PLAIN),
     }
     let sum = xxh3_64_with_seed(&out[start..], seed);
     out.put_u64_le(sum);
@@ -80,18 +76,16 @@ pub(super) fn seal(out: &mut Vec<u8>, contents: &[u8], seed: u64, compress: bool
 }
 
 /// Verifies a block and returns its contents.
-pub(super) fn unseal(mut block: Vec<u8>, seed: u64) -> Result<Vec<u8>, &'static str> {
+pub(super) fn unseal(block: &[u8], seed: u64) -> Result<Cow<'_, [u8]>, &'static str> {
     let (summed, sum) = block.split_last_chunk().ok_or("is too short")?;
     if xxh3_64_with_seed(summed, seed) != u64::from_le_bytes(*sum) {
         return Err("does not match its checksum");
     }
     match summed.split_last() {
-        Some((&PLAIN, _)) => {
-            block.truncate(block.len() - TRAILER);
-            Ok(block)
-        }
+        Some((&PLAIN, contents)) => Ok(contents.into()),
         Some((&LZ4, packed)) => {
-            lz4_flex::block::decompress_size_prepended(packed).map_err(|_| "does not decompress")
+            let contents = lz4_flex::block::decompress_size_prepended(packed);
+            contents.map(Cow::from).map_err(|_| "does not decompress")
         }
         _ => Err("has an unknown codec"),
     }

@@ -5,6 +5,7 @@ use super::run::Run;
 use crate::store::StoreError;
 use crate::store::cold::Reach;
 use bytes::Bytes;
+use std::collections::VecDeque;
 use std::ops::Range;
 
 /// A key and its value. `None`: a deletion marker.
@@ -60,7 +61,7 @@ impl Run {
             run: self,
             span,
             blocks: first.saturating_sub(1)..end,
-            rows: Vec::new().into_iter(),
+            rows: VecDeque::new(),
         })
     }
 }
@@ -70,25 +71,44 @@ struct Cursor<'a> {
     span: Span<'a>,
     /// Those that are not read yet.
     blocks: Range<usize>,
-    /// What is left of the last block.
-    rows: std::vec::IntoIter<Row>,
+    /// What is left of the last read.
+    rows: VecDeque<Row>,
 }
 
 impl Cursor<'_> {
-    fn rows_of(&self, number: usize) -> Result<Vec<Row>, StoreError> {
-        let contents = self.run.recent_block(number, self.span.reach)?;
-        let (mut at, mut rows) = (0, Vec::new());
+    /// Reads the next block. Of a whole run, as a merge reads it, it reads several.
+    fn refill(&mut self) -> Result<(), StoreError> {
+        let Span {
+            from,
+            to,
+            backwards,
+            reach,
+        } = self.span;
+        if from.is_empty() && to.is_empty() && !backwards && matches!(reach, Reach::Disk) {
+            let blocks = self.run.first_blocks(self.blocks.clone(), reach)?;
+            self.blocks.start += blocks.len();
+            return blocks.iter().try_for_each(|block| self.take_rows(block));
+        }
+        match self.span.next(&mut self.blocks) {
+            Some(number) => self.take_rows(&self.run.recent_block(number, reach)?),
+            None => Ok(()),
+        }
+    }
+
+    fn take_rows(&mut self, contents: &Bytes) -> Result<(), StoreError> {
+        let mut at = 0;
         while at < contents.len() {
-            let (key, value, next) = block::row_at(&contents, at).ok_or_else(|| self.run.torn())?;
+            let (key, value, next) = block::row_at(contents, at).ok_or_else(|| self.run.torn())?;
             if !self.span.is_before_end(&contents[key.clone()]) {
                 break;
             }
-            if contents[key.clone()] >= *self.span.from {
-                rows.push((contents.slice(key), value.map(|at| contents.slice(at))));
+            if self.span.from.is_empty() || contents[key.clone()] >= *self.span.from {
+                let row = (contents.slice(key), value.map(|at| contents.slice(at)));
+                self.rows.push_back(row);
             }
             at = next;
         }
-        Ok(rows)
+        Ok(())
     }
 }
 
@@ -96,15 +116,14 @@ impl Iterator for Cursor<'_> {
     type Item = Result<Row, StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            if let Some(row) = self.span.next(&mut self.rows) {
-                return Some(Ok(row));
+        while self.rows.is_empty() && !self.blocks.is_empty() {
+            if let Err(error) = self.refill() {
+                return Some(Err(error));
             }
-            let number = self.span.next(&mut self.blocks)?;
-            match self.rows_of(number) {
-                Ok(rows) => self.rows = rows.into_iter(),
-                Err(error) => return Some(Err(error)),
-            }
+        }
+        match self.span.backwards {
+            true => self.rows.pop_back().map(Ok),
+            false => self.rows.pop_front().map(Ok),
         }
     }
 }

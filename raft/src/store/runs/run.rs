@@ -10,6 +10,8 @@ use crate::store::totals::HashedKey;
 use bytes::Bytes;
 use sbbf_rs_safe::Filter;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -19,6 +21,13 @@ use world::sync::lock;
 
 /// The longest block that [`Run::recent_block`] keeps, bytes.
 const MAX_RECENT: usize = 8 << 10;
+/// Most bytes of several blocks that are read at once.
+const BULK: u64 = 32 << 10;
+
+thread_local! {
+    /// Where lookups read their block. Unlike new memory, it is in the processor's cache.
+    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; MAX_RECENT]);
+}
 
 /// A run as the manifest lists it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,12 +73,7 @@ impl Run {
         directory: &Directory,
         entry: RunEntry,
     ) -> Result<Run, StoreError> {
-        let contents = read(
-            directory,
-            entry.id,
-            entry.index_at..entry.bytes,
-            Reach::Disk,
-        )?;
+        let contents = read_index(directory, entry)?;
         let Some((index, filter)) = Index::decode(&contents) else {
             return Err(damaged(directory, entry.id, "its index does not decode"));
         };
@@ -119,19 +123,39 @@ impl Run {
         let Some(number) = before.checked_sub(1) else {
             return Ok(None);
         };
-        let (contents, mut at) = (self.block(number, reach)?, 0);
+        let Range { start, end } = self.bytes_of(number);
+        if end - start > MAX_RECENT as u64 {
+            let contents = self.block(number, reach)?;
+            // A short value must not keep the whole block in memory.
+            return self.find(&contents, key.bytes, |value| {
+                match value.len() < contents.len() / 2 {
+                    true => Bytes::copy_from_slice(value),
+                    false => contents.slice_ref(value),
+                }
+            });
+        }
+        SCRATCH.with_borrow_mut(|scratch| {
+            let sealed = &mut scratch[..(end - start) as usize];
+            self.fill(sealed, number, reach)?;
+            let contents = verified(&self.directory, self.entry.id, start, sealed)?;
+            self.find(&contents, key.bytes, Bytes::copy_from_slice)
+        })
+    }
+
+    /// Like [`Run::get`], in the contents of a block.
+    fn find(
+        &self,
+        contents: &[u8],
+        key: &[u8],
+        keep: impl FnOnce(&[u8]) -> Bytes,
+    ) -> Result<Option<Option<Bytes>>, StoreError> {
+        let mut at = 0;
         while at < contents.len() {
-            let (found, value, next) = block::row_at(&contents, at).ok_or_else(|| self.torn())?;
+            let (found, value, next) = block::row_at(contents, at).ok_or_else(|| self.torn())?;
             // Neighbours agree at their beginnings.
             let found = &contents[found];
-            if found.last() == key.bytes.last() && found == key.bytes {
-                // A short value must not keep the whole block in memory.
-                return Ok(Some(value.map(|value| {
-                    match value.len() < contents.len() / 2 {
-                        true => Bytes::copy_from_slice(&contents[value]),
-                        false => Bytes::from(contents).slice(value),
-                    }
-                })));
+            if found.last() == key.last() && found == key {
+                return Ok(Some(value.map(|value| keep(&contents[value]))));
             }
             at = next;
         }
@@ -139,13 +163,39 @@ impl Run {
     }
 
     /// Reads and verifies a block, and returns its contents.
-    pub(in crate::store) fn block(
+    pub(in crate::store) fn block(&self, block: usize, reach: Reach) -> Result<Bytes, StoreError> {
+        Ok(self.first_blocks(block..block + 1, reach)?.remove(0))
+    }
+
+    /// Like [`Run::block`] for the first of these, as many as one read of [`BULK`] bytes brings.
+    pub(super) fn first_blocks(
         &self,
-        block: usize,
+        blocks: Range<usize>,
         reach: Reach,
-    ) -> Result<Vec<u8>, StoreError> {
-        let run = self.entry.id;
-        read(&self.directory, run, self.bytes_of(block), reach).map_err(|error| match error {
+    ) -> Result<Vec<Bytes>, StoreError> {
+        let (first, start) = (blocks.start, self.bytes_of(blocks.start).start);
+        let places = blocks.map(|block| self.bytes_of(block));
+        let places = places.take_while(|place| place.start == start || place.end <= start + BULK);
+        let end = places.clone().last().map_or(start, |place| place.end);
+        let mut all = vec![0; (end - start) as usize];
+        self.fill(&mut all, first, reach)?;
+        let all = Bytes::from(all);
+        let contents = |place: Range<u64>| {
+            let sealed = &all[(place.start - start) as usize..(place.end - start) as usize];
+            Ok(
+                match verified(&self.directory, self.entry.id, place.start, sealed)? {
+                    Cow::Borrowed(contents) => all.slice_ref(contents),
+                    Cow::Owned(contents) => contents.into(),
+                },
+            )
+        };
+        places.map(contents).collect()
+    }
+
+    /// Reads the file from the beginning of a block on.
+    fn fill(&self, into: &mut [u8], block: usize, reach: Reach) -> Result<(), StoreError> {
+        let (run, offset) = (self.entry.id, self.bytes_of(block).start);
+        read(&self.directory, run, offset, into, reach).map_err(|error| match error {
             StoreError::Io { path, source } if source.kind() == ErrorKind::WouldBlock => {
                 Cold { run, block }.into_error(path)
             }
@@ -173,7 +223,7 @@ impl Run {
         if let Some((_, contents)) = lock(&self.recent).as_ref().filter(|(n, _)| *n == number) {
             return Ok(contents.clone());
         }
-        let contents = Bytes::from(self.block(number, reach)?);
+        let contents = self.block(number, reach)?;
         if contents.len() <= MAX_RECENT {
             *lock(&self.recent) = Some((number, contents.clone()));
         }
@@ -182,12 +232,7 @@ impl Run {
 
     /// Reads and verifies the index, which only a start needs from the disk.
     pub(in crate::store) fn verify_index(&self) -> Result<(), StoreError> {
-        let RunEntry {
-            id,
-            index_at,
-            bytes,
-        } = self.entry;
-        read(&self.directory, id, index_at..bytes, Reach::Disk).map(drop)
+        read_index(&self.directory, self.entry).map(drop)
     }
 
     /// The error for a block that passes its checksum and is no sequence of rows.
@@ -209,28 +254,46 @@ pub(super) fn path(directory: &Directory, id: u64) -> PathBuf {
     directory.disk.path(&name_of(id))
 }
 
-/// Reads the block that takes these bytes of a run, and returns its contents.
+/// Reads and verifies the last block of a run, and returns its contents.
+fn read_index(directory: &Directory, entry: RunEntry) -> Result<Vec<u8>, StoreError> {
+    let mut sealed = vec![0; entry.bytes.saturating_sub(entry.index_at) as usize];
+    read(
+        directory,
+        entry.id,
+        entry.index_at,
+        &mut sealed,
+        Reach::Disk,
+    )?;
+    verified(directory, entry.id, entry.index_at, &sealed).map(Cow::into_owned)
+}
+
 fn read(
     directory: &Directory,
     id: u64,
-    bytes: Range<u64>,
+    offset: u64,
+    into: &mut [u8],
     reach: Reach,
-) -> Result<Vec<u8>, StoreError> {
-    let mut sealed = vec![0; bytes.end.saturating_sub(bytes.start) as usize];
-    let file = directory.file(id);
-    let read = file.and_then(|file| match reach {
-        Reach::Disk => file.read_exact_at(&mut sealed, bytes.start),
-        Reach::Cache => file.read_cached_at(&mut sealed, bytes.start),
+) -> Result<(), StoreError> {
+    let read = directory.file(id).and_then(|file| match reach {
+        Reach::Disk => file.read_exact_at(into, offset),
+        Reach::Cache => file.read_cached_at(into, offset),
     });
     read.map_err(|error| match error.kind() {
         ErrorKind::NotFound => damaged(directory, id, "it is missing"),
         ErrorKind::UnexpectedEof => damaged(directory, id, "it is cut short"),
         _ => StoreError::from_io(&path(directory, id), error),
-    })?;
-    block::unseal(sealed, block::seed(id, bytes.start)).map_err(|why| {
-        let reason = format!("the block at {} {why}", bytes.start);
-        damaged(directory, id, &reason)
     })
+}
+
+/// The contents of the block that was read at `offset` of a run.
+fn verified<'a>(
+    directory: &Directory,
+    id: u64,
+    offset: u64,
+    sealed: &'a [u8],
+) -> Result<Cow<'a, [u8]>, StoreError> {
+    block::unseal(sealed, block::seed(id, offset))
+        .map_err(|why| damaged(directory, id, &format!("the block at {offset} {why}")))
 }
 
 /// Also notes the damage on the disk: a start reads only the indexes, and may not find it again.

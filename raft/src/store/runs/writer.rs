@@ -36,10 +36,10 @@ pub(in crate::store) struct RunWriter {
     /// `None` when it is complete.
     file: Option<File>,
     room: Room,
-    /// Contents of the block that is being filled.
-    contents: Vec<u8>,
-    /// Blocks that are not written yet.
-    sealed: Vec<u8>,
+    /// Blocks that are not written yet, and then the contents of the one that is being filled.
+    buffer: Vec<u8>,
+    /// Where that one begins.
+    sealed: usize,
     written: u64,
     synced: u64,
     index: Index,
@@ -62,8 +62,8 @@ impl RunWriter {
             id,
             file: Some(file),
             room,
-            contents: Vec::new(),
-            sealed: Vec::new(),
+            buffer: Vec::new(),
+            sealed: 0,
             written: 0,
             synced: 0,
             index: Index::default(),
@@ -80,7 +80,7 @@ impl RunWriter {
 
     /// Bytes of the blocks so far.
     pub(in crate::store) fn file_bytes(&self) -> u64 {
-        self.written + self.sealed.len() as u64
+        self.written + self.sealed as u64
     }
 
     /// Adds a row, or a deletion marker, whose key is above all before.
@@ -90,17 +90,17 @@ impl RunWriter {
         value: Option<&[u8]>,
     ) -> Result<(), StoreError> {
         let bytes = row_bytes(key.len(), value.map_or(0, <[u8]>::len));
-        let filled = self.contents.len() + bytes as usize;
+        let filled = self.buffer.len() - self.sealed + bytes as usize;
         if filled > BLOCK_BYTES && filled > INDEX_SHARE * self.index.cost(key) {
             self.end_block();
-            if self.sealed.len() >= WRITE_BYTES {
+            if self.sealed >= WRITE_BYTES {
                 self.write(SYNC_BYTES)?;
             }
         }
-        if self.contents.is_empty() {
+        if self.buffer.len() == self.sealed {
             self.index.begin_block(key, self.file_bytes());
         }
-        block::put_row(&mut self.contents, key, value);
+        block::put_row(&mut self.buffer, key, value);
         key.clone_into(&mut self.index.last);
         self.index.rows += 1;
         self.index.row_bytes += bytes;
@@ -113,7 +113,8 @@ impl RunWriter {
         self.end_block();
         let (index_at, filter) = (self.file_bytes(), index::filter(&self.hashes));
         let seed = block::seed(self.id, index_at);
-        block::seal(&mut self.sealed, &self.index.encode(&filter), seed, false);
+        self.buffer.extend_from_slice(&self.index.encode(&filter));
+        block::seal(&mut self.buffer, self.sealed, seed, false);
         self.write(0)?;
         self.file = None;
         let entry = RunEntry {
@@ -127,31 +128,32 @@ impl RunWriter {
     }
 
     fn end_block(&mut self) {
-        if !self.contents.is_empty() {
+        if self.buffer.len() > self.sealed {
             let seed = block::seed(self.id, self.file_bytes());
             let tries = self.directory.compress && self.untried >= self.failures.min(MAX_UNTRIED);
-            let is_compressed = block::seal(&mut self.sealed, &self.contents, seed, tries);
+            let is_compressed = block::seal(&mut self.buffer, self.sealed, seed, tries);
             (self.failures, self.untried) = match (tries, is_compressed) {
                 (true, true) => (0, 0),
                 (true, false) => (self.failures + 1, 0),
                 (false, _) => (self.failures, self.untried + 1),
             };
-            self.contents.clear();
+            self.sealed = self.buffer.len();
         }
     }
 
-    /// Writes the sealed blocks, and syncs if that leaves `unsynced` bytes or more.
+    /// Writes the blocks, all of which are sealed, and syncs if that leaves `unsynced` bytes or more.
     fn write(&mut self, unsynced: u64) -> Result<(), StoreError> {
-        let (path, bytes) = (path(&self.directory, self.id), self.sealed.len() as u64);
+        let (path, bytes) = (path(&self.directory, self.id), self.buffer.len() as u64);
         if let Room::Leaving(free) = self.room {
             self.directory.check_free(free.saturating_add(bytes))?;
         }
         let file = self.file.as_ref().expect("open until it is complete");
         let failed = |e| StoreError::from_io(&path, e);
-        let written = file.write_all_at(&self.sealed, self.written);
+        let written = file.write_all_at(&self.buffer, self.written);
         written.map_err(failed)?;
         self.written += bytes;
-        self.sealed.clear();
+        self.buffer.clear();
+        self.sealed = 0;
         if self.written - self.synced >= unsynced {
             file.sync_data().map_err(failed)?;
             self.synced = self.written;
