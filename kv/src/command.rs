@@ -121,7 +121,12 @@ pub struct Args {
 
 /// Runs the program until it is stopped and returns its exit code. `args`: its name and its flags.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> i32 {
-    startup::run(start(startup::parse(args)))
+    run(startup::parse(args))
+}
+
+/// Not generic, so the server is compiled here and not again for each program.
+fn run(args: Args) -> i32 {
+    startup::run(start(args))
 }
 
 async fn start(args: Args) -> Result<(), String> {

@@ -21,7 +21,11 @@ pub struct Flags {
 
 /// Runs the program until it is stopped and returns its exit code. `args`: its name and its flags.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> i32 {
-    let Flags { ctrler, monitoring } = startup::parse(args);
+    run(startup::parse(args))
+}
+
+/// Not generic, so the server is compiled here and not again for each program.
+fn run(Flags { ctrler, monitoring }: Flags) -> i32 {
     let serve = async |mut options: ServerOptions, disk, shutdown| {
         monitoring.tune(&mut options.replica);
         let watch = Watch::default();
