@@ -83,7 +83,7 @@ impl Calls {
         if instruments.monitors.any() && !is_rejected(&call.request, reply) {
             let all = call.queued.iter().chain([&call.request]);
             for Request { command, words } in all.filter(|one| !one.command.has("admin")) {
-                let words = redacted(command, words);
+                let words: Vec<Bytes> = redacted(command, words).cloned().collect();
                 instruments.monitors.show(self.client.peer(), &words);
             }
         }
@@ -146,7 +146,7 @@ impl Calls {
             if instruments.slowlog.wants(took) {
                 let name = lock(&self.client.shown).name.clone();
                 let client = (self.client.peer(), name);
-                instruments.slowlog.add(&call.words(), took, client);
+                instruments.slowlog.add(call.words(), took, client);
             }
         }
         if is_rejected {
@@ -210,11 +210,12 @@ impl Drop for Calls {
 
 impl Call {
     /// For the slow log: a transaction is one entry, from MULTI to EXEC.
-    fn words(&self) -> Vec<Bytes> {
-        let multi = (!self.queued.is_empty()).then_some(Bytes::from_static(b"MULTI"));
+    fn words(&self) -> impl Iterator<Item = &Bytes> {
+        static MULTI: Bytes = Bytes::from_static(b"MULTI");
+        let multi = (!self.queued.is_empty()).then_some(&MULTI);
         let requests = self.queued.iter().chain([&self.request]);
         let words = requests.flat_map(|one| redacted(one.command, &one.words));
-        multi.into_iter().chain(words).collect()
+        multi.into_iter().chain(words)
     }
 }
 

@@ -1,6 +1,6 @@
 //! SLOWLOG: the latest commands that took longer than a threshold.
 
-use super::words::abridged;
+use super::words::Abridged;
 use bytes::Bytes;
 use kv_redis::{Reply, number};
 use std::collections::VecDeque;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use world::clock::unix_ms;
 use world::sync::lock;
 
-/// Highest `slowlog-max-len`. An entry takes at most 6 KiB.
+/// Highest `slowlog-max-len`. An entry takes at most 9 KiB.
 pub(super) const MAX_ENTRIES: i64 = 1024;
 /// Words of an entry, and bytes of each, beyond which they are abridged.
 const ENTRY: (usize, usize) = (32, 128);
@@ -22,10 +22,33 @@ pub(super) struct Slowlog {
 }
 
 struct Entries {
-    /// The newest first, each as SLOWLOG GET shows it. Beyond `most`, the oldest is dropped.
-    kept: VecDeque<Reply>,
+    /// The newest first. Beyond `most`, the oldest is dropped.
+    kept: VecDeque<Entry>,
     most: usize,
     next_id: i64,
+}
+
+#[derive(Default)]
+struct Entry {
+    id: i64,
+    unix_s: i64,
+    took: Duration,
+    words: Abridged,
+    address: String,
+    name: Bytes,
+}
+
+impl Entry {
+    fn reply(&self) -> Reply {
+        Reply::Array(vec![
+            Reply::Integer(self.id),
+            Reply::Integer(self.unix_s),
+            Reply::Integer(self.took.as_micros() as i64),
+            Reply::Array(self.words.words().into_iter().map(Reply::Bulk).collect()),
+            Reply::bulk(self.address.as_str()),
+            Reply::Bulk(self.name.clone()),
+        ])
+    }
 }
 
 impl Default for Slowlog {
@@ -66,20 +89,22 @@ impl Slowlog {
     }
 
     /// `client`: its address and its name.
-    pub(super) fn add(&self, words: &[Bytes], took: Duration, client: (&str, Bytes)) {
-        let words = abridged(words, ENTRY.0, ENTRY.1);
-        let mut entry = vec![
-            Reply::Null,
-            Reply::Integer(unix_ms() / 1000),
-            Reply::Integer(took.as_micros() as i64),
-            Reply::Array(words.into_iter().map(Reply::Bulk).collect()),
-            Reply::bulk(client.0),
-            Reply::Bulk(client.1),
-        ];
+    pub(super) fn add<'a>(
+        &self,
+        words: impl Iterator<Item = &'a Bytes>,
+        took: Duration,
+        client: (&str, Bytes),
+    ) {
         let entries = &mut *lock(&self.entries);
-        entry[0] = Reply::Integer(entries.next_id);
+        // Under load every command is slow, so an entry takes over the memory of the oldest.
+        let oldest = (entries.kept.len() >= entries.most).then(|| entries.kept.pop_back());
+        let mut entry = oldest.flatten().unwrap_or_default();
+        (entry.id, entry.unix_s, entry.took) = (entries.next_id, unix_ms() / 1000, took);
+        entry.words.fill(words, ENTRY.0, ENTRY.1);
+        client.0.clone_into(&mut entry.address);
+        entry.name = client.1;
         entries.next_id += 1;
-        entries.kept.push_front(Reply::Array(entry));
+        entries.kept.push_front(entry);
         entries.kept.truncate(entries.most);
     }
 
@@ -107,6 +132,6 @@ impl Slowlog {
             }
         };
         let entries = lock(&self.entries);
-        Reply::Array(entries.kept.iter().take(count).cloned().collect())
+        Reply::Array(entries.kept.iter().take(count).map(Entry::reply).collect())
     }
 }
