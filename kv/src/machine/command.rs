@@ -319,7 +319,12 @@ impl Command {
 
     /// The bytes of a [`Command::Dated`] around this one.
     pub fn to_dated_bytes(&self, unix_ms: u64) -> Bytes {
-        encode(&(DATED, unix_ms, self))
+        encode(&self.dated(unix_ms))
+    }
+
+    /// What encodes to those bytes.
+    pub fn dated(&self, unix_ms: u64) -> impl Serialize {
+        (DATED, unix_ms, self)
     }
 
     /// Decodes a command. `None`: this build does not know it, or other bytes follow it.

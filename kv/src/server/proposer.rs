@@ -5,9 +5,9 @@ use crate::machine::KvMachine;
 use crate::machine::command::{Command, LEAST_LEVEL, LEVEL};
 use crate::machine::level_1::LEVEL_1;
 use crate::machine::wakeup::Wakeup;
-use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use raft::Replica;
+use raft::replica::{Class, Proposal};
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::timeout;
@@ -44,7 +44,7 @@ impl Proposer {
         &self,
         command: &Command,
         deadline: Duration,
-    ) -> Result<Bytes, Unfit> {
+    ) -> Result<Proposal, Unfit> {
         let level = self.level(deadline).await?;
         if command.level() > level {
             let is_sure = self.replica.is_leader();
@@ -57,8 +57,8 @@ impl Proposer {
         }
         match (level >= 3).then(|| self.replica.time_of_day()).flatten() {
             None if command.names_time_of_day() => Err(Unfit::NotLeader),
-            None => Ok(command.to_bytes()),
-            Some(unix_ms) => Ok(command.to_dated_bytes(unix_ms)),
+            None => Ok(Proposal::encode(command)),
+            Some(unix_ms) => Ok(Proposal::encode(&command.dated(unix_ms))),
         }
     }
 
@@ -79,7 +79,9 @@ impl Proposer {
     /// an error the caller looks again, here or on the new leader.
     pub(super) async fn expire(&self, shard: ShardId, deadline: Duration) {
         if let Ok(command) = self.encode(&Command::Expire { shard }, deadline).await {
-            let _ = self.replica.propose_own(command, deadline).await;
+            let (replica, watch) = (&self.replica, self.replica.measures().stopwatch());
+            let proposed = replica.propose_typed_timed(command, Class::Own, deadline, &watch);
+            let _ = proposed.await;
         }
     }
 

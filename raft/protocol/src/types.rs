@@ -17,8 +17,16 @@ pub type Index = u64;
 pub const MAX_NUMBER: u64 = u64::MAX / 2;
 
 /// An opaque command for the state machine. Cheap to clone; the core never reads its bytes.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Eq, PartialOrd, Ord, Hash)]
+#[allow(clippy::derived_hash_with_manual_eq, reason = "both go by the bytes")]
 pub struct Payload(pub Arc<[u8]>);
+
+/// Clones are equal without being read.
+impl PartialEq for Payload {
+    fn eq(&self, other: &Payload) -> bool {
+        Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0
+    }
+}
 
 impl Payload {
     /// Length in bytes.

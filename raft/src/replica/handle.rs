@@ -6,7 +6,7 @@ use super::consensus::events::Event;
 use super::error::{ProposeError, ReadError, TransferError};
 use super::flow::admission::{Admission, Admitted};
 use super::flow::reply_budget::Charge;
-use super::net::wire::wrap;
+use super::proposal::Proposal;
 use super::shared::Shared;
 use super::snapshot::receive::Receiver;
 use super::space::{FullDisk, Space};
@@ -72,7 +72,7 @@ impl<M: Machine> Replica<M> {
     /// now. If the future is dropped, the command may or may not take effect.
     pub async fn propose(&self, command: Bytes, deadline: Duration) -> Result<Bytes, ProposeError> {
         let watch = self.shared.measures.stopwatch();
-        self.propose_in(command, Class::Plain, None, deadline, watch)
+        self.propose_in(command.into(), Class::Plain, None, deadline, watch)
             .await
     }
 
@@ -85,7 +85,7 @@ impl<M: Machine> Replica<M> {
         deadline: Duration,
     ) -> Result<Bytes, ProposeError> {
         let watch = self.shared.measures.stopwatch();
-        self.propose_in(command, Class::Own, None, deadline, watch)
+        self.propose_in(command.into(), Class::Own, None, deadline, watch)
             .await
     }
 
@@ -98,13 +98,13 @@ impl<M: Machine> Replica<M> {
         deadline: Duration,
     ) -> Result<Bytes, ProposeError> {
         let watch = self.shared.measures.stopwatch();
-        self.propose_in(command, Class::Growing, None, deadline, watch)
+        self.propose_in(command.into(), Class::Growing, None, deadline, watch)
             .await
     }
 
     pub(super) async fn propose_in(
         &self,
-        command: Bytes,
+        command: Proposal,
         class: Class,
         typed: Option<Weak<dyn TypedCommand>>,
         deadline: Duration,
@@ -116,7 +116,7 @@ impl<M: Machine> Replica<M> {
             Class::Own => shared.flow.own_admission(),
         };
         let grows = class == Class::Growing;
-        let (size, limit) = (command.len(), shared.options.max_command());
+        let (size, limit) = (command.bytes(), shared.options.max_command());
         if size > limit {
             shared.measures.hit(Limit::RequestSize);
             return Err(ProposeError::TooLarge { size, limit });
@@ -125,10 +125,6 @@ impl<M: Machine> Replica<M> {
             return Err(ProposeError::Stopped);
         }
         let (reply, answer) = oneshot::channel();
-        // This may wait for long, and the caller's bytes may be a slice that keeps a larger buffer
-        // alive.
-        let wrapped = wrap(&command);
-        drop(command);
         let event = move |admitted| {
             // Checked after admission: from then on, the bytes in flight include this command.
             if grows && let Some(full) = shared.full_disk(shared.flow.in_flight()) {
@@ -141,7 +137,7 @@ impl<M: Machine> Replica<M> {
                 watch,
                 _admitted: admitted,
             };
-            let command = wrapped;
+            let command = command.0;
             Ok(Event::Propose { command, waiter })
         };
         let left = if let Some(place) = shared.raft.try_reserve()
@@ -231,15 +227,15 @@ impl<M: Machine> Replica<M> {
             reply,
             watch,
         });
-        if let Some(place) = self.shared.raft.try_reserve() {
-            place.send(event);
-        } else if !Box::pin(self.shared.raft.ask(event)).await {
-            return Err(ReadError::Stopped);
-        }
-        match timeout(deadline, answer).await {
-            Ok(result) => result.unwrap_or(Err(ReadError::Stopped)),
-            Err(_) => Err(ReadError::Deadline),
-        }
+        let read = async {
+            if let Some(place) = self.shared.raft.try_reserve() {
+                place.send(event);
+            } else if !Box::pin(self.shared.raft.ask(event)).await {
+                return Err(ReadError::Stopped);
+            }
+            answer.await.unwrap_or(Err(ReadError::Stopped))
+        };
+        (timeout(deadline, read).await).unwrap_or(Err(ReadError::Deadline))
     }
 
     /// Reads the present state of this member, which may be stale. Its limit for unsent replies is
@@ -347,7 +343,7 @@ impl<M: TypedMachine> Replica<M> {
         deadline: Duration,
     ) -> Result<M::Reply, ProposeError> {
         let watch = self.shared.measures.stopwatch();
-        self.propose_typed_timed(command, class, deadline, &watch)
+        self.propose_typed_timed(command.into(), class, deadline, &watch)
             .await
     }
 

@@ -5,6 +5,7 @@ use super::apply::typed::{QuerySlot, ReplySlot};
 use super::error::{ProposeError, ReadError};
 use super::flow::reply_budget::Charge;
 use super::handle::{Class, Replica};
+use super::proposal::Proposal;
 use crate::machine::{Machine, TypedMachine};
 use crate::measure::{Measures, Stopwatch};
 use bytes::Bytes;
@@ -88,7 +89,7 @@ impl<M: Machine> Replica<M> {
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Result<Bytes, ProposeError> {
-        self.propose_in(command, class, None, deadline, watch.clone())
+        self.propose_in(command.into(), class, None, deadline, watch.clone())
             .await
     }
 
@@ -108,7 +109,7 @@ impl<M: TypedMachine> Replica<M> {
     /// Like [`Replica::propose_typed`], and marks the stages on `watch`.
     pub async fn propose_typed_timed(
         &self,
-        command: Bytes,
+        command: Proposal,
         class: Class,
         deadline: Duration,
         watch: &Stopwatch,

@@ -29,6 +29,7 @@ mod measured;
 mod members;
 mod net;
 mod options;
+mod proposal;
 mod rehearsal;
 mod shared;
 mod sizes;
@@ -47,6 +48,7 @@ pub use flow::reply_budget::Charge;
 pub use handle::{Class, Replica};
 pub use measured::{Follower, Held};
 pub use options::Options;
+pub use proposal::Proposal;
 pub use raft_api::{MemberChange, Members, ReplicaStatus};
 #[doc(hidden)]
 pub use rehearsal::rehearse;

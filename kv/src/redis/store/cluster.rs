@@ -113,7 +113,7 @@ impl OwnGroup<'_> {
         let started = now();
         loop {
             let response = if read_only || self.service.replica.is_leader() {
-                // The replica's own deadline begins when it has room for the read.
+                // A read that meets an expired key takes several steps.
                 let answer = self.service.answer(request.clone(), allowed.left());
                 let answer = timeout(allowed.left(), answer).await;
                 answer.unwrap_or(Response::Busy)

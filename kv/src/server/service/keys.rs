@@ -14,7 +14,7 @@ use raft::measure::{Kind, Limit, Operation, Outcome, Stopwatch};
 use raft::replica::{Charge, Class, FullDisk, ProposeError, ReadError};
 use std::borrow::Cow;
 use std::time::Duration;
-use world::clock::{now, sleep, timeout, unix_ms};
+use world::clock::{now, sleep, unix_ms};
 
 /// How long a follower waits for its leader to expire a key whose time of day has come by its own
 /// clock, and how often it looks. Then it answers: its clock may be ahead.
@@ -73,9 +73,8 @@ impl KvService {
     ) -> Vec<Option<Response>> {
         let operation = Operation::begin(self.replica.measures(), None, Kind::Read, None);
         let read = self.read(Query::Gets { keys, limit }, deadline, operation.watch());
-        // The replica's own deadline begins when it has room for the read.
-        let answers = match timeout(deadline, read).await {
-            Ok(Ok((Answer::Each(answers), _charge))) => answers,
+        let answers = match read.await {
+            Ok((Answer::Each(answers), _charge)) => answers,
             _ => Vec::new(),
         };
         let log_ms = self.replica.log_time();

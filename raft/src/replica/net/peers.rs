@@ -6,6 +6,7 @@ use crate::replica::CHANNEL;
 use crate::replica::members::handshake::link;
 use crate::replica::shared::Shared;
 use crate::replica::trace;
+use bytes::Bytes;
 use raft_protocol::{Envelope, Message, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,7 +115,7 @@ impl Peers {
         trace::promise(self.shared.site, envelope.to, &envelope.message);
         let bytes = envelope.message.size();
         if peer.outbox_bytes > 0 && peer.outbox_bytes + bytes > BATCH_BYTES {
-            send(&self.shared, envelope.to, peer);
+            send(&self.shared, envelope.to, peer, &mut None);
         }
         peer.outbox_bytes += bytes;
         peer.outbox.push(envelope.message);
@@ -122,17 +123,22 @@ impl Peers {
 
     /// Sends the collected messages: usually one batch per peer.
     pub(crate) fn flush(&mut self) {
+        let mut last = None;
         for (to, peer) in &mut self.peers {
             if !peer.outbox.is_empty() {
-                send(&self.shared, *to, peer);
+                send(&self.shared, *to, peer, &mut last);
             }
         }
     }
 }
 
+/// Messages, a version of the protocol, and their batch.
+type Encoded = (Vec<Message>, u16, Bytes);
+
 /// Sends a peer its collected messages. If the connection's queue is full, they are dropped: the
-/// consensus core repeats what matters.
-fn send(shared: &Shared, to: NodeId, peer: &mut Peer) {
+/// consensus core repeats what matters. Followers that keep up get the same, so `last` is used
+/// again.
+fn send(shared: &Shared, to: NodeId, peer: &mut Peer, last: &mut Option<Encoded>) {
     peer.outbox_bytes = 0;
     let messages = std::mem::take(&mut peer.outbox);
     let count = messages.len() as u64;
@@ -140,13 +146,17 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer) {
     // anyway.
     let theirs = peer.consensus.peer_protocol().unwrap_or(PROTOCOL);
     let spoken = common_protocol(shared.options.protocol, theirs).unwrap_or(PROTOCOL.0);
-    let sender = Sender {
-        short: shared.short_disk(now()),
-        unix_ms: u64::try_from(world::clock::unix_ms()).ok(),
-        capacity: shared.space.capacity(),
-    };
-    let batch = encode_messages(&messages, sender, spoken);
-    let queued = peer.consensus.mail(CHANNEL, batch);
+    last.take_if(|(sent, version, _)| *version != spoken || *sent != messages);
+    let (.., batch) = last.get_or_insert_with(|| {
+        let sender = Sender {
+            short: shared.short_disk(now()),
+            unix_ms: u64::try_from(world::clock::unix_ms()).ok(),
+            capacity: shared.space.capacity(),
+        };
+        let batch = encode_messages(&messages, sender, spoken);
+        (messages, spoken, batch)
+    });
+    let queued = peer.consensus.mail(CHANNEL, batch.clone());
     if !queued && peer.consensus.peer_protocol().is_some() {
         shared.measures.hit(crate::measure::Limit::RaftOutbox);
     }

@@ -250,15 +250,20 @@ pub(crate) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, St
 const COMMAND_V1: u8 = 1;
 
 /// Length of the envelope: the format, and the log time in milliseconds (u64, little endian).
-const ENVELOPE: usize = 9;
+pub(crate) const ENVELOPE: usize = 9;
 
 /// Puts a command into its envelope. The log time is 0 until the leader sets it with [`stamp`].
 pub(crate) fn wrap(command: &[u8]) -> Payload {
+    wrap_with(command.len(), |place| place.copy_from_slice(command))
+}
+
+/// Like [`wrap`], for a command of `length` bytes that `write` puts in its place.
+pub(crate) fn wrap_with(length: usize, write: impl FnOnce(&mut [u8])) -> Payload {
     // The command stays in this allocation until it is in the log.
-    let mut payload: Arc<[u8]> = std::iter::repeat_n(0, ENVELOPE + command.len()).collect();
+    let mut payload: Arc<[u8]> = std::iter::repeat_n(0, ENVELOPE + length).collect();
     let bytes = Arc::make_mut(&mut payload);
     bytes[0] = COMMAND_V1;
-    bytes[ENVELOPE..].copy_from_slice(command);
+    write(&mut bytes[ENVELOPE..]);
     Payload(payload)
 }
 
