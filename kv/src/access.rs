@@ -1,17 +1,16 @@
 //! The rights that an operation on keys needs. The server's own port and both Redis ports ask here.
 
-use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
 use kv_client::api::Op;
-use kv_redis::Read;
+use kv_redis::{KeyList, Read};
 
 /// Checks an operation of a write.
 pub(crate) fn check(rights: &Rights, op: &Op) -> Result<(), String> {
     match op {
         Op::Redis(op) => check_redis(rights, op),
         Op::Expect { key, .. } => rights.check(Right::Read, key),
-        op => check_keys(rights, Right::Write, op.keys()),
+        op => check_keys(rights, Right::Write, op.key_list()),
     }
 }
 
@@ -21,7 +20,7 @@ pub(crate) fn check_redis(rights: &Rights, op: &kv_redis::Op) -> Result<(), Stri
         // Without making a list of its keys.
         _ if rights.may(Right::Write, b"") => Ok(()),
         kv_redis::Op::Read(read) => check_read(rights, read),
-        op => check_keys(rights, Right::Write, op.keys()),
+        op => check_keys(rights, Right::Write, op.key_list()),
     }
 }
 
@@ -29,12 +28,12 @@ pub(crate) fn check_redis(rights: &Rights, op: &kv_redis::Op) -> Result<(), Stri
 pub(crate) fn check_read(rights: &Rights, read: &Read) -> Result<(), String> {
     match read {
         Read::Sizes => Ok(()),
-        read => check_keys(rights, Right::Read, read.keys()),
+        read => check_keys(rights, Right::Read, read.key_list()),
     }
 }
 
 /// An operation that names no key, such as a flush, is about all of them.
-fn check_keys(rights: &Rights, right: Right, keys: Vec<&Bytes>) -> Result<(), String> {
+fn check_keys(rights: &Rights, right: Right, keys: KeyList<'_>) -> Result<(), String> {
     match keys.is_empty() {
         true => rights.check(right, b""),
         false => keys.iter().try_for_each(|key| rights.check(right, key)),

@@ -25,7 +25,7 @@ pub fn one_shard(ops: &[Op], shards: u32) -> Result<ShardId, String> {
     }
     let mut found = None;
     for op in ops {
-        for key in op.keys() {
+        for key in op.key_list() {
             let shard = slot::shard(key, shards);
             if *found.get_or_insert(shard) != shard {
                 return Err(

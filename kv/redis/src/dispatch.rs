@@ -12,18 +12,26 @@ use crate::op::{Op, Read, Write};
 use crate::{Keyspace, KeyspaceMut, Reply};
 use bytes::Bytes;
 
+/// The keys of an operation.
+pub type KeyList<'a> = smallvec::SmallVec<[&'a Bytes; 2]>;
+
 impl Op {
     /// Its keys, in the order of its arguments.
     pub fn keys(&self) -> Vec<&Bytes> {
+        self.key_list().into_vec()
+    }
+
+    /// The same, without an allocation if they are few.
+    pub fn key_list(&self) -> KeyList<'_> {
         match self {
-            Op::Read(read) => read.keys(),
-            Op::Write(write) => write.keys(),
+            Op::Read(read) => read.key_list(),
+            Op::Write(write) => write.key_list(),
         }
     }
 
     /// Bytes of its keys and values.
     pub fn bytes(&self) -> usize {
-        let keys: usize = self.keys().iter().map(|key| key.len()).sum();
+        let keys: usize = self.key_list().iter().map(|key| key.len()).sum();
         match self {
             Op::Read(_) => keys,
             Op::Write(write) => keys + write.visit(Describe).value_bytes,
@@ -56,6 +64,11 @@ impl Op {
 impl Write {
     /// Its keys, in the order of its arguments.
     pub fn keys(&self) -> Vec<&Bytes> {
+        self.key_list().into_vec()
+    }
+
+    /// The same, without an allocation if they are few.
+    pub fn key_list(&self) -> KeyList<'_> {
         self.visit(Keys)
     }
 
@@ -170,6 +183,11 @@ impl Write {
 impl Read {
     /// Its keys, in the order of its arguments.
     pub fn keys(&self) -> Vec<&Bytes> {
+        self.key_list().into_vec()
+    }
+
+    /// The same, without an allocation if they are few.
+    pub fn key_list(&self) -> KeyList<'_> {
         self.visit(Keys)
     }
 
@@ -242,18 +260,18 @@ struct Describe;
 struct Execute<'db, K>(&'db mut K);
 
 impl<'a> ReadVisitor<'a> for Keys {
-    type Output = Vec<&'a Bytes>;
+    type Output = KeyList<'a>;
 
     fn visit(self, operation: impl ReadOperation<'a>) -> Self::Output {
-        operation.keys()
+        operation.keys().into_iter().collect()
     }
 }
 
 impl<'a> WriteVisitor<'a> for Keys {
-    type Output = Vec<&'a Bytes>;
+    type Output = KeyList<'a>;
 
     fn visit(self, operation: impl WriteOperation<'a>) -> Self::Output {
-        operation.keys()
+        operation.keys().into_iter().collect()
     }
 }
 

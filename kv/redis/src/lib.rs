@@ -21,6 +21,7 @@ mod testing;
 
 pub use commands::base::op;
 pub use commands::bits;
+pub use dispatch::KeyList;
 pub use keyspace::{Deadline, Keyspace, KeyspaceMut, Now, Stat};
 pub use op::{Op, Read, Write};
 pub use reply::{Protocol, Reply};

@@ -135,7 +135,7 @@ impl Reply {
                 }));
                 out.put_slice(b"\r\n");
             }
-            Reply::Integer(number) => line(out, b':', number.to_string().as_bytes()),
+            Reply::Integer(number) => number_line(out, b':', *number),
             Reply::Bulk(bytes) => bulk(out, bytes),
             Reply::Null if v3 => out.put_slice(b"_\r\n"),
             Reply::Null => out.put_slice(b"$-1\r\n"),
@@ -152,7 +152,7 @@ impl Reply {
                 } else {
                     (b'*', 2 * pairs.len())
                 };
-                line(out, mark, count.to_string().as_bytes());
+                number_line(out, mark, count);
                 for (key, value) in pairs {
                     key.write(protocol, out);
                     value.write(protocol, out);
@@ -160,16 +160,14 @@ impl Reply {
             }
             Reply::Set(replies) => list(out, if v3 { b'~' } else { b'*' }, replies, protocol),
             Reply::Text(text) if v3 => {
-                line(out, b'=', (text.len() + 4).to_string().as_bytes());
+                number_line(out, b'=', text.len() + 4);
                 out.put_slice(b"txt:");
                 out.put_slice(text.as_bytes());
                 out.put_slice(b"\r\n");
             }
             Reply::Text(text) => bulk(out, text.as_bytes()),
             // Only a reply that was not given its time of day.
-            Reply::Moment { remaining_ms, .. } => {
-                line(out, b':', remaining_ms.to_string().as_bytes())
-            }
+            Reply::Moment { remaining_ms, .. } => number_line(out, b':', *remaining_ms),
         }
     }
 }
@@ -180,14 +178,18 @@ fn line(out: &mut BytesMut, mark: u8, text: &[u8]) {
     out.put_slice(b"\r\n");
 }
 
+fn number_line(out: &mut BytesMut, mark: u8, number: impl itoa::Integer) {
+    line(out, mark, itoa::Buffer::new().format(number).as_bytes());
+}
+
 fn bulk(out: &mut BytesMut, bytes: &[u8]) {
-    line(out, b'$', bytes.len().to_string().as_bytes());
+    number_line(out, b'$', bytes.len());
     out.put_slice(bytes);
     out.put_slice(b"\r\n");
 }
 
 fn list(out: &mut BytesMut, mark: u8, replies: &[Reply], protocol: Protocol) {
-    line(out, mark, replies.len().to_string().as_bytes());
+    number_line(out, mark, replies.len());
     for reply in replies {
         reply.write(protocol, out);
     }

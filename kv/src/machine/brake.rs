@@ -132,7 +132,10 @@ impl Brake {
         let mut weights: BTreeMap<ShardId, usize> = BTreeMap::new();
         if self.is_on.load(SeqCst) {
             for op in step.ops() {
-                let shard = op.keys().first().map_or(0, |key| slot::shard(key, shards));
+                let shard = op
+                    .key_list()
+                    .first()
+                    .map_or(0, |key| slot::shard(key, shards));
                 *weights.entry(shard).or_default() += weight(op.bytes());
             }
         }

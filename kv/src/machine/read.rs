@@ -164,7 +164,7 @@ impl KvMachine {
             Ok(here) => here,
             Err(refusal) => return refused(refusal),
         };
-        for key in reads.iter().flat_map(kv_redis::Read::keys) {
+        for key in reads.iter().flat_map(kv_redis::Read::key_list) {
             let of = slot::shard(key, self.total_shards());
             if of != shard {
                 let reason = format!("a key of shard {of} in a read from shard {shard}");

@@ -61,7 +61,7 @@ impl KvMachine {
         let mut written = Vec::with_capacity(writes.len());
         for Batch(ops) in writes {
             let total = self.total_shards();
-            let first = ops.iter().flat_map(Op::keys).next();
+            let first = ops.iter().flat_map(Op::key_list).next();
             let shard = first.map_or(home, |key| slot::shard(key, total));
             let here = self.shards.get(&shard).filter(|here| here.row.accepts());
             let Some(here) = here.filter(|_| check_shard(ops, shard, total).is_ok()) else {

@@ -18,7 +18,7 @@ pub const MAX_ACTUAL: usize = 4 << 10;
 /// # Errors
 /// The reason names the shard of the first key that belongs to another.
 pub fn check_shard(ops: &[Op], shard: ShardId, shards: u32) -> Result<(), String> {
-    for key in ops.iter().flat_map(Op::keys) {
+    for key in ops.iter().flat_map(Op::key_list) {
         let of = slot::shard(key, shards);
         if of != shard {
             return Err(format!("a key of shard {of} in a write to shard {shard}"));

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::sync::OwnedSemaphorePermit;
 use watch::{Verdict, Watch};
-use world::clock::now;
+use world::clock::{Instant, now};
 use world::net::{BoxFuture, Connection, FLOOR, Incoming, Memory, Stream};
 use world::sync::uninterrupted;
 
@@ -164,7 +164,7 @@ impl<'a> Served<'a> {
 
     /// Does what can be done. Ready with a read whose long reply has its memory now, or with `None`
     /// when the connection ends.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<LongRead>>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Box<LongRead>>>> {
         self.turn = TURN;
         (self.hearing).take_if(|hearing| hearing.as_mut().poll(cx).is_ready());
         loop {
@@ -357,7 +357,7 @@ impl<'a> Served<'a> {
 
     fn push_done(&mut self, done: Done) {
         if self.sizes.is_empty() && self.takes_reply() {
-            return self.finish(done);
+            return self.finish(done, now());
         }
         self.count(COMMAND_BYTES + done.size());
         self.pending.push(Work::Ready(done), &self.session);
@@ -367,25 +367,25 @@ impl<'a> Served<'a> {
     /// whether there were any.
     fn collect(&mut self, cx: &mut Context<'_>) -> bool {
         self.pending.drive(&self.session, &mut self.done, cx);
-        let mut collected = false;
+        let mut collected = None;
         while self.takes_reply() {
             if let Some(done) = self.done.pop_front() {
                 self.pending_bytes -= self.sizes.pop_front().unwrap_or(0);
-                self.finish(done);
+                self.finish(done, *collected.get_or_insert_with(now));
             } else if self.refused > 0 && self.sizes.is_empty() {
                 self.refused -= 1;
-                self.finish(Done::reply(self.refusal.clone()));
+                let done = Done::reply(self.refusal.clone());
+                self.finish(done, *collected.get_or_insert_with(now));
             } else {
                 break;
             }
-            collected = true;
         }
-        collected
+        collected.is_some()
     }
 
     /// Takes a reply in, and puts it behind the others.
-    fn finish(&mut self, done: Done) {
-        match self.session.finish(done) {
+    fn finish(&mut self, done: Done, at: Instant) {
+        match self.session.finish(done, at) {
             Some((Shown::Reply(reply), _)) if reply.size() <= SHORT => self.put(&reply),
             long => self.long = long,
         }
@@ -397,7 +397,7 @@ impl<'a> Served<'a> {
 
     /// Puts the long reply into the outbox when there is memory for it, or returns the read that
     /// gets it. Pending also when there is none.
-    fn poll_long(&mut self, cx: &mut Context<'_>) -> Poll<Option<LongRead>> {
+    fn poll_long(&mut self, cx: &mut Context<'_>) -> Poll<Option<Box<LongRead>>> {
         let size = match &self.long {
             Some((Shown::Reply(reply), _)) if self.outbox.is_empty() => reply.size(),
             Some((Shown::Long(read), _)) if self.outbox.is_empty() => read.bytes,
@@ -419,7 +419,7 @@ impl<'a> Served<'a> {
     }
 
     /// Repeats a read now that there is memory for its reply.
-    async fn repeat(&mut self, mut read: LongRead) {
+    async fn repeat(&mut self, mut read: Box<LongRead>) {
         let repeated = {
             let mut repeating = pin!(self.session.repeat(&read));
             let poll = |cx: &mut Context<'_>| {

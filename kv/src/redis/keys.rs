@@ -22,7 +22,7 @@ pub(super) async fn read(
     read_only: bool,
     limit: usize,
 ) -> Result<Reply, Unread> {
-    let split = store.kind() == Kind::Proxy && read.keys().len() > 1;
+    let split = store.kind() == Kind::Proxy && read.key_list().len() > 1;
     match read {
         Read::GetAll(keys) if split => get_all(store, keys, limit).await,
         Read::Exists(keys) if split => exists(store, keys).await,

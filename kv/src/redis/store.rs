@@ -238,7 +238,7 @@ impl Store {
 
     /// `repeats`: after a refusal that may pass, the cluster port waits and proposes it again.
     async fn write_once(&self, ops: Vec<Op>, repeats: bool) -> Outcomes {
-        let slot = self.told(one_slot(ops.iter().flat_map(Op::keys)))?;
+        let slot = self.told(one_slot(ops.iter().flat_map(Op::key_list)))?;
         let shard = slot::shard_of(slot, self.shards().await?);
         self.told(match self.port.kind {
             Kind::Cluster => self.own_group(slot, shard)?.write(ops, repeats).await,
@@ -257,7 +257,7 @@ impl Store {
         read_only: bool,
         limit: usize,
     ) -> Result<Reply, Unread> {
-        let slot = self.told(one_slot(read.keys()))?;
+        let slot = self.told(one_slot(read.key_list()))?;
         let (reads, limit) = (vec![read], limit as u64);
         let shard = slot::shard_of(slot, self.shards().await?);
         let found = self.told(match self.port.kind {

@@ -85,8 +85,8 @@ impl Timeouts {
     }
 
     /// A reply is ready: the client does not wait without hearing anything.
-    pub(super) fn replied(&self) {
-        lock(&self.state).replied = Some(now());
+    pub(super) fn replied(&self, at: Instant) {
+        lock(&self.state).replied = Some(at);
     }
 
     /// All that the client has sent is answered. What it sends next has the whole time.

@@ -75,13 +75,19 @@ impl Op {
 
     /// Its keys.
     pub fn keys(&self) -> Vec<&Bytes> {
+        self.key_list().into_vec()
+    }
+
+    /// The same, without an allocation if they are few.
+    #[doc(hidden)]
+    pub fn key_list(&self) -> kv_redis::KeyList<'_> {
         match self {
             Op::Put { key, .. }
             | Op::Append { key, .. }
             | Op::Delete { key }
             | Op::CompareAndSet { key, .. }
-            | Op::Expect { key, .. } => vec![key],
-            Op::Redis(op) => op.keys(),
+            | Op::Expect { key, .. } => kv_redis::KeyList::from_slice(&[key]),
+            Op::Redis(op) => op.key_list(),
         }
     }
 
@@ -138,7 +144,7 @@ pub fn check_read(reads: &[kv_redis::Read]) -> Result<(), String> {
             "{len} commands in one read: the limit is {MAX_BATCH}"
         ));
     }
-    let mut keys = reads.iter().flat_map(kv_redis::Read::keys);
+    let mut keys = reads.iter().flat_map(kv_redis::Read::key_list);
     keys.try_for_each(|key| check_key(key))
 }
 
@@ -165,7 +171,9 @@ pub fn check_write(ops: &[Op]) -> Result<(), String> {
             }
             _ => {}
         }
-        op.keys().into_iter().try_for_each(|key| check_key(key))?;
+        op.key_list()
+            .into_iter()
+            .try_for_each(|key| check_key(key))?;
         let value = op.longest();
         if value > MAX_VALUE {
             return Err(format!(

@@ -56,7 +56,7 @@ impl Client {
         limit: u64,
     ) -> Result<Result<Vec<Reply>, u64>, ReadError> {
         api::check_read(&reads).map_err(ReadError::Invalid)?;
-        let Some(first) = reads.iter().flat_map(Read::keys).next().cloned() else {
+        let Some(first) = reads.iter().flat_map(Read::key_list).next().cloned() else {
             return Err(ReadError::Invalid("a read without a key".into()));
         };
         let request = |shard| Request::Read {

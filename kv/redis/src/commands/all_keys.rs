@@ -41,8 +41,8 @@ const OF_A_SHARD: &str = "a command on a whole shard cannot be combined with oth
 pub(crate) struct Sizes;
 
 impl<'a> ReadOperation<'a> for Sizes {
-    fn keys(self) -> Vec<&'a Bytes> {
-        Vec::new()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        []
     }
 
     fn level(self) -> Level {
@@ -58,8 +58,8 @@ impl<'a> ReadOperation<'a> for Sizes {
 pub(crate) struct Flush;
 
 impl<'a> WriteOperation<'a> for Flush {
-    fn keys(self) -> Vec<&'a Bytes> {
-        Vec::new()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        []
     }
 
     fn properties(self) -> Properties {

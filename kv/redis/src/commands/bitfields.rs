@@ -42,8 +42,8 @@ pub(crate) struct ChangeFields<'a> {
 }
 
 impl<'a> WriteOperation<'a> for ChangeFields<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -120,8 +120,8 @@ pub(crate) struct ReadFields<'a> {
 }
 
 impl<'a> ReadOperation<'a> for ReadFields<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {

@@ -41,8 +41,8 @@ pub(crate) struct GetBit<'a> {
 }
 
 impl<'a> ReadOperation<'a> for GetBit<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -74,8 +74,8 @@ pub(crate) struct SetBit<'a> {
 }
 
 impl<'a> WriteOperation<'a> for SetBit<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -127,8 +127,8 @@ pub(crate) struct BitCount<'a> {
 }
 
 impl<'a> ReadOperation<'a> for BitCount<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -180,8 +180,8 @@ pub(crate) struct BitPosition<'a> {
 }
 
 impl<'a> ReadOperation<'a> for BitPosition<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -249,8 +249,8 @@ pub(crate) struct BitOp<'a> {
 }
 
 impl<'a> WriteOperation<'a> for BitOp<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        std::iter::once(self.to).chain(self.from).collect()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        std::iter::once(self.to).chain(self.from)
     }
 
     fn properties(self) -> Properties {

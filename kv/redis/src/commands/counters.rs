@@ -46,8 +46,8 @@ pub(crate) struct Increment<'a> {
 }
 
 impl<'a> WriteOperation<'a> for Increment<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -91,8 +91,8 @@ pub(crate) struct IncrementFloat<'a> {
 }
 
 impl<'a> WriteOperation<'a> for IncrementFloat<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {

@@ -96,8 +96,8 @@ pub(crate) struct Expire<'a> {
 }
 
 impl<'a> WriteOperation<'a> for Expire<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -128,8 +128,8 @@ pub(crate) struct ExpireAt<'a> {
 }
 
 impl<'a> WriteOperation<'a> for ExpireAt<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -193,8 +193,8 @@ pub(crate) struct Persist<'a> {
 }
 
 impl<'a> WriteOperation<'a> for Persist<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -224,8 +224,8 @@ pub(crate) struct Remaining<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Remaining<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -249,8 +249,8 @@ pub(crate) struct Moment<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Moment<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {

@@ -34,8 +34,8 @@ pub(crate) struct PfAdd<'a> {
 }
 
 impl<'a> WriteOperation<'a> for PfAdd<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -74,8 +74,8 @@ pub(crate) struct PfMerge<'a> {
 }
 
 impl<'a> WriteOperation<'a> for PfMerge<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        std::iter::once(self.to).chain(self.from).collect()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        std::iter::once(self.to).chain(self.from)
     }
 
     fn properties(self) -> Properties {
@@ -103,8 +103,8 @@ pub(crate) struct PfCount<'a> {
 }
 
 impl<'a> ReadOperation<'a> for PfCount<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        self.keys.iter().collect()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        self.keys
     }
 
     fn level(self) -> Level {

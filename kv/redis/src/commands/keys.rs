@@ -57,8 +57,8 @@ pub(crate) struct Exists<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Exists<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        self.keys.iter().collect()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        self.keys
     }
 
     fn level(self) -> Level {
@@ -80,8 +80,8 @@ pub(crate) struct Type<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Type<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -100,8 +100,8 @@ pub(crate) struct Delete<'a> {
 }
 
 impl<'a> WriteOperation<'a> for Delete<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        self.keys.iter().collect()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        self.keys
     }
 
     fn properties(self) -> Properties {
@@ -131,8 +131,8 @@ pub(crate) struct Rename<'a> {
 }
 
 impl<'a> WriteOperation<'a> for Rename<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.from, self.to]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.from, self.to]
     }
 
     fn properties(self) -> Properties {
@@ -200,8 +200,8 @@ pub(crate) struct CopyKey<'a> {
 }
 
 impl<'a> WriteOperation<'a> for CopyKey<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.from, self.to]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.from, self.to]
     }
 
     fn properties(self) -> Properties {
@@ -234,8 +234,8 @@ pub(crate) struct Dump<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Dump<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -297,8 +297,8 @@ pub(crate) struct Restore<'a> {
 }
 
 impl<'a> WriteOperation<'a> for Restore<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -337,8 +337,8 @@ pub(crate) struct Refused<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Refused<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {

@@ -61,8 +61,8 @@ pub(crate) struct Encoding<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Encoding<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -90,8 +90,8 @@ pub(crate) struct Constant<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Constant<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -125,8 +125,8 @@ pub(crate) struct Memory<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Memory<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {

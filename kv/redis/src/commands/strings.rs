@@ -66,8 +66,8 @@ pub(crate) struct Get<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Get<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -85,8 +85,8 @@ pub(crate) struct GetVersion<'a> {
 }
 
 impl<'a> ReadOperation<'a> for GetVersion<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -111,8 +111,8 @@ pub(crate) struct GetAll<'a> {
 }
 
 impl<'a> ReadOperation<'a> for GetAll<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        self.keys.iter().collect()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        self.keys
     }
 
     fn level(self) -> Level {
@@ -190,8 +190,8 @@ pub(crate) struct Set<'a> {
 }
 
 impl<'a> WriteOperation<'a> for Set<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -259,8 +259,8 @@ pub(crate) struct SetAll<'a> {
 }
 
 impl<'a> WriteOperation<'a> for SetAll<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        self.pairs.iter().map(|(key, _)| key).collect()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        self.pairs.iter().map(|(key, _)| key)
     }
 
     fn properties(self) -> Properties {
@@ -287,8 +287,8 @@ pub(crate) struct SetAllAbsent<'a> {
 }
 
 impl<'a> WriteOperation<'a> for SetAllAbsent<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        self.pairs.iter().map(|(key, _)| key).collect()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        self.pairs.iter().map(|(key, _)| key)
     }
 
     fn properties(self) -> Properties {
@@ -321,8 +321,8 @@ pub(crate) struct GetDelete<'a> {
 }
 
 impl<'a> WriteOperation<'a> for GetDelete<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -374,8 +374,8 @@ pub(crate) struct GetExpire<'a> {
 }
 
 impl<'a> WriteOperation<'a> for GetExpire<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -410,8 +410,8 @@ pub(crate) struct DeleteEqual<'a> {
 }
 
 impl<'a> WriteOperation<'a> for DeleteEqual<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {

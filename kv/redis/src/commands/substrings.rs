@@ -42,8 +42,8 @@ pub(crate) struct Length<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Length<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -62,8 +62,8 @@ pub(crate) struct Append<'a> {
 }
 
 impl<'a> WriteOperation<'a> for Append<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -100,8 +100,8 @@ pub(crate) struct GetRange<'a> {
 }
 
 impl<'a> ReadOperation<'a> for GetRange<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn level(self) -> Level {
@@ -136,8 +136,8 @@ pub(crate) struct SetRange<'a> {
 }
 
 impl<'a> WriteOperation<'a> for SetRange<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![self.key]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [self.key]
     }
 
     fn properties(self) -> Properties {
@@ -197,8 +197,8 @@ pub(crate) struct CommonSubsequence<'a> {
 }
 
 impl<'a> ReadOperation<'a> for CommonSubsequence<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        vec![&self.keys.0, &self.keys.1]
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [&self.keys.0, &self.keys.1]
     }
 
     fn level(self) -> Level {

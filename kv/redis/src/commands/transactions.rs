@@ -33,8 +33,8 @@ pub(crate) struct Watch<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Watch<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        self.keys.iter().collect()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        self.keys
     }
 
     fn level(self) -> Level {
@@ -52,8 +52,8 @@ pub(crate) struct Versions<'a> {
 }
 
 impl<'a> ReadOperation<'a> for Versions<'a> {
-    fn keys(self) -> Vec<&'a Bytes> {
-        self.keys.iter().collect()
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        self.keys
     }
 
     fn level(self) -> Level {

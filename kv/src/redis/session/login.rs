@@ -171,7 +171,7 @@ impl Session {
                 Err(denied) => (None, Reply::error(denied)),
             };
             Done {
-                change,
+                change: change.map(Box::new),
                 counted: true,
                 ..Done::reply(reply)
             }

@@ -68,7 +68,8 @@ pub(super) enum Begun {
 /// A reply, and what the connection remembers from now on.
 pub(super) struct Done {
     reply: Shown,
-    change: Option<Change>,
+    /// Boxed, like a long read, because queues of replies move this around.
+    change: Option<Box<Change>>,
     counted: bool,
     /// When a command that was under way had its reply.
     pub(super) ready: Option<Instant>,
@@ -81,7 +82,7 @@ pub(super) enum Shown {
     /// This reply.
     Reply(Reply),
     /// The reply to a read that is repeated when there is memory for it.
-    Long(LongRead),
+    Long(Box<LongRead>),
 }
 
 impl Shown {
@@ -121,11 +122,11 @@ impl Done {
     fn read(found: Result<Reply, Unread>, read: impl FnOnce() -> Read, read_only: bool) -> Done {
         let reply = match found {
             Ok(reply) | Err(Unread::Error(reply)) => Shown::Reply(reply),
-            Err(Unread::Long(bytes)) => Shown::Long(LongRead {
+            Err(Unread::Long(bytes)) => Shown::Long(Box::new(LongRead {
                 bytes,
                 read: read(),
                 read_only,
-            }),
+            })),
         };
         Done {
             reply,
@@ -230,17 +231,23 @@ impl Session {
     }
 
     /// Takes in what a command did. Returns what is sent, unless the client wants no reply.
-    pub(super) fn finish(&mut self, done: Done) -> Option<(Shown, Option<OwnedSemaphorePermit>)> {
+    pub(super) fn finish(
+        &mut self,
+        done: Done,
+        at: Instant,
+    ) -> Option<(Shown, Option<OwnedSemaphorePermit>)> {
         if done.counted {
-            self.timeouts.replied();
+            self.timeouts.replied(at);
         }
         let shown = match done.reply {
-            Shown::Reply(reply) => Shown::Reply(self.change(done.change, reply).at(unix_ms())),
+            Shown::Reply(reply) => Shown::Reply(match self.change(done.change, reply) {
+                reply @ (Reply::Moment { .. } | Reply::Array(_)) => reply.at(unix_ms()),
+                reply => reply,
+            }),
             long => long,
         };
         if done.counted {
-            self.calls
-                .end(shown.reply(), done.ready.unwrap_or_else(now));
+            self.calls.end(shown.reply(), done.ready.unwrap_or(at));
         }
         if let Some(reply) = shown.reply() {
             self.calls.count_errors(reply);

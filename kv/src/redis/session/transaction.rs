@@ -215,7 +215,7 @@ impl Session {
         };
         match begun {
             Begun::Later(_, done) if !local.is_empty() => {
-                let change = Some(Change::Commands(local));
+                let change = Some(Box::new(Change::Commands(local)));
                 Begun::Later(
                     Phase::Alone,
                     Box::pin(async {
@@ -257,7 +257,7 @@ impl Session {
                 Err(Unread::Long(_)) => Reply::error("too many keys"),
             };
             Done {
-                change: Some(Change::Watch(keys)),
+                change: Some(Box::new(Change::Watch(keys))),
                 counted: true,
                 ..Done::reply(reply)
             }
@@ -266,8 +266,8 @@ impl Session {
     }
 
     /// Takes in what a command does to the connection, and returns its final reply.
-    pub(super) fn change(&mut self, change: Option<Change>, reply: Reply) -> Reply {
-        match (change, reply) {
+    pub(super) fn change(&mut self, change: Option<Box<Change>>, reply: Reply) -> Reply {
+        match (change.map(|change| *change), reply) {
             (Some(Change::Watch(keys)), Reply::Array(versions)) => {
                 for (key, version) in keys.into_iter().zip(versions) {
                     self.watched.versions.entry(key).or_insert(match version {

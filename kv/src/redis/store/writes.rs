@@ -129,7 +129,7 @@ fn shards_of(writes: &[Batch], shards: u32) -> impl Iterator<Item = ShardId> + S
 
 /// The shard of a write that is within the limits.
 fn shard_of(Batch(ops): &Batch, shards: u32) -> Result<ShardId, Refusal> {
-    let slot = one_slot(ops.iter().flat_map(Op::keys))?;
+    let slot = one_slot(ops.iter().flat_map(Op::key_list))?;
     check_write(ops).map_err(Refusal::Invalid)?;
     Ok(slot::shard_of(slot, shards))
 }

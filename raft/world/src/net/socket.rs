@@ -1,8 +1,8 @@
 //! The options of all sockets, accepted and dialled, and how one is closed.
 
 use crate::clock::{Duration, timeout};
+use std::cell::RefCell;
 use std::io;
-use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -52,10 +52,15 @@ pub fn poll_read<T>(
     cx: &mut Context<'_>,
     take: impl FnOnce(&[u8]) -> T,
 ) -> Poll<io::Result<T>> {
-    let mut space = [MaybeUninit::uninit(); READ_BYTES];
-    let mut buffer = ReadBuf::uninit(&mut space[..most.min(READ_BYTES)]);
-    let read = Pin::new(socket).poll_read(cx, &mut buffer);
-    read.map_ok(|()| take(buffer.filled()))
+    thread_local! {
+        // Not on the stack, of which each call would touch every page.
+        static SPACE: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
+    }
+    SPACE.with_borrow_mut(|space| {
+        let mut buffer = ReadBuf::new(&mut space[..most.min(READ_BYTES)]);
+        let read = Pin::new(socket).poll_read(cx, &mut buffer);
+        read.map_ok(|()| take(buffer.filled()))
+    })
 }
 
 /// Ends this direction, and drops what the peer still sends. A socket that is closed with unread

@@ -13,7 +13,7 @@ pub(crate) struct Level(pub(crate) u32);
 /// An operation that changes nothing. `'a` is the life of its arguments.
 pub(crate) trait ReadOperation<'a> {
     /// Every key that it looks at, in the order of its arguments.
-    fn keys(self) -> Vec<&'a Bytes>;
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes>;
 
     /// The lowest level at which it may be in a log, where a transaction puts it.
     fn level(self) -> Level;
@@ -25,7 +25,7 @@ pub(crate) trait ReadOperation<'a> {
 /// An operation that may change keys. `'a` is the life of its arguments.
 pub(crate) trait WriteOperation<'a> {
     /// Every key that it looks at or changes, in the order of its arguments.
-    fn keys(self) -> Vec<&'a Bytes>;
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes>;
 
     /// What the store must know before it proposes it.
     fn properties(self) -> Properties;
