@@ -53,8 +53,12 @@ impl AnyGroup<'_> {
                     let (Lane::Writes(home) | Lane::Steps(home)) = lane;
                     let settle = |client: Client| async move { client.settle(lane).await };
                     // Boxed, or the future of every write would be larger.
-                    Box::pin(self.carry(home, settle)).await.map_err(|_| {
-                        Refusal::unavailable("an earlier write to its shard has no outcome yet")
+                    let result = Box::pin(self.carry(home, settle)).await;
+                    result.map_err(|refusal| match refusal {
+                        Refusal::Overdue => refusal,
+                        _ => {
+                            Refusal::unavailable("an earlier write to its shard has no outcome yet")
+                        }
                     })?;
                 }
                 self.doubts.remove(shard, lane);
