@@ -281,7 +281,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "raft::decode_messages",
             "Err(_) => world::mark!(\"mail: a message of an unknown kind is left out\"),",
-            "Err(reason) => return Err(reason),",
+            "Err(reason) => return Err(reason.to_string()),",
         )],
         tests: &["raft/lib::replica::net::wire::tests::one_unknown"],
     },
