@@ -56,8 +56,17 @@ fn disk(group: &Group, server: &Server) -> Option<Finding> {
     let status = &server.said()?.status;
     // Only a follower says this, and only for lack of space.
     let is_outgrown = |why: &&String| why.starts_with("not stored");
+    let limited = group
+        .leader()
+        .and_then(|leader| leader.said()?.status.writes_limited.as_ref());
+    let refuses =
+        limited.is_some_and(|why| why.starts_with("refused:") && why.contains("are free"));
     let effect = match status.writes_limited.as_ref().filter(is_outgrown) {
         Some(why) => format!("Writes are {why}."),
+        None if status.disk_short && refuses => {
+            "The group refuses writes now. Deleted keys leave a disk only if a merge has room."
+                .to_owned()
+        }
         None if status.disk_short => "Below 8 MiB, the group refuses writes.".to_owned(),
         None if status.free_bytes < status.disk_bytes => format!(
             "That is less than its {} of files, of which a received snapshot makes a copy.",

@@ -141,6 +141,11 @@ fn a_disk_is_reported_before_it_is_full() {
     only((Disk, Warning), "255.0 MiB free", disk(100, 255));
     only((Disk, Warning), "less than its 5.0 GiB", disk(5_120, 5_000));
     only((Disk, Critical), "refuses writes", disk(100, 60));
+    only((Disk, Critical), "refuses writes now", |s| {
+        disk(100, 1)(s);
+        let why = "refused: 0 bytes are free on the disk of node 2";
+        s.answer_mut(1, 1).status.writes_limited = Some(why.into());
+    });
 
     let mut usage = crate::machine::quota::Usage::default();
     (usage.quota.disks, usage.used) = ([(3, 1000)].into(), 1000);

@@ -212,7 +212,7 @@ fn warnings(page: &ReplicaStatus) -> Vec<String> {
     }
     if page.disk_short {
         warnings.push(format!(
-            "free some space, or delete keys, before writes are refused; the disk of node {} has only {} free",
+            "free some space: the disk of node {} has only {} free",
             page.node,
             size(page.free_bytes)
         ));

@@ -182,9 +182,13 @@ impl KvService {
             return self.not_leader(leader);
         }
         world::mark!("write: refused, a disk is nearly full");
+        let advice = match disk.free {
+            0 => "add disk space: without room for a merge, deleted keys may stay on the disk",
+            _ => "delete keys or add disk space",
+        };
         Response::Full(format!(
-            "the disk of node {} of group {} is nearly full: {} bytes are free, and the last are kept \
-             for deletions; delete keys or add disk space",
+            "the disk of node {} of group {} is nearly full: {} bytes are free besides what a merge \
+             needs, and the last are kept for deletions; {advice}",
             disk.node, self.group, disk.free
         ))
     }
