@@ -141,7 +141,7 @@ impl RunWriter {
         }
     }
 
-    /// Writes the blocks, all of which are sealed, and syncs if that leaves `unsynced` bytes or more.
+    /// Writes the blocks, which are all sealed, and syncs if that leaves `unsynced` bytes or more.
     fn write(&mut self, unsynced: u64) -> Result<(), StoreError> {
         let (path, bytes) = (path(&self.directory, self.id), self.buffer.len() as u64);
         if let Room::Leaving(free) = self.room {
