@@ -224,7 +224,11 @@ impl ControllerConn {
                 }
                 Err(error) => {
                     failure.in_doubt |= matches!(error, CallError::NoAnswer { .. });
-                    failure.reason = error.to_string();
+                    // A login is refused slowly, and the last attempt may be too short to hear it.
+                    let is_silent = matches!(error, CallError::NotSent { .. }) && now() >= until;
+                    if !(is_silent && failure.reason.contains(DENIED)) {
+                        failure.reason = error.to_string();
+                    }
                     if matches!(error, CallError::TooLarge { .. }) {
                         break;
                     }
