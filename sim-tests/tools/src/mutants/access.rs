@@ -119,7 +119,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "kv::limited",
             "rights.user().map_or(id, |(_, u)| sessions::reveal(u, id))",
-            "match id >> 32 {\n        0 => id,\n        _ => rights.user().map_or(id, |(_, u)| sessions::reveal(u, id)),\n    }",
+            "match u64::wrapping_shr(id, 32) {\n        0 => id,\n        _ => rights.user().map_or(id, |(_, u)| sessions::reveal(u, id)),\n    }",
         )],
         tests: &["kv/process::users::a_user_has_only_its_prefixes_and_its_sessions"],
     },

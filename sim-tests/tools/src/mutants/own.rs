@@ -126,7 +126,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "raft::start_flush",
             "base.commit(&directory, &old)?;",
-            "let (stamp, parts) = (old.stamp.clone(), base.parts.clone());\n Base { stamp, totals, parts }.commit(&directory, &old)?;\n base.commit(&directory, &old)?;",
+            "let (stamp, parts) = (old.stamp.clone(), base.parts.clone());\n Base { stamp, sums: base.sums.clone(), parts }.commit(&directory, &old)?;\n base.commit(&directory, &old)?;",
         )],
         tests: &["raft/store_walk::a_crash_inside_every"],
     },
