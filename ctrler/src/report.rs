@@ -73,6 +73,19 @@ pub struct Report {
     pub samples: Vec<(u32, Activity)>,
     /// The shards that its group is copying in rounds.
     pub arrivals: Vec<Arriving>,
+    /// The oldest lock of a transaction in its group.
+    pub lock: Option<OldLock>,
+}
+
+/// A lock of a transaction. The order is that of age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct OldLock {
+    /// Its age, milliseconds.
+    pub age_ms: u64,
+    /// The shard of its keys.
+    pub shard: u32,
+    /// The shard that decides its transaction.
+    pub home: u32,
 }
 
 /// How far a shard has arrived.

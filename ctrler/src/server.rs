@@ -199,7 +199,7 @@ impl Service for CtrlerService {
                 return answer.await.to_bytes();
             }
             if channel == report::CHANNEL {
-                let no_shards = async { (None, Vec::new()) };
+                let no_shards = async { (None, Vec::new(), None) };
                 return service.reporter.answer(&body, no_shards).await;
             }
             if channel != CHANNEL {

@@ -1,6 +1,8 @@
 //! The bytes of reports, and their histograms.
 
-use ctrler::report::{Activity, Arriving, Backups, Latencies, Report, Request, Response, Tls};
+use ctrler::report::{
+    Activity, Arriving, Backups, Latencies, OldLock, Report, Request, Response, Tls,
+};
 use world::codec::encode;
 
 #[test]
@@ -40,7 +42,12 @@ fn golden_bytes() {
         received: 14,
         elapsed_ms: 15,
     }];
-    let golden: [&[u8]; 8] = [
+    report.lock = Some(OldLock {
+        age_ms: 16,
+        shard: 4,
+        home: 1,
+    });
+    let golden: [&[u8]; 9] = [
         &[0, 2, 26, 7, 1, 8, 0],
         &[1, 1, b'a'],
         &[1, 1, 2, 4],
@@ -49,6 +56,7 @@ fn golden_bytes() {
         &[2, 2, 0, 10, 3, 1, 1, b'b'],
         &[1, 11, 1, 1, 2, 3, 1, 2, 4, 5, 0, 6],
         &[1, 3, 2, 14, 15],
+        &[1, 16, 4, 1],
     ];
     for (response, bytes) in [
         (Response::Unknown, vec![0, 0]),

@@ -3,6 +3,8 @@
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
 use kv_client::api::Op;
+use kv_client::step::Step;
+use kv_client::txn::{Call, Notice};
 use kv_redis::{KeyList, Read};
 
 /// Checks an operation of a write.
@@ -11,6 +13,32 @@ pub(crate) fn check(rights: &Rights, op: &Op) -> Result<(), String> {
         Op::Redis(op) => check_redis(rights, op),
         Op::Expect { key, .. } => rights.check(Right::Read, key),
         op => check_keys(rights, Right::Write, op.key_list()),
+    }
+}
+
+/// Checks a step. Whoever may read a key may lock it: reads of hot keys need that.
+pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
+    match step {
+        Step::Begin(_, claim) | Step::Lock(_, claim) => {
+            check_keys(rights, Right::Read, claim.keys.keys().collect())
+        }
+        Step::Commit(_, parts) => {
+            let mut keys = parts.values().flat_map(|part| part.0.keys());
+            keys.try_for_each(|key| rights.check(Right::Write, key))
+        }
+        Step::Run(_) | Step::Nothing | Step::Yield => {
+            step.ops().try_for_each(|op| check(rights, op))
+        }
+    }
+}
+
+/// Checks a request about a transaction. Only its coordinator and the servers know its name.
+pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
+    match call {
+        Call::Look { claim, .. } => check_keys(rights, Right::Read, claim.keys.keys().collect()),
+        Call::Wait { keys, .. } => check_keys(rights, Right::Read, keys.iter().collect()),
+        Call::Tell(_, Notice::Finish(_) | Notice::Forget) => rights.check(Right::Write, b""),
+        Call::Tell(_, Notice::Renew | Notice::Abort | Notice::Release) | Call::Ask(_) => Ok(()),
     }
 }
 

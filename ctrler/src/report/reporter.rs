@@ -2,7 +2,7 @@
 
 use super::history::{History, PERIOD};
 use super::round_trips::RoundTrips;
-use super::{Activity, Arriving, Backups, Report, Request, Response, Tls};
+use super::{Activity, Arriving, Backups, OldLock, Report, Request, Response, Tls};
 use bytes::Bytes;
 use raft::{Machine, Replica};
 use std::convert::Infallible;
@@ -58,7 +58,7 @@ impl<M: Machine> Reporter<M> {
     pub async fn answer(
         &self,
         body: &[u8],
-        shards: impl Future<Output = (Option<Backups>, Vec<Arriving>)>,
+        shards: impl Future<Output = (Option<Backups>, Vec<Arriving>, Option<OldLock>)>,
     ) -> Bytes {
         let response = match Request::from_bytes(body) {
             Some(Request::Clock) => Response::Clock(unix_ms()),
@@ -67,11 +67,12 @@ impl<M: Machine> Reporter<M> {
                 history_ms,
             }) => {
                 let history = Duration::from_millis(history_ms.into());
-                let (backups, arrivals) = shards.await;
+                let (backups, arrivals, lock) = shards.await;
                 let report = self.report(round_trips, history).await;
                 Response::Report(Box::new(Report {
                     backups,
                     arrivals,
+                    lock,
                     ..report
                 }))
             }

@@ -7,6 +7,7 @@
 mod op;
 
 use crate::step::{Step, Stepped};
+use crate::txn::Call;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 pub use op::{
@@ -133,6 +134,14 @@ pub enum Request {
         /// The step.
         step: Arc<Step>,
     },
+    /// A request about a transaction that needs no session. Feature level 3.
+    #[doc(hidden)]
+    Txn {
+        /// The shard that it is for.
+        shard: ShardId,
+        /// The request.
+        call: Box<Call>,
+    },
 }
 
 /// The answer of a server.
@@ -213,7 +222,7 @@ pub enum Response {
     Members(Members),
     /// To ChangeMembers: the change is committed. The number of the member that it concerns.
     Member(u64),
-    /// To Step.
+    /// To Step and Txn.
     #[doc(hidden)]
     Stepped(Stepped),
 }

@@ -2,16 +2,21 @@
 //!
 //! Reads are sent from the caller's own task. Writes go through [`Writers`].
 
+mod across;
 mod commands;
+mod coordinator;
 mod keys;
 mod lifetime;
+mod looks;
 mod read;
 mod shards;
+mod transaction;
 
 pub use commands::TimeToLive;
 pub use keys::Keys;
 pub use lifetime::PutOptions;
 pub use shards::ShardSize;
+pub use transaction::Transaction;
 
 use crate::answer::RouteError;
 use crate::api::{Op, Outcome};
@@ -27,6 +32,7 @@ use ctrler_client::config::{Config, ShardId};
 use futures_util::future::join;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use world::clock::now;
 use world::net::address::check_address;
 use world::net::credentials::{Credentials, Login};
@@ -167,6 +173,8 @@ struct Inner {
     writers: Writers<Vec<Op>>,
     /// They have sessions of their own, so they never queue behind a write.
     steps: Writers<Step>,
+    /// Bytes of long values that transactions may have fetched together.
+    values: Arc<Semaphore>,
 }
 
 impl Client {
@@ -189,6 +197,7 @@ impl Client {
             inner: Arc::new(Inner {
                 writers: Writers::new(router.clone()),
                 steps: Writers::new(router.clone()),
+                values: Arc::new(Semaphore::new(api::MAX_FOUND_BYTES)),
                 router,
                 controllers,
                 credentials,
@@ -358,7 +367,7 @@ impl Client {
         Ok(CompareAndSet::Mismatch(current))
     }
 
-    /// Executes several operations on one shard atomically: all take effect, or none does. Returns
+    /// Executes several operations on any keys atomically: all take effect, or none does. Returns
     /// one [`Outcome`] per operation, in their order. Later operations see the effect of earlier
     /// ones.
     ///
@@ -368,8 +377,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`WriteError`]. [`WriteError::Invalid`] also when the keys are on different shards; keys
-    /// with a common `{tag}` never are.
+    /// See [`WriteError`]. [`WriteError::Invalid`] also when the keys are on different shards below
+    /// feature level 3; keys with a common `{tag}` never are.
     pub async fn batch(&self, ops: Vec<Op>) -> Result<Vec<Outcome>, WriteError> {
         api::check_write(&ops).map_err(WriteError::Invalid)?;
         if ops.is_empty() {
@@ -397,7 +406,10 @@ impl Client {
         let deadline = now() + self.timeout;
         let config = self.config().await?;
         let shards = config.shards.len() as u32;
-        let shard = limits::one_shard(&ops, shards).map_err(WriteError::Invalid)?;
+        let (shard, is_alone) = limits::home(&ops, shards).map_err(WriteError::Invalid)?;
+        if !is_alone {
+            return Box::pin(self.until(deadline).write_across(ops)).await;
+        }
         let writers = &self.inner.writers;
         writers
             .write(shard, ops.into(), deadline, self.timeout)

@@ -15,8 +15,8 @@ pub enum ReadError {
 /// had no effect, and never will.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// The request exceeds a limit, the keys of a batch are on different shards, or the cluster's
-    /// feature level is too low for it. The text says which.
+    /// The request exceeds a limit, or the cluster's feature level is too low for it. The text says
+    /// which.
     #[error("{0}")]
     Invalid(String),
     /// A disk of the group is nearly full, and the write stores something. Reads and deletes still

@@ -87,11 +87,11 @@
 //! |---|---|
 //! | length of a key | [64 KiB](api::MAX_KEY) |
 //! | length of a value, after appends too | [8 MiB](api::MAX_VALUE) |
-//! | operations in a batch, all on one shard | [1024](api::MAX_BATCH) |
+//! | operations in a batch or a [transaction](Client::transaction) | [1024](api::MAX_BATCH) |
 //! | keys and values of a batch together | [8 MiB + 64 KiB](api::MAX_BATCH_BYTES) |
 //!
-//! Keys with a common `{tag}` are on the same shard, as in Redis Cluster: `{user7}:name` and
-//! `{user7}:mail` can be written in one batch. See [`slot`].
+//! Keys with a common `{tag}` are on the same shard, as in Redis Cluster: a batch of
+//! `{user7}:name` and `{user7}:mail` costs one log entry, and takes no locks. See [`slot`].
 //!
 //! ```no_run
 //! # async fn example(client: kv_client::Client) -> Result<(), kv_client::WriteError> {
@@ -110,11 +110,12 @@
 //!
 //! # Examples
 //!
-//! Two complete programs are in `kv/client/examples`. They expect the cluster that `kvctl up`
+//! Complete programs are in `kv/client/examples`. They expect the cluster that `kvctl up`
 //! starts.
 //!
 //! - `cargo run -p kv-client --example hello` writes and reads a key.
 //! - `cargo run -p kv-client --example increments` increments a counter from several tasks.
+//! - `cargo run -p kv-client --example transfers` moves money between accounts.
 
 #[doc(hidden)]
 pub mod answer;
@@ -122,6 +123,8 @@ pub mod api;
 mod client;
 mod driver;
 mod error;
+#[doc(hidden)]
+pub mod execute;
 mod limits;
 #[doc(hidden)]
 pub mod local;
@@ -136,13 +139,15 @@ pub mod step;
 #[doc(hidden)]
 pub mod stream;
 #[doc(hidden)]
+pub mod txn;
+#[doc(hidden)]
 pub mod write_handle;
 mod writers;
 
 pub use api::{Op, Outcome};
 pub use client::{
     Client, ClientBuilder, CompareAndSet, Current, DEFAULT_TIMEOUT, Keys, PutOptions, ShardSize,
-    TimeToLive,
+    TimeToLive, Transaction,
 };
 pub use error::{BuildError, ReadError, WriteError};
 

@@ -18,21 +18,17 @@ pub fn value(value: &[u8]) -> Result<(), String> {
     }
 }
 
-/// The shard of a batch. An error when its keys are on different shards, or it has none.
-pub fn one_shard(ops: &[Op], shards: u32) -> Result<ShardId, String> {
+/// The lowest shard of a batch, and whether it is the only one. An error when it has no key.
+pub fn home(ops: &[Op], shards: u32) -> Result<(ShardId, bool), String> {
     if shards == 0 {
         return Err("the cluster has no shards".into());
     }
-    let mut found = None;
-    for op in ops {
-        for key in op.key_list() {
-            let shard = slot::shard(key, shards);
-            if *found.get_or_insert(shard) != shard {
-                return Err(
-                    "the keys of a batch must be on one shard (use a common {tag} in them)".into(),
-                );
-            }
-        }
-    }
-    found.ok_or("the batch is empty".into())
+    let mut all = ops
+        .iter()
+        .flat_map(Op::key_list)
+        .map(|key| slot::shard(key, shards));
+    let first = all.next().ok_or("the batch is empty")?;
+    Ok(all.fold((first, true), |(home, only), shard| {
+        (home.min(shard), only && shard == home)
+    }))
 }

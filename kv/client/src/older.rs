@@ -8,12 +8,12 @@ use crate::api::{Op, Request};
 use kv_redis::{Read, Write};
 use world::clock::unix_ms;
 
+/// The beginning of every [`refusal`].
+pub const TOO_NEW: &str = "the cluster does not have this feature yet";
+
 /// What a caller is told when a server answers `Malformed` with this reason.
 pub fn refusal(reason: &str) -> String {
-    format!(
-        "the cluster does not have this feature yet ({reason}): upgrade all servers, then run \
-         `kvctl upgrade finish`"
-    )
+    format!("{TOO_NEW} ({reason}): upgrade all servers, then run `kvctl upgrade finish`")
 }
 
 /// The older form of a write, if it has another one. That of a flush has no operations.

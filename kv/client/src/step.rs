@@ -6,6 +6,8 @@
 
 use crate::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, bounded, check_write};
 use crate::limits::size;
+use crate::txn::{Claim, Look, Parts, TxnId, check_keys, check_parts};
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::Write;
 use serde::{Deserialize, Serialize};
@@ -30,6 +32,14 @@ pub enum Step {
     Nothing,
     /// Executes writes in their order, until one meets an [`Obstacle`].
     Run(#[serde(deserialize_with = "bounded")] Vec<Batch>),
+    /// Begins a transaction with this secret: locks the keys of the home, and opens a record.
+    Begin(u64, Claim),
+    /// Locks the keys of another shard of a transaction.
+    Lock(TxnId, Claim),
+    /// Decides a transaction, if its record is open.
+    Commit(TxnId, Parts),
+    /// Meets [`Obstacle::Locked`]. A leader proposes it for a lock that must let others go first.
+    Yield,
 }
 
 /// The operations of one write: all take effect, or none does.
@@ -43,6 +53,20 @@ pub enum Stepped {
     Nothing,
     /// To Run: the results of the first writes, and what has stopped the others.
     Ran(Vec<Written>, Option<Obstacle>),
+    /// To Begin and Lock: the keys are locked.
+    Granted(TxnId, Look),
+    /// To a look at keys.
+    Looked(Look),
+    /// It has taken effect; or the wait is over; or the transaction has a record.
+    Done,
+    /// The transaction has no record, or no locks here.
+    Over,
+    /// Nothing happened.
+    Stopped(Obstacle),
+    /// Nothing happened: the quota refuses it, for this reason.
+    Full(String),
+    /// Nothing happened: it exceeds this limit, or is not well formed.
+    Invalid(String),
 }
 
 /// The result of a write. The error is the reason for which the quota refuses it.
@@ -53,6 +77,10 @@ pub type Written = Result<Vec<Outcome>, String>;
 pub enum Obstacle {
     /// One of its shards is not served by the group of its home.
     Split,
+    /// A transaction has locked one of its keys in this shard.
+    Locked(ShardId),
+    /// The group has no room for more transactions at the moment.
+    Crowded,
 }
 
 impl Step {
@@ -60,19 +88,36 @@ impl Step {
     pub fn ops(&self) -> impl Iterator<Item = &Op> {
         let writes = match self {
             Step::Run(writes) => &writes[..],
-            Step::Nothing => &[],
+            _ => &[],
         };
         writes.iter().flat_map(|write| &write.0)
     }
 
     /// Bytes of its keys and values.
     pub fn bytes(&self) -> usize {
-        self.ops().map(Op::bytes).sum()
+        match self {
+            Step::Begin(_, claim) | Step::Lock(_, claim) => claim.keys.keys().map(Bytes::len).sum(),
+            Step::Commit(_, parts) => parts.values().map(|part| part.bytes()).sum(),
+            _ => self.ops().map(Op::bytes).sum(),
+        }
     }
 
     /// Whether it may make the stored data grow.
     pub fn stores(&self) -> bool {
-        self.ops().any(Op::stores)
+        match self {
+            Step::Begin(_, claim) | Step::Lock(_, claim) => claim.stores.is_some(),
+            Step::Commit(_, parts) => parts.values().any(|part| part.stores()),
+            _ => self.ops().any(Op::stores),
+        }
+    }
+
+    /// Whether it is a step of a transaction that needs the time of day.
+    pub fn is_dated(&self) -> bool {
+        match self {
+            Step::Begin(_, claim) | Step::Lock(_, claim) => claim.dated,
+            Step::Commit(_, parts) => parts.values().any(|part| part.is_dated()),
+            _ => false,
+        }
     }
 
     /// The limits of a step, whatever the state is. Every member looks when it applies one.
@@ -80,8 +125,11 @@ impl Step {
     /// # Errors
     /// The reason names the limit.
     pub fn check(&self) -> Result<(), String> {
-        let Step::Run(writes) = self else {
-            return Ok(());
+        let writes = match self {
+            Step::Run(writes) => writes,
+            Step::Begin(_, claim) | Step::Lock(_, claim) => return check_keys(claim.keys.keys()),
+            Step::Commit(_, parts) => return check_parts(parts.values()),
+            Step::Nothing | Step::Yield => return Ok(()),
         };
         let (mut ops, mut bytes) = (0, 0);
         for Batch(write) in writes {

@@ -1,5 +1,6 @@
 //! Copies the keys of a cut from the members that keep it into the files of a backup.
 
+use super::committed::Committed;
 use super::groups::{ATTEMPT, Groups, LOOK, PAUSE};
 use super::manifest::{Manifest, Part, Totals};
 use super::part::{PartFile, with_file};
@@ -7,7 +8,8 @@ use super::throttle::Throttle;
 use super::wire::{Request, Response};
 use super::{BackupError, Progress, Report};
 use crate::machine::kept::LEASE;
-use crate::machine::record::{Batch, Record};
+use crate::machine::record::Record;
+use crate::machine::txn::Unfinished;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::slot;
@@ -45,8 +47,11 @@ impl Copying<'_> {
     /// Completes all files, and syncs them. Returns what each holds.
     pub(super) async fn copy_all(&self) -> Result<Vec<Totals>, CopyError> {
         (self.report)(Progress::Stage("copying", self.manifest.totals().bytes));
+        let committed = &self.committed().await?;
         let parts = self.manifest.parts.iter().enumerate();
-        let parts: Vec<_> = parts.map(|(n, part)| self.copy_part(n, part)).collect();
+        let parts: Vec<_> = parts
+            .map(|(n, part)| self.copy_part(n, part, committed))
+            .collect();
         let copied = stream::iter(parts).buffer_unordered(STREAMS);
         let mut copied: Vec<(usize, Totals)> = tokio::select! {
             biased;
@@ -78,7 +83,37 @@ impl Copying<'_> {
         }
     }
 
-    async fn copy_part(&self, number: usize, part: &Part) -> Result<(usize, Totals), CopyError> {
+    /// Reads the transactions of the copies that the cut takes.
+    async fn committed(&self) -> Result<Committed, CopyError> {
+        let mut all = Vec::new();
+        for part in &self.manifest.parts {
+            let (id, index, mut from, mut source) = (self.manifest.id, part.index, 0, 0);
+            let items = |response| match response {
+                Response::Unfinished(items) => Some(items),
+                _ => None,
+            };
+            loop {
+                let read = Request::Unfinished { id, index, from };
+                let items = self.fetch(part, &read, &mut source, items).await?;
+                if items.is_empty() {
+                    break;
+                }
+                from += items.len();
+                all.extend(items.into_iter().filter(|item| match item {
+                    Unfinished::Locks { of, .. } => part.shards.contains(&of.1),
+                    Unfinished::Committed(of, _) => part.shards.contains(&of.0.home),
+                }));
+            }
+        }
+        Ok(Committed::new(&all))
+    }
+
+    async fn copy_part(
+        &self,
+        number: usize,
+        part: &Part,
+        committed: &Committed,
+    ) -> Result<(usize, Totals), CopyError> {
         let (disk, id, own) = (self.disk.clone(), self.manifest.id, part.clone());
         let open = move || PartFile::continued(&disk, id, &own);
         let (mut file, mut after) = self.disk.job(open).await?;
@@ -93,11 +128,18 @@ impl Copying<'_> {
                     id,
                     index: part.index,
                     shard,
-                    after: after.take(),
+                    after: after.clone(),
                 };
-                let Batch { records, next } = self.fetch_batch(part, &read, &mut source).await?;
-                let bytes = records.iter().map(Record::bytes).sum::<usize>() as u64;
-                if !records.is_empty() {
+                let batch = |response| match response {
+                    Response::Batch(batch) => Some(batch),
+                    _ => None,
+                };
+                let batch = self.fetch(part, &read, &mut source, batch).await?;
+                let bytes = batch.records.iter().map(Record::bytes).sum::<usize>() as u64;
+                let next = batch.next.clone();
+                let mut lists = committed.complete(shard, after.as_ref(), batch);
+                lists.retain(|records| !records.is_empty());
+                for records in lists {
                     let append = move |file: &mut PartFile| file.append(&records);
                     (file, ()) = with_file(self.disk, file, append).await?;
                 }
@@ -113,13 +155,14 @@ impl Copying<'_> {
         Ok((number, file.totals()))
     }
 
-    /// Reads a batch from the member whose turn it is, or else from the next ones.
-    async fn fetch_batch(
+    /// Reads from the member whose turn it is, or else from the next ones.
+    async fn fetch<T>(
         &self,
         part: &Part,
         read: &Request,
         source: &mut usize,
-    ) -> Result<Batch, CopyError> {
+        content: fn(Response) -> Option<T>,
+    ) -> Result<T, CopyError> {
         let (group, since) = (part.group, now());
         let (mut gone, mut limit) = (BTreeSet::new(), ATTEMPT);
         loop {
@@ -129,12 +172,14 @@ impl Copying<'_> {
                 let server = &members[*source % members.len()];
                 let begun = now();
                 match self.groups.ask_member((group, server), read, limit).await {
-                    Ok(Response::Batch(batch)) => return Ok(batch),
                     Ok(Response::Gone) => {
                         gone.insert(server.clone());
                     }
                     Ok(Response::Failed(why)) | Err(why) => reason = why,
-                    Ok(_) => reason = format!("{server} has not reached the cut"),
+                    Ok(other) => match content(other) {
+                        Some(content) => return Ok(content),
+                        None => reason = format!("{server} has not reached the cut"),
+                    },
                 }
                 world::mark!("backup: another member is asked for the keys");
                 if begun.elapsed() >= limit {

@@ -18,6 +18,7 @@
 //! | [`wire`] | the messages |
 //! | `hold`, `copy`, `take` | the two halves of a backup, and its directory |
 
+mod committed;
 mod copy;
 pub mod cut;
 mod error;

@@ -4,6 +4,7 @@
 
 use crate::machine::backup::{History, Step, Stepped};
 use crate::machine::record::Batch;
+use crate::machine::txn::Unfinished;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,15 @@ pub enum Request {
         /// The key that they follow. `None`: the first ones.
         after: Option<Bytes>,
     },
+    /// Asks any member for the transactions in the state of a hold.
+    Unfinished {
+        /// The id of the backup.
+        id: u128,
+        /// The log index of its hold.
+        index: u64,
+        /// How many items the caller has.
+        from: usize,
+    },
 }
 
 /// The answer to a [`Request`].
@@ -60,6 +70,8 @@ pub enum Response {
     Level(u32),
     /// Nothing happened, for this reason.
     Failed(String),
+    /// To Unfinished. Empty: there are no more.
+    Unfinished(Vec<Unfinished>),
 }
 
 /// What a member says about itself. It may lag.

@@ -158,7 +158,21 @@ impl Client {
     /// Operations on one shard, atomically: all or none take effect. One outcome per operation.
     /// An empty batch does nothing.
     pub async fn batch(&self, ops: Vec<Op>) -> Result<Vec<Outcome>, ClientError> {
-        let ops = ops.into_iter().map(Op::into_current).collect();
+        let ops: Vec<_> = ops.into_iter().map(Op::into_current).collect();
+        if ops.len() > 1 {
+            let shards = self.current()?.config().await?.shards.len() as u32;
+            let mut all = ops
+                .iter()
+                .flat_map(|op| op.key_list())
+                .map(|key| kv_client::slot::shard(key, shards));
+            if all
+                .next()
+                .is_some_and(|first| all.any(|shard| shard != first))
+            {
+                let why = "the keys of a batch must be on one shard (use a common {tag} in them)";
+                return Err(ClientError::Invalid(why.into()));
+            }
+        }
         let outcomes = self.current()?.batch(ops).await?.into_iter();
         let outcomes: Result<_, _> = outcomes.map(Outcome::from_current).collect();
         outcomes.map_err(|other| ClientError::Unknown(format!("unexpected outcome {other:?}")))

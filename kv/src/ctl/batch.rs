@@ -1,4 +1,4 @@
-//! `batch`: several writes to one shard, read as text.
+//! `batch`: writes that take effect together, read as text.
 
 mod text;
 

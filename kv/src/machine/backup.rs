@@ -132,7 +132,7 @@ pub struct ShardCopy {
     pub peer: Option<GroupId>,
     /// No key of it has had a higher version.
     pub version: u64,
-    /// Its keys, with those that have expired.
+    /// Its keys, with those that have expired. At least 1 if it has transactions.
     pub keys: u64,
     /// Bytes of these keys and their values.
     pub bytes: u64,
@@ -229,6 +229,7 @@ impl KvMachine {
             | Command::Close { .. }
             | Command::Write { .. }
             | Command::Step { .. }
+            | Command::Notice { .. }
             | Command::Execute { .. } => Response::Busy.into(),
             _ => Reply::Ack(Ack::Refused("the group holds for a backup".to_owned())),
         };
@@ -295,7 +296,7 @@ impl KvMachine {
             complete: here.row.state != ShardState::Arriving,
             peer: here.row.peer,
             version: here.row.change(at.index),
-            keys: here.counters.keys,
+            keys: (here.counters.keys).max(self.txns.contains_key(shard).into()),
             bytes: here.counters.bytes,
         });
         let copies: Vec<ShardCopy> = copies.collect();
@@ -307,6 +308,7 @@ impl KvMachine {
         };
         let state = KeptState {
             pin: rows.pin(),
+            unfinished: self.unfinished(at.time_ms, unix_ms),
             moment: Moment { now, unix_ms },
             shards: complete.map(|copy| row(copy.shard)).collect(),
         };

@@ -13,6 +13,7 @@
 
 use super::keys::{self, DATA, DEADLINES, DELETIONS, FROZEN_AT, PIECES, SESSIONS};
 use super::state::{Counters, Cursor, Row, ShardRow, number};
+use super::txn::table::is_sound;
 use super::value::{Head, PIECE_BYTES, Stored};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
@@ -189,6 +190,7 @@ pub(super) fn check_row(
                 return Err("a deletion or a time of day that cannot be".to_owned());
             }
         }
+        Some(&keys::TRANSACTIONS) if level >= 3 && is_sound(&row.key, &row.value) => {}
         _ => return Err("a row of no known kind".to_owned()),
     }
     Ok(())

@@ -2,10 +2,12 @@
 //!
 //! Each command first checks whether the shard is served here, at this position of the log.
 
+use super::command::Command;
 use super::reply::Reply;
-use super::state::Row;
+use super::state::{Counters, Row};
 use super::write::{self, Executed};
 use super::{KvMachine, Shard, keys, level_1};
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, Response, ShardState, check_write};
 use raft::LogPosition;
@@ -37,7 +39,7 @@ fn observe_dropped(site: Site, at: LogPosition, shard: ShardId, table: &Table) {
 }
 
 impl KvMachine {
-    /// Executes operations on a shard that is served here, and stores its new size.
+    /// Executes operations on a shard that is served here.
     pub(super) fn run(
         &mut self,
         rows: &mut Rows,
@@ -52,14 +54,41 @@ impl KvMachine {
         if here.row.state == ShardState::Leaving {
             world::mark!("shard: written while it leaves, before the freeze");
         }
-        if let [Op::Redis(kv_redis::Op::Write(kv_redis::Write::Flush))] = ops {
+        if write::is_flush(ops) {
             self.flush(rows, at, shard)?;
             return Ok(vec![Outcome::Reply(kv_redis::Reply::ok())]);
         }
         let target = self.target(shard, here, at.time_ms, here.row.change(at.index));
+        self.changing(rows, shard, |rows, counters| {
+            let Executed { outcomes, expires } = write::execute(rows, target, counters, ops)?;
+            Ok((outcomes, expires))
+        })
+    }
+
+    /// The keys that a write to a served shard has to wait for, if one of them is locked.
+    pub(super) fn awaited(&self, shard: ShardId, ops: &[Op]) -> Option<Vec<Bytes>> {
+        if self.locked(shard).len() == 0 || !self.shards[&shard].row.accepts() {
+            return None;
+        }
+        if write::is_flush(ops) {
+            return Some(self.locked(shard).cloned().collect());
+        }
+        let keys = || ops.iter().flat_map(Op::key_list);
+        self.is_locked(shard, keys())
+            .then(|| keys().cloned().collect())
+    }
+
+    /// Changes keys of a served shard, and stores its new size. `change` also returns whether a key
+    /// expires earlier than before.
+    pub(super) fn changing<T>(
+        &mut self,
+        rows: &mut Rows,
+        shard: ShardId,
+        change: impl FnOnce(&mut Rows, &mut Counters) -> Result<(T, bool), StoreError>,
+    ) -> Result<T, StoreError> {
         let here = self.served(shard);
         let before = here.counters;
-        let Executed { outcomes, expires } = write::execute(rows, target, &mut here.counters, ops)?;
+        let (changed, expires) = change(rows, &mut here.counters)?;
         *here.may_expire.get_mut() |= expires;
         if here.counters != before {
             rows.put_hot(&keys::counters(shard), &here.counters.to_row())?;
@@ -67,7 +96,7 @@ impl KvMachine {
         if expires {
             self.wakeup.expires();
         }
-        Ok(outcomes)
+        Ok(changed)
     }
 
     pub(super) fn open(
@@ -137,6 +166,13 @@ impl KvMachine {
         }
         if let Some(reason) = self.lacks_space_for(rows, ops) {
             return Ok(Response::Full(reason).into());
+        }
+        if let Some(keys) = self.awaited(shard, ops) {
+            let ops = ops.to_vec();
+            return Ok(Reply::Locked(
+                Command::Write { shard, seq, ops }.into(),
+                keys,
+            ));
         }
         let outcomes = self.run(rows, at, shard, ops)?;
         let forgotten = |_: &Response| Response::Written(vec![Outcome::Forgotten; ops.len()]);

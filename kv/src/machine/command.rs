@@ -13,6 +13,7 @@ use super::state::{Cursor, Run};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use kv_client::api::Op;
+use kv_client::txn::{Notice, TxnId};
 use raft::protocol::NodeId;
 use raft::session::Seq;
 use serde::{Deserialize, Serialize};
@@ -168,6 +169,15 @@ pub enum Command {
         /// The step.
         step: Arc<kv_client::step::Step>,
     },
+    /// Takes in a notice about a transaction. Level 3.
+    Notice {
+        /// The shard that it is for.
+        shard: ShardId,
+        /// The transaction.
+        id: TxnId,
+        /// The notice.
+        notice: Notice,
+    },
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -245,6 +255,7 @@ impl Command {
             | Command::Update { .. }
             | Command::Salvage { .. }
             | Command::Quota { .. }
+            | Command::Notice { .. }
             | Command::Reserve { .. } => 3,
         }
     }
@@ -258,6 +269,7 @@ impl Command {
             | Command::Write { shard, .. }
             | Command::Execute { shard, .. }
             | Command::Expire { shard }
+            | Command::Notice { shard, .. }
             | Command::Backup(Step::Prepare { shard, .. }) => Some(*shard),
             Command::Backup(Step::Load(load)) => Some(load.shard),
             Command::Dated { command, .. } => command.changes(),
@@ -301,7 +313,14 @@ impl Command {
     /// Whether one of its operations names a time of day.
     pub fn names_time_of_day(&self) -> bool {
         let names = |op: &_| matches!(op, kv_redis::Op::Write(write) if write.names_time_of_day());
-        self.redis().any(names)
+        match self {
+            Command::Step { step, .. } if step.is_dated() => true,
+            Command::Notice {
+                notice: Notice::Finish(part),
+                ..
+            } => part.is_dated(),
+            _ => self.redis().any(names),
+        }
     }
 
     /// Its Redis commands.

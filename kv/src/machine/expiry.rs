@@ -7,6 +7,7 @@ use super::keyspace::Target;
 use super::query::Deadline;
 use super::state::{Counters, Row};
 use super::{KvMachine, absence, keys, value};
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -39,7 +40,7 @@ impl KvMachine {
         let (target, mut counters) = (self.target(shard, here, at.time_ms, 0), here.counters);
         let due = |index, until_ms| {
             let (from, to) = keys::deadlines(shard, target.generation, index, until_ms);
-            rows.range(&from, &to, EXPIRE_KEYS, usize::MAX)
+            self.free_deadlines(rows, shard, (&from, &to), EXPIRE_KEYS)
         };
         let mut expired = due(DEADLINES, at.time_ms)?;
         if expired.is_empty() && self.unix_ms > 0 {
@@ -67,6 +68,24 @@ impl KvMachine {
         Ok(Ack::Done)
     }
 
+    /// The first rows in a range of deadlines. A locked key does not expire: its transaction may
+    /// have seen it.
+    fn free_deadlines(
+        &self,
+        rows: &Rows,
+        shard: ShardId,
+        (from, to): (&[u8], &[u8]),
+        count: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+        let mut found = rows.range(from, to, count + self.locked(shard).len(), usize::MAX)?;
+        found.retain(|(row, _)| {
+            let key = keys::deadline_in(row).map(|(_, key)| row.slice_ref(key));
+            !self.is_locked(shard, key.iter())
+        });
+        found.truncate(count);
+        Ok(found)
+    }
+
     /// The earliest time in an index of deadlines ([`DEADLINES`] or [`DATES`]), of all shards that
     /// are served here.
     pub(super) fn next_deadline(
@@ -80,10 +99,11 @@ impl KvMachine {
                 continue;
             }
             let (from, to) = keys::deadlines(*shard, here.row.generation(), index, u64::MAX);
-            let first = rows.range(&from, &to, 1, 1)?.pop();
+            let first = self.free_deadlines(rows, *shard, (&from, &to), 1)?.pop();
             // Every key that expires is in this index.
             if index == DEADLINES {
-                here.may_expire.set(first.is_some());
+                here.may_expire
+                    .set(first.is_some() || self.locked(*shard).len() > 0);
             }
             let Some((deadline, _)) = first.as_ref().and_then(|(row, _)| keys::deadline_in(row))
             else {

@@ -3,6 +3,7 @@
 
 use super::record::{self, Batch, Moment};
 use super::state::ShardRow;
+use super::txn::Unfinished;
 use ctrler_client::config::ShardId;
 use raft::store::{Pin, StoreError};
 use std::collections::BTreeMap;
@@ -28,9 +29,26 @@ pub struct KeptState {
     pub(super) moment: Moment,
     /// The row of each complete copy.
     pub(super) shards: BTreeMap<ShardId, ShardRow>,
+    pub(super) unfinished: Vec<Unfinished>,
 }
 
 impl KeptState {
+    /// What it knows of transactions, from this place on: a batch's bytes, or one longer item.
+    pub fn unfinished(&self, from: usize) -> Vec<Unfinished> {
+        let mut bytes = 0;
+        let fits = |item: &&Unfinished| {
+            let is_first = bytes == 0;
+            bytes += item.bytes();
+            is_first || bytes <= record::BATCH_BYTES
+        };
+        self.unfinished
+            .iter()
+            .skip(from)
+            .take_while(fits)
+            .cloned()
+            .collect()
+    }
+
     /// The keys of a shard that follow the key `after`. `None`: the store has closed the state, or
     /// it has no complete copy of the shard. Blocks.
     pub fn batch(&self, shard: ShardId, after: Option<&[u8]>) -> Option<Result<Batch, StoreError>> {

@@ -56,6 +56,9 @@
 //!  ┌──────┬────┐
 //!  │ copy │ 75 │                                               time of day at the freeze (level 3)
 //!  └──────┴────┘
+//!  ┌──────┬────┬───┐
+//!  │ copy │ 76 │ … │                                           locks and records (`txn`; level 3)
+//!  └──────┴────┴───┘
 //!
 //!  ┌─────────┬──────────┬─────┐
 //!  │ journal │ round u8 │ row │                                a row that changed (level 3)
@@ -116,6 +119,8 @@ pub const SESSIONS: u8 = b's';
 pub const DELETIONS: u8 = b't';
 /// First byte after the prefix of a copy: the time of day at which it was frozen.
 pub const FROZEN_AT: u8 = b'u';
+/// First byte after the prefix of a copy: locks and records of transactions.
+pub const TRANSACTIONS: u8 = b'v';
 /// Length of the prefix of a copy, bytes.
 pub const COPY_LEN: usize = FAMILY_LEN - 1;
 

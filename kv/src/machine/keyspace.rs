@@ -7,7 +7,6 @@ mod changes;
 
 pub use super::target::Target;
 pub use changes::Changes;
-pub(super) use changes::check_length;
 
 use super::absence;
 use super::value::{self, Head, PIECE_BYTES, Stored};
@@ -28,6 +27,16 @@ pub enum Failure {
     Store(StoreError),
     /// The command exceeds a limit of time or memory. The reason names it.
     TooLarge(String),
+}
+
+impl Failure {
+    /// The limit that it names. The error is that of the disk.
+    pub(super) fn limit(self) -> Result<String, StoreError> {
+        match self {
+            Failure::TooLarge(reason) => Ok(reason),
+            Failure::Store(error) => Err(error),
+        }
+    }
 }
 
 impl From<StoreError> for Failure {
@@ -163,6 +172,12 @@ impl<'a> View<'a> {
         Ok(self.last.as_ref().and_then(|(_, head)| head.as_ref()))
     }
 
+    /// The highest version that an absent key may have had.
+    pub(super) fn last_version(&mut self, key: &Bytes) -> Result<u64, Failure> {
+        let (rows, target) = (self.rows, self.target);
+        Ok(absence::last_version(rows, &target, key, self.row(key)?)?)
+    }
+
     fn head(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
         let now = self.target.now;
         Ok(self.row(key)?.filter(|head| head.lives(now)))
@@ -182,11 +197,11 @@ impl Keyspace for View<'_> {
     }
 
     fn absence(&mut self, key: &Bytes) -> Result<Option<u64>, Failure> {
-        let (rows, target) = (self.rows, self.target);
+        let target = self.target;
         if target.level < 3 {
             return Ok(None);
         }
-        let last = absence::last_version(rows, &target, key, self.row(key)?)?;
+        let last = self.last_version(key)?;
         Ok(Some(absence::ABSENT | last.max(target.change)))
     }
 

@@ -30,6 +30,7 @@ pub mod kept;
 pub mod keys;
 pub mod keyspace;
 pub(crate) mod level_1;
+pub(crate) mod line;
 mod moves;
 mod moving;
 pub mod query;
@@ -42,6 +43,7 @@ pub mod rounds;
 pub mod state;
 mod step;
 mod target;
+pub mod txn;
 pub mod value;
 pub mod wakeup;
 pub mod write;
@@ -94,6 +96,8 @@ pub struct KvMachine {
     dead: BTreeMap<(ShardId, ConfigNum), Tombstone>,
     backups: Backups,
     space: quota::Space,
+    /// Complete copies that have locks or records.
+    txns: BTreeMap<ShardId, txn::table::Table>,
 }
 
 /// A shard that is not Absent.
@@ -135,6 +139,7 @@ impl KvMachine {
             dead: BTreeMap::new(),
             backups: Backups::default(),
             space: Default::default(),
+            txns: BTreeMap::new(),
         }
     }
 
@@ -230,7 +235,13 @@ impl KvMachine {
                 return Ok(self.close(rows, shard, session)?.into());
             }
             Command::Execute { shard, ops } => {
+                if let Some(keys) = self.awaited(shard, &ops) {
+                    return Ok(Reply::Locked(Command::Execute { shard, ops }.into(), keys));
+                }
                 return Ok(self.execute(rows, at, shard, &ops)?.into());
+            }
+            Command::Notice { shard, id, notice } => {
+                return Ok(self.notice(rows, at.time_ms, (shard, id), &notice)?.into());
             }
             Command::Backup(step) => return self.backup_step(rows, at, step).map(Reply::Backup),
             Command::Bootstrap { id } => self.bootstrap(rows, id)?,
@@ -363,6 +374,9 @@ impl Machine for KvMachine {
             None => Backups::default(),
         };
         self.space = quota::Space::load(rows)?;
+        while let Some(shard) = self.txns.keys().next() {
+            self.drop_txns(*shard);
+        }
         self.shards.clear();
         self.moving = Moving::default();
         self.dead.clear();
@@ -377,7 +391,11 @@ impl Machine for KvMachine {
             };
             let row = self.decode_shard(rows, &value)?;
             self.moving.update(shard, Some(&row));
+            let is_complete = row.state != ShardState::Arriving;
             self.shards.insert(shard, Shard::new(shard, row, counters));
+            if is_complete && self.meta.level >= 3 {
+                self.load_txns(rows, shard)?;
+            }
         }
         let (from, to) = keys::all_dead();
         for (key, value) in scan(rows, &from, &to)? {

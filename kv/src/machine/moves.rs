@@ -380,6 +380,7 @@ impl KvMachine {
         let (incarnation, generation) = (here.row.incarnation, here.row.generation());
         let bytes = here.counters.bytes;
         self.drop_journal(rows, shard)?;
+        self.drop_txns(shard);
         self.shards.remove(&shard);
         rows.delete(&keys::shard(shard))?;
         rows.delete(&keys::counters(shard))?;

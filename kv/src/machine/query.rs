@@ -5,10 +5,12 @@ use super::chunk::Chunk;
 use super::quota::Usage;
 use super::rounds::{Delta, Position, Turn};
 use super::state::Cursor;
+use super::txn::{Backlog, Chore};
 use bytes::Bytes;
 use ctrler::report::Arriving;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardStatus};
+use kv_client::txn::{Claim, Parts, TxnId};
 use serde::{Deserialize, Serialize, Serializer};
 use world::codec::encode;
 
@@ -120,6 +122,27 @@ pub enum Query {
         /// Most bytes of each reply.
         limit: u64,
     },
+    /// See [`kv_client::txn::Call::Look`]. Answered with [`Answer::Timed`].
+    Look {
+        /// The shard.
+        shard: ShardId,
+        /// The transaction that has locked the keys.
+        holder: Option<TxnId>,
+        /// The keys.
+        claim: Box<Claim>,
+        /// Most bytes of values.
+        room: u64,
+    },
+    /// Whether a transaction has a record. Answered with a `Response`.
+    Record(TxnId),
+    /// What is to be done about transactions at this log time. Answered with a list of [`Chore`].
+    Chores(u64),
+    /// Answered with a [`Backlog`]. A leader gives its log time, which is ahead of the state's.
+    Backlog(Option<u64>),
+    /// The changes in a committed record. Answered with `Option<Parts>`.
+    Parts(TxnId),
+    /// A `Scan` or `Sizes` that is answered with [`Answer::Locked`] while its shards have locks.
+    Unlocked(Box<Query>),
 }
 
 /// The answer to a [`Query`]. Its encoding is that of the content alone.
@@ -155,6 +178,14 @@ pub enum Answer {
     /// To `Gets`: the answer to each as a `Read`. `None`: it has to wait for the disk, and should
     /// be asked alone.
     Each(Vec<Option<Answer>>),
+    /// To `Get`, `Read`, `Look` and `Unlocked`: it has to wait for these keys.
+    Locked(Vec<Bytes>),
+    /// To `Chores`.
+    Chores(Vec<Chore>),
+    /// To `Backlog`.
+    Backlog(Backlog),
+    /// To `Parts`.
+    Parts(Option<Parts>),
 }
 
 /// Encodes a deadline in the fixed length that [`Timed`] reads.
@@ -194,7 +225,10 @@ contents!(
     Size(u64),
     Backups(History),
     Arrivals(Vec<Arriving>),
-    Usage(Usage)
+    Usage(Usage),
+    Chores(Vec<Chore>),
+    Backlog(Backlog),
+    Parts(Option<Parts>)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.

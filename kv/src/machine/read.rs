@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardState, ShardStatus};
 use kv_client::slot;
-use kv_redis::{Deadline, Keyspace, Reply};
+use kv_redis::{Keyspace, Reply};
 use raft::store::{Rows, StoreError};
 use world::{Event, observe};
 
@@ -118,7 +118,35 @@ impl KvMachine {
             }
             Query::Size { shard } => Answer::Size(self.row_bytes(rows, shard)),
             Query::Usage => Answer::Usage(self.space.usage(rows)),
+            Query::Look {
+                shard,
+                holder,
+                ref claim,
+                room,
+            } => self.look_at(rows, (shard, now_ms), holder, claim, room)?,
+            Query::Record(id) => Answer::Response(self.has_record(id)),
+            Query::Chores(log_ms) => Answer::Chores(self.chores(log_ms)),
+            Query::Backlog(log_ms) => Answer::Backlog(self.backlog(log_ms.unwrap_or(now_ms))),
+            Query::Parts(id) => Answer::Parts(self.parts(id)),
+            Query::Unlocked(ref query) => match self.locked_for(query) {
+                keys if keys.is_empty() => self.answer(rows, now_ms, query)?,
+                keys => Answer::Locked(keys),
+            },
         })
+    }
+
+    /// The locked keys in the served shards that a scan or a count looks at.
+    fn locked_for(&self, query: &Query) -> Vec<Bytes> {
+        let shards = match *query {
+            Query::Scan { shard, .. } => shard..=shard,
+            _ => 0..=ShardId::MAX,
+        };
+        let shards = self.txns.range(shards).map(|(shard, _)| *shard);
+        let served = shards.filter(|shard| self.shards[shard].row.accepts());
+        served
+            .flat_map(|shard| self.locked(shard))
+            .cloned()
+            .collect()
     }
 
     /// Length of the value that a query asks for, bytes. 0 for queries that do not ask for one.
@@ -135,7 +163,7 @@ impl KvMachine {
     }
 
     /// The shard, if it is served here in the same state that is read.
-    fn served_for_read(&self, shard: ShardId) -> Result<&Shard, Response> {
+    pub(super) fn served_for_read(&self, shard: ShardId) -> Result<&Shard, Response> {
         if let Some(refusal) = self.refusal(shard) {
             return Err(refusal);
         }
@@ -171,6 +199,10 @@ impl KvMachine {
                 return refused(Response::Invalid(reason));
             }
         }
+        let keys = || reads.iter().flat_map(kv_redis::Read::key_list);
+        if self.is_locked(shard, keys()) {
+            return Ok(Answer::Locked(keys().cloned().collect()));
+        }
         let now_ms = here.row.time(now_ms);
         let target = self.target(shard, here, now_ms, here.counters.more.created);
         let mut view = View::of(rows, target);
@@ -199,10 +231,7 @@ impl KvMachine {
             };
             observe(self.site, event);
         }
-        let deadline = view.deadline().map(|at| Deadline {
-            log_ms: here.row.log_time(at.log_ms),
-            ..at
-        });
+        let deadline = view.deadline().map(|at| here.row.log_deadline(at));
         Ok(Answer::Timed(deadline, respond(replies)))
     }
 
@@ -398,6 +427,10 @@ impl KvMachine {
             Ok(row) => row,
             Err(refusal) => return Ok(refusal),
         };
+        // Only rounds carry transactions.
+        if self.txns.contains_key(&shard) {
+            return Ok(PullReply::NotYet);
+        }
         if !row.frozen {
             return Ok(PullReply::Freeze);
         }

@@ -1,7 +1,7 @@
 //! The reply to a command, as the member that proposed it gets it.
 
 use super::backup::Stepped;
-use super::command::Ack;
+use super::command::{Ack, Command};
 use bytes::Bytes;
 use kv_client::api::Response;
 use world::codec::{decode, encode};
@@ -19,6 +19,9 @@ pub enum Reply {
     Ack(Ack),
     /// To a step of a backup or of a restore.
     Backup(Stepped),
+    /// To a write that has to wait for these keys. It has used up no number, and comes back to be
+    /// proposed again.
+    Locked(Box<Command>, Vec<Bytes>),
 }
 
 impl Reply {
@@ -27,6 +30,7 @@ impl Reply {
         match self {
             Reply::Client(response) => encode(&response),
             Reply::Written(_, bytes) | Reply::Stored(bytes) => bytes,
+            Reply::Locked(..) => encode(&Response::Busy),
             Reply::Ack(ack) => ack.to_bytes(),
             Reply::Backup(stepped) => encode(&stepped),
         }
@@ -37,6 +41,7 @@ impl Reply {
         let response = match self {
             Reply::Client(response) | Reply::Written(response, _) => Some(response),
             Reply::Stored(bytes) => decode(&bytes),
+            Reply::Locked(..) => Some(Response::Busy),
             Reply::Ack(_) | Reply::Backup(_) => None,
         };
         response.unwrap_or_else(|| Response::Malformed("not a reply to a client".to_owned()))

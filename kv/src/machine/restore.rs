@@ -75,6 +75,9 @@ impl KvMachine {
             Verdict::Refused(Refusal::Busy) => return Ok(Stepped::Busy),
             Verdict::Refused(refusal) => return Ok(Stepped::Invalid(refusal.to_string())),
         }
+        if self.is_locked(shard, load.records.iter().map(|record| &record.key)) {
+            return Ok(Stepped::Busy);
+        }
         let bytes: usize = load.records.iter().map(Record::bytes).sum();
         if let Some(reason) = self.lacks_space(rows, bytes as u64) {
             return Ok(Stepped::Invalid(reason));

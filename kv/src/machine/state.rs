@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId};
 use kv_client::api::ShardState;
+use kv_redis::Deadline;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -170,6 +171,12 @@ impl ShardRow {
         time_ms.saturating_add_signed(-self.clock)
     }
 
+    /// The same for a deadline.
+    pub fn log_deadline(&self, at: Deadline) -> Deadline {
+        let log_ms = self.log_time(at.log_ms);
+        Deadline { log_ms, ..at }
+    }
+
     /// Stops serving the shard, at a position of the log.
     pub fn freeze(&mut self, at: LogPosition) {
         self.frozen = true;
@@ -323,6 +330,9 @@ row!(Meta, "the group's row");
 row!(Tombstone, "the row of a copy handed off");
 row!(super::backup::Backups, "the row about backups");
 row!(super::quota::Quota, "the row of the quota");
+row!(super::txn::table::Lock, "a lock");
+row!(super::txn::table::Record, "the record of a transaction");
+row!(kv_client::txn::Parts, "the changes of a transaction");
 row!(u64, "a number of a shard");
 
 /// The versions of a shard's row. Those from level 3 on add to the first.

@@ -3,10 +3,12 @@
 use super::KvMachine;
 use super::reply::Reply;
 use super::write::check_shard;
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, Response};
 use kv_client::slot;
 use kv_client::step::{Batch, Obstacle, Step, Stepped, Written};
+use kv_client::txn::{Look, claims};
 use raft::LogPosition;
 use raft::session::Seq;
 use raft::store::{Rows, StoreError};
@@ -38,6 +40,10 @@ impl KvMachine {
         let response = Response::Stepped(match step {
             Step::Nothing => Stepped::Nothing,
             Step::Run(writes) => self.run_each(rows, at, home, writes)?,
+            Step::Begin(secret, claim) => self.begin_txn(rows, at, (home, *secret), claim)?,
+            Step::Lock(id, claim) => self.lock_keys(rows, at, (home, *id), claim)?,
+            Step::Commit(id, parts) => self.commit_txn(rows, (home, *id), parts)?,
+            Step::Yield => Stepped::Stopped(Obstacle::Locked(home)),
         });
         match seq {
             Some(seq) => self.store_reply(rows, at_home, (home, seq), response, shortened),
@@ -63,35 +69,67 @@ impl KvMachine {
             let total = self.total_shards();
             let first = ops.iter().flat_map(Op::key_list).next();
             let shard = first.map_or(home, |key| slot::shard(key, total));
-            let here = self.shards.get(&shard).filter(|here| here.row.accepts());
-            let Some(here) = here.filter(|_| check_shard(ops, shard, total).is_ok()) else {
-                world::mark!("step: one of its shards is elsewhere");
-                return Ok(Stepped::Ran(written, Some(Obstacle::Split)));
+            let across = check_shard(ops, shard, total)
+                .is_err()
+                .then(|| claims(ops, total));
+            let obstacle = match &across {
+                None => self.obstacle(shard, ops.iter().flat_map(Op::key_list)),
+                Some(claims) => claims
+                    .iter()
+                    .find_map(|(shard, claim)| self.obstacle(*shard, claim.keys.keys())),
             };
-            let (incarnation, index) = (here.row.incarnation, at.index);
-            if let Some(reason) = self.lacks_space_for(rows, ops) {
-                written.push(Err(reason));
-                continue;
+            if obstacle.is_some() {
+                return Ok(Stepped::Ran(written, obstacle));
             }
-            written.push(Ok(self.run(rows, self.time_in(shard, at), shard, ops)?));
-            let shard = shard.into();
-            observe(
-                self.site,
-                Event::Execute {
-                    shard,
-                    incarnation,
-                    index,
-                },
-            );
+            written.push(match (self.lacks_space_for(rows, ops), across) {
+                (Some(reason), _) => Err(reason),
+                (None, Some(claims)) => Ok(self.run_across(rows, at, &claims, ops)?),
+                (None, None) => {
+                    self.observe_execute(at, shard);
+                    Ok(self.run(rows, self.time_in(shard, at), shard, ops)?)
+                }
+            });
         }
         Ok(Stepped::Ran(written, None))
+    }
+
+    /// What keeps a write from these keys of a shard.
+    fn obstacle<'a>(
+        &self,
+        shard: ShardId,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) -> Option<Obstacle> {
+        if !self
+            .shards
+            .get(&shard)
+            .is_some_and(|here| here.row.accepts())
+        {
+            world::mark!("step: one of its shards is elsewhere");
+            return Some(Obstacle::Split);
+        }
+        self.is_locked(shard, keys)
+            .then_some(Obstacle::Locked(shard))
+    }
+
+    /// Reports to the simulation that a shard is written.
+    pub(super) fn observe_execute(&self, at: LogPosition, shard: ShardId) {
+        let event = Event::Execute {
+            shard: shard.into(),
+            incarnation: self.shards[&shard].row.incarnation,
+            index: at.index,
+        };
+        observe(self.site, event);
     }
 }
 
 /// What a session keeps of a response that is too long for it.
 fn shortened(response: &Response) -> Response {
-    let Response::Stepped(Stepped::Ran(written, obstacle)) = response else {
-        return response.clone();
+    let (written, obstacle) = match response {
+        Response::Stepped(Stepped::Ran(written, obstacle)) => (written, obstacle),
+        Response::Stepped(Stepped::Granted(id, _)) => {
+            return Response::Stepped(Stepped::Granted(*id, Look::default()));
+        }
+        other => return other.clone(),
     };
     let shorten = |written: &Written| match written {
         Ok(outcomes) => Ok(vec![Outcome::Forgotten; outcomes.len()]),

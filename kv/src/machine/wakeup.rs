@@ -5,6 +5,7 @@
 use super::brake::Brake;
 use super::door::Door;
 use super::kept::Kept;
+use super::line::Line;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -23,6 +24,8 @@ pub struct Wakeup {
     kept: Kept,
     door: Door,
     brake: Brake,
+    line: Line,
+    chores: Notify,
 }
 
 impl Wakeup {
@@ -39,6 +42,21 @@ impl Wakeup {
     /// Where the writers of a shard wait for its move.
     pub(crate) fn brake(&self) -> &Brake {
         &self.brake
+    }
+
+    /// Where requests wait for locked keys.
+    pub(crate) fn line(&self) -> &Line {
+        &self.line
+    }
+
+    /// Notifies that a committed transaction may have to be finished.
+    pub(super) fn has_chores(&self) {
+        self.chores.notify_one();
+    }
+
+    /// Waits for `has_chores`. Returns at once if it was called since the last wait.
+    pub(crate) async fn until_chores(&self) {
+        self.chores.notified().await;
     }
 
     /// Notifies of the group's feature level.

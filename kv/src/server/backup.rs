@@ -54,6 +54,12 @@ impl BackupService {
                 Some(_) => Response::Kept,
                 None => self.not_kept(id, index),
             },
+            Some(Request::Unfinished { id, index, from }) => {
+                match self.wakeup.kept().get(id, index) {
+                    Some(state) => Response::Unfinished(state.unfinished(from)),
+                    None => self.not_kept(id, index),
+                }
+            }
             Some(Request::Read {
                 id,
                 index,

@@ -154,9 +154,10 @@ fn limited(
             seq.session = reveal(seq.session);
         }
         Request::Step { seq, step, .. } => {
-            step.ops().try_for_each(|op| access::check(&rights, op))?;
+            access::check_step(&rights, step)?;
             seq.session = reveal(seq.session);
         }
+        Request::Txn { call, .. } => access::check_call(&rights, call)?,
         Request::Close { session, .. } => *session = reveal(*session),
         Request::Open { .. } | Request::Scan { .. } => {}
         _ => rights.check(Right::Admin, b"")?,

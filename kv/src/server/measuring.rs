@@ -3,6 +3,7 @@
 use crate::machine::reply::Reply;
 use kv_client::api::{self, Request, Response};
 use kv_client::step::Stepped;
+use kv_client::txn::Call;
 use raft::measure::{Kind, Limit, Measures, Operation, Outcome, Port};
 use raft::session::Refusal;
 
@@ -15,6 +16,11 @@ pub(super) fn begin<'a>(
     let (kind, shard) = match request {
         Request::Get { shard, .. } | Request::Read { shard, .. } => (Kind::Read, Some(*shard)),
         Request::Write { shard, .. } | Request::Step { shard, .. } => (Kind::Write, Some(*shard)),
+        Request::Txn { shard, call } => match **call {
+            Call::Look { .. } | Call::Ask(_) => (Kind::Read, Some(*shard)),
+            Call::Tell(..) => (Kind::Write, Some(*shard)),
+            Call::Wait { .. } => (Kind::Other, None),
+        },
         Request::Scan { shard, .. } => (Kind::Scan, Some(*shard)),
         Request::Open { shard } | Request::Close { shard, .. } => (Kind::Session, Some(*shard)),
         Request::Identify
@@ -47,7 +53,7 @@ pub(super) fn count_limits(measures: &Measures, reply: &Reply) {
     };
     match response {
         Response::Refused(Refusal::Busy) => measures.hit(Limit::Sessions),
-        Response::Full(_) => measures.hit(Limit::DiskFull),
+        Response::Full(_) | Response::Stepped(Stepped::Full(_)) => measures.hit(Limit::DiskFull),
         Response::Written(all) if all.iter().any(is_too_large) => measures.hit(Limit::RequestSize),
         Response::Stepped(Stepped::Ran(written, _)) => {
             for written in written {

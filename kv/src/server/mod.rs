@@ -4,6 +4,7 @@ mod backup;
 mod expiry;
 mod forwarder;
 mod guarded;
+mod janitor;
 pub(crate) mod local;
 mod measuring;
 mod proposer;
@@ -228,6 +229,11 @@ impl Member {
             self.wakeup.clone(),
             service.proposer.clone(),
         ));
+        let mut tidying = Box::pin(janitor::run(
+            service.clone(),
+            controllers.clone(),
+            self.limits.clone(),
+        ));
         let mut keeping = Box::pin(self.wakeup.kept().run(self.disk.clone()));
         let mut sampling = Box::pin(self.reporter.sample());
         let mut redis = Box::pin(redis.serve(service.clone(), controllers, self.limits.clone()));
@@ -251,6 +257,7 @@ impl Member {
                 reason = &mut guarding => return reason,
                 () = &mut learning => return "the look-up of controllers ended".to_owned(),
                 () = &mut expiring => return "the expiry of keys ended".to_owned(),
+                () = &mut tidying => return "the finishing of transactions ended".to_owned(),
                 () = &mut keeping => return "the keeping of states for backups ended".to_owned(),
                 never = &mut sampling => match never {},
             }

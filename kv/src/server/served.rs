@@ -33,6 +33,7 @@ impl Served {
         match self {
             Served::Reply(Reply::Client(response) | Reply::Written(response, _))
             | Served::Read(response, _) => super::measuring::outcome(response),
+            Served::Reply(Reply::Locked(..)) => Outcome::Unavailable,
             Served::Reply(_) => Outcome::Ok,
         }
     }

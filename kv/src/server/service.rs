@@ -1,10 +1,11 @@
 //! Serves the port of a kv server: requests of clients and other groups, and Raft messages.
-//! This file decodes and dispatches them; [`keys`] and [`status`] do the work.
+//! This file decodes and dispatches them; [`keys`], [`locks`] and [`status`] do the work.
 //!
 //! The checks here only reject bad requests early. The state machine repeats those that matter when
 //! it applies the command.
 
 mod keys;
+mod locks;
 mod status;
 
 use super::backup::BackupService;
@@ -118,6 +119,7 @@ impl KvService {
             Some(
                 Request::Write { .. }
                     | Request::Step { .. }
+                    | Request::Txn { .. }
                     | Request::Open { .. }
                     | Request::Close { .. }
             )
@@ -179,7 +181,7 @@ impl KvService {
             },
             Request::Read { shard, reads, .. } if reads == [kv_redis::Read::Sizes] => {
                 let query = Query::Sizes { shard: Some(shard) };
-                Served::of_read(self.read(query, deadline, watch).await)
+                Box::pin(self.read_all(query, deadline, watch)).await
             }
             Request::Read {
                 shard,
@@ -198,25 +200,24 @@ impl KvService {
             },
             Request::Scan { shard, from, count } => {
                 let query = Query::Scan { shard, from, count };
-                Served::of_read(self.read(query, deadline, watch).await)
+                Box::pin(self.read_all(query, deadline, watch)).await
             }
             Request::Write { shard, seq, ops } => match check_write(&ops) {
                 Ok(()) => {
                     let grows = ops.iter().any(Op::stores);
                     let command = Command::Write { shard, seq, ops };
-                    self.write(Cow::Owned(command), grows, deadline, watch)
+                    self.write_in_turn(Cow::Owned(command), grows, deadline, watch)
                         .await
                 }
                 Err(reason) => self.too_large(reason),
             },
             Request::Step { shard, seq, step } => match step.check() {
-                Ok(()) => {
-                    let (grows, seq) = (step.stores(), Some(seq));
-                    let command = Cow::Owned(Command::Step { shard, seq, step });
-                    Box::pin(self.write(command, grows, deadline, watch)).await
-                }
+                Ok(()) => Box::pin(self.take_step((shard, seq), step, deadline, watch)).await,
                 Err(reason) => self.too_large(reason),
             },
+            Request::Txn { shard, call } => {
+                Box::pin(self.take_call(shard, *call, deadline, watch)).await
+            }
             // A session takes little space, and clients need one to delete keys on a full disk.
             Request::Open { shard } => {
                 self.write(Cow::Owned(Command::Open { shard }), false, deadline, watch)

@@ -12,6 +12,7 @@ mod group;
 mod known_bugs;
 mod late;
 mod levels;
+mod locks;
 mod quota;
 mod rounds;
 mod rules;

@@ -109,7 +109,7 @@ impl Client {
 
     /// Repeats a request until it is answered or the timeout passes. `shard` says where it goes, by
     /// the cluster's number of shards.
-    async fn ask(
+    pub(super) async fn ask(
         &self,
         shard: impl Fn(u32) -> ShardId,
         request: impl Fn(ShardId) -> Request,

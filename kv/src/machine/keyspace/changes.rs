@@ -5,7 +5,6 @@ use crate::machine::state::Counters;
 use crate::machine::value::{self, Head, PIECE_BYTES, Stored, pieces, span};
 use crate::machine::{absence, keys};
 use bytes::{Bytes, BytesMut};
-use kv_client::api::MAX_VALUE;
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Stat};
 use raft::store::{Key, Rows, StoreError};
 use smallvec::SmallVec;
@@ -207,7 +206,8 @@ impl<'a> Changes<'a> {
         let mut version = touched.before.as_ref().map_or(0, |before| before.change);
         if touched.created {
             version = self.target.change;
-            counters.more.created = version;
+            // A transaction has the version of its lock, which other changes may have passed.
+            counters.more.created = version.max(counters.more.created);
         }
         if touched.now.is_some() {
             return Ok(());
@@ -424,11 +424,6 @@ impl KeyspaceMut for Changes<'_> {
 }
 
 /// The limit of a value.
-pub(in crate::machine) fn check_length(len: usize) -> Result<(), Failure> {
-    if len > MAX_VALUE {
-        return Err(Failure::TooLarge(format!(
-            "the value would have {len} bytes: the limit is {MAX_VALUE}"
-        )));
-    }
-    Ok(())
+fn check_length(len: usize) -> Result<(), Failure> {
+    kv_client::execute::check_length(len).map_err(Failure::TooLarge)
 }

@@ -151,9 +151,11 @@ impl KvMachine {
 pub(super) fn refusal(query: &Query) -> Option<Answer> {
     match query {
         Query::Get { .. } | Query::Read { .. } => Some(Answer::Timed(None, Response::Busy)),
-        Query::Scan { .. } | Query::Sizes { .. } | Query::Gets { .. } => {
-            Some(Answer::Response(Response::Busy))
-        }
+        Query::Scan { .. }
+        | Query::Sizes { .. }
+        | Query::Gets { .. }
+        | Query::Look { .. }
+        | Query::Record(_) => Some(Answer::Response(Response::Busy)),
         Query::Deadline | Query::Date => Some(Answer::Deadline(None)),
         Query::Pull { .. } | Query::Copy { .. } => Some(Answer::Pull(PullReply::NotYet)),
         Query::PendingWork
@@ -164,6 +166,10 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Backups
         | Query::Arrivals
         | Query::Usage
+        | Query::Chores(_)
+        | Query::Backlog(_)
+        | Query::Parts(_)
+        | Query::Unlocked(_)
         | Query::Converted => None,
     }
 }

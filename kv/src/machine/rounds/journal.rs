@@ -3,7 +3,7 @@
 use super::{MAX_ATTEMPTS, MAX_ROUNDS, Turn};
 use crate::machine::KvMachine;
 use crate::machine::command::Ack;
-use crate::machine::keys::{self, COPY_LEN, DATA, DELETIONS, PIECES, SESSIONS};
+use crate::machine::keys::{self, COPY_LEN, DATA, DELETIONS, PIECES, SESSIONS, TRANSACTIONS};
 use crate::machine::moves::refused;
 use crate::machine::state::{Row, ShardRow, number};
 use bytes::Bytes;
@@ -28,7 +28,7 @@ impl ShardRow {
     pub(super) fn prefix_of(&self, shard: ShardId, row: &[u8]) -> Option<[u8; COPY_LEN]> {
         match *row.first()? {
             DATA | PIECES => Some(keys::copy(shard, self.generation())),
-            SESSIONS | DELETIONS => Some(keys::copy(shard, self.incarnation)),
+            SESSIONS | DELETIONS | TRANSACTIONS => Some(keys::copy(shard, self.incarnation)),
             _ => None,
         }
     }

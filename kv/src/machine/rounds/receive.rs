@@ -125,7 +125,8 @@ impl KvMachine {
             absence::deleted(rows, (shard, incarnation), all, changes)?;
         }
         *here = Shard::new(shard, here.row.served(), here.counters);
-        rows.put(&keys::counters(shard), &here.counters.to_row())
+        rows.put(&keys::counters(shard), &here.counters.to_row())?;
+        self.load_txns(rows, shard)
     }
 
     /// The shards that arrive in rounds, at a log time.

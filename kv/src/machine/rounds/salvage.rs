@@ -1,11 +1,11 @@
 //! What is left of a shard whose last rounds were lost with the majority of its new owner.
 //!
 //! The rows of such a copy are of different moments. A key in one row is one that existed. The rows
-//! of a long value or of a session may not fit together, so those are dropped.
+//! of a long value, a session or a transaction may not fit together, so those are dropped.
 
 use super::receive::{each_row, replace};
 use crate::machine::command::Ack;
-use crate::machine::keys::{self, COPY_LEN, DATA, DELETIONS, PIECES, SESSIONS};
+use crate::machine::keys::{self, COPY_LEN, DATA, PIECES, SESSIONS, TRANSACTIONS};
 use crate::machine::moves::refused;
 use crate::machine::{KvMachine, absence, value};
 use ctrler_client::config::{ConfigNum, ShardId};
@@ -32,7 +32,7 @@ impl KvMachine {
         let mut changes = LOST_CHANGES;
         for (number, first, end) in [
             (generation, DATA, PIECES + 1),
-            (incarnation, SESSIONS, DELETIONS + 1),
+            (incarnation, SESSIONS, TRANSACTIONS + 1),
         ] {
             let key = |kind| [&keys::copy(shard, number)[..], &[kind]].concat();
             each_row(rows, key(first), &key(end), |rows, key, row| {

@@ -47,7 +47,11 @@ impl OwnGroup<'_> {
         let command = Command::Execute { shard, ops };
         let started = now();
         loop {
-            let next = match self.service.execute(&command, grows, allowed.left()).await {
+            let next = match self
+                .service
+                .execute(&command, (grows, repeats), allowed.left())
+                .await
+            {
                 Response::Written(outcomes) => return Ok(outcomes),
                 other => self.next(other, started).await,
             };
@@ -65,7 +69,7 @@ impl OwnGroup<'_> {
         let command = Command::Step { shard, seq, step };
         match self
             .service
-            .execute(&command, grows, self.allowed.left())
+            .execute(&command, (grows, false), self.allowed.left())
             .await
         {
             Response::Stepped(stepped) => Ok(stepped),

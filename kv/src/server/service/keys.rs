@@ -2,6 +2,7 @@
 
 use super::KvService;
 use crate::machine::command::Command;
+use crate::machine::line::Intent;
 use crate::machine::query::{Answer, Query};
 use crate::server::measuring;
 use crate::server::proposer::Unfit;
@@ -31,12 +32,20 @@ impl KvService {
         deadline: Duration,
         watch: &Stopwatch,
     ) -> Served {
-        let start = now();
+        let (start, mut place) = (now(), None);
         loop {
             let left = (start + deadline).saturating_duration_since(now());
             let (expires, served) = match self.read(query.clone(), left, watch).await {
                 Ok((Answer::Timed(Some(expires), response), charge)) => {
                     (expires, Served::Read(response, charge))
+                }
+                Ok((Answer::Locked(keys), _charge)) => {
+                    let join = || self.wakeup.line().join((shard, 0), keys, Intent::Use);
+                    match Box::pin(place.get_or_insert_with(join).turn(start + deadline / 2)).await
+                    {
+                        true => continue,
+                        false => return Response::Busy.into(),
+                    }
                 }
                 other => return Served::of_read(other),
             };
@@ -194,10 +203,11 @@ impl KvService {
     }
 
     /// Executes a command of a client without a session. `grows`: it may make the state grow.
+    /// `waits`: at a lock it may let later commands pass.
     pub(crate) async fn execute(
         &self,
         command: &Command,
-        grows: bool,
+        (grows, waits): (bool, bool),
         deadline: Duration,
     ) -> Response {
         let (shard, mut command) = (command.changes(), Cow::Borrowed(command));
@@ -209,9 +219,16 @@ impl KvService {
             command = Cow::Owned(Command::Execute { shard, ops });
         }
         let operation = Operation::begin(self.replica.measures(), None, Kind::Write, shard);
-        let served = self
-            .write(command, grows, deadline, operation.watch())
-            .await;
+        let served = match waits {
+            true => {
+                self.write_in_turn(command, grows, deadline, operation.watch())
+                    .await
+            }
+            false => {
+                self.write(command, grows, deadline, operation.watch())
+                    .await
+            }
+        };
         operation.end(served.outcome());
         served.into_response()
     }

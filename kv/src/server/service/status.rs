@@ -4,6 +4,7 @@ use super::KvService;
 use crate::machine::inspect::inspect;
 use crate::machine::query::Query;
 use crate::machine::quota::Usage;
+use crate::machine::txn::Backlog;
 use bytes::Bytes;
 use ctrler::report;
 use ctrler_client::config::ShardId;
@@ -56,7 +57,10 @@ impl KvService {
         };
         let shards = async {
             let arrivals = inspect(&self.replica, Query::Arrivals).await;
-            (backups.await, arrivals.unwrap_or_default())
+            let backlog: Option<Backlog> =
+                inspect(&self.replica, Query::Backlog(self.replica.log_time())).await;
+            let lock = backlog.and_then(|backlog| backlog.oldest);
+            (backups.await, arrivals.unwrap_or_default(), lock)
         };
         self.reporter.answer(body, shards).await
     }

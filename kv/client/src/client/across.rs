@@ -1,0 +1,153 @@
+//! Writes and reads of keys in any shards. Each tries its cheap way first, and then takes locks.
+
+use super::Client;
+use super::coordinator::Coordinator;
+use super::looks::{Loaded, Looks, needed};
+use crate::api::{Op, Outcome, check_read};
+use crate::error::{ReadError, WriteError};
+use crate::step::{Batch, Obstacle, Step, Stepped};
+use crate::txn::scratch::Scratch;
+use crate::txn::{Claims, SHORT_VALUES, check_claims, claims};
+use crate::{limits, slot};
+use kv_redis::{Read, Reply};
+use std::sync::Arc;
+use world::clock::{Instant, now};
+
+/// A write that has met others this often takes locks.
+pub(super) const TRIES: usize = 3;
+/// A read whose keys have changed this often takes locks.
+const READ_TRIES: usize = 2;
+
+impl Client {
+    /// For Holdfast's own servers: like [`Client::batch`] for operations that have passed
+    /// `check_write`, but no other write of this client waits behind it at a lock.
+    #[doc(hidden)]
+    pub async fn write_across(&self, ops: Vec<Op>) -> Result<Vec<Outcome>, WriteError> {
+        let deadline = now() + self.timeout;
+        let config = self.config().await?;
+        let shards = config.shards.len() as u32;
+        let (home, is_alone) = limits::home(&ops, shards).map_err(WriteError::Invalid)?;
+        let owner = |shard| config.shards[shard as usize];
+        let in_one_group = is_alone
+            || (ops.iter().flat_map(Op::key_list))
+                .all(|key| owner(slot::shard(key, shards)) == owner(home));
+        let step = Arc::new(Step::Run(vec![Batch(ops)]));
+        let ops = || step.ops().cloned().collect::<Vec<Op>>();
+        for _ in 0..if in_one_group { TRIES } else { 0 } {
+            let steps = &self.inner.steps;
+            let stepped = match steps
+                .write(home, step.clone(), deadline, self.timeout)
+                .await
+            {
+                // Its group is below level 3, and has neither steps nor locks.
+                Err(WriteError::Invalid(_)) if is_alone => {
+                    let write =
+                        self.inner
+                            .writers
+                            .write(home, ops().into(), deadline, self.timeout);
+                    return Box::pin(write).await;
+                }
+                stepped => stepped?,
+            };
+            match stepped {
+                Stepped::Ran(mut written, None) if written.len() == 1 => {
+                    return written.remove(0).map_err(WriteError::Full);
+                }
+                Stepped::Ran(_, Some(Obstacle::Locked(shard))) => {
+                    let claim = claims(&ops(), shards).remove(&shard).unwrap_or_default();
+                    let (client, ticket) = (self.until(deadline), world::random::random_u64());
+                    // Boxed, as below, or the future of every write would be larger.
+                    Box::pin(client.await_turn(shard, &claim, ticket, false)).await?;
+                }
+                Stepped::Ran(_, Some(_)) => break,
+                other => return Err(WriteError::Unknown(format!("unexpected answer {other:?}"))),
+            }
+        }
+        Box::pin(self.write_locked(ops(), shards, deadline)).await
+    }
+
+    async fn write_locked(
+        &self,
+        ops: Vec<Op>,
+        shards: u32,
+        deadline: Instant,
+    ) -> Result<Vec<Outcome>, WriteError> {
+        let claims = claims(&ops, shards);
+        let mut coordinator = Coordinator::new(self, &claims, deadline);
+        loop {
+            let (scratch, _memory) = coordinator.acquire().await?;
+            let (outcomes, parts) = scratch.execute(&ops);
+            if coordinator.commit(parts).await? {
+                return Ok(outcomes);
+            }
+        }
+    }
+
+    /// For Holdfast's own programs: like [`Client::read_within`] for one command, with keys in any
+    /// shards. Feature level 3.
+    #[doc(hidden)]
+    pub async fn read_across(
+        &self,
+        read: Read,
+        limit: u64,
+    ) -> Result<Result<Reply, u64>, ReadError> {
+        check_read(std::slice::from_ref(&read)).map_err(ReadError::Invalid)?;
+        let deadline = now() + self.timeout;
+        let shards = self.config().await?.shards.len() as u32;
+        let claims = claims(&[Op::Redis(kv_redis::Op::Read(read.clone()))], shards);
+        check_claims(&claims).map_err(ReadError::Invalid)?;
+        let reply = |mut scratch: Scratch| {
+            let reply = read.execute(&mut scratch).map_err(ReadError::Invalid)?;
+            let size = reply.size() as u64;
+            Ok(if size <= limit { Ok(reply) } else { Err(size) })
+        };
+        for _ in 0..READ_TRIES {
+            let first = self
+                .until(deadline)
+                .look_at_all(&claims, SHORT_VALUES)
+                .await?;
+            if let Read::GetAll(keys) = &read {
+                let empty = Reply::Array(vec![Reply::Null; keys.len()]).size() as u64;
+                let size = empty + needed(&claims, &first, |_| true);
+                if size > limit {
+                    return Ok(Err(size));
+                }
+            }
+            let seen = versions(&first);
+            // The memory is free again before the second look, which may wait for locks.
+            let loaded = self.until(deadline).load(None, &claims, first).await?;
+            if let Some(reply) = loaded.map(|(scratch, _memory)| reply(scratch))
+                && versions(&self.until(deadline).look_at_all(&claims, 0).await?) == seen
+            {
+                return reply;
+            }
+        }
+        match self.read_locked(&claims, deadline).await {
+            Ok((scratch, _memory)) => reply(scratch),
+            Err(WriteError::Invalid(reason)) => Err(ReadError::Invalid(reason)),
+            Err(
+                WriteError::Unavailable(why) | WriteError::Unknown(why) | WriteError::Full(why),
+            ) => Err(ReadError::Unavailable(why)),
+        }
+    }
+
+    async fn read_locked(&self, claims: &Claims, deadline: Instant) -> Result<Loaded, WriteError> {
+        let mut coordinator = Coordinator::new(self, claims, deadline);
+        loop {
+            let loaded = coordinator.acquire().await?;
+            let unchanged = claims
+                .keys()
+                .map(|shard| (*shard, Arc::default()))
+                .collect();
+            if coordinator.commit(unchanged).await? {
+                return Ok(loaded);
+            }
+        }
+    }
+}
+
+/// If these are equal in two looks, all keys were like this at one moment between them.
+fn versions(looks: &Looks) -> Vec<u64> {
+    let found = looks.values().flat_map(|look| &look.found);
+    found.map(|found| found.version).collect()
+}

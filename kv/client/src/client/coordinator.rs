@@ -1,0 +1,245 @@
+//! Drives one transaction: sends what [`Locking`] says, keeps the record alive, and commits.
+
+use super::Client;
+use super::looks::{Loaded, Looks, unexpected};
+use crate::error::{ReadError, WriteError};
+use crate::step::{Obstacle, Step, Stepped};
+use crate::txn::locking::{Locking, Next};
+use crate::txn::{
+    Call, Claim, Claims, Notice, Parts, SHORT_VALUES, TxnId, check_claims, check_parts,
+};
+use ctrler_client::config::ShardId;
+use futures_util::future::{Either, join_all, select};
+use std::pin::pin;
+use std::sync::Mutex;
+use std::time::Duration;
+use world::clock::{Instant, now, sleep, timeout};
+use world::sync::lock;
+
+/// Time between two signs of life. The home ends a transaction after four times that.
+const RENEW: Duration = Duration::from_millis(500);
+/// An attempt gives up its locks when a shard does not answer for this long.
+const SILENCE: Duration = Duration::from_secs(2);
+/// Pause before the next attempt, when a group is crowded or silent.
+const PAUSE: Duration = Duration::from_millis(20);
+/// How long a caller waits for the release of its locks. That goes on without it.
+const RELEASE: Duration = Duration::from_millis(100);
+
+/// The coordinator of one transaction. If it is dropped, the servers release its locks.
+pub(super) struct Coordinator<'a> {
+    client: &'a Client,
+    claims: &'a Claims,
+    deadline: Instant,
+    secret: u64,
+    locking: Locking,
+    looks: Looks,
+    renewed: Mutex<Instant>,
+}
+
+impl<'a> Coordinator<'a> {
+    pub(super) fn new(client: &'a Client, claims: &'a Claims, deadline: Instant) -> Self {
+        Coordinator {
+            client,
+            claims,
+            deadline,
+            secret: world::random::random_u64(),
+            locking: Locking::new(claims.keys().copied()),
+            looks: Looks::new(),
+            renewed: Mutex::new(now()),
+        }
+    }
+
+    /// Locks all keys, and returns them. After an error nothing is locked, and nothing has changed.
+    pub(super) async fn acquire(&mut self) -> Result<Loaded, WriteError> {
+        check_claims(self.claims).map_err(WriteError::Invalid)?;
+        loop {
+            let error = match self.attempt().await {
+                Ok(Some(loaded)) => return Ok(loaded),
+                Ok(None) => None,
+                Err(error) => Some(error),
+            };
+            self.abandon().await;
+            match error {
+                None => {}
+                Some(WriteError::Unavailable(reason) | WriteError::Unknown(reason)) => {
+                    sleep(PAUSE).await;
+                    if now() >= self.deadline {
+                        return Err(WriteError::Unavailable(reason));
+                    }
+                }
+                Some(error) => return Err(error),
+            }
+        }
+    }
+
+    /// `None`: another attempt must follow.
+    async fn attempt(&mut self) -> Result<Option<Loaded>, WriteError> {
+        loop {
+            let client = self.client.until(self.deadline);
+            if client.timeout.is_zero() {
+                return Err(WriteError::Unavailable(
+                    "other transactions took all the time".into(),
+                ));
+            }
+            match self.locking.next() {
+                Next::Begin(home) => self.lock_all(vec![home]).await?,
+                Next::Lock(_, shards) => self.lock_all(shards).await?,
+                Next::Wait(shard) => {
+                    let turn = client.await_turn(shard, &self.claims[&shard], self.secret, true);
+                    self.alive(turn).await?;
+                    self.locking.waited();
+                }
+                Next::Abort => return Ok(None),
+                Next::Compute(id) => {
+                    let looks = std::mem::take(&mut self.looks);
+                    return Ok(self
+                        .alive(client.load(Some(id), self.claims, looks))
+                        .await?);
+                }
+            }
+        }
+    }
+
+    async fn lock_all(&mut self, shards: Vec<ShardId>) -> Result<(), WriteError> {
+        let locks = join_all(shards.iter().map(|shard| self.lock_one(*shard)));
+        let (answers, mut result) = (self.alive(locks).await, Ok(()));
+        for (shard, answer) in shards.into_iter().zip(answers) {
+            match answer {
+                Ok(Stepped::Granted(id, look)) => {
+                    self.locking.granted(shard, id);
+                    self.looks.insert(shard, look);
+                }
+                Ok(Stepped::Stopped(Obstacle::Locked(_))) => self.locking.refused(shard),
+                Ok(other) => result = Err(refusal(other)),
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    async fn lock_one(&self, shard: ShardId) -> Result<Stepped, WriteError> {
+        let claim = &self.claims[&shard];
+        let (step, deadline) = match self.locking.id() {
+            None => (Step::Begin(self.secret, claim.clone()), self.deadline),
+            Some(id) => (
+                Step::Lock(id, claim.clone()),
+                self.deadline.min(now() + SILENCE),
+            ),
+        };
+        match self.client.until(deadline).step(shard, step.into()).await? {
+            Stepped::Granted(id, look) if look.found.is_empty() => {
+                let client = self.client.until(deadline);
+                let look = client
+                    .look(shard, Some(id), claim.clone(), SHORT_VALUES)
+                    .await?;
+                Ok(look.map_or(Stepped::Over, |look| Stepped::Granted(id, look)))
+            }
+            answer => Ok(answer),
+        }
+    }
+
+    /// Awaits something, and keeps the record alive meanwhile.
+    pub(super) async fn alive<T>(&self, work: impl Future<Output = T>) -> T {
+        let Some(id) = self.locking.id() else {
+            return work.await;
+        };
+        let renew = async {
+            loop {
+                let due = *lock(&self.renewed) + RENEW;
+                sleep(due.saturating_duration_since(now())).await;
+                *lock(&self.renewed) = now();
+                tokio::spawn(tell(self.client.clone(), id.home, id, Notice::Renew));
+            }
+        };
+        let (Either::Left((done, _)) | Either::Right((done, _))) =
+            select(pin!(work), pin!(renew)).await;
+        done
+    }
+
+    /// Decides the transaction. False: it has had no effect, and what it has read may be wrong.
+    pub(super) async fn commit(&mut self, parts: Parts) -> Result<bool, WriteError> {
+        let id = self.locking.id().expect("the keys are locked");
+        let client = self.client.until(self.deadline);
+        let changes = parts.values().any(|part| !part.0.is_empty());
+        let answer = match check_parts(parts.values()) {
+            Ok(()) => {
+                self.alive(client.step(id.home, Step::Commit(id, parts).into()))
+                    .await
+            }
+            Err(reason) => Err(WriteError::Invalid(reason)),
+        };
+        let result = match answer {
+            Ok(Stepped::Done) => return Ok(true),
+            // It may be committed, so no lock may be released.
+            Err(WriteError::Unknown(reason)) if changes => return Err(WriteError::Unknown(reason)),
+            Err(WriteError::Unknown(reason)) => Err(WriteError::Unavailable(reason)),
+            Ok(Stepped::Over | Stepped::Stopped(_)) => Ok(false),
+            Ok(other) => Err(refusal(other)),
+            Err(error) => Err(error),
+        };
+        self.abandon().await;
+        result
+    }
+
+    /// Gives up the locks of an attempt that will never commit.
+    pub(super) async fn abandon(&mut self) {
+        self.looks.clear();
+        let Some((id, held)) = self.locking.restart() else {
+            return;
+        };
+        let notice = |shard| match shard == id.home {
+            true => tell(self.client.clone(), shard, id, Notice::Abort),
+            false => tell(self.client.clone(), shard, id, Notice::Release),
+        };
+        let told = tokio::spawn(join_all(held.into_iter().map(notice)));
+        let _ = timeout(RELEASE, told).await;
+    }
+}
+
+/// Sends a notice that may be lost: the servers then act by themselves, later.
+async fn tell(client: Client, shard: ShardId, id: TxnId, notice: Notice) {
+    let _ = client
+        .with_timeout(SILENCE)
+        .call(shard, Call::Tell(id, notice))
+        .await;
+}
+
+/// The error of a step that did nothing.
+fn refusal(answer: Stepped) -> WriteError {
+    match answer {
+        Stepped::Full(reason) => WriteError::Full(reason),
+        Stepped::Invalid(reason) => WriteError::Invalid(reason),
+        Stepped::Over => WriteError::Unavailable("the transaction has lost its locks".into()),
+        Stepped::Stopped(_) => WriteError::Unavailable("a group has too many transactions".into()),
+        other => unexpected(&other).into(),
+    }
+}
+
+impl Client {
+    /// See [`Call::Wait`].
+    pub(super) async fn await_turn(
+        &self,
+        shard: ShardId,
+        claim: &Claim,
+        ticket: u64,
+        locks: bool,
+    ) -> Result<(), ReadError> {
+        let (deadline, keys) = (now() + self.timeout, claim.keys.keys().cloned().collect());
+        let wait = Call::Wait {
+            keys,
+            ticket,
+            locks,
+        };
+        loop {
+            match self.until(deadline).call(shard, wait.clone()).await {
+                Ok(Stepped::Done) => return Ok(()),
+                Ok(_) => {}
+                Err(ReadError::Unavailable(_)) => {
+                    let reason = format!("a transaction has locked a key of shard {shard}");
+                    return Err(ReadError::Unavailable(reason));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Fetches the keys of a transaction from their shards.
+
+use super::Client;
+use crate::answer::Answer;
+use crate::api::{MAX_FOUND_BYTES, MAX_VALUE, Request};
+use crate::error::ReadError;
+use crate::step::Stepped;
+use crate::txn::scratch::{Scratch, too_many_values};
+use crate::txn::{Call, Claim, Claims, Found, Look, TxnId};
+use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use tokio::sync::OwnedSemaphorePermit;
+use world::clock::{Instant, now, timeout};
+
+/// The feature level whose behaviour a coordinator's commands have.
+const LEVEL: u32 = 3;
+
+/// A look at each shard of a transaction.
+pub(super) type Looks = BTreeMap<ShardId, Look>;
+
+/// The keys of a transaction with their values, and the memory for those.
+pub(super) type Loaded = (Scratch, Option<OwnedSemaphorePermit>);
+
+/// Bytes of the values that are needed, of the keys that `counts` chooses.
+pub(super) fn needed(claims: &Claims, looks: &Looks, counts: fn(&Found) -> bool) -> u64 {
+    let keys = looks
+        .iter()
+        .flat_map(|(shard, look)| claims[shard].keys.values().zip(&look.found));
+    keys.filter(|(needed, found)| **needed && counts(found))
+        .map(|(_, found)| found.len)
+        .sum()
+}
+
+pub(super) fn unexpected(answer: &impl std::fmt::Debug) -> ReadError {
+    ReadError::Unavailable(format!("unexpected answer in a transaction: {answer:?}"))
+}
+
+impl Client {
+    /// This client with the time that is left.
+    pub(super) fn until(&self, deadline: Instant) -> Client {
+        self.with_timeout(deadline.saturating_duration_since(now()))
+    }
+
+    /// For Holdfast's own servers: repeats a request about a transaction until it is answered.
+    #[doc(hidden)]
+    pub async fn call(&self, shard: ShardId, call: Call) -> Result<Stepped, ReadError> {
+        let request = |shard| Request::Txn {
+            shard,
+            call: Box::new(call.clone()),
+        };
+        match self.ask(|_| shard, request).await? {
+            Answer::Stepped(Stepped::Invalid(reason)) => Err(ReadError::Invalid(reason)),
+            Answer::Stepped(stepped) => Ok(stepped),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// See [`Call::Look`]. `None`: the holder has lost its locks.
+    pub(super) async fn look(
+        &self,
+        shard: ShardId,
+        holder: Option<TxnId>,
+        claim: Claim,
+        room: u64,
+    ) -> Result<Option<Look>, ReadError> {
+        let keys = claim.keys.len();
+        match self
+            .call(
+                shard,
+                Call::Look {
+                    holder,
+                    claim,
+                    room,
+                },
+            )
+            .await?
+        {
+            Stepped::Looked(look) if look.found.len() == keys => Ok(Some(look)),
+            Stepped::Over if holder.is_some() => Ok(None),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Looks at all shards without locks. Each may send `room` bytes of values.
+    pub(super) async fn look_at_all(&self, claims: &Claims, room: u64) -> Result<Looks, ReadError> {
+        let looks = claims
+            .iter()
+            .map(|(shard, claim)| self.look(*shard, None, claim.clone(), room));
+        let looks = join_all(looks).await;
+        let looks = claims.keys().zip(looks);
+        looks
+            .map(|(shard, look)| Ok((*shard, look?.unwrap_or_default())))
+            .collect()
+    }
+
+    /// Fetches the values for which the looks had no room. `None`: a key has changed since, or the
+    /// holder has lost its locks.
+    pub(super) async fn load(
+        &self,
+        holder: Option<TxnId>,
+        claims: &Claims,
+        mut looks: Looks,
+    ) -> Result<Option<Loaded>, ReadError> {
+        let deadline = now() + self.timeout;
+        let memory = self.reserve(needed(claims, &looks, lacks_value)).await?;
+        let fills = looks.iter_mut();
+        let fills =
+            fills.map(|(shard, look)| self.fill(*shard, holder, &claims[shard], look, deadline));
+        for filled in join_all(fills).await {
+            if !filled? {
+                return Ok(None);
+            }
+        }
+        let mut scratch = Scratch::new(LEVEL);
+        for (shard, look) in looks {
+            scratch.add(shard, &claims[&shard], look);
+        }
+        Ok(Some((scratch, memory)))
+    }
+
+    async fn reserve(&self, bytes: u64) -> Result<Option<OwnedSemaphorePermit>, ReadError> {
+        match bytes as usize {
+            0 => return Ok(None),
+            1..=MAX_FOUND_BYTES => {}
+            _ => return Err(ReadError::Invalid(too_many_values())),
+        }
+        let permit = self.inner.values.clone().acquire_many_owned(bytes as u32);
+        let late = |_| ReadError::Unavailable("other transactions hold long values".into());
+        timeout(self.timeout, permit)
+            .await
+            .map(Result::ok)
+            .map_err(late)
+    }
+
+    /// [`Client::load`] for one shard. Returns whether its keys are still the same.
+    async fn fill(
+        &self,
+        shard: ShardId,
+        holder: Option<TxnId>,
+        claim: &Claim,
+        look: &mut Look,
+        deadline: Instant,
+    ) -> Result<bool, ReadError> {
+        loop {
+            let (mut rest, mut places) = (Claim::default(), Vec::new());
+            for ((key, needed), found) in claim.keys.iter().zip(&mut look.found) {
+                if *needed && lacks_value(found) {
+                    rest.keys.insert(key.clone(), true);
+                    places.push(found);
+                }
+            }
+            if places.is_empty() {
+                return Ok(true);
+            }
+            let client = self.until(deadline);
+            let Some(more) = client.look(shard, holder, rest, MAX_VALUE as u64).await? else {
+                return Ok(false);
+            };
+            for (place, found) in places.into_iter().zip(more.found) {
+                if found.version != place.version {
+                    return Ok(false);
+                }
+                place.value = found.value;
+            }
+        }
+    }
+}
+
+fn lacks_value(found: &Found) -> bool {
+    found.len > 0 && found.value.is_none()
+}

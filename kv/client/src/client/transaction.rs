@@ -1,0 +1,233 @@
+//! Transactions that a closure describes.
+
+use super::across::TRIES;
+use super::coordinator::Coordinator;
+use super::{Client, copy};
+use crate::api::{MAX_BATCH, MAX_VALUE, Op, Outcome, check_key, check_write};
+use crate::error::{ReadError, WriteError};
+use crate::slot;
+use crate::txn::{Claim, Claims, Found, claims};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use world::clock::{Instant, now};
+use world::sync::lock;
+
+/// The keys as one run of the closure of [`Client::transaction`] sees them. Cheap to clone.
+#[derive(Clone)]
+pub struct Transaction {
+    client: Client,
+    shards: u32,
+    deadline: Instant,
+    /// It runs under locks, and has all keys that it may use.
+    locked: bool,
+    run: Arc<Mutex<Run>>,
+}
+
+/// What a run of the closure has done.
+#[derive(Default)]
+struct Run {
+    found: BTreeMap<Bytes, Found>,
+    /// The keys that it has asked for.
+    asked: BTreeSet<Bytes>,
+    written: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+impl Transaction {
+    /// Returns the value of a key, with the transaction's own writes.
+    ///
+    /// # Errors
+    ///
+    /// Return them from the closure. Some only mean that it has to run again.
+    pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        check_key(key).map_err(ReadError::Invalid)?;
+        let key = copy(key);
+        {
+            let mut run = lock(&self.run);
+            if let Some(value) = run.written.get(&key) {
+                return Ok(value.clone());
+            }
+            if run.asked.len() >= MAX_BATCH && !run.asked.contains(&key) {
+                return Err(ReadError::Invalid(format!(
+                    "a transaction may read {MAX_BATCH} keys"
+                )));
+            }
+            run.asked.insert(key.clone());
+            if let Some(found) = run.found.get(&key) {
+                return Ok(found.value.clone());
+            }
+        }
+        if self.locked {
+            return Err(ReadError::Unavailable(
+                "the transaction starts over with this key".into(),
+            ));
+        }
+        let (shard, mut claim) = (slot::shard(&key, self.shards), Claim::default());
+        claim.keys.insert(key.clone(), true);
+        let client = self.client.until(self.deadline);
+        let look = client.look(shard, None, claim, MAX_VALUE as u64).await?;
+        let found = look
+            .and_then(|mut look| look.found.pop())
+            .expect("a look has its keys");
+        Ok(lock(&self.run)
+            .found
+            .entry(key)
+            .or_insert(found)
+            .value
+            .clone())
+    }
+
+    /// Sets the value of a key, when the transaction commits. The key then has no time to live.
+    pub fn put(&self, key: &[u8], value: &[u8]) {
+        lock(&self.run).written.insert(copy(key), Some(copy(value)));
+    }
+
+    /// Deletes a key, when the transaction commits.
+    pub fn delete(&self, key: &[u8]) {
+        lock(&self.run).written.insert(copy(key), None);
+    }
+
+    /// Ends a run. One that has failed writes nothing.
+    fn end(&self, succeeded: bool) -> Run {
+        let mut run = std::mem::take(&mut *lock(&self.run));
+        run.written.retain(|_, _| succeeded);
+        run
+    }
+
+    /// Commits a run without locks. False: a key that it has read has changed.
+    async fn commit(&self, run: &Run) -> Result<bool, WriteError> {
+        let (client, ops) = (self.client.until(self.deadline), run.ops()?);
+        if !run.written.is_empty() {
+            return stands(client.write_across(ops).await?);
+        }
+        let claims = claims(&ops, self.shards);
+        let looks = client.look_at_all(&claims, 0).await?;
+        let mut keys = looks
+            .iter()
+            .flat_map(|(shard, look)| claims[shard].keys.keys().zip(&look.found));
+        Ok(keys.all(|(key, found)| run.found[key].version == found.version))
+    }
+}
+
+impl Run {
+    /// Its writes, if its reads still hold.
+    fn ops(&self) -> Result<Vec<Op>, WriteError> {
+        let read = self
+            .found
+            .iter()
+            .filter(|(key, _)| self.asked.contains(*key));
+        let expected = read.map(|(key, found)| Op::Expect {
+            key: key.clone(),
+            version: Some(found.version),
+        });
+        let written = self
+            .written
+            .clone()
+            .into_iter()
+            .map(|(key, value)| match value {
+                Some(value) => Op::Put { key, value },
+                None => Op::Delete { key },
+            });
+        let ops: Vec<Op> = expected.chain(written).collect();
+        check_write(&ops).map_err(WriteError::Invalid)?;
+        Ok(ops)
+    }
+
+    /// Adds what it has used to claims. Returns whether they lacked any of it.
+    fn extend(&self, claims: &mut Claims, shards: u32) -> bool {
+        let mut lacked = false;
+        for key in self.asked.iter().chain(self.written.keys()) {
+            let claim = claims.entry(slot::shard(key, shards)).or_default();
+            lacked |= claim.keys.insert(key.clone(), true).is_none();
+            if let Some(Some(value)) = self.written.get(key) {
+                lacked |= claim.stores.is_none();
+                claim.stores = claim.stores.max(Some(value.len() as u64));
+            }
+        }
+        lacked
+    }
+}
+
+/// Whether a write has taken effect.
+fn stands(outcomes: Vec<Outcome>) -> Result<bool, WriteError> {
+    outcomes
+        .into_iter()
+        .try_fold(true, |stands, outcome| match outcome {
+            Outcome::TooLarge(reason) => Err(WriteError::Invalid(reason)),
+            outcome => Ok(stands && !outcome.fails()),
+        })
+}
+
+impl Client {
+    /// Reads and writes any keys as if nothing else happened meanwhile. Needs feature level 3.
+    ///
+    /// The closure runs again when a key that it has read has changed, so it should have no other
+    /// effects. A run that is discarded may see values of different moments. The result is that of
+    /// the one run that counts. If that is an error, nothing is written. From the fourth run on,
+    /// the keys are locked while the closure runs.
+    ///
+    /// ```no_run
+    /// # async fn example(client: kv_client::Client) -> Result<(), kv_client::WriteError> {
+    /// let moved = client.transaction(|tx| async move {
+    ///     let Some(draft) = tx.get(b"draft").await? else { return Ok(false) };
+    ///     tx.put(b"published", &draft);
+    ///     tx.delete(b"draft");
+    ///     Ok::<_, kv_client::WriteError>(true)
+    /// });
+    /// println!("{}", moved.await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The closure's own, or a [`WriteError`]. After [`WriteError::Unknown`] all writes take effect
+    /// or none does; after any other, none does. Reads and writes together have the limits of a
+    /// [batch](Client::batch).
+    pub async fn transaction<T, E, F>(&self, mut body: impl FnMut(Transaction) -> F) -> Result<T, E>
+    where
+        E: From<WriteError>,
+        F: Future<Output = Result<T, E>>,
+    {
+        let deadline = now() + self.timeout;
+        let shards = self.config().await.map_err(WriteError::from)?.shards.len() as u32;
+        let begin = |locked| Transaction {
+            client: self.clone(),
+            shards,
+            deadline,
+            locked,
+            run: Arc::default(),
+        };
+        let mut claims = Claims::new();
+        for _ in 0..TRIES {
+            let tx = begin(false);
+            let result = body(tx.clone()).await;
+            let run = tx.end(result.is_ok());
+            if tx.commit(&run).await? {
+                return result;
+            }
+            run.extend(&mut claims, shards);
+        }
+        loop {
+            let (held, tx) = (claims.clone(), begin(true));
+            let mut coordinator = Coordinator::new(self, &held, deadline);
+            let (scratch, _memory) = coordinator.acquire().await?;
+            lock(&tx.run).found = scratch
+                .found()
+                .map(|(key, found)| (key.clone(), found.clone()))
+                .collect();
+            let result = coordinator.alive(body(tx.clone())).await;
+            let run = tx.end(result.is_ok());
+            let ops = run.ops();
+            if run.extend(&mut claims, shards) || ops.is_err() {
+                coordinator.abandon().await;
+                ops?;
+                continue;
+            }
+            let (outcomes, parts) = scratch.execute(&ops?);
+            if coordinator.commit(parts).await? && stands(outcomes)? {
+                return result;
+            }
+        }
+    }
+}

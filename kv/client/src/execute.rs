@@ -1,0 +1,141 @@
+//! What the operations of a write do. Members execute them on their rows, and the coordinator of a
+//! transaction on its copy, so nothing here changes within a released feature level.
+
+use crate::api::{MAX_BATCH_BYTES, MAX_VALUE, Op, Outcome};
+use bytes::Bytes;
+use kv_redis::op::{Condition, Lifetime, SetReply};
+use kv_redis::{KeyspaceMut, Write};
+
+/// Longest present value that the reply to a failed comparison contains, bytes.
+pub const MAX_ACTUAL: usize = 4 << 10;
+
+/// Keys whose changes can be discarded.
+pub trait Atomic: KeyspaceMut {
+    /// An error that leaves the write without outcomes.
+    type Fatal;
+
+    /// The limit that an error names, unless it is fatal.
+    fn limit(error: Self::Error) -> Result<String, Self::Fatal>;
+
+    /// Whether a key is as it was when it had this version, which may be that of an absent key.
+    fn is_unchanged(&mut self, key: &Bytes, version: Option<u64>) -> Result<bool, Self::Error>;
+}
+
+/// Executes operations that have passed [`check_write`](crate::api::check_write). Each sees the
+/// effects of those before it. If one fails, the outcome of all others is `Aborted`, and the caller
+/// discards the changes.
+pub fn all<K: Atomic>(changes: &mut K, ops: &[Op]) -> Result<Vec<Outcome>, K::Fatal> {
+    let mut outcomes = Vec::with_capacity(ops.len());
+    let mut replied = 0;
+    for op in ops {
+        let outcome = run(changes, op).or_else(|error| K::limit(error).map(Outcome::TooLarge))?;
+        if let Outcome::Reply(reply) = &outcome {
+            replied += reply.size();
+        }
+        let outcome = match replied {
+            0..=MAX_BATCH_BYTES => outcome,
+            _ => Outcome::TooLarge(format!(
+                "the replies of one write have more than {MAX_BATCH_BYTES} bytes together"
+            )),
+        };
+        if outcome.fails() {
+            return Ok(failed(ops.len(), outcomes.len(), outcome));
+        }
+        outcomes.push(outcome);
+    }
+    Ok(outcomes)
+}
+
+/// The outcomes of `count` operations, of which the one `at` this place has failed.
+pub fn failed(count: usize, at: usize, outcome: Outcome) -> Vec<Outcome> {
+    let mut outcomes = vec![Outcome::Aborted; count];
+    outcomes[at] = outcome;
+    outcomes
+}
+
+/// The limit of a value. The error names it.
+pub fn check_length(len: usize) -> Result<(), String> {
+    match len {
+        0..=MAX_VALUE => Ok(()),
+        _ => Err(format!(
+            "the value would have {len} bytes: the limit is {MAX_VALUE}"
+        )),
+    }
+}
+
+/// Put, Append and Delete are the Redis writes SET, APPEND and DEL with outcomes of their own.
+fn run<K: Atomic>(changes: &mut K, op: &Op) -> Result<Outcome, K::Error> {
+    Ok(match op {
+        Op::Put { key, value } => put(changes, key, value)?,
+        Op::Append { key, value } => append(changes, key, value)?,
+        Op::Delete { key } => delete(changes, key)?,
+        Op::CompareAndSet {
+            key,
+            expected,
+            value,
+        } => compare_and_set(changes, key, expected.as_ref(), value.as_ref())?,
+        Op::Redis(op) => Outcome::Reply(op.execute(changes)?),
+        Op::Expect { key, version } if changes.is_unchanged(key, *version)? => Outcome::Unchanged,
+        Op::Expect { .. } => Outcome::Changed,
+    })
+}
+
+fn put<K: Atomic>(changes: &mut K, key: &Bytes, value: &Bytes) -> Result<Outcome, K::Error> {
+    let set = Write::Set {
+        key: key.clone(),
+        value: value.clone(),
+        condition: Condition::Always,
+        lifetime: Lifetime::Unlimited,
+        reply: SetReply::Number,
+    };
+    set.execute(changes)?;
+    let len = value.len() as u64;
+    Ok(Outcome::Written { len })
+}
+
+fn append<K: Atomic>(changes: &mut K, key: &Bytes, value: &Bytes) -> Result<Outcome, K::Error> {
+    let len = changes.stat(key)?.map_or(0, |stat| stat.len) + value.len();
+    // APPEND replies with an error and lets the rest of its write go on. Append fails the write.
+    if let Err(reason) = check_length(len) {
+        return Ok(Outcome::TooLarge(reason));
+    }
+    Write::Append(key.clone(), value.clone()).execute(changes)?;
+    Ok(Outcome::Written { len: len as u64 })
+}
+
+fn delete<K: Atomic>(changes: &mut K, key: &Bytes) -> Result<Outcome, K::Error> {
+    let existed = changes.stat(key)?.is_some();
+    Write::Delete(vec![key.clone()]).execute(changes)?;
+    Ok(Outcome::Deleted { existed })
+}
+
+fn compare_and_set<K: Atomic>(
+    changes: &mut K,
+    key: &Bytes,
+    expected: Option<&Bytes>,
+    value: Option<&Bytes>,
+) -> Result<Outcome, K::Error> {
+    let found = changes.stat(key)?.map(|stat| stat.len);
+    let equal = match (found, expected) {
+        (None, None) => true,
+        // A value of another length differs, and need not be read.
+        (Some(len), Some(expected)) if len == expected.len() => {
+            changes.read(key, 0..len)? == *expected
+        }
+        _ => false,
+    };
+    if !equal {
+        return Ok(Outcome::Mismatch {
+            exists: found.is_some(),
+            actual: match found {
+                Some(len) if len <= MAX_ACTUAL => Some(changes.read(key, 0..len)?),
+                _ => None,
+            },
+        });
+    }
+    match value {
+        Some(value) => put(changes, key, value)?,
+        None => delete(changes, key)?,
+    };
+    Ok(Outcome::Swapped)
+}

@@ -1,0 +1,275 @@
+//! Transactions over shards of several groups: their messages, and the pure parts of their
+//! coordinator. `kv/docs/transactions.md` has the protocol. From feature level 3 on.
+//!
+//! Logs and rows contain these types, so variants are only appended.
+
+pub mod locking;
+pub mod scratch;
+
+use crate::api::{MAX_BATCH_BYTES, Op, check_key};
+use crate::{limits, slot};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_redis::op::{Condition, SetReply};
+use kv_redis::{Deadline, Now, Read, Write};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Most keys of a transaction.
+pub const MAX_KEYS: usize = 16 << 10;
+/// Most shards of a transaction that takes locks, or of a read at one moment.
+pub const MAX_SHARDS: usize = 256;
+/// Marks the version of an absent key. That of a key that exists is lower.
+pub const ABSENT: u64 = 1 << 63;
+/// Most bytes of values that come along with the locks of a shard.
+pub const SHORT_VALUES: u64 = 4 << 10;
+
+/// The name of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct TxnId {
+    /// Its lowest shard, which has its record.
+    pub home: ShardId,
+    /// The version of the entry that began it.
+    pub version: u64,
+    /// A random number of its coordinator. No other user can end the transaction.
+    pub secret: u64,
+}
+
+/// What a transaction asks of one shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// Its keys there, each with whether the value is needed.
+    pub keys: BTreeMap<Bytes, bool>,
+    /// About how many bytes it stores there. `None`: nothing grows.
+    pub stores: Option<u64>,
+    /// It needs the time of day.
+    pub dated: bool,
+}
+
+/// What a transaction asks of each of its shards.
+pub type Claims = BTreeMap<ShardId, Claim>;
+
+/// The keys of a [`Claim`] at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Look {
+    /// Under locks: the version that changed keys get.
+    pub version: u64,
+    /// The group's time of day, or 0 if it keeps none.
+    pub unix_ms: u64,
+    /// The keys in their order. Empty if a session had no room for them.
+    pub found: Vec<Found>,
+}
+
+/// A key at one moment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Found {
+    /// Its version. If it does not exist: [`ABSENT`] plus the highest that it may have had.
+    pub version: u64,
+    /// Length of its value.
+    pub len: u64,
+    /// When it expires.
+    pub expires: Option<Remaining>,
+    /// Its value, if that was asked for and the answer had room.
+    pub value: Option<Bytes>,
+}
+
+impl Found {
+    /// Whether the key exists.
+    pub fn exists(&self) -> bool {
+        self.version < ABSENT
+    }
+}
+
+/// A deadline on its way between groups, whose log times are unrelated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Remaining {
+    /// Milliseconds from the moment at which the key was locked, or looked at.
+    pub ms: u64,
+    /// The time of day, if a client has named one.
+    pub unix_ms: Option<u64>,
+}
+
+impl Remaining {
+    /// What is left of a deadline at `now`.
+    pub fn of(Deadline { log_ms, unix_ms }: Deadline, now: Now) -> Remaining {
+        let ms = log_ms.saturating_sub(now.log_ms);
+        Remaining { ms, unix_ms }
+    }
+
+    /// The reverse of [`Remaining::of`].
+    pub fn after(self, now: Now) -> Deadline {
+        let (log_ms, unix_ms) = (now.log_ms.saturating_add(self.ms), self.unix_ms);
+        Deadline { log_ms, unix_ms }
+    }
+}
+
+/// What a transaction makes of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// It is deleted.
+    Delete,
+    /// It gets this value and this deadline.
+    Set(Bytes, Option<Remaining>),
+}
+
+/// The changes of a transaction in one shard, by key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part(pub BTreeMap<Bytes, Change>);
+
+/// A part for each shard that a transaction has locked, also if nothing changes there.
+pub type Parts = BTreeMap<ShardId, Arc<Part>>;
+
+impl Part {
+    fn sets(&self) -> impl Iterator<Item = (&Bytes, Option<Remaining>)> {
+        self.0.values().filter_map(|change| match change {
+            Change::Set(value, expires) => Some((value, *expires)),
+            Change::Delete => None,
+        })
+    }
+
+    /// Bytes of its keys and values.
+    pub fn bytes(&self) -> usize {
+        let values = self.sets().map(|(value, _)| value);
+        self.0.keys().chain(values).map(Bytes::len).sum()
+    }
+
+    /// Whether it sets a key.
+    pub fn stores(&self) -> bool {
+        self.sets().next().is_some()
+    }
+
+    /// Whether a key gets a time of day for its deadline.
+    pub fn is_dated(&self) -> bool {
+        let mut deadlines = self.sets().filter_map(|(_, expires)| expires);
+        deadlines.any(|at| at.unix_ms.is_some())
+    }
+}
+
+/// A message about a transaction that may be repeated, and come at any later time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Notice {
+    /// To the home: the coordinator lives.
+    Renew,
+    /// To the home: ends it, unless it is committed.
+    Abort,
+    /// To another shard: it will never commit.
+    Release,
+    /// To another shard, from the home: it is committed.
+    Finish(Arc<Part>),
+    /// To the home: all shards have finished it.
+    Forget,
+}
+
+/// A request that needs no session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Call {
+    /// Reads keys.
+    Look {
+        /// The transaction that has locked them. `None`: waits until they are not locked.
+        holder: Option<TxnId>,
+        /// The keys.
+        claim: Claim,
+        /// Most bytes of values in the answer.
+        room: u64,
+    },
+    /// Waits at the leader, for a while, until it is the caller's turn at these keys.
+    Wait {
+        /// The keys.
+        keys: Vec<Bytes>,
+        /// Names the caller's place in the line. For locks it is the transaction's secret.
+        ticket: u64,
+        /// The caller will lock the keys, and not only write them.
+        locks: bool,
+    },
+    /// Asks the home whether a transaction has a record.
+    Ask(TxnId),
+    /// Puts a notice into the log.
+    Tell(TxnId, Notice),
+}
+
+/// What operations ask of their shards, in a cluster that has `shards`.
+pub fn claims(ops: &[Op], shards: u32) -> Claims {
+    let mut claims = Claims::new();
+    for op in ops {
+        let (keys, needs_values) = (op.key_list(), needs_values(op));
+        let share = op.stores().then(|| (op.bytes() / keys.len().max(1)) as u64);
+        let dated = matches!(op, Op::Redis(kv_redis::Op::Write(w)) if w.names_time_of_day());
+        for key in keys {
+            let claim = claims.entry(slot::shard(key, shards)).or_default();
+            *claim.keys.entry(key.clone()).or_default() |= needs_values;
+            claim.dated |= dated;
+            if let Some(share) = share {
+                *claim.stores.get_or_insert(0) += share;
+            }
+        }
+    }
+    claims
+}
+
+/// Whether an operation may read a value, or keep a part of it.
+fn needs_values(op: &Op) -> bool {
+    match op {
+        Op::Put { .. } | Op::Delete { .. } | Op::Expect { .. } => false,
+        Op::Append { .. } | Op::CompareAndSet { .. } => true,
+        Op::Redis(kv_redis::Op::Read(read)) => !matches!(read, Read::Exists(_)),
+        Op::Redis(kv_redis::Op::Write(write)) => !matches!(
+            write,
+            Write::SetAll(_)
+                | Write::SetAllAbsent(_)
+                | Write::Delete(_)
+                | Write::Set {
+                    condition: Condition::Always | Condition::Absent | Condition::Present,
+                    reply: SetReply::Done | SetReply::Number,
+                    ..
+                }
+        ),
+    }
+}
+
+/// The limits of what a coordinator asks for.
+///
+/// # Errors
+/// The reason names the limit.
+pub fn check_claims(claims: &Claims) -> Result<(), String> {
+    match claims.len() {
+        0..=MAX_SHARDS => check_keys(claims.values().flat_map(|claim| claim.keys.keys())),
+        shards => Err(format!(
+            "keys of {shards} shards in one transaction: the limit is {MAX_SHARDS}"
+        )),
+    }
+}
+
+/// The limits of the keys of a transaction.
+///
+/// # Errors
+/// The reason names the limit.
+pub fn check_keys<'a>(keys: impl Iterator<Item = &'a Bytes> + Clone) -> Result<(), String> {
+    keys.clone().try_for_each(|key| check_key(key))?;
+    match keys.clone().count() {
+        0..=MAX_KEYS => check_bytes(keys.map(Bytes::len).sum()),
+        keys => Err(format!(
+            "{keys} keys in one transaction: the limit is {MAX_KEYS}"
+        )),
+    }
+}
+
+/// The limits of the changes of a transaction.
+///
+/// # Errors
+/// The reason names the limit.
+pub fn check_parts<'a>(parts: impl Iterator<Item = &'a Arc<Part>> + Clone) -> Result<(), String> {
+    check_keys(parts.clone().flat_map(|part| part.0.keys()))?;
+    let mut sets = parts.clone().flat_map(|part| part.sets());
+    sets.try_for_each(|(value, _)| limits::value(value))?;
+    check_bytes(parts.map(|part| part.bytes()).sum())
+}
+
+fn check_bytes(bytes: usize) -> Result<(), String> {
+    match bytes {
+        0..=MAX_BATCH_BYTES => Ok(()),
+        _ => Err(format!(
+            "{bytes} bytes of keys and new values in one transaction: the limit is {MAX_BATCH_BYTES}"
+        )),
+    }
+}

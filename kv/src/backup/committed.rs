@@ -1,0 +1,101 @@
+//! Completes the transactions that a cut has in part. A backup then holds only keys.
+
+use crate::machine::keys::Place;
+use crate::machine::record::{BATCH_BYTES, BATCH_RECORDS, Batch, Expiry, Record, Value};
+use crate::machine::txn::Unfinished;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::txn::Change;
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+/// Keys of a shard in the order of their rows. `None`: it is deleted.
+type Keys = BTreeMap<(Place, Bytes), Option<Record>>;
+
+fn order(key: &Bytes) -> (Place, Bytes) {
+    (Place::of(key), key.clone())
+}
+
+/// Changes that are committed at a cut, and that their shards do not have yet.
+#[derive(Default)]
+pub(super) struct Committed(BTreeMap<ShardId, Keys>);
+
+impl Committed {
+    /// `all` is from the newest copy of each shard. A change counts only where its lock remains:
+    /// elsewhere the key has it, or a later one.
+    pub(super) fn new(all: &[Unfinished]) -> Committed {
+        let parts = all.iter().filter_map(|item| match item {
+            Unfinished::Committed(of, part) => Some((of, &part.0)),
+            Unfinished::Locks { .. } => None,
+        });
+        let (parts, mut committed): (BTreeMap<_, _>, _) = (parts.collect(), Committed::default());
+        for item in all {
+            if let Unfinished::Locks {
+                of,
+                keys,
+                version,
+                unix_ms,
+            } = item
+                && let Some(part) = parts.get(of)
+            {
+                let changes = keys.iter().filter_map(|key| part.get_key_value(key));
+                let changed = changes
+                    .map(|(key, change)| (order(key), record(key, change, *version, *unix_ms)));
+                committed.0.entry(of.1).or_default().extend(changed);
+            }
+        }
+        committed
+    }
+
+    /// The keys of a batch that follows the key `after`, with the changes. Each list is within the
+    /// limits of a batch.
+    pub(super) fn complete(
+        &self,
+        shard: ShardId,
+        after: Option<&Bytes>,
+        batch: Batch,
+    ) -> Vec<Vec<Record>> {
+        let Some(changed) = self.0.get(&shard) else {
+            return vec![batch.records];
+        };
+        let from = after.map(order).map_or(Unbounded, Excluded);
+        let to = batch.next.as_ref().map(order).map_or(Unbounded, Included);
+        let mut keys: Keys = batch
+            .records
+            .into_iter()
+            .map(|r| (order(&r.key), Some(r)))
+            .collect();
+        keys.extend(
+            changed
+                .range((from, to))
+                .map(|(key, record)| (key.clone(), record.clone())),
+        );
+        let (mut lists, mut list, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for record in keys.into_values().flatten() {
+            bytes += record.bytes();
+            list.push(record);
+            if bytes >= BATCH_BYTES || list.len() == BATCH_RECORDS {
+                lists.push(std::mem::take(&mut list));
+                bytes = 0;
+            }
+        }
+        lists.push(list);
+        lists
+    }
+}
+
+/// What a change makes of a key that was locked at this version and time of day.
+fn record(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Option<Record> {
+    let Change::Set(value, expires) = change else {
+        return None;
+    };
+    Some(Record {
+        key: key.clone(),
+        version,
+        expiry: expires.map(|left| Expiry {
+            unix_ms: left.unix_ms.unwrap_or(unix_ms.saturating_add(left.ms)),
+            dated: left.unix_ms.is_some(),
+        }),
+        value: Value::String(value.clone()),
+    })
+}

@@ -1,0 +1,187 @@
+//! Reads and changes the keys of a transaction.
+
+use crate::machine::KvMachine;
+use crate::machine::keyspace::{Changes, Failure, Target, View};
+use crate::machine::query::Answer;
+use ctrler_client::config::ShardId;
+use kv_client::api::{MAX_FOUND_BYTES, MAX_VALUE, Op, Outcome, Response};
+use kv_client::execute::failed;
+use kv_client::step::Stepped;
+use kv_client::txn::scratch::{Scratch, too_many_values};
+use kv_client::txn::{
+    ABSENT, Change, Claim, Claims, Found, Look, Part, Parts, Remaining, TxnId, check_keys,
+};
+use kv_redis::{Keyspace, KeyspaceMut};
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+
+/// Looks at keys, with up to `room` bytes of their values. Changes will get `version`.
+fn look(view: &mut View<'_>, claim: &Claim, version: u64, mut room: u64) -> Result<Look, Failure> {
+    let (now, mut found) = (view.now(), Vec::with_capacity(claim.keys.len()));
+    for (key, needed) in &claim.keys {
+        let stat = view.stat(key)?;
+        let (len, mut value) = (stat.map_or(0, |stat| stat.len as u64), None);
+        if *needed && len <= room {
+            (room, value) = (room - len, view.get(key)?);
+        }
+        found.push(Found {
+            version: match stat {
+                Some(stat) => stat.version,
+                None => ABSENT | view.last_version(key)?,
+            },
+            expires: stat
+                .and_then(|stat| stat.deadline)
+                .map(|at| Remaining::of(at, now)),
+            len,
+            value,
+        });
+    }
+    let unix_ms = now.unix_ms;
+    Ok(Look {
+        version,
+        unix_ms,
+        found,
+    })
+}
+
+/// The same for keys that may be changed, which reads their old values. `left` is how many bytes
+/// of those the entry may still have.
+pub(super) fn look_to_change(
+    rows: &Rows,
+    target: Target,
+    claim: &Claim,
+    room: u64,
+    left: &mut u64,
+) -> Result<Look, Failure> {
+    let look = look(&mut View::of(rows, target), claim, target.change, room)?;
+    let rest = left.checked_sub(look.found.iter().map(|found| found.len).sum());
+    *left = rest.ok_or_else(|| Failure::TooLarge(too_many_values()))?;
+    Ok(look)
+}
+
+impl KvMachine {
+    /// A shard that is served here, for a change at a position of the group's log.
+    pub(super) fn target_at(&self, shard: ShardId, at: LogPosition) -> Target {
+        let here = &self.shards[&shard];
+        self.target(
+            shard,
+            here,
+            here.row.time(at.time_ms),
+            here.row.change(at.index),
+        )
+    }
+
+    /// A shard that is served here, as it was when a transaction locked its keys.
+    pub(super) fn target_of(&self, shard: ShardId, id: TxnId) -> Option<Target> {
+        let (lock, _) = self.txns.get(&shard)?.locks.get(&id)?;
+        let target = self.target(shard, &self.shards[&shard], 0, lock.version);
+        let now = lock.now();
+        Some(Target { now, ..target })
+    }
+
+    /// The answer to [`kv_client::txn::Call::Look`].
+    pub(in crate::machine) fn look_at(
+        &self,
+        rows: &Rows,
+        (shard, now_ms): (ShardId, u64),
+        holder: Option<TxnId>,
+        claim: &Claim,
+        room: u64,
+    ) -> Result<Answer, StoreError> {
+        let answer = |stepped| Ok(Answer::Timed(None, Response::Stepped(stepped)));
+        let here = match self.served_for_read(shard) {
+            Ok(here) => here,
+            Err(refusal) => return Ok(Answer::Timed(None, refusal)),
+        };
+        if let Err(reason) = self.check_claim(shard, claim) {
+            return answer(Stepped::Invalid(reason));
+        }
+        let target = match holder.map(|id| self.target_of(shard, id)) {
+            Some(Some(target)) => target,
+            Some(None) => return answer(Stepped::Over),
+            None if self.is_locked(shard, claim.keys.keys()) => {
+                return Ok(Answer::Locked(claim.keys.keys().cloned().collect()));
+            }
+            None => self.target(shard, here, here.row.time(now_ms), 0),
+        };
+        let mut view = View::of(rows, target);
+        match look(&mut view, claim, target.change, room.min(MAX_VALUE as u64)) {
+            Ok(look) => {
+                let deadline = view.deadline().filter(|_| holder.is_none());
+                let deadline = deadline.map(|at| here.row.log_deadline(at));
+                Ok(Answer::Timed(
+                    deadline,
+                    Response::Stepped(Stepped::Looked(look)),
+                ))
+            }
+            Err(failure) => answer(Stepped::Invalid(failure.limit()?)),
+        }
+    }
+
+    /// Stores the changes of a shard that are among `keys`. No limit refuses them.
+    pub(super) fn store_part(
+        &mut self,
+        rows: &mut Rows,
+        target: Target,
+        Part(part): &Part,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<(), StoreError> {
+        self.changing(rows, target.shard, |rows, counters| {
+            let mut expires = false;
+            for (key, change) in keys
+                .into_iter()
+                .filter_map(|key| part.get_key_value(key.as_ref()))
+            {
+                let mut changes = Changes::new(rows, target);
+                let changed = match change {
+                    Change::Delete => changes.delete(key).map(drop),
+                    Change::Set(value, left) => {
+                        changes.set(key, value.clone(), left.map(|left| left.after(target.now)))
+                    }
+                };
+                if let Err(failure) = changed {
+                    drop(changes);
+                    return Err(rows.damaged(failure.limit()?));
+                }
+                expires |= changes.store(counters)?;
+            }
+            Ok(((), expires))
+        })
+    }
+
+    /// Executes a write whose keys are free, and in several shards that are served here.
+    pub(in crate::machine) fn run_across(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        claims: &Claims,
+        ops: &[Op],
+    ) -> Result<Vec<Outcome>, StoreError> {
+        let (outcomes, parts) = match self.compute(rows, at, claims, ops) {
+            Ok(computed) => computed,
+            Err(failure) => return Ok(failed(ops.len(), 0, Outcome::TooLarge(failure.limit()?))),
+        };
+        for (shard, part) in parts {
+            self.store_part(rows, self.target_at(shard, at), &part, part.0.keys())?;
+            self.observe_execute(at, shard);
+        }
+        Ok(outcomes)
+    }
+
+    fn compute(
+        &self,
+        rows: &Rows,
+        at: LogPosition,
+        claims: &Claims,
+        ops: &[Op],
+    ) -> Result<(Vec<Outcome>, Parts), Failure> {
+        check_keys(claims.values().flat_map(|claim| claim.keys.keys()))
+            .map_err(Failure::TooLarge)?;
+        let (mut scratch, mut left) = (Scratch::new(self.meta.level), MAX_FOUND_BYTES as u64);
+        for (shard, claim) in claims {
+            let look = look_to_change(rows, self.target_at(*shard, at), claim, left, &mut left)?;
+            scratch.add(*shard, claim, look);
+        }
+        Ok(scratch.execute(ops))
+    }
+}
