@@ -7,6 +7,7 @@
 pub mod raft;
 pub mod search;
 pub mod shards;
+pub mod transactions;
 
 /// A search allocates all the time, and is faster with the servers' allocator.
 #[global_allocator]

@@ -2,3 +2,4 @@
 
 mod raft;
 mod shards;
+mod transactions;
