@@ -1,4 +1,4 @@
-//! Shards that nobody can serve, moves that are stuck, and backups.
+//! Shards that nobody can serve, moves and locks that are stuck, and backups.
 
 use super::words::{list, time};
 use super::{Check, Expectations, Finding};
@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// Moves are stuck when none of them has advanced for this long.
 pub(crate) const STUCK: Duration = Duration::from_secs(10);
+/// The locks of a coordinator that has died are gone well before this age.
+const OLD_LOCK: Duration = Duration::from_secs(5);
 /// A daily backup may fail once.
 const MAX_BACKUP_AGE: Duration = Duration::from_secs(2 * 86_400);
 
@@ -17,6 +19,12 @@ pub(super) fn check(survey: &Survey, expected: Expectations) -> Vec<Finding> {
     let mut findings = stuck_moves(survey);
     findings.extend(no_group(survey));
     findings.extend(survey.groups.iter().filter_map(converting));
+    findings.extend(
+        survey
+            .groups
+            .iter()
+            .filter_map(|group| old_lock(survey, group)),
+    );
     findings.extend(backup(survey, expected));
     findings
 }
@@ -35,6 +43,30 @@ fn converting(group: &Group) -> Option<Finding> {
     let remedy = "That needs a majority with the new programs. Their logs show how far it is, and \
                   this shows when it has ended:";
     let finding = Finding::new(Check::Shards, &problem, (remedy, "kvctl status --watch"));
+    Some(Finding {
+        group: Some(group.id),
+        ..finding.critical_if(true)
+    })
+}
+
+fn old_lock(survey: &Survey, group: &Group) -> Option<Finding> {
+    let lock = group.leader()?.report()?.lock?;
+    let age = Some(Duration::from_millis(lock.age_ms)).filter(|age| *age >= OLD_LOCK)?;
+    let owner = (*survey.config.as_ref()?.shards.get(lock.home as usize)?)?;
+    let problem = format!(
+        "a transaction has locked keys of shard {} for {}. Shard {} in group {owner} decides it.",
+        lock.shard,
+        time(age),
+        lock.home
+    );
+    let remedy = match survey.group(owner).and_then(Group::leader) {
+        None => "That group has no leader. Start a majority of it, and the keys become free:",
+        Some(_) => {
+            "Its client may hold them for 30 s. Otherwise, check that both shards are served, and \
+             that their groups reach each other:"
+        }
+    };
+    let finding = Finding::new(Check::Lock, &problem, (remedy, "kvctl status --watch"));
     Some(Finding {
         group: Some(group.id),
         ..finding.critical_if(true)

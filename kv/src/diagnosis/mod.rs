@@ -40,6 +40,8 @@ pub enum Check {
     Lag,
     /// Moves of shards that do not advance
     Move,
+    /// Keys that a transaction has locked for long
+    Lock,
     /// Members that reach each other slowly, or not at all
     Link,
     /// Slow syncs of the log

@@ -4,7 +4,7 @@ use super::Check::*;
 use super::Severity::{Critical, Warning};
 use super::*;
 use crate::survey::made_up::{DAY_MS, NOW_MS, healthy, start_move};
-use ctrler::report::Tls as TlsFacts;
+use ctrler::report::{OldLock, Tls as TlsFacts};
 use ctrler_client::level::Build as BuildFacts;
 use raft_api::{Goal, MemberKind};
 
@@ -315,4 +315,28 @@ fn the_manual_lists_every_check() {
         assert_eq!(serde_json::to_value(check).unwrap(), name);
         assert!(manual.contains(&format!("| `{name}` |")), "{name}");
     }
+}
+
+#[test]
+fn an_old_lock_names_the_group_that_it_waits_for() {
+    let lock = |survey: &mut Survey, age_ms| {
+        let (shard, home) = (9, 0);
+        (1..=3).for_each(|node| {
+            survey.report_mut(2, node).lock = Some(OldLock {
+                age_ms,
+                shard,
+                home,
+            })
+        });
+    };
+    silent(|s| lock(s, 4999));
+    only((Lock, Critical), "Shard 0 in group 1 decides it", |s| {
+        lock(s, 5000)
+    });
+    let findings = after(|s| {
+        lock(s, 5000);
+        (1..=3).for_each(|node| s.kill(1, node));
+    });
+    let is_named = |found: &Finding| found.check == Lock && found.remedy.contains("has no leader");
+    assert!(findings.iter().any(is_named), "{findings:?}");
 }

@@ -6,7 +6,8 @@ use crate::machine::KvMachine;
 use crate::machine::inspect::inspect;
 use crate::machine::query::{Page, Query};
 use crate::machine::quota::Usage;
-use futures_util::future::join3;
+use crate::machine::txn::Backlog;
+use futures_util::future::join4;
 use kv_client::api::ShardState;
 use raft::Replica;
 use std::time::Duration;
@@ -27,6 +28,7 @@ const STATES: [(&str, ShardState); 4] = [
 pub(super) struct Applied {
     page: Page,
     backups: History,
+    backlog: Backlog,
     pub(super) usage: Usage,
 }
 
@@ -35,11 +37,15 @@ pub(super) async fn applied(replica: &Replica<KvMachine>) -> Option<Applied> {
     let page = inspect(replica, Query::Page);
     let backups = inspect(replica, Query::Backups);
     let usage = inspect(replica, Query::Usage);
-    let (page, backups, usage) = timeout(PATIENCE, join3(page, backups, usage)).await.ok()?;
+    let backlog = inspect(replica, Query::Backlog(replica.log_time()));
+    let (page, backups, usage, backlog) = timeout(PATIENCE, join4(page, backups, usage, backlog))
+        .await
+        .ok()?;
     Some(Applied {
         page: page?,
         backups: backups?,
         usage: usage?,
+        backlog: backlog?,
     })
 }
 
@@ -58,10 +64,12 @@ pub(super) fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>, applied: Opti
         page,
         backups,
         usage,
+        backlog,
     }) = applied
     else {
         return;
     };
+    add_backlog(sheet, backlog);
     let quota = sheet.gauge(
         "holdfast_quota_bytes",
         "The quota of its group, if it has one.",
@@ -99,4 +107,28 @@ pub(super) fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>, applied: Opti
         data.whole(&[("state", name)], sum);
     }
     data.whole(&[("state", "deleting")], page.sweeping);
+}
+
+fn add_backlog(sheet: &mut Sheet, backlog: Backlog) {
+    sheet
+        .gauge(
+            "holdfast_transactions",
+            "Transactions whose record its group has.",
+        )
+        .whole(&[], backlog.records);
+    sheet
+        .gauge(
+            "holdfast_locked_keys",
+            "Keys that transactions have locked.",
+        )
+        .whole(&[], backlog.locked);
+    sheet
+        .gauge(
+            "holdfast_oldest_lock_seconds",
+            "The age of the oldest lock.",
+        )
+        .seconds(
+            &[],
+            Duration::from_millis(backlog.oldest.map_or(0, |lock| lock.age_ms)),
+        );
 }
