@@ -1,7 +1,7 @@
-//! Commands on keys. On the proxy port those of MGET, EXISTS and DEL may be anywhere: the command
-//! is then carried out in parts, one for each shard.
+//! Commands on keys. On the proxy port the keys may be anywhere. Below feature level 3, and above
+//! the limits of a transaction, MGET, EXISTS and DEL are carried out in parts, one for each shard.
 
-use super::store::{Kind, Store, Unread, in_part};
+use super::store::{Kind, Store, Unread, are_spread, in_part};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::{StreamExt, stream};
@@ -23,31 +23,73 @@ pub(super) async fn read(
     limit: usize,
 ) -> Result<Reply, Unread> {
     let split = store.kind() == Kind::Proxy && read.key_list().len() > 1;
-    match read {
-        Read::GetAll(keys) if split => get_all(store, keys, limit).await,
-        Read::Exists(keys) if split => exists(store, keys).await,
-        read => store.read(read, read_only, limit).await,
+    let mut refusal = None;
+    if split && are_spread(read.key_list()) {
+        // Boxed, or the future of every read would be larger.
+        match Box::pin(store.read_across(&read, limit)).await? {
+            Ok(reply) => return Ok(reply),
+            Err(never) => refusal = Some(never),
+        }
+    }
+    match (read, refusal) {
+        (Read::GetAll(keys), _) if split => get_all(store, keys, limit).await,
+        (Read::Exists(keys), _) if split => exists(store, keys).await,
+        (_, Some(refusal)) => Ok(refusal),
+        (read, None) => store.read(read, read_only, limit).await,
     }
 }
 
-/// Whether a command that changes keys is carried out in parts. Then those behind it must wait, or
-/// they would overtake some of them.
-pub(super) fn has_parts(store: &Store, write: &Write) -> bool {
-    let differ = |pair: &[Bytes]| slot::slot(&pair[0]) != slot::slot(&pair[1]);
-    store.kind() == Kind::Proxy
-        && matches!(write, Write::Delete(keys) if keys.windows(2).any(differ))
+/// The versions of keys that are watched from now on. They need not be of one moment.
+pub(super) async fn watch(store: &Store, keys: &[Bytes], read_only: bool) -> Result<Reply, Unread> {
+    if store.kind() == Kind::Cluster {
+        return store
+            .read(Read::Watch(keys.to_vec()), read_only, usize::MAX)
+            .await;
+    }
+    let reads = divide(keys, store.shards().await?)
+        .into_iter()
+        .map(|part| async move {
+            (
+                read_part(store, part.shard, Read::Watch(part.keys), usize::MAX).await,
+                part.places,
+            )
+        });
+    let mut reads = stream::iter(reads).buffer_unordered(PARTS);
+    let mut all = vec![Reply::Null; keys.len()];
+    while let Some((reply, places)) = reads.next().await {
+        match reply? {
+            Reply::Array(versions) => places
+                .into_iter()
+                .zip(versions)
+                .for_each(|(place, version)| all[place] = version),
+            other => return Ok(other),
+        }
+    }
+    Ok(Reply::Array(all))
 }
 
 /// Carries out a command that may change keys.
 pub(super) async fn write(store: &Store, write: Write) -> Reply {
-    let result = match write {
-        Write::Delete(ref keys) if has_parts(store, &write) => delete(store, keys).await,
-        write => {
-            let op = Op::Redis(kv_redis::Op::Write(write));
-            store.write(vec![op]).await.map(only_reply)
-        }
+    let whole = |write| async {
+        let outcomes = store
+            .write(vec![Op::Redis(kv_redis::Op::Write(write))])
+            .await;
+        outcomes.map_or_else(|error| error, only_reply)
     };
-    result.unwrap_or_else(|error| error)
+    match write {
+        Write::Delete(keys) if store.kind() == Kind::Proxy && are_spread(&keys) => {
+            match whole(Write::Delete(keys.clone())).await {
+                // It cannot be a transaction, and has had no effect.
+                Reply::Error(text)
+                    if text.starts_with("ERR ") || text.starts_with("CROSSSLOT ") =>
+                {
+                    delete(store, &keys).await.unwrap_or_else(|error| error)
+                }
+                reply => reply,
+            }
+        }
+        write => whole(write).await,
+    }
 }
 
 fn no_reply() -> Reply {

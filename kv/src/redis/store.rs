@@ -231,13 +231,44 @@ impl Store {
         }
     }
 
-    /// Carries operations out, atomically. All keys are in one slot.
+    /// Whether single writes are sent as steps. This server's level is only a guess at that of a
+    /// key's group, and either way works at both.
+    fn sends_steps(&self) -> bool {
+        self.port.kind == Kind::Proxy && self.port.service.wakeup.level() >= 3
+    }
+
+    /// A read of keys in any slots, at one moment. The inner error says why it cannot be one: it
+    /// exceeds a limit, or the level of a group is too low.
+    pub(super) async fn read_across(
+        &self,
+        read: &Read,
+        limit: usize,
+    ) -> Result<Result<Reply, Reply>, Unread> {
+        match self
+            .any_group()
+            .read_across(self.shards().await?, read, limit as u64)
+            .await
+        {
+            Err(never @ (Refusal::Invalid(_) | Refusal::CrossSlot)) => Ok(self.told(Err(never))),
+            found => self
+                .told(found)?
+                .map(Ok)
+                .map_err(|bytes| Unread::Long(bytes as usize)),
+        }
+    }
+
+    /// Carries operations out, atomically.
     pub(super) async fn write(&self, ops: Vec<Op>) -> Outcomes {
         self.write_once(ops, true).await
     }
 
     /// `repeats`: after a refusal that may pass, the cluster port waits and proposes it again.
     async fn write_once(&self, ops: Vec<Op>, repeats: bool) -> Outcomes {
+        let is_spread = || are_spread(ops.iter().flat_map(Op::key_list));
+        if self.sends_steps() || self.port.kind == Kind::Proxy && is_spread() {
+            let shards = self.shards().await?;
+            return self.told(self.any_group().write_across(shards, ops).await);
+        }
         let slot = self.told(one_slot(ops.iter().flat_map(Op::key_list)))?;
         let shard = slot::shard_of(slot, self.shards().await?);
         self.told(match self.port.kind {
@@ -290,6 +321,13 @@ impl Store {
         keys.retain(|key| self.rights.may(Right::Read, key));
         Ok((keys, next))
     }
+}
+
+/// Whether keys are in several hash slots.
+pub(super) fn are_spread<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
+    let mut keys = keys.into_iter();
+    keys.next()
+        .is_some_and(|first| keys.any(|key| slot::slot(key) != slot::slot(first)))
 }
 
 /// The hash slot of all keys; an error when they are in several.

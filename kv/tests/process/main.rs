@@ -48,6 +48,7 @@ mod released_data;
 mod stops;
 mod survival;
 mod tls;
+mod transactions;
 mod typed;
 mod upgrades;
 mod usage;

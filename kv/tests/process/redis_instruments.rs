@@ -29,6 +29,8 @@ fn info_counts_as_redis_does() {
     for port in [up.ports.base + 1011, proxy(&up, 1, 1)] {
         let mut redis = Redis::connect(port);
         redis.pipeline(&["flushall", "setrange long{k} 100000 x", "config resetstat"]);
+        // The cluster port refuses keys of two slots.
+        let refused = port != proxy(&up, 1, 1);
         let commands = [
             "set k text",
             "get k",
@@ -54,7 +56,7 @@ fn info_counts_as_redis_does() {
             ("set", [2, 0, 0]),
             ("get", [3, 1, 0]),
             ("incr", [1, 0, 1]),
-            ("mset", [0, 1, 0]),
+            ("mset", if refused { [0, 1, 0] } else { [1, 0, 0] }),
             ("pfadd", [1, 0, 1]),
             ("exec", [1, 0, 0]),
             ("config|resetstat", [1, 0, 0]),
@@ -62,13 +64,19 @@ fn info_counts_as_redis_does() {
             assert_eq!(calls(&info, command), Some(expected), "{command}: {info}");
         }
         assert_eq!(calls(&info, "flushall"), None, "it was reset");
+        assert_eq!(
+            field(&info, "errorstat_CROSSSLOT"),
+            refused.then_some("count=1")
+        );
         for (name, expected) in [
-            ("total_commands_processed", "14"),
+            (
+                "total_commands_processed",
+                if refused { "14" } else { "15" },
+            ),
             ("keyspace_hits", "4"),
             ("keyspace_misses", "3"),
-            ("total_error_replies", "5"),
+            ("total_error_replies", if refused { "5" } else { "4" }),
             ("errorstat_ERR", "count=3"),
-            ("errorstat_CROSSSLOT", "count=1"),
             ("errorstat_WRONGTYPE", "count=1"),
             ("total_connections_received", "0"),
             ("connected_clients", "1"),

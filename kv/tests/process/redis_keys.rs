@@ -42,6 +42,8 @@ fn a_watch_guards_its_transaction_whatever_comes_between() {
         assert_eq!(exec, "nil", "{change}, then {before_exec}");
     }
 
+    // The cluster port refuses keys of two slots.
+    let mut redis = Redis::connect(up.ports.base + 1011);
     let many: String = (0..1025).map(|n| format!(" {{k}}{n}")).collect();
     for keys in [" k elsewhere", &many] {
         let exec = last(&mut redis, &format!("watch{keys}; multi; set k lost; exec"));
@@ -71,7 +73,7 @@ fn commands_about_the_connection_wait_for_their_transaction() {
 }
 
 #[test]
-fn commands_on_many_keys_cost_an_entry_per_shard() {
+fn commands_on_many_keys_cost_one_entry_and_a_flush_one_per_shard() {
     let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
@@ -84,14 +86,26 @@ fn commands_on_many_keys_cost_an_entry_per_shard() {
     );
     assert_eq!(redis.ask(&format!("exists none{some}")), "1000");
 
-    // Opens the sessions of single writes, which the pipeline above has not used.
-    assert_eq!(redis.ask(&format!("del{}", some.replace('k', "none"))), "0");
+    // Opens the sessions that the pipeline above may not have used.
+    assert_eq!(redis.ask("flushall"), "OK");
+    assert_eq!(redis.ask(&format!("del{some}")), "0");
+    assert_eq!(redis.ask("set k7 7"), "OK");
+    fill(&mut redis, 3000);
     let before = entries(&up);
-    // What follows a deletion in parts comes after all of them.
     let after = redis.pipeline(&[&format!("del{some}"), "set k7 new", "dbsize"]);
     assert_eq!(after, ["1000", "OK", "2001"]);
     assert_eq!(last(&mut redis, "flushall; dbsize"), "0");
-    assert_eq!(entries(&up) - before, 10 + 1 + 10);
+    assert_eq!(entries(&up) - before, 1 + 1 + 10);
+
+    // Beyond the limits of a transaction they are carried out in parts. What follows a deletion in
+    // parts comes after all of them.
+    fill(&mut redis, 3000);
+    let key = |n| format!("${}\r\nk{n}\r\n", format!("k{n}").len());
+    let keys: String = (0..17_000).map(key).collect();
+    let [exists, unlink] =
+        ["exists", "unlink"].map(|name| format!("*17001\r\n$6\r\n{name}\r\n{}", keys.trim_end()));
+    let after = redis.pipeline(&[&exists, &unlink, "set k7 new", "del k7"]);
+    assert_eq!(after, ["3000", "3000", "OK", "1"]);
 
     let info = last(
         &mut redis,

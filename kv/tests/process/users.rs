@@ -324,3 +324,40 @@ fn without_the_controllers_a_server_goes_on_with_the_users_that_it_knows() {
     signal("CONT", &[up.pids()["ctrler-1"]]);
     logged_in(proxy(&up, 3, 1), "ann");
 }
+
+#[test]
+fn a_transaction_over_two_groups_has_the_rights_of_its_user() {
+    let _turn = turn();
+    let up = Up::start(2, 1, 1);
+    add_users(&up);
+    logged_in(proxy(&up, 2, 1), "ann");
+    let ctrlers = up.ctrlers.clone();
+    block_on_test(async move {
+        let client = Client::builder(ctrlers.split(','))
+            .login("ann", "ann-word")
+            .build()
+            .expect("a client");
+        let copy = |from: &'static str, to: &'static str| {
+            client.transaction(move |tx| async move {
+                tx.put(
+                    to.as_bytes(),
+                    &tx.get(from.as_bytes()).await?.unwrap_or_default(),
+                );
+                Ok::<_, WriteError>(())
+            })
+        };
+        assert_eq!(copy("r:{a}", "a:{b}").await, Ok(()));
+        for (from, to) in [
+            ("secret{a}", "a:{b}"),
+            ("a:{b}", "r:{a}"),
+            ("a:{b}", "secret{a}"),
+        ] {
+            let refusal = copy(from, to).await;
+            assert!(
+                matches!(refusal, Err(WriteError::Invalid(_))),
+                "{from} to {to}: {refusal:?}"
+            );
+        }
+        assert_eq!(client.get(b"r:{a}").await, Ok(None));
+    });
+}

@@ -348,7 +348,7 @@ async fn a_word_that_means_try_again_comes_only_without_effect() {
     cluster.nodes.finish().await;
 }
 
-/// A command on keys of two slots is refused on both ports, also when the same shard has them.
+/// A command on keys of two slots is refused on the cluster port, also when one shard has them.
 #[madsim::test]
 async fn keys_of_two_slots_are_refused_though_one_shard_has_both() {
     let cluster = groups(1).await;
@@ -358,7 +358,7 @@ async fn keys_of_two_slots_are_refused_though_one_shard_has_both() {
     let asking = async move {
         for port in PORTS {
             let mut redis = c.redis(port);
-            for (name, refused) in [(&one, false), (&two, true)] {
+            for (name, refused) in [(&one, false), (&two, port == RedisPort::Cluster)] {
                 let set = command(&[b"MSET", &one, b"1", name, b"2"]);
                 match redis.ask(&one, &[set]).await {
                     Ok(Reply::Error(text)) if refused && text.starts_with("CROSSSLOT ") => {}

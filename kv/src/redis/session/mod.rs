@@ -11,7 +11,7 @@ use super::clients::Client;
 use super::errors::wrong_number;
 use super::instruments::{Calls, Feed};
 use super::port::Port;
-use super::store::{Doubts, Get, Store, Unread};
+use super::store::{Doubts, Get, Store, Unread, are_spread};
 use super::timeouts::{Place, Timeouts};
 use super::{all_keys, cluster, info, keys};
 use crate::access;
@@ -450,7 +450,8 @@ impl Session {
                 let store = self.store();
                 self.later_with_value(async move { keys::write(&store, write).await })
             }
-            kv_redis::Op::Write(write) if keys::has_parts(&self.port.store, &write) => {
+            // It may take several entries, and those behind it must not come in between.
+            kv_redis::Op::Write(write) if are_spread(write.key_list()) => {
                 let store = self.store();
                 self.later(
                     Phase::Alone,

@@ -5,13 +5,14 @@ use super::login::{Login, noperm};
 use super::{Begun, Done, Phase, Piped, Session};
 use crate::access;
 use crate::redis::instruments::Request;
-use crate::redis::store::{Store, Unread};
+use crate::redis::keys;
+use crate::redis::store::{Store, Unread, are_spread};
 use bytes::Bytes;
 use ctrler_client::users::Right;
 use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome};
+use kv_redis::Reply;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, InTransaction};
-use kv_redis::{Read, Reply};
 use raft::measure::Limit;
 use std::collections::BTreeMap;
 use world::clock::unix_ms;
@@ -195,7 +196,8 @@ impl Session {
             replies,
             expectations,
         };
-        if !returns_value && local.is_empty() && !ops.is_empty() {
+        let is_spread = are_spread(ops.iter().flat_map(Op::key_list));
+        if !returns_value && !is_spread && local.is_empty() && !ops.is_empty() {
             let queued = Some(Box::new(queued));
             return Begun::Write(Piped { ops, queued });
         }
@@ -251,8 +253,7 @@ impl Session {
         let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
         let (store, read_only) = (self.store(), self.read_only);
         let command = async move {
-            let versions = Read::Watch(keys.clone());
-            let reply = match store.read(versions, read_only, usize::MAX).await {
+            let reply = match keys::watch(&store, &keys, read_only).await {
                 Ok(reply) | Err(Unread::Error(reply)) => reply,
                 Err(Unread::Long(_)) => Reply::error("too many keys"),
             };
@@ -309,6 +310,14 @@ impl Queued {
     pub(super) fn reply(self, outcomes: Vec<Outcome>) -> Reply {
         if outcomes.contains(&Outcome::Changed) {
             return Reply::NullArray;
+        }
+        // A limit may be met at a watched key, whose outcome is not shown.
+        if let Some(Outcome::TooLarge(reason)) = outcomes
+            .iter()
+            .take(self.expectations)
+            .find(|outcome| matches!(outcome, Outcome::TooLarge(_)))
+        {
+            return Reply::error(reason);
         }
         let mut outcomes = outcomes
             .into_iter()

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use world::sync::lock;
 
 /// Shards that may still be written, each with the session that would do so. A shard is written
-/// again only when it has none, so there are no more than shards.
+/// again only when it has none, so it has at most two.
 #[derive(Default)]
 pub(in crate::redis) struct Doubts(Mutex<BTreeSet<(ShardId, Lane)>>);
 

@@ -6,10 +6,12 @@ use super::refusal::Refusal;
 use crate::redis::timeouts::{Allowed, CommandTime, Place};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
-use kv_client::api::{Op, Outcome};
+use kv_client::api::{Op, Outcome, check_write};
+use kv_client::older::TOO_NEW;
 use kv_client::step::{Lane, Step, Stepped};
-use kv_client::{Client, ShardSize, WriteError};
+use kv_client::{Client, ShardSize, WriteError, slot};
 use kv_redis::{Read, Reply};
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -25,6 +27,46 @@ impl AnyGroup<'_> {
     pub(super) async fn write(self, shard: ShardId, ops: Vec<Op>) -> Result<Vec<Outcome>, Refusal> {
         let write = |client: Client| async move { client.batch(ops).await };
         self.change(shard, write).await
+    }
+
+    /// A write to any of the cluster's `total` shards.
+    pub(super) async fn write_across(
+        self,
+        total: u32,
+        ops: Vec<Op>,
+    ) -> Result<Vec<Outcome>, Refusal> {
+        check_write(&ops).map_err(Refusal::Invalid)?;
+        let shards: SmallVec<[ShardId; 4]> = ops
+            .iter()
+            .flat_map(Op::key_list)
+            .map(|key| slot::shard(key, total))
+            .collect();
+        let home = shards.iter().copied().min().unwrap_or(0);
+        self.settle(shards.iter().copied()).await?;
+        let write = |client: Client| async move { client.write_across(ops).await };
+        let result = self.carry_across(&shards, write).await;
+        if matches!(result, Err(Refusal::Unknown(_))) {
+            // A group below level 3 has got it as an ordinary write.
+            self.doubts.add(Lane::Writes(home), [home]);
+            self.doubts.add(Lane::Steps(home), shards);
+        }
+        result
+    }
+
+    /// The same for a read. Returns its reply, or the size of that if it is above `limit`.
+    pub(super) async fn read_across(
+        self,
+        total: u32,
+        read: &Read,
+        limit: u64,
+    ) -> Result<Result<Reply, u64>, Refusal> {
+        let shards: Vec<ShardId> = read
+            .key_list()
+            .iter()
+            .map(|key| slot::shard(key, total))
+            .collect();
+        let read = |client: Client| async move { client.read_across(read.clone(), limit).await };
+        self.carry_across(&shards, read).await
     }
 
     /// A call that writes to one shard.
@@ -99,11 +141,35 @@ impl AnyGroup<'_> {
         shard: ShardId,
         call: impl FnOnce(Client) -> F,
     ) -> Result<T, Refusal> {
-        let owner = self.config().await?.shards.get(shard as usize).copied();
-        let (client, allowed) = self.client_for(Place::Group(owner.flatten()))?;
+        self.carry_across(&[shard], call).await
+    }
+
+    /// A call about any shards. It is refused at once if the time of one of their groups is over.
+    async fn carry_across<T, E: Into<WriteError>, F: Future<Output = Result<T, E>>>(
+        self,
+        shards: &[ShardId],
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Refusal> {
+        let config = self.config().await?;
+        let group =
+            |shard: &ShardId| Place::Group(config.shards.get(*shard as usize).copied().flatten());
+        let mut groups: SmallVec<[Place; 2]> = shards.iter().map(group).collect();
+        groups.dedup();
+        let (client, allowed) = match groups[..] {
+            [group] => self.client_for(group)?,
+            _ if groups.iter().all(|group| self.time.allow(*group).is_some()) => {
+                self.client_for(Place::AllGroups)?
+            }
+            _ => return Err(Refusal::Overdue),
+        };
         call(client).await.map_err(|error| {
             allowed.failed();
-            Refusal::from(error.into())
+            match error.into() {
+                WriteError::Invalid(why) if shards.len() > 1 && why.starts_with(TOO_NEW) => {
+                    Refusal::CrossSlot
+                }
+                error => error.into(),
+            }
         })
     }
 

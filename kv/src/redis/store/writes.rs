@@ -91,6 +91,13 @@ impl Store {
                 break;
             }
         }
+        // One by one, because a write that meets a lock lets others pass.
+        if self.sends_steps() {
+            for Batch(ops) in rest {
+                done.push(self.write(ops).await);
+            }
+            return done;
+        }
         // Together, because writes that waited each for itself might go on in another order.
         if let Err(refusal) = self.settle(shards_of(&rest, shards)).await {
             done.resize(done.len() + rest.len(), Err(refusal));

@@ -80,12 +80,12 @@ impl RecordingRedis {
         let _ = self.record(&[one, other], Call::Append(value), called, answered);
     }
 
-    /// Writes two keys with one command, unless they are of the same slot.
+    /// Writes two keys with one command on the cluster port, unless they are of the same slot.
     ///
     /// # Panics
     /// When that is not refused.
     pub async fn across_slots(&mut self, one: &[u8], other: &[u8]) {
-        if slot(one) == slot(other) {
+        if slot(one) == slot(other) || self.client.port() == super::RedisPort::Proxy {
             return;
         }
         let set = command(&[b"MSET", one, b"refused", other, b"refused"]);
