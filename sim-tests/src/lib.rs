@@ -18,7 +18,8 @@
 //! - [`campaign`]: plans of random faults as plain data: the kinds of faults, how a seed draws
 //!   them, the record of a run, and the coverage marks that runs must hit.
 //! - [`history`] and [`linear`]: the operations of the clients, and the linearizability checker
-//!   that judges them. [`digest`] keeps long values out of its states.
+//!   that judges them. [`digest`] keeps long values out of its states. [`serial`] judges
+//!   transactions.
 //! - [`report`]: everything about a failing run: the command that replays it, a minimised plan, the
 //!   timeline, and the first difference between two runs.
 //!
@@ -53,6 +54,7 @@ pub mod packages;
 pub mod report;
 #[cfg(not(madsim))]
 pub mod runner;
+pub mod serial;
 #[cfg(madsim)]
 pub mod sim;
 

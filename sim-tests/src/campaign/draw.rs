@@ -57,6 +57,15 @@ pub fn plan(seed: u64) -> Plan {
     }
     drawing.options.no_filters = store.percent(15);
     drawing.options.no_quota = store.percent(40);
+    // They need level 3 and room for their lists. A plan that promises times is sized without them.
+    let options = &mut drawing.options;
+    if !options.previous_release
+        && options.disk_kib == 0
+        && options.answered_ms == 0
+        && !options.no_snapshots
+    {
+        options.transactions = store.pick(&[0, 0, 2, 4]);
+    }
     drawing.events.sort_by_key(|e| e.at_ms);
     Plan {
         seed,

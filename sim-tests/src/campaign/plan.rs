@@ -107,6 +107,8 @@ pub struct Options {
     pub deadline_ms: u64,
     /// One more client starts anew for each operation, and so opens session after session.
     pub visitor: bool,
+    /// Number of clients whose transactions span shards.
+    pub transactions: u64,
     /// Number of clients of the Redis ports. In old plans there are none.
     pub redis: u64,
     /// One more client of each Redis port sends pipelines that exceed its socket's buffers before
@@ -207,6 +209,7 @@ impl Default for Options {
             hasty: 0,
             deadline_ms: 20_000,
             visitor: false,
+            transactions: 0,
             redis: 0,
             long_pipelines: false,
             uncommitted_kib: 0,

@@ -69,6 +69,8 @@
 //!   `levels`, whenever a level rises.
 //! - I33: a backup that has succeeded equals one moment of the history. Checked by
 //!   [`super::backups`], at the end.
+//! - I34: transactions over several keys, and backups, are strictly serializable, and no lock stays
+//!   once faults end. Checked by [`super::transactions`], at the end.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

@@ -22,6 +22,7 @@ pub mod recorder;
 pub mod redis;
 mod sessions;
 pub mod trace;
+pub mod transactions;
 pub mod upgrades;
 pub mod wire;
 pub mod workload;

@@ -3,6 +3,7 @@
 
 use super::backups::{self, Cut};
 use super::trace::now_us;
+use super::transactions::Lists;
 use crate::history::{Answer, Call, History, Operation, short};
 use crate::linear;
 use bytes::Bytes;
@@ -19,6 +20,8 @@ pub struct Recorder {
     history: Arc<Mutex<History>>,
     errors: Arc<Mutex<Vec<String>>>,
     backups: Arc<Mutex<Vec<Cut>>>,
+    /// The history of transactions over several keys.
+    pub lists: Lists,
 }
 
 /// A client of the store that records what it does in a [`Recorder`].
@@ -151,6 +154,7 @@ impl Recorder {
                 }
             }
         }
+        self.lists.judge(&lock(&self.backups));
         backups::judge(&history, &lock(&self.backups));
         drop(history);
         self.judge_tokens();

@@ -14,5 +14,6 @@ mod power;
 mod quota;
 mod rounds;
 mod scale;
+mod transactions;
 mod upgrades;
 mod users;

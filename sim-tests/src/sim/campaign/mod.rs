@@ -140,6 +140,7 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
             );
         });
     }
+    observed.recorder.lists.follow_levels();
     view::install();
     network::install();
     world::clock::inject::clear();
@@ -214,6 +215,9 @@ async fn converge(
         task.abort();
     }
     liveness::quiet(&machines, &plan.options, &recorder).await;
+    if plan.options.transactions > 0 {
+        recorder.lists.clone().last(machines.cluster.clone()).await;
+    }
     if plan.options.previous_release && !plan.options.core_only {
         upgrade::install_everywhere(&machines).await;
         liveness::quiet(&machines, &plan.options, &recorder).await;

@@ -35,6 +35,7 @@ pub(super) struct Traffic {
     asking: Vec<JoinHandle<()>>,
     untouched: JoinHandle<()>,
     redis: Vec<JoinHandle<()>>,
+    transactions: Vec<JoinHandle<()>>,
 }
 
 impl Traffic {
@@ -63,7 +64,15 @@ impl Traffic {
         let untouched = cluster.nodes.client_node().spawn(untouched);
         let _ = reached.await;
         let redis = redis::start(cluster, plan, recorder, &clients.stop);
+        let transact = |_| {
+            let client = recorder
+                .lists
+                .clone()
+                .client(cluster.clone(), 300, clients.stop.clone());
+            cluster.nodes.client_node().spawn(client)
+        };
         Traffic {
+            transactions: (0..options.transactions).map(transact).collect(),
             newest,
             spared,
             clients,
@@ -88,6 +97,9 @@ impl Traffic {
         self.visiting.await.expect("the visitor panicked");
         for client in self.redis {
             client.await.expect("a Redis client panicked");
+        }
+        for client in self.transactions {
+            client.await.expect("a client of transactions panicked");
         }
         for asker in self.asking {
             asker.await.expect("a client of the controllers panicked");
