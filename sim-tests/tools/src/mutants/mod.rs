@@ -10,9 +10,9 @@
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
 //!   leadership), U (upgrades), A (backups), G (users and TLS), P (runs of the state), J (moves
-//!   in rounds), D (quota, dropped families, cold reads) and X: bugs that this code base had, and
-//!   shortcuts that would lose data or availability in this design. Instead of a reference they
-//!   name the consequence or the broken rule.
+//!   in rounds), D (quota, dropped families, cold reads), T (transactions) and X: bugs that this
+//!   code base had, and shortcuts that would lose data or availability in this design. Instead of a
+//!   reference they name the consequence or the broken rule.
 
 mod access;
 mod backups;
@@ -39,6 +39,7 @@ mod shards;
 mod sources;
 mod space;
 mod state;
+mod transactions;
 mod upgrades;
 mod values;
 
@@ -118,6 +119,7 @@ const FAMILIES: &[&[Mutant]] = &[
     upgrades::MUTANTS,
     backups::MUTANTS,
     access::MUTANTS,
+    transactions::MUTANTS,
 ];
 
 /// All known bugs, in the order of the table.

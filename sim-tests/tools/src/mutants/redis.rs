@@ -159,14 +159,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the proxy port repeats a write that takes long under a new number",
         seen: "a write through the proxy port takes effect once",
         edits: &[edit(
-            "kv::write",
-            "async move { client.batch(ops).await };",
+            "kv::write_across",
+            "async move { client.write_across(ops).await };",
             "async move {
-                let first = client.batch(ops.clone());
+                let first = client.write_across(ops.clone());
                 let wait = std::time::Duration::from_millis(300);
                 match world::clock::timeout(wait, first).await {
                     Ok(written) => written,
-                    Err(_) => client.batch(ops).await,
+                    Err(_) => client.write_across(ops).await,
                 }
             };",
         )],
@@ -271,7 +271,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a shard that had no deadlines is never searched for one again",
         seen: "the rows of expired keys stay",
         edits: &[edit(
-            "kv::run",
+            "kv::changing",
             "*here.may_expire.get_mut() |= expires;",
             "",
         )],
@@ -296,7 +296,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "replies belong to other commands",
         edits: &[edit(
             "kv::run_each",
-            "return Ok(Stepped::Ran(written, Some(Obstacle::Split)));",
+            "return Ok(Stepped::Ran(written, obstacle));",
             "continue;",
         )],
         tests: &["kv/shards::runs::a_run_stops", "sim-tests/redis::runs::"],

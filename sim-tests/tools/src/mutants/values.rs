@@ -33,7 +33,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a compare of long values checks only the length and the end",
         seen: "a compare covers the whole value",
         edits: &[edit(
-            "kv::compare_and_set",
+            "kv-client::compare_and_set",
             "            changes.read(key, 0..len)? == *expected",
             "            let _ = changes.read(key, 0..len)?;
             true",
