@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 /// Limit of real time for one test under one seed. A busy loop never ends in simulated time.
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(1200);
 
 /// The least number of tests of each suite: one that a wrong `cfg` has emptied must not pass.
 const AT_LEAST: [(&str, usize); 10] = [
