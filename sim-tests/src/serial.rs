@@ -61,13 +61,31 @@ pub fn check(history: &[Txn]) -> Result<(), String> {
         }
     }
     let cycle = cycle(2 * history.len(), &edges).into_iter();
-    let cycle: Vec<_> = cycle.filter_map(|n| Some((n, history.get(n)?))).collect();
+    let cycle: Vec<_> = cycle
+        .filter_map(|n| Some(describe(n, history.get(n)?)))
+        .collect();
     match cycle.is_empty() {
         true => Ok(()),
         false => Err(format!(
-            "a cycle, in which each comes after the next: {cycle:?}"
+            "a cycle, in which each comes after the next: {cycle:#?}"
         )),
     }
+}
+
+/// A transaction in one line, with the last element of each list that it has read.
+fn describe(n: usize, txn: &Txn) -> String {
+    let last: BTreeMap<_, _> = txn
+        .reads
+        .iter()
+        .map(|(key, list)| (key, list.last()))
+        .collect();
+    let Txn {
+        called,
+        end,
+        appends,
+        ..
+    } = txn;
+    format!("{n}: {called} to {end:?}, saw {last:?}, appends to {appends:?}")
 }
 
 /// The writers of each key that was read, in their order.
