@@ -4,8 +4,8 @@ use super::cluster::{Cluster, done};
 use bytes::Bytes;
 use kv::machine::command::{Ack, Command};
 use kv::machine::keys::{self, COPY_LEN, FROZEN_AT, SESSIONS};
-use kv::machine::query::{Deadline, Query, Timed};
-use kv::machine::rounds::{LEAST_JOURNAL_LIMIT, MAX_ROUNDS, Next};
+use kv::machine::query::{Deadline, PullReply, Query, Timed};
+use kv::machine::rounds::{LEAST_JOURNAL_LIMIT, MAX_ROUNDS, Next, Position};
 use kv::mover::plan;
 use kv_client::api::{Op, Response};
 use kv_redis::Reply;
@@ -239,4 +239,37 @@ fn of_a_copy_whose_last_rounds_are_lost_the_short_values_are_served() {
     assert!(matches!(opened, Ok(Response::Session(2..))), "{opened:?}");
     let (rows, [keys, _]) = cluster.contents(1);
     assert!(keys == 30 && rows.iter().all(|(key, _)| key[0] != keys::PIECES));
+}
+
+/// It had asked ahead of what it has committed, and has a new leader.
+#[test]
+fn a_new_owner_that_asks_again_after_the_freeze_gets_the_last_round() {
+    let mut cluster = leaving(1);
+    cluster.copy_until(1);
+    cluster.redis(None, "mset key1 new key2 new");
+    cluster.copy_until(2);
+    cluster.redis(None, "set key3 new");
+    while cluster.step(1) {}
+    let (mut next, mut rounds) = (
+        Next::At(Position {
+            attempt: 1,
+            round: 1,
+            ..Position::default()
+        }),
+        Vec::new(),
+    );
+    while let Next::At(from) = next {
+        let copy = Query::Copy {
+            shard: 0,
+            num: 2,
+            from,
+            by: (2, 2),
+        };
+        let PullReply::Delta(delta) = cluster.owner().ask(&copy) else {
+            panic!("it is frozen");
+        };
+        rounds.extend(delta.rows.iter().map(|_| delta.from.round));
+        next = delta.next;
+    }
+    assert_eq!(rounds, [1, 1, 2]);
 }

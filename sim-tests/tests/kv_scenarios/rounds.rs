@@ -203,3 +203,20 @@ async fn a_shard_is_served_while_its_new_owner_is_down_with_half_of_it() {
     cluster.nodes.run(read).await;
     cluster.nodes.finish().await;
 }
+
+/// The copy takes more than 4 s.
+#[madsim::test]
+async fn the_new_owner_sends_a_client_to_the_old_one_while_it_copies() {
+    let cluster = filled(200, 2000, 2 << 10).await;
+    cluster.move_shard(0, 2).await;
+    sleep(Duration::from_secs(1)).await;
+    let mut redis = cluster.redis_of(RedisPort::Cluster, &[(2, cluster.leader(2).await)]);
+    let write = async move {
+        let since = now();
+        let sum = redis.ask(b"n", &[command(&[b"INCR", b"n"])]).await;
+        assert_eq!(sum, Ok(Reply::Integer(1)));
+        assert!(since.elapsed() < 10 * SILENCE, "{:?}", since.elapsed());
+    };
+    cluster.nodes.run(write).await;
+    cluster.nodes.finish().await;
+}

@@ -49,6 +49,8 @@ async fn a_write_of_unknown_outcome_does_not_follow_later_ones_of_its_connection
     let owners = cluster.config().await.shards;
     let shard = owners.iter().position(|owner| *owner == Some(1));
     let [key, other] = [0, 1].map(|n| cluster.key_of(shard.expect("it has a shard") as u32, n));
+    let last = owners.iter().rposition(|owner| *owner == Some(1));
+    let first = cluster.key_of(last.expect("it has a shard") as u32, 0);
     let c = cluster.clone();
     let client = async move {
         let (address, long) = (
@@ -57,8 +59,10 @@ async fn a_write_of_unknown_outcome_does_not_follow_later_ones_of_its_connection
         );
         let open = async || Connection::open(&address).await.expect("the server runs");
         let (mut own, mut another) = (open().await, open().await);
-        // One is a write, and two are a run.
-        let sets = |key: &[u8], value: &[u8], count| vec![command(&[b"SET", key, value]); count];
+        // Two are a run, in the session of the shard of its first key.
+        let sets = |key: &[u8], value: &[u8], count: usize| {
+            [&first[..], key].map(|key| command(&[b"SET", key, value]))[2 - count..].to_vec()
+        };
         for (early, late) in [(2, 1), (1, 2)] {
             let opening = own.exchange(&sets(&key, b"first", early), long).await;
             assert!(opening.iter().all(Result::is_ok), "{opening:?}");

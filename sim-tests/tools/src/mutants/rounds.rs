@@ -13,7 +13,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "None if from.round < round =>",
             "None if from.round < round && !(row.frozen && from.round > 0) =>",
         )],
-        tests: &["kv/shards::rounds::whatever_changes"],
+        tests: &["kv/shards::rounds::a_new_owner_that_asks_again"],
     },
     Mutant {
         id: "J02",
@@ -139,6 +139,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "record.settled < told.config.num",
             "record.settled > told.config.num",
         )],
-        tests: &["sim-tests/kv_scenarios::rounds::no_client_feels"],
+        tests: &["sim-tests/kv_scenarios::rounds::the_new_owner_sends"],
     },
 ];

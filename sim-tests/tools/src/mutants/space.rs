@@ -69,7 +69,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "self.rows.reach = Reach::Cache;",
             "",
         )],
-        tests: &["raft/lib::a_read_that_waits_for_the_disk"],
+        tests: &["raft/lib::replica::apply::tests::cold::a_read_that_waits_for_the_disk"],
     },
     Mutant {
         id: "D08",
