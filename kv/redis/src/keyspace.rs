@@ -1,6 +1,7 @@
 //! What commands work on: keys with their values, deadlines and versions. The store implements it
 //! over its rows, tests over a map.
 
+use crate::channels::{Classes, Message};
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -105,4 +106,12 @@ pub trait KeyspaceMut: Keyspace {
 
     /// Deletes a key; whether it existed.
     fn delete(&mut self, key: &Bytes) -> Result<bool, Self::Error>;
+
+    /// Names what a command has done to a key, for keyspace notifications.
+    fn notify(&mut self, _class: Classes, _event: &'static str, _key: &Bytes) {}
+
+    /// Sends a message if the write takes effect. Returns the number of its subscribers.
+    fn publish(&mut self, _message: &Message) -> u64 {
+        0
+    }
 }

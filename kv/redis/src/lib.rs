@@ -1,5 +1,6 @@
 //! Redis for the store: the protocol, the commands, and what each command does.
 
+pub mod channels;
 pub mod commands;
 mod dispatch;
 pub mod dump;

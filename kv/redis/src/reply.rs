@@ -118,6 +118,12 @@ impl Reply {
         }
     }
 
+    /// Writes a list that answers no request. RESP2 has no mark for that.
+    pub fn write_push(items: &[Reply], protocol: Protocol, out: &mut BytesMut) {
+        let mark = if protocol == Protocol::V3 { b'>' } else { b'*' };
+        list(out, mark, items, protocol);
+    }
+
     /// Writes it.
     pub fn write(&self, protocol: Protocol, out: &mut BytesMut) {
         let v3 = protocol == Protocol::V3;

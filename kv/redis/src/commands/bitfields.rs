@@ -5,6 +5,7 @@ use super::base::op::{Field, FieldOperation, Op, Overflow, Read, Write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
 use super::bits::{offset_of, window};
+use crate::channels::Classes;
 use crate::limits::too_long;
 use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, number};
 use bytes::Bytes;
@@ -72,6 +73,7 @@ impl<'a> WriteOperation<'a> for ChangeFields<'a> {
             if db.stat(key)?.is_none_or(|stat| stat.len < end) {
                 db.write(key, end - 1, &[0])?;
             }
+            db.notify(Classes::STRING, "setbit", key);
         }
         let mut replies = Vec::with_capacity(operations.len());
         for operation in operations {

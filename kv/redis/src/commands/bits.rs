@@ -5,6 +5,7 @@ use super::base::arguments::{Call, Parsed, if_present, integer, read, syntax};
 use super::base::op::{BitOperation, Op, Read, Span, Write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
+use crate::channels::Classes;
 use crate::limits::{clamped, range, too_long};
 use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, number};
 use bytes::Bytes;
@@ -98,6 +99,7 @@ impl<'a> WriteOperation<'a> for SetBit<'a> {
         let mask = 0x80 >> (offset % 8);
         let byte = if bit { before | mask } else { before & !mask };
         db.write(key, at, &[byte])?;
+        db.notify(Classes::STRING, "setbit", key);
         Ok(Reply::Integer(i64::from(before & mask != 0)))
     }
 }
@@ -274,7 +276,7 @@ impl<'a> WriteOperation<'a> for BitOp<'a> {
             longest = longest.max(db.stat(key)?.map_or(0, |stat| stat.len));
         }
         if longest == 0 {
-            db.delete(to)?;
+            super::expiry::delete(db, to)?;
             return Ok(Reply::Integer(0));
         }
         let mut result: Option<Vec<u8>> = None;
@@ -298,6 +300,7 @@ impl<'a> WriteOperation<'a> for BitOp<'a> {
             });
         }
         db.set(to, result.unwrap_or_default().into(), None)?;
+        db.notify(Classes::STRING, "set", to);
         Ok(Reply::count(longest))
     }
 }

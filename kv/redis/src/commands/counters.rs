@@ -4,6 +4,7 @@ use super::base::arguments::{Call, Parsed, integer, not_an_integer, write};
 use super::base::op::{Op, Write};
 use super::base::operation::{Level, Properties, WriteOperation, operations};
 use super::base::row::{Command, command};
+use crate::channels::Classes;
 use crate::number::Float;
 use crate::{KeyspaceMut, Reply, number};
 use bytes::Bytes;
@@ -80,6 +81,7 @@ impl<'a> WriteOperation<'a> for Increment<'a> {
             sum.to_string().into(),
             stat.and_then(|stat| stat.deadline),
         )?;
+        db.notify(Classes::STRING, "incrby", key);
         Ok(Reply::Integer(sum))
     }
 }
@@ -124,6 +126,7 @@ impl<'a> WriteOperation<'a> for IncrementFloat<'a> {
         };
         let sum = Bytes::from(sum.to_string());
         db.set(key, sum.clone(), stat.and_then(|stat| stat.deadline))?;
+        db.notify(Classes::STRING, "incrbyfloat", key);
         Ok(Reply::Bulk(sum))
     }
 }

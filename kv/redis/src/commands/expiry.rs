@@ -4,6 +4,7 @@ use super::base::arguments::{Call, Clock, Parsed, integer, read, write};
 use super::base::op::{ExpireCondition, Lifetime, Op, Read, Write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
+use crate::channels::Classes;
 use crate::{Deadline, Keyspace, KeyspaceMut, Now, Reply, Stat};
 use bytes::Bytes;
 
@@ -179,10 +180,10 @@ fn end_in<K: KeyspaceMut>(
         return Ok(Reply::Integer(0));
     }
     if new <= now.log_ms as i64 {
-        db.delete(key)?;
+        delete(db, key)?;
     } else {
         let (log_ms, unix_ms) = (new as u64, unix_ms.map(|at| at as u64));
-        db.set_deadline(key, Some(Deadline { log_ms, unix_ms }))?;
+        set_deadline(db, key, Some(Deadline { log_ms, unix_ms }))?;
     }
     Ok(Reply::Integer(1))
 }
@@ -211,7 +212,7 @@ impl<'a> WriteOperation<'a> for Persist<'a> {
         let Self { key } = self;
         let limited = db.stat(key)?.is_some_and(|stat| stat.deadline.is_some());
         if limited {
-            db.set_deadline(key, None)?;
+            set_deadline(db, key, None)?;
         }
         Ok(Reply::Integer(i64::from(limited)))
     }
@@ -379,16 +380,39 @@ pub(super) fn deadline(
     Ok(Some(Deadline { log_ms, unix_ms }))
 }
 
-/// Sets a key, or deletes it when its time is over.
+/// Sets a key, or deletes it when its time is over. Returns whether it is set.
 pub(super) fn store<K: KeyspaceMut>(
     db: &mut K,
     key: &Bytes,
     value: Bytes,
     lifetime: Lifetime,
     before: Option<Stat>,
-) -> Result<(), K::Error> {
+) -> Result<bool, K::Error> {
     match deadline(db.now(), lifetime, before) {
-        Ok(deadline) => db.set(key, value, deadline),
-        Err(Over) => db.delete(key).map(drop),
+        Ok(deadline) => db.set(key, value, deadline).map(|()| true),
+        Err(Over) => delete(db, key).map(|_| false),
     }
+}
+
+/// Deletes a key, with a notification. Returns whether it existed.
+pub(super) fn delete<K: KeyspaceMut>(db: &mut K, key: &Bytes) -> Result<bool, K::Error> {
+    let existed = db.delete(key)?;
+    if existed {
+        db.notify(Classes::GENERIC, "del", key);
+    }
+    Ok(existed)
+}
+
+/// Changes the deadline of a key that exists, with a notification.
+pub(super) fn set_deadline<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    deadline: Option<Deadline>,
+) -> Result<(), K::Error> {
+    db.notify(
+        Classes::GENERIC,
+        deadline.map_or("persist", |_| "expire"),
+        key,
+    );
+    db.set_deadline(key, deadline)
 }

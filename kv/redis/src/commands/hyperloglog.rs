@@ -4,6 +4,7 @@ use super::base::arguments::{read, write};
 use super::base::op::{Read, Write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
+use crate::channels::Classes;
 use crate::hyperloglog::Registers;
 use crate::{Keyspace, KeyspaceMut, Reply};
 use bytes::Bytes;
@@ -134,6 +135,7 @@ fn union<'a, K: Keyspace>(
 
 /// Replaces the value of a key, which keeps its deadline.
 fn store<K: KeyspaceMut>(db: &mut K, key: &Bytes, registers: &Registers) -> Result<(), K::Error> {
+    db.notify(Classes::STRING, "pfadd", key);
     if db.level() < 3 {
         return db.write(key, 0, &registers.to_bytes());
     }

@@ -5,6 +5,7 @@ use super::base::op::{Lifetime, Op, Read, Write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
 use super::expiry::store;
+use crate::channels::Classes;
 use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, dump};
 use bytes::Bytes;
 
@@ -117,7 +118,7 @@ impl<'a> WriteOperation<'a> for Delete<'a> {
     fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
         let mut deleted = 0;
         for key in self.keys {
-            deleted += usize::from(db.delete(key)?);
+            deleted += usize::from(super::expiry::delete(db, key)?);
         }
         Ok(Reply::count(deleted))
     }
@@ -164,6 +165,8 @@ impl<'a> WriteOperation<'a> for Rename<'a> {
         let value = db.read(from, 0..stat.len)?;
         db.delete(from)?;
         db.set(to, value, stat.deadline)?;
+        db.notify(Classes::GENERIC, "rename_from", from);
+        db.notify(Classes::GENERIC, "rename_to", to);
         Ok(done)
     }
 }
@@ -224,6 +227,7 @@ impl<'a> WriteOperation<'a> for CopyKey<'a> {
         }
         let value = db.read(from, 0..stat.len)?;
         db.set(to, value, stat.deadline)?;
+        db.notify(Classes::GENERIC, "copy_to", to);
         Ok(Reply::Integer(1))
     }
 }
@@ -324,7 +328,9 @@ impl<'a> WriteOperation<'a> for Restore<'a> {
                 "BUSYKEY Target key name already exists.".into(),
             ));
         }
-        store(db, key, value.clone(), lifetime, before)?;
+        if store(db, key, value.clone(), lifetime, before)? {
+            db.notify(Classes::GENERIC, "restore", key);
+        }
         Ok(Reply::ok())
     }
 }

@@ -6,7 +6,8 @@ use super::base::arguments::{
 use super::base::op::{Condition, Lifetime, Op, Read, SetReply, Write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
-use super::expiry::{Over, Unit, deadline, store};
+use super::expiry::{Over, Unit, deadline, delete, set_deadline, store};
+use crate::channels::Classes;
 use crate::{Keyspace, KeyspaceMut, Reply, Stat};
 use bytes::Bytes;
 
@@ -232,7 +233,13 @@ impl<'a> WriteOperation<'a> for Set<'a> {
             _ => None,
         };
         if holds {
-            store(db, key, value.clone(), lifetime, stat)?;
+            let exists = store(db, key, value.clone(), lifetime, stat)?;
+            if exists {
+                db.notify(Classes::STRING, "set", key);
+            }
+            if exists && matches!(lifetime, Lifetime::Limited(_) | Lifetime::Until(_)) {
+                db.notify(Classes::GENERIC, "expire", key);
+            }
         }
         Ok(match reply {
             SetReply::Before => Reply::value(before),
@@ -276,6 +283,7 @@ impl<'a> WriteOperation<'a> for SetAll<'a> {
     fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
         for (key, value) in self.pairs {
             db.set(key, value.clone(), None)?;
+            db.notify(Classes::STRING, "set", key);
         }
         Ok(Reply::ok())
     }
@@ -310,6 +318,7 @@ impl<'a> WriteOperation<'a> for SetAllAbsent<'a> {
         }
         for (key, value) in pairs {
             db.set(key, value.clone(), None)?;
+            db.notify(Classes::STRING, "set", key);
         }
         Ok(Reply::Integer(1))
     }
@@ -338,7 +347,7 @@ impl<'a> WriteOperation<'a> for GetDelete<'a> {
     fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
         let Self { key } = self;
         let value = db.get(key)?;
-        db.delete(key)?;
+        delete(db, key)?;
         Ok(Reply::value(value))
     }
 }
@@ -395,9 +404,9 @@ impl<'a> WriteOperation<'a> for GetExpire<'a> {
         };
         let value = db.read(key, 0..stat.len)?;
         match deadline(db.now(), lifetime, Some(stat)) {
-            Ok(deadline) if deadline != stat.deadline => db.set_deadline(key, deadline)?,
+            Ok(deadline) if deadline != stat.deadline => set_deadline(db, key, deadline)?,
             Ok(_) => {}
-            Err(Over) => drop(db.delete(key)?),
+            Err(Over) => drop(delete(db, key)?),
         }
         Ok(Reply::Bulk(value))
     }
@@ -428,7 +437,7 @@ impl<'a> WriteOperation<'a> for DeleteEqual<'a> {
         let Self { key, value } = self;
         let stat = db.stat(key)?;
         let equal = equals(db, key, stat, value)?;
-        Ok(Reply::Integer(i64::from(equal && db.delete(key)?)))
+        Ok(Reply::Integer(i64::from(equal && delete(db, key)?)))
     }
 }
 

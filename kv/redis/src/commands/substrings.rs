@@ -4,6 +4,7 @@ use super::base::arguments::{Call, Options, Parsed, integer, read, syntax, write
 use super::base::op::{Op, Read, Write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
+use crate::channels::Classes;
 use crate::limits::{range, too_long};
 use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, lcs};
 use bytes::Bytes;
@@ -83,6 +84,7 @@ impl<'a> WriteOperation<'a> for Append<'a> {
             return Ok(too_long());
         }
         db.write(key, len, value)?;
+        db.notify(Classes::STRING, "append", key);
         Ok(Reply::count(len + value.len()))
     }
 }
@@ -161,6 +163,7 @@ impl<'a> WriteOperation<'a> for SetRange<'a> {
             return Ok(too_long());
         }
         db.write(key, offset as usize, bytes)?;
+        db.notify(Classes::STRING, "setrange", key);
         Ok(Reply::count(len.max(end as usize)))
     }
 }
