@@ -3,6 +3,7 @@
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
 use kv_client::api::Op;
+use kv_client::feed::{self, Topic};
 use kv_client::step::Step;
 use kv_client::txn::{Call, Notice};
 use kv_redis::{KeyList, Read};
@@ -23,7 +24,7 @@ pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
             check_keys(rights, Right::Read, claim.keys.keys().collect())
         }
         Step::Commit(_, parts) => {
-            let mut keys = parts.values().flat_map(|part| part.0.keys());
+            let mut keys = parts.values().flat_map(|part| part.subjects());
             keys.try_for_each(|key| rights.check(Right::Write, key))
         }
         Step::Run(_) | Step::Nothing | Step::Yield => {
@@ -39,6 +40,17 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
         Call::Wait { keys, .. } => check_keys(rights, Right::Read, keys.iter().collect()),
         Call::Tell(_, Notice::Finish(_) | Notice::Forget) => rights.check(Right::Write, b""),
         Call::Tell(_, Notice::Renew | Notice::Abort | Notice::Release) | Call::Ask(_) => Ok(()),
+    }
+}
+
+/// Checks a request about feeds. Those about channels come from servers.
+pub(crate) fn check_feed(rights: &Rights, call: &feed::Call) -> Result<(), String> {
+    use feed::Call::{Join, Pull};
+    match call {
+        Join(topic) | Pull(topic) if !matches!(topic, Topic::Messages(_)) => {
+            rights.check(Right::Read, topic.name())
+        }
+        _ => rights.check(Right::Admin, b""),
     }
 }
 

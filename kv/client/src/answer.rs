@@ -1,6 +1,7 @@
 //! Classifies the result of one attempt by what it means for the caller.
 
 use crate::api::{Outcome, Response};
+use crate::feed::Told;
 use crate::older;
 use crate::step::Stepped;
 use bytes::Bytes;
@@ -15,6 +16,8 @@ pub enum Answer {
     Written(Vec<Outcome>),
     /// The same for a step.
     Stepped(Stepped),
+    /// What shards say about their feeds.
+    Fed(Vec<(ShardId, Told)>),
     /// The value that was read.
     Value(Option<Bytes>),
     /// The id of the session that was opened.
@@ -141,6 +144,7 @@ impl From<Response> for Answer {
         Answer::RouteError(match response {
             Response::Written(outcomes) => return Answer::Written(outcomes),
             Response::Stepped(stepped) => return Answer::Stepped(stepped),
+            Response::Fed(told) => return Answer::Fed(told),
             Response::Value(value) => return Answer::Value(value),
             Response::Replies(replies) => return Answer::Replies(replies),
             Response::Long(bytes) => return Answer::Long(bytes),

@@ -6,6 +6,7 @@
 
 mod op;
 
+use crate::feed::{Errand, Told};
 use crate::step::{Step, Stepped};
 use crate::txn::Call;
 use bytes::Bytes;
@@ -142,6 +143,17 @@ pub enum Request {
         /// The request.
         call: Box<Call>,
     },
+    /// A request about the feeds of shards. Feature level 3.
+    #[doc(hidden)]
+    Feed(Arc<Errand>),
+}
+
+impl Request {
+    /// Whether a server may hold it for [`HOLD`](crate::feed::HOLD).
+    #[doc(hidden)]
+    pub fn is_held(&self) -> bool {
+        matches!(self, Request::Feed(errand) if matches!(errand.call, crate::feed::Call::Pull(_)))
+    }
 }
 
 /// The answer of a server.
@@ -225,6 +237,9 @@ pub enum Response {
     /// To Step and Txn.
     #[doc(hidden)]
     Stepped(Stepped),
+    /// To Feed: the answers of the shards that are served here, at least one.
+    #[doc(hidden)]
+    Fed(Vec<(ShardId, Told)>),
 }
 
 /// The state of a shard in one group. `kv/docs/shards.md` has the transitions.

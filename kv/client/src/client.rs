@@ -5,18 +5,24 @@
 mod across;
 mod commands;
 mod coordinator;
+mod fanout;
 mod keys;
 mod lifetime;
 mod looks;
 mod read;
+mod reader;
 mod shards;
 mod transaction;
+mod watch;
 
 pub use commands::TimeToLive;
+pub use fanout::Fanout;
 pub use keys::Keys;
 pub use lifetime::PutOptions;
+pub use reader::Reader;
 pub use shards::ShardSize;
 pub use transaction::Transaction;
+pub use watch::{Cursor, Watch, Watched};
 
 use crate::answer::RouteError;
 use crate::api::{Op, Outcome};
@@ -175,6 +181,7 @@ struct Inner {
     steps: Writers<Step>,
     /// Bytes of long values that transactions may have fetched together.
     values: Arc<Semaphore>,
+    watches: Arc<Semaphore>,
 }
 
 impl Client {
@@ -198,6 +205,7 @@ impl Client {
                 writers: Writers::new(router.clone()),
                 steps: Writers::new(router.clone()),
                 values: Arc::new(Semaphore::new(api::MAX_FOUND_BYTES)),
+                watches: Arc::new(Semaphore::new(watch::MAX_WATCHES)),
                 router,
                 controllers,
                 credentials,
@@ -233,6 +241,11 @@ impl Client {
             inner: self.inner.clone(),
             timeout,
         }
+    }
+
+    /// Returns the timeout of one operation.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
     }
 
     /// Returns a client of the same cluster with its own connections, sessions and routing cache.

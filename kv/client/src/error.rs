@@ -46,6 +46,31 @@ impl From<ReadError> for WriteError {
     }
 }
 
+/// Why a watch did not begin, or yields no event.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum WatchError {
+    /// Changes behind the cursor are not kept any more. Begin a new watch, and read the keys again.
+    #[error("compacted: the changes behind this cursor are not kept any more")]
+    Compacted,
+    /// It exceeds a limit, its cursor is of another watch, the user lacks the right, or the feature
+    /// level is too low. The text says which.
+    #[error("{0}")]
+    Invalid(String),
+    /// A shard has not answered before the timeout. No event is lost.
+    #[error("not done in time: {0}")]
+    Unavailable(String),
+}
+
+impl From<ReadError> for WatchError {
+    fn from(error: ReadError) -> WatchError {
+        match error {
+            ReadError::Invalid(reason) => WatchError::Invalid(reason),
+            ReadError::Unavailable(reason) => WatchError::Unavailable(reason),
+        }
+    }
+}
+
 /// Why [`ClientBuilder::build`](crate::ClientBuilder::build) failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BuildError {

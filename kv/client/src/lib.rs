@@ -29,7 +29,7 @@
 //! - **Durable.** A write returns after a majority of its group has synced it to disk.
 //! - **Exactly once.** The client numbers its writes within a session, and repeats an attempt under
 //!   the same number. The servers execute each number once, on whichever group the shard is.
-//! - **Atomic per shard.** All operations of a [batch](Client::batch) take effect, or none does.
+//! - **Atomic.** All operations of a [batch](Client::batch) take effect, or none does.
 //!
 //! | Operation | Returns |
 //! |---|---|
@@ -46,8 +46,10 @@
 //! | [`delete_if_version`](Client::delete_if_version) | whether it deleted the key |
 //! | [`keys`](Client::keys) | the keys with a prefix, page by page |
 //! | [`batch`](Client::batch) | one [`Outcome`] per [`Op`] |
+//! | [`transaction`](Client::transaction) | what its closure returns |
+//! | [`watch`](Client::watch) | the changes of a key or a prefix, [`Event`] by event |
 //!
-//! All operations but `keys` are atomic. The versions are fencing tokens; see
+//! All operations but `keys` and `watch` are atomic. The versions are fencing tokens; see
 //! [`put_with`](Client::put_with). Redis clients see the same keys.
 //!
 //! # Errors, and what each says about the effect
@@ -116,6 +118,8 @@
 //! - `cargo run -p kv-client --example hello` writes and reads a key.
 //! - `cargo run -p kv-client --example increments` increments a counter from several tasks.
 //! - `cargo run -p kv-client --example transfers` moves money between accounts.
+//! - `cargo run -p kv-client --example lock` shares a lock with a fencing token.
+//! - `cargo run -p kv-client --example cache` keeps a copy of the keys with a prefix.
 
 #[doc(hidden)]
 pub mod answer;
@@ -125,6 +129,8 @@ mod driver;
 mod error;
 #[doc(hidden)]
 pub mod execute;
+#[doc(hidden)]
+pub mod feed;
 mod limits;
 #[doc(hidden)]
 pub mod local;
@@ -146,10 +152,14 @@ mod writers;
 
 pub use api::{Op, Outcome};
 pub use client::{
-    Client, ClientBuilder, CompareAndSet, Current, DEFAULT_TIMEOUT, Keys, PutOptions, ShardSize,
-    TimeToLive, Transaction,
+    Client, ClientBuilder, CompareAndSet, Current, Cursor, DEFAULT_TIMEOUT, Keys, PutOptions,
+    ShardSize, TimeToLive, Transaction, Watch, Watched,
 };
-pub use error::{BuildError, ReadError, WriteError};
+#[doc(hidden)]
+pub use client::{Fanout, Reader};
+pub use error::{BuildError, ReadError, WatchError, WriteError};
+#[doc(inline)]
+pub use feed::{Event, TransactionId};
 
 /// Certificates for [`ClientBuilder::tls`].
 pub mod tls {

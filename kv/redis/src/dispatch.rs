@@ -1,12 +1,13 @@
 //! From an [`Op`] to the operation of its family, which knows its keys, its properties and what it
 //! does.
 
+use crate::channels::Message;
 use crate::commands::base::operation::{
     Level, Properties, ReadOperation, ReadVisitor, WriteOperation, WriteVisitor,
 };
 use crate::commands::{
-    all_keys, bitfields, bits, counters, expiry, hyperloglog, keys, objects, strings, substrings,
-    transactions,
+    FamilyWrite, all_keys, bitfields, bits, counters, expiry, hyperloglog, keys, objects, pubsub,
+    strings, substrings, transactions,
 };
 use crate::op::{Op, Read, Write};
 use crate::{Keyspace, KeyspaceMut, Reply};
@@ -26,6 +27,16 @@ impl Op {
         match self {
             Op::Read(read) => read.key_list(),
             Op::Write(write) => write.key_list(),
+        }
+    }
+
+    /// The message that it publishes.
+    pub fn message(&self) -> Option<&Message> {
+        match self {
+            Op::Write(Write::Family(FamilyWrite::Pubsub(pubsub::Writes::Message(sent)))) => {
+                Some(sent)
+            }
+            _ => None,
         }
     }
 

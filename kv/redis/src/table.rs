@@ -4,7 +4,7 @@ use crate::Reply;
 use crate::commands::FAMILIES;
 pub use crate::commands::base::action::{
     Acl, Action, AllKeys, Client, Cluster, Control, InTransaction, Instrument, Local, Parser,
-    Query, Remote,
+    Pubsub, Query, Remote,
 };
 use crate::commands::base::arguments::wrong_number;
 pub use crate::commands::base::row::{Command, KeySpec, Subcommand};
@@ -225,6 +225,14 @@ mod tests {
                 .into_iter()
                 .map(|(key, _)| key)
                 .collect();
+            // Clients send PUBLISH to any server, and count no message as a write.
+            if let Some(message) = op.message() {
+                assert_eq!(
+                    keys,
+                    Vec::from_iter(message.sharded.then_some(&message.channel))
+                );
+                continue;
+            }
             assert_eq!(op.keys(), keys, "{}", row.name);
             if let Op::Write(_) = op {
                 assert!(row.has("write"), "{}", row.name);

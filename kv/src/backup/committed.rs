@@ -25,7 +25,7 @@ impl Committed {
     /// elsewhere the key has it, or a later one.
     pub(super) fn new(all: &[Unfinished]) -> Committed {
         let parts = all.iter().filter_map(|item| match item {
-            Unfinished::Committed(of, part) => Some((of, &part.0)),
+            Unfinished::Committed(of, part) => Some((of, &part.changes)),
             Unfinished::Locks { .. } => None,
         });
         let (parts, mut committed): (BTreeMap<_, _>, _) = (parts.collect(), Committed::default());
@@ -38,7 +38,9 @@ impl Committed {
             } = item
                 && let Some(part) = parts.get(of)
             {
-                let changes = keys.iter().filter_map(|key| part.get_key_value(key));
+                let changes = part
+                    .iter()
+                    .filter(|(key, _)| keys.binary_search(key).is_ok());
                 let changed = changes
                     .map(|(key, change)| (order(key), record(key, change, *version, *unix_ms)));
                 committed.0.entry(of.1).or_default().extend(changed);
@@ -98,4 +100,46 @@ fn record(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Option<Re
         }),
         value: Value::String(value.clone()),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kv_client::txn::{Part, TxnId};
+
+    #[test]
+    fn the_last_change_of_a_key_counts_under_its_own_lock_only() {
+        let of = |version| {
+            (
+                TxnId {
+                    home: 0,
+                    version,
+                    secret: 0,
+                },
+                1,
+            )
+        };
+        let changes = ["first", "last"].map(|value| ("k".into(), Change::Set(value.into(), None)));
+        let part = Part {
+            changes: changes.into(),
+            notes: Vec::new(),
+        };
+        let record = Unfinished::Committed(of(1), part.into());
+        let values = |holder| -> Vec<Value> {
+            let locks = Unfinished::Locks {
+                of: of(holder),
+                keys: vec!["k".into()],
+                version: 9,
+                unix_ms: 0,
+            };
+            let shards = Committed::new(&[record.clone(), locks]).0.into_values();
+            shards
+                .flat_map(Keys::into_values)
+                .flatten()
+                .map(|key| key.value)
+                .collect()
+        };
+        assert_eq!(values(1), [Value::String("last".into())]);
+        assert_eq!(values(2), []);
+    }
 }

@@ -230,6 +230,7 @@ impl KvMachine {
             | Command::Write { .. }
             | Command::Step { .. }
             | Command::Notice { .. }
+            | Command::Feed(_)
             | Command::Execute { .. } => Response::Busy.into(),
             _ => Reply::Ack(Ack::Refused("the group holds for a backup".to_owned())),
         };

@@ -191,6 +191,7 @@ pub(super) fn check_row(
             }
         }
         Some(&keys::TRANSACTIONS) if level >= 3 && is_sound(&row.key, &row.value) => {}
+        Some(&keys::FEED) if level >= 3 && super::feed::table::is_sound(&row.key, &row.value) => {}
         _ => return Err("a row of no known kind".to_owned()),
     }
     Ok(())

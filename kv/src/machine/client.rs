@@ -3,6 +3,8 @@
 //! Each command first checks whether the shard is served here, at this position of the log.
 
 use super::command::Command;
+use super::feed::Report;
+use super::keyspace::Target;
 use super::reply::Reply;
 use super::state::{Counters, Row};
 use super::write::{self, Executed};
@@ -59,8 +61,9 @@ impl KvMachine {
             return Ok(vec![Outcome::Reply(kv_redis::Reply::ok())]);
         }
         let target = self.target(shard, here, at.time_ms, here.row.change(at.index));
-        self.changing(rows, shard, |rows, counters| {
-            let Executed { outcomes, expires } = write::execute(rows, target, counters, ops)?;
+        self.changing(rows, target, |rows, counters, report| {
+            let Executed { outcomes, expires } =
+                write::execute(rows, target, counters, report, ops)?;
             Ok((outcomes, expires))
         })
     }
@@ -78,17 +81,17 @@ impl KvMachine {
             .then(|| keys().cloned().collect())
     }
 
-    /// Changes keys of a served shard, and stores its new size. `change` also returns whether a key
-    /// expires earlier than before.
+    /// Changes keys of a served shard, stores its new size, and feeds its subscriptions. `change`
+    /// also returns whether a key expires earlier than before.
     pub(super) fn changing<T>(
         &mut self,
         rows: &mut Rows,
-        shard: ShardId,
-        change: impl FnOnce(&mut Rows, &mut Counters) -> Result<(T, bool), StoreError>,
+        Target { shard, now, .. }: Target,
+        change: impl FnOnce(&mut Rows, &mut Counters, &mut Report) -> Result<(T, bool), StoreError>,
     ) -> Result<T, StoreError> {
-        let here = self.served(shard);
-        let before = here.counters;
-        let (changed, expires) = change(rows, &mut here.counters)?;
+        let here = self.shards.get_mut(&shard).expect("ownership was judged");
+        let (before, mut report) = (here.counters, self.feeds.report(shard));
+        let (changed, expires) = change(rows, &mut here.counters, &mut report)?;
         *here.may_expire.get_mut() |= expires;
         if here.counters != before {
             rows.put_hot(&keys::counters(shard), &here.counters.to_row())?;
@@ -96,6 +99,7 @@ impl KvMachine {
         if expires {
             self.wakeup.expires();
         }
+        self.announce(rows, (shard, now.log_ms), report.entries)?;
         Ok(changed)
     }
 

@@ -13,6 +13,7 @@ use super::state::{Cursor, Run};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use kv_client::api::Op;
+use kv_client::feed::Errand;
 use kv_client::txn::{Notice, TxnId};
 use raft::protocol::NodeId;
 use raft::session::Seq;
@@ -178,6 +179,12 @@ pub enum Command {
         /// The notice.
         notice: Notice,
     },
+    /// Changes subscriptions of shards. Level 3.
+    Feed(Arc<Errand>),
+    /// Deletes a bounded number of old rows of feeds, and lets subscriptions lapse. Level 3.
+    Trim,
+    /// Lets all subscriptions lapse, because the group may have lost entries. Level 3.
+    EndFeeds,
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -256,6 +263,9 @@ impl Command {
             | Command::Salvage { .. }
             | Command::Quota { .. }
             | Command::Notice { .. }
+            | Command::Feed(_)
+            | Command::Trim
+            | Command::EndFeeds
             | Command::Reserve { .. } => 3,
         }
     }
@@ -287,10 +297,13 @@ impl Command {
             | Command::Salvage { .. }
             | Command::Quota { .. }
             | Command::Reserve { .. }
-            // It may change several, and keeps their journals itself.
-            | Command::Step { .. }
             | Command::Release { .. }
-            | Command::Sweep { .. } => None,
+            | Command::Sweep { .. }
+            // These may change several, and keep their journals themselves.
+            | Command::Step { .. }
+            | Command::Feed(_)
+            | Command::Trim
+            | Command::EndFeeds => None,
         }
     }
 

@@ -2,6 +2,7 @@
 //! from its deadline on, whether its rows are deleted or not.
 
 use super::command::Ack;
+use super::feed::Report;
 use super::keys::{DATES, DEADLINES};
 use super::keyspace::Target;
 use super::query::Deadline;
@@ -50,7 +51,7 @@ impl KvMachine {
             return Ok(Ack::Done);
         }
         world::mark!("expiry: rows of keys that have expired are deleted");
-        let mut dropped = 0;
+        let (mut dropped, mut report) = (0, self.feeds.report(shard));
         for (row, _) in expired {
             if dropped >= EXPIRE_PIECES {
                 break;
@@ -58,9 +59,10 @@ impl KvMachine {
             let Some((_, key)) = keys::deadline_in(&row) else {
                 return Err(rows.damaged("the row of a deadline is too short"));
             };
-            dropped += delete(rows, &target, key, &mut counters)?;
+            dropped += delete(rows, &target, key, &mut counters, &mut report)?;
             self.wakeup.expired.add(1);
         }
+        self.announce(rows, (shard, at.time_ms), report.entries)?;
         rows.put(&keys::counters(shard), &counters.to_row())?;
         self.shards
             .entry(shard)
@@ -127,6 +129,7 @@ fn delete(
     target: &Target,
     key: &[u8],
     counters: &mut Counters,
+    report: &mut Report<'_>,
 ) -> Result<u32, StoreError> {
     let data = keys::data(target.shard, target.generation, key);
     let Some(row) = rows.take(&data)? else {
@@ -147,5 +150,6 @@ fn delete(
         let copy = (target.shard, target.incarnation);
         absence::deleted(rows, copy, absence::bucket(key), head.change)?;
     }
+    report.expired(key, head.change);
     Ok(head.value.pieces())
 }

@@ -7,6 +7,7 @@ use super::state::{Counters, Row, Tombstone};
 use super::{KvMachine, absence, keys};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_client::slot;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
@@ -34,7 +35,12 @@ impl KvMachine {
         self.bury(rows, shard, old, before.bytes)?;
         self.sweep(rows, shard, old)?;
         self.wakeup.changed();
-        Ok(())
+        let ((first, last), mut report) = (
+            slot::slots(shard, self.total_shards()),
+            self.feeds.report(shard),
+        );
+        report.flushed(first..=last, self.shards[&shard].row.change(at.index));
+        self.announce(rows, (shard, at.time_ms), report.entries)
     }
 
     /// Notes that the rows under a prefix are to be deleted. They have `bytes` of keys and values.

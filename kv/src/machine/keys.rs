@@ -59,6 +59,9 @@
 //!  ┌──────┬────┬───┐
 //!  │ copy │ 76 │ … │                                           locks and records (`txn`; level 3)
 //!  └──────┴────┴───┘
+//!  ┌──────┬────┬───┐
+//!  │ copy │ 77 │ … │                                           subscriptions (`feed`; level 3)
+//!  └──────┴────┴───┘
 //!
 //!  ┌─────────┬──────────┬─────┐
 //!  │ journal │ round u8 │ row │                                a row that changed (level 3)
@@ -121,6 +124,8 @@ pub const DELETIONS: u8 = b't';
 pub const FROZEN_AT: u8 = b'u';
 /// First byte after the prefix of a copy: locks and records of transactions.
 pub const TRANSACTIONS: u8 = b'v';
+/// First byte after the prefix of a copy: subscriptions and their entries.
+pub const FEED: u8 = b'w';
 /// Length of the prefix of a copy, bytes.
 pub const COPY_LEN: usize = FAMILY_LEN - 1;
 

@@ -4,6 +4,7 @@
 //! limits. A key whose deadline has passed does not exist here, even if its rows do.
 
 mod changes;
+mod touched;
 
 pub use super::target::Target;
 pub use changes::Changes;

@@ -24,6 +24,7 @@ mod client;
 pub mod command;
 pub(crate) mod door;
 mod expiry;
+pub mod feed;
 mod flush;
 pub(crate) mod inspect;
 pub mod kept;
@@ -31,6 +32,7 @@ pub mod keys;
 pub mod keyspace;
 pub(crate) mod level_1;
 pub(crate) mod line;
+mod load;
 mod moves;
 mod moving;
 pub mod query;
@@ -56,6 +58,7 @@ use keyspace::Target;
 use kv_client::api::{Response, ShardState};
 use kv_redis::Now;
 use level_1::LEVEL_1;
+use load::scan;
 use moving::Moving;
 use query::{Answer, Query};
 use raft::session::Table;
@@ -70,9 +73,6 @@ use wakeup::Wakeup;
 use world::codec::{decode, encode};
 use world::observe::Ownership;
 use world::{Event, Site, observe};
-
-/// Rows read at a time by [`KvMachine::load`].
-const LOAD_ROWS: usize = 512;
 
 /// The state machine. All its state is in the rows; the fields are caches that `load` rebuilds.
 pub struct KvMachine {
@@ -98,6 +98,7 @@ pub struct KvMachine {
     space: quota::Space,
     /// Complete copies that have locks or records.
     txns: BTreeMap<ShardId, txn::table::Table>,
+    feeds: feed::Feeds,
 }
 
 /// A shard that is not Absent.
@@ -140,6 +141,7 @@ impl KvMachine {
             backups: Backups::default(),
             space: Default::default(),
             txns: BTreeMap::new(),
+            feeds: Default::default(),
         }
     }
 
@@ -243,6 +245,15 @@ impl KvMachine {
             Command::Notice { shard, id, notice } => {
                 return Ok(self.notice(rows, at.time_ms, (shard, id), &notice)?.into());
             }
+            Command::Feed(errand) => {
+                return self.journaling(rows, |machine, rows| {
+                    machine.run_errand(rows, at, &errand).map(Reply::from)
+                });
+            }
+            Command::Trim => {
+                self.journaling(rows, |machine, rows| machine.trim(rows, at.time_ms))?
+            }
+            Command::EndFeeds => self.journaling(rows, KvMachine::end_feeds)?,
             Command::Backup(step) => return self.backup_step(rows, at, step).map(Reply::Backup),
             Command::Bootstrap { id } => self.bootstrap(rows, id)?,
             Command::Level { level } => self.level(rows, level)?,
@@ -324,6 +335,7 @@ impl KvMachine {
                 let frozen_at = keys::frozen_at(shard, here.row.incarnation);
                 rows.put(&frozen_at, &self.unix_ms.to_row())?;
             }
+            self.follow_shard(rows, shard)?;
         }
         self.shard_changed(at, shard);
         Ok(())
@@ -354,58 +366,7 @@ impl Machine for KvMachine {
     }
 
     fn load(&mut self, rows: &Rows) -> Result<(), StoreError> {
-        self.meta = match rows.get(keys::META)? {
-            Some(row) => Meta::from_row(&row)?,
-            None => Meta::default(),
-        };
-        // Before any other row is read: their formats depend on the level.
-        if self.meta.uid.is_some() {
-            StoreError::check_level(self.meta.level, LEVEL_1..=LEVEL)?;
-        }
-        self.layout = match rows.get(keys::LAYOUT)? {
-            Some(row) => Layout::from_row(&row)?,
-            None => Layout::default(),
-        };
-        self.wakeup.set_level(self.meta.level);
-        self.wakeup.set_shards(self.total_shards());
-        self.unix_ms = state::number(rows, keys::TIME_OF_DAY)?;
-        self.backups = match rows.get(keys::BACKUPS)? {
-            Some(row) => Backups::from_row(&row)?,
-            None => Backups::default(),
-        };
-        self.space = quota::Space::load(rows)?;
-        while let Some(shard) = self.txns.keys().next() {
-            self.drop_txns(*shard);
-        }
-        self.shards.clear();
-        self.moving = Moving::default();
-        self.dead.clear();
-        let (from, to) = keys::all_shards();
-        for (key, value) in scan(rows, &from, &to)? {
-            let Some(shard) = keys::shard_of(&key) else {
-                continue;
-            };
-            let counters = match rows.get(&keys::counters(shard))? {
-                Some(row) => Counters::from_row(&row)?,
-                None => Counters::default(),
-            };
-            let row = self.decode_shard(rows, &value)?;
-            self.moving.update(shard, Some(&row));
-            let is_complete = row.state != ShardState::Arriving;
-            self.shards.insert(shard, Shard::new(shard, row, counters));
-            if is_complete && self.meta.level >= 3 {
-                self.load_txns(rows, shard)?;
-            }
-        }
-        let (from, to) = keys::all_dead();
-        for (key, value) in scan(rows, &from, &to)? {
-            let Some(copy) = keys::copy_of(&key) else {
-                continue;
-            };
-            self.dead.insert(copy, Tombstone::from_row(&value)?);
-        }
-        self.wakeup.changed();
-        Ok(())
+        self.rebuild(rows)
     }
 
     fn feature_level(&self) -> u32 {
@@ -479,7 +440,9 @@ impl TypedMachine for KvMachine {
         if let Some(refusal) = self.held_back(rows, at, &command)? {
             return Ok(refusal);
         }
-        self.carry_out_on_copy(rows, at, command)
+        let reply = self.carry_out_on_copy(rows, at, command)?;
+        self.shed(rows)?;
+        Ok(reply)
     }
 
     fn read_typed(&self, rows: &Rows, time_ms: u64, query: &Query) -> Result<Answer, StoreError> {
@@ -494,19 +457,5 @@ impl TypedMachine for KvMachine {
     fn answer_bytes(answer: &Answer) -> usize {
         let size = postcard::serialize_with_flavor(answer, postcard::ser_flavors::Size::default());
         size.expect("plain data has a size")
-    }
-}
-
-/// All rows of a range. For ranges that fit into memory.
-fn scan(rows: &Rows, from: &[u8], to: &[u8]) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-    let mut all: Vec<(Bytes, Bytes)> = Vec::new();
-    let mut from = from.to_vec();
-    loop {
-        let mut found = rows.range(&from, to, LOAD_ROWS, usize::MAX)?;
-        match found.last() {
-            None => return Ok(all),
-            Some((key, _)) => from = [&key[..], &[0]].concat(),
-        }
-        all.append(&mut found);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::backup::History;
 use super::chunk::Chunk;
+use super::feed::Summary;
 use super::quota::Usage;
 use super::rounds::{Delta, Position, Turn};
 use super::state::Cursor;
@@ -10,8 +11,10 @@ use bytes::Bytes;
 use ctrler::report::Arriving;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardStatus};
+use kv_client::feed::Errand;
 use kv_client::txn::{Claim, Parts, TxnId};
 use serde::{Deserialize, Serialize, Serializer};
+use std::sync::Arc;
 use world::codec::encode;
 
 /// Most entries per other group in each list of [`PendingWork`]. The rest follows when these are
@@ -143,6 +146,10 @@ pub enum Query {
     Parts(TxnId),
     /// A `Scan` or `Sizes` that is answered with [`Answer::Locked`] while its shards have locks.
     Unlocked(Box<Query>),
+    /// An errand that changes nothing. Answered with a `Response`.
+    Feed(Arc<Errand>),
+    /// Answered with the [`Summary`] of the feeds at this log time.
+    Feeds(u64),
 }
 
 /// The answer to a [`Query`]. Its encoding is that of the content alone.
@@ -186,6 +193,8 @@ pub enum Answer {
     Backlog(Backlog),
     /// To `Parts`.
     Parts(Option<Parts>),
+    /// To `Feeds`.
+    Feeds(Summary),
 }
 
 /// Encodes a deadline in the fixed length that [`Timed`] reads.
@@ -228,7 +237,8 @@ contents!(
     Usage(Usage),
     Chores(Vec<Chore>),
     Backlog(Backlog),
-    Parts(Option<Parts>)
+    Parts(Option<Parts>),
+    Feeds(Summary)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.

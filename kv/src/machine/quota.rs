@@ -93,6 +93,11 @@ impl Space {
         Ok(space)
     }
 
+    /// The quota in bytes, if there is one.
+    pub(super) fn limit(&self) -> Option<u64> {
+        self.quota.limit().map(|(_, bytes)| bytes)
+    }
+
     fn used(&self, rows: &Rows) -> u64 {
         rows.bytes() + self.reserved
     }

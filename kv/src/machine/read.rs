@@ -127,6 +127,8 @@ impl KvMachine {
             Query::Record(id) => Answer::Response(self.has_record(id)),
             Query::Chores(log_ms) => Answer::Chores(self.chores(log_ms)),
             Query::Backlog(log_ms) => Answer::Backlog(self.backlog(log_ms.unwrap_or(now_ms))),
+            Query::Feed(ref errand) => Answer::Response(self.read_feeds(rows, errand)?),
+            Query::Feeds(log_ms) => Answer::Feeds(self.summary(log_ms)),
             Query::Parts(id) => Answer::Parts(self.parts(id)),
             Query::Unlocked(ref query) => match self.locked_for(query) {
                 keys if keys.is_empty() => self.answer(rows, now_ms, query)?,

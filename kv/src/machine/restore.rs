@@ -1,6 +1,7 @@
 //! Stores keys from a backup. They get new versions, above all that their old cluster gave.
 
 use super::backup::{Load, Loaded, Stepped};
+use super::feed::Report;
 use super::keyspace::{Changes, Failure, Target};
 use super::record::{BATCH_RECORDS, Record, Value};
 use super::state::{Counters, Row};
@@ -88,25 +89,22 @@ impl KvMachine {
         }
         let here = &self.shards[&shard];
         let target = self.target(shard, here, at.time_ms, here.row.change(at.index));
+        let stepped = self.changing(rows, target, |rows, counters, report| {
+            let (mut loaded, mut replaced) = (Loaded::default(), 0);
+            for record in &load.records {
+                match load_one(rows, target, (counters, report), load, record, &mut loaded) {
+                    Ok(bytes) => replaced += bytes,
+                    Err(failure) => return Err(rows.damaged(failure.limit()?)),
+                }
+                if replaced >= REPLACED_BYTES {
+                    break;
+                }
+            }
+            let expires = load.records.iter().any(|record| record.expiry.is_some());
+            Ok((Stepped::Loaded(loaded), expires))
+        })?;
         let here = self.served(shard);
-        let (mut loaded, mut replaced) = (Loaded::default(), 0);
-        for record in &load.records {
-            match load_one(rows, target, &mut here.counters, load, record, &mut loaded) {
-                Ok(bytes) => replaced += bytes,
-                Err(Failure::Store(error)) => return Err(error),
-                Err(Failure::TooLarge(reason)) => return Err(rows.damaged(reason)),
-            }
-            if replaced >= REPLACED_BYTES {
-                break;
-            }
-        }
-        rows.put(&keys::counters(shard), &here.counters.to_row())?;
-        let stepped = Stepped::Loaded(loaded);
         here.table.store(rows, at, load.seq, &encode(&stepped))?;
-        if load.records.iter().any(|record| record.expiry.is_some()) {
-            *here.may_expire.get_mut() = true;
-            self.wakeup.expires();
-        }
         Ok(stepped)
     }
 }
@@ -133,7 +131,7 @@ fn check_load(load: &Load, shards: u32) -> Result<(), String> {
 fn load_one(
     rows: &mut Rows,
     target: Target,
-    counters: &mut Counters,
+    (counters, report): (&mut Counters, &mut Report<'_>),
     load: &Load,
     record: &Record,
     loaded: &mut Loaded,
@@ -157,7 +155,7 @@ fn load_one(
     }
     let Value::String(value) = &record.value;
     changes.set(&record.key, value.clone(), deadline)?;
-    changes.store(counters)?;
+    changes.store(counters, report)?;
     loaded.stored += 1;
     Ok(before.map_or(0, |stat| stat.len))
 }

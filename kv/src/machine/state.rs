@@ -313,18 +313,29 @@ pub trait Row: Sized {
     fn from_row(bytes: &[u8]) -> Result<Self, StoreError>;
 }
 
+pub(super) fn encode_plain(value: &impl Serialize) -> Vec<u8> {
+    encode(value, None::<Nothing>)
+}
+
+pub(super) fn decode_plain<T: DeserializeOwned>(bytes: &[u8], name: &str) -> Result<T, StoreError> {
+    Ok(decode::<_, Nothing>(bytes, name)?.0)
+}
+
+/// Makes a type a [`Row`] of one version.
 macro_rules! row {
     ($type:ty, $name:literal) => {
         impl Row for $type {
             fn to_row(&self) -> Vec<u8> {
-                encode(self, None::<Nothing>)
+                $crate::machine::state::encode_plain(self)
             }
             fn from_row(bytes: &[u8]) -> Result<Self, StoreError> {
-                Ok(decode::<_, Nothing>(bytes, $name)?.0)
+                $crate::machine::state::decode_plain(bytes, $name)
             }
         }
     };
 }
+
+pub(super) use row;
 
 row!(Meta, "the group's row");
 row!(Tombstone, "the row of a copy handed off");

@@ -4,6 +4,7 @@
 
 use super::brake::Brake;
 use super::door::Door;
+use super::feed::bells::Bells;
 use super::kept::Kept;
 use super::line::Line;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,6 +26,7 @@ pub struct Wakeup {
     door: Door,
     brake: Brake,
     line: Line,
+    bells: Bells,
     chores: Notify,
 }
 
@@ -47,6 +49,11 @@ impl Wakeup {
     /// Where requests wait for locked keys.
     pub(crate) fn line(&self) -> &Line {
         &self.line
+    }
+
+    /// Where pulls wait for entries.
+    pub(crate) fn bells(&self) -> &Bells {
+        &self.bells
     }
 
     /// Notifies that a committed transaction may have to be finished.

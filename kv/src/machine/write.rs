@@ -1,5 +1,6 @@
 //! Executes the operations of a client's write: all of them, or none.
 
+use super::feed::Report;
 use super::keyspace::{Changes, Failure, Target};
 use super::state::Counters;
 use bytes::Bytes;
@@ -43,11 +44,12 @@ pub fn execute(
     rows: &mut Rows,
     target: Target,
     counters: &mut Counters,
+    report: &mut Report<'_>,
     ops: &[Op],
 ) -> Result<Executed, StoreError> {
-    let mut changes = Changes::new(rows, target);
+    let mut changes = Changes::new(rows, target).heard_by(report.hearers);
     let outcomes = execute::all(&mut changes, ops)?;
-    let expires = !outcomes.iter().any(Outcome::fails) && changes.store(counters)?;
+    let expires = !outcomes.iter().any(Outcome::fails) && changes.store(counters, report)?;
     Ok(Executed { outcomes, expires })
 }
 

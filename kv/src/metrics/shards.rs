@@ -3,11 +3,12 @@
 use super::sheet::Sheet;
 use crate::backup::History;
 use crate::machine::KvMachine;
+use crate::machine::feed::Summary;
 use crate::machine::inspect::inspect;
 use crate::machine::query::{Page, Query};
 use crate::machine::quota::Usage;
 use crate::machine::txn::Backlog;
-use futures_util::future::join4;
+use futures_util::future::join5;
 use kv_client::api::ShardState;
 use raft::Replica;
 use std::time::Duration;
@@ -29,6 +30,7 @@ pub(super) struct Applied {
     page: Page,
     backups: History,
     backlog: Backlog,
+    feeds: Summary,
     pub(super) usage: Usage,
 }
 
@@ -38,14 +40,20 @@ pub(super) async fn applied(replica: &Replica<KvMachine>) -> Option<Applied> {
     let backups = inspect(replica, Query::Backups);
     let usage = inspect(replica, Query::Usage);
     let backlog = inspect(replica, Query::Backlog(replica.log_time()));
-    let (page, backups, usage, backlog) = timeout(PATIENCE, join4(page, backups, usage, backlog))
-        .await
-        .ok()?;
+    let all = join5(
+        page,
+        backups,
+        usage,
+        backlog,
+        inspect(replica, Query::Feeds(0)),
+    );
+    let (page, backups, usage, backlog, feeds) = timeout(PATIENCE, all).await.ok()?;
     Some(Applied {
         page: page?,
         backups: backups?,
         usage: usage?,
         backlog: backlog?,
+        feeds: feeds?,
     })
 }
 
@@ -65,11 +73,13 @@ pub(super) fn add(sheet: &mut Sheet, replica: &Replica<KvMachine>, applied: Opti
         backups,
         usage,
         backlog,
+        feeds,
     }) = applied
     else {
         return;
     };
     add_backlog(sheet, backlog);
+    add_feeds(sheet, feeds);
     let quota = sheet.gauge(
         "holdfast_quota_bytes",
         "The quota of its group, if it has one.",
@@ -131,4 +141,15 @@ fn add_backlog(sheet: &mut Sheet, backlog: Backlog) {
             &[],
             Duration::from_millis(backlog.oldest.map_or(0, |lock| lock.age_ms)),
         );
+}
+
+fn add_feeds(sheet: &mut Sheet, feeds: Summary) {
+    let help = "Watched keys and prefixes, and servers with subscribers, counted in each shard.";
+    sheet
+        .gauge("holdfast_subscriptions", help)
+        .whole(&[], feeds.subscriptions);
+    let help = "Changes and messages that its group keeps for them.";
+    sheet
+        .gauge("holdfast_feed_bytes", help)
+        .whole(&[], feeds.bytes);
 }

@@ -8,6 +8,7 @@
 
 use super::wire::MoveReply;
 use super::{Mover, plan};
+use crate::machine::command::{Ack, Command};
 use ctrler_client::config::{ConfigNum, GroupId};
 use std::time::Duration;
 use tracing::info;
@@ -51,7 +52,9 @@ impl Mover {
             return false;
         };
         let Some(commands) = plan::missing(&pending_work, target) else {
-            return true;
+            // Watchers may have seen entries that are lost, and whose ordinals will be used again.
+            return self.wakeup.level() < 3
+                || self.propose(Command::EndFeeds).await == Ok(Ack::Done);
         };
         for command in commands {
             let _ = self.propose(command).await;

@@ -254,7 +254,7 @@ async fn flush(store: &Store) -> Result<Reply, Reply> {
         Kind::Cluster => store.present_shards().await?,
     };
     // A shard that is empty now is left out, so no earlier write may be on its way there.
-    store.settle(Vec::clone(&shards).into_iter()).await?;
+    store.settle().await?;
     let mut sizes = store.sizes(shards).await?;
     sizes.retain(|size| size.keys > 0);
     let several = sizes.len() > 1;

@@ -35,6 +35,8 @@ pub(super) struct Shown {
     pub(super) active: Option<Instant>,
     pub(super) read_only: bool,
     pub(super) monitors: bool,
+    /// Its patterns, channels and shard channels.
+    pub(super) filters: [usize; 3],
     /// Commands since MULTI, and their bytes.
     pub(super) queued: Option<(usize, usize)>,
 }
@@ -93,9 +95,8 @@ impl Clients {
         match filter {
             [] => {}
             [option, kind] if option.eq_ignore_ascii_case(b"type") => {
-                if !is_normal(kind)? {
-                    listed.clear();
-                }
+                let kind = client_type(kind)?;
+                listed.retain(|client| client.kind() == kind);
             }
             [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
                 let ids: Option<BTreeSet<i64>> = ids.iter().map(|id| number::integer(id)).collect();
@@ -147,7 +148,7 @@ impl Clients {
         let (mut id, mut peer, mut local, mut user) = (None, None, None, None);
         let users = guard.users().unwrap_or_default();
         let is_user = |name: &Bytes| name == DEFAULT || users.by_name.keys().any(|own| own == name);
-        let (mut normal, mut skips, mut age) = (true, true, 0);
+        let (mut kind, mut skips, mut age) = (None, true, 0);
         let positive = |value: &[u8], name: &str| match number::integer(value) {
             Some(number @ 1..) => Ok(number as u64),
             _ => Err(Reply::error(format_args!(
@@ -160,7 +161,7 @@ impl Clients {
                 (b"maxage", Some(value)) => age = positive(value, "maxage")?,
                 (b"addr", Some(value)) => peer = Some(value),
                 (b"laddr", Some(value)) => local = Some(value),
-                (b"type", Some(value)) => normal = is_normal(value)?,
+                (b"type", Some(value)) => kind = Some(client_type(value)?),
                 (b"user", Some(value)) if is_user(value) => user = Some(value),
                 (b"user", Some(value)) => {
                     let user = value.escape_ascii();
@@ -173,7 +174,7 @@ impl Clients {
         }
         let mut found = self.all();
         found.retain(|client| {
-            normal
+            kind.is_none_or(|kind| kind == client.kind())
                 && !(skips && client.id == asking)
                 && id.is_none_or(|id| id == client.id)
                 && peer.is_none_or(|peer| *peer == client.peer)
@@ -186,6 +187,13 @@ impl Clients {
 }
 
 impl Client {
+    fn kind(&self) -> Type {
+        match lock(&self.shown).filters {
+            [0, 0, 0] => Type::Normal,
+            _ => Type::Pubsub,
+        }
+    }
+
     /// Its address.
     pub(super) fn peer(&self) -> &str {
         &self.peer
@@ -204,6 +212,7 @@ impl Client {
         let idle = shown.active.map_or(age, |at| at.elapsed().as_secs());
         let flags = [
             (shown.monitors, 'O'),
+            (self.kind() == Type::Pubsub, 'P'),
             (shown.queued.is_some(), 'x'),
             (shown.read_only, 'r'),
         ];
@@ -216,10 +225,12 @@ impl Client {
         let (multi, queued) = shown.queued.map_or((-1, 0), |(n, bytes)| (n as i64, bytes));
         let (received, arguments) = request.map_or((0, 0), request_bytes);
         let resp = if shown.protocol == Protocol::V3 { 3 } else { 2 };
+        let [psub, sub, ssub] = shown.filters;
         // Clients and tools expect all fields of Redis, in its order.
         format!(
-            "id={} addr={} laddr={} fd=0 name={} age={age} idle={idle} flags={flags} db=0 sub=0 \
-             psub=0 ssub=0 multi={multi} qbuf={received} qbuf-free=0 argv-mem={arguments} \
+            "id={} addr={} laddr={} fd=0 name={} age={age} idle={idle} flags={flags} db=0 \
+             sub={sub} psub={psub} ssub={ssub} \
+             multi={multi} qbuf={received} qbuf-free=0 argv-mem={arguments} \
              multi-mem={queued} rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem={} events=r cmd={} \
              user={} redir=-1 resp={resp} lib-name={} lib-ver={}\n",
             self.id,
@@ -243,11 +254,19 @@ fn request_bytes(arguments: &[Bytes]) -> (usize, usize) {
     (head(arguments.len() + 1) + words, lengths().sum())
 }
 
-/// Whether a type of client is the one that all connections have.
-fn is_normal(kind: &Bytes) -> Result<bool, Reply> {
+#[derive(Clone, Copy, PartialEq)]
+enum Type {
+    Normal,
+    Pubsub,
+    /// No connection is one.
+    Replication,
+}
+
+fn client_type(kind: &Bytes) -> Result<Type, Reply> {
     match &kind.to_ascii_lowercase()[..] {
-        b"normal" => Ok(true),
-        b"master" | b"replica" | b"slave" | b"pubsub" => Ok(false),
+        b"normal" => Ok(Type::Normal),
+        b"pubsub" => Ok(Type::Pubsub),
+        b"master" | b"replica" | b"slave" => Ok(Type::Replication),
         _ => Err(Reply::error(format_args!(
             "Unknown client type '{}'",
             kind.escape_ascii()

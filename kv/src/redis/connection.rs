@@ -10,9 +10,9 @@
 
 mod inbox;
 mod intake;
-mod monitoring;
 mod outbox;
 mod pending;
+mod pushes;
 mod watch;
 
 use super::port::Port;
@@ -176,7 +176,7 @@ impl<'a> Served<'a> {
             {
                 self.session.caught_up();
             }
-            if !self.feed(cx) {
+            if !self.feed(cx) || !self.deliver(cx) {
                 return Poll::Ready(Ok(None));
             }
             let (keep, stats) = (self.held_back(), &self.port.instruments.stats);
@@ -328,7 +328,9 @@ impl<'a> Served<'a> {
                 self.push_done(done);
             }
             Begun::Later(phase, command) => self.queue(phase, Work::Future(command), size),
-            Begun::Write(write) => self.queue(Phase::Write, Work::Write(write), size),
+            Begun::Write(write) => {
+                self.queue(self.session.phase_of(&write.ops), Work::Write(write), size)
+            }
             Begun::Get(get) => self.queue(Phase::Read, Work::Get(get), size),
         }
         let hoards = self.session.held() > FLOOR;
@@ -338,7 +340,13 @@ impl<'a> Served<'a> {
     /// Lets a command of `size` bytes run, now or when those before it have ended.
     fn queue(&mut self, phase: Phase, command: Work, size: usize) {
         let goes = self.phase.goes_with(phase) || !self.is_under_way();
-        self.count(size + if phase == Phase::Write { 0 } else { SHORT });
+        self.count(
+            size + if matches!(command, Work::Write(_)) {
+                0
+            } else {
+                SHORT
+            },
+        );
         match goes {
             true => self.push(phase, command),
             false => self.next = Some((phase, command)),
@@ -385,9 +393,19 @@ impl<'a> Served<'a> {
 
     /// Takes a reply in, and puts it behind the others.
     fn finish(&mut self, done: Done, at: Instant) {
-        match self.session.finish(done, at) {
-            Some((Shown::Reply(reply), _)) if reply.size() <= SHORT => self.put(&reply),
-            long => self.long = long,
+        if let Some(shown) = self.session.finish(done, at) {
+            self.show(shown);
+        }
+    }
+
+    fn show(&mut self, shown: Long) {
+        let is_short = shown.0.size() <= SHORT;
+        match shown {
+            (Shown::Reply(reply), _) if is_short => self.put(&reply),
+            (Shown::Pushes(lists), _) if is_short => {
+                self.outbox.push(&lists, self.session.protocol())
+            }
+            long => self.long = Some(long),
         }
     }
 
@@ -399,8 +417,7 @@ impl<'a> Served<'a> {
     /// gets it. Pending also when there is none.
     fn poll_long(&mut self, cx: &mut Context<'_>) -> Poll<Option<Box<LongRead>>> {
         let size = match &self.long {
-            Some((Shown::Reply(reply), _)) if self.outbox.is_empty() => reply.size(),
-            Some((Shown::Long(read), _)) if self.outbox.is_empty() => read.bytes,
+            Some((shown, _)) if self.outbox.is_empty() => shown.size(),
             _ => return Poll::Pending,
         };
         let held = self.held();
@@ -410,6 +427,9 @@ impl<'a> Served<'a> {
         }
         match self.long.take() {
             Some((Shown::Reply(reply), _)) if fits => self.put(&reply),
+            Some((Shown::Pushes(lists), _)) if fits => {
+                self.outbox.push(&lists, self.session.protocol())
+            }
             Some((Shown::Long(read), _)) if fits => return Poll::Ready(Some(read)),
             _ => self.put(&Reply::error(format_args!(
                 "the reply has {size} bytes, more than a connection may hold"

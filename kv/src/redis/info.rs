@@ -28,8 +28,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("save", ""),
 ];
 
-/// CONFIG GET pattern ….
-pub(super) fn config(port: &Port, patterns: &[Bytes]) -> Reply {
+/// CONFIG GET pattern …. `classes`: the setting of notifications, if it was read.
+pub(super) fn config(port: &Port, patterns: &[Bytes], classes: Option<String>) -> Reply {
     let longest = MAX_VALUE.to_string();
     let settings = SETTINGS.iter().copied();
     let settings = settings.chain([("proto-max-bulk-len", &longest[..])]);
@@ -37,6 +37,7 @@ pub(super) fn config(port: &Port, patterns: &[Bytes]) -> Reply {
         .settings()
         .into_iter()
         .chain(port.instruments.settings())
+        .chain(classes.map(|letters| (super::pubsub::setting::NAME, letters)))
         .collect();
     let settings = settings.chain(limits.iter().map(|(name, value)| (*name, &value[..])));
     let pairs = settings.filter_map(|(name, value)| {
@@ -93,16 +94,9 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
     section("Persistence", &|| {
         vec!["loading:0".into(), "aof_enabled:1".into()]
     });
-    // Nothing is ever evicted, and there are no channels.
-    let none = [
-        "evicted_keys",
-        "evicted_clients",
-        "pubsub_channels",
-        "pubsub_patterns",
-    ];
-    let none = || none.map(|name| format!("{name}:0")).into();
+    let evicted = || vec!["evicted_keys:0".into(), "evicted_clients:0".into()];
     section("Stats", &|| {
-        [port.total_lines(), stats.lines(), none()].concat()
+        [port.total_lines(), stats.lines(), evicted(), channels(port)].concat()
     });
     section("Replication", &|| {
         vec![
@@ -147,6 +141,19 @@ fn server(port: &Port, mode: &str) -> Vec<String> {
         format!("uptime_in_seconds:{uptime}"),
         format!("uptime_in_days:{}", uptime / 86_400),
     ]
+}
+
+fn channels(port: &Port) -> Vec<String> {
+    use kv_redis::channels::Kind::{Channel, Pattern, Sharded};
+    let kinds = [
+        ("pubsub_channels", Channel),
+        ("pubsub_patterns", Pattern),
+        ("pubsubshard_channels", Sharded),
+    ];
+    let registry = port.hub.registry();
+    kinds
+        .map(|(name, kind)| format!("{name}:{}", registry.counts(kind).count()))
+        .into()
 }
 
 fn clients(port: &Port) -> Vec<String> {

@@ -3,6 +3,7 @@
 use super::connection::serve;
 use super::options::RedisOptions;
 use super::port::Port;
+use super::pubsub::Hub;
 use super::stop::Running;
 use super::store::Kind;
 use super::topology::Topology;
@@ -99,7 +100,8 @@ impl RedisPorts {
         };
         let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::server));
         let topology = Topology::new(service.clone(), asking, limits);
-        let running = self.running;
+        let (running, hub) = (self.running, Arc::<Hub>::default());
+        let mut reading = Box::pin(hub.run(client.clone()));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {
                 let port = Port::new(
@@ -107,6 +109,7 @@ impl RedisPorts {
                     service.clone(),
                     client.clone(),
                     topology.clone(),
+                    hub.clone(),
                     &listener,
                     &self.options,
                 );
@@ -119,10 +122,11 @@ impl RedisPorts {
             biased;
             () = run(Kind::Cluster, self.cluster) => return,
             () = run(Kind::Proxy, self.proxy) => return,
+            never = &mut reading => match never {},
             // Last, so that connections which the kernel has completed are accepted and not reset.
             () = running.stops() => {}
         }
         drop(running);
-        pending().await
+        match reading.await {}
     }
 }

@@ -25,6 +25,7 @@ mod keys;
 mod listeners;
 mod options;
 mod port;
+mod pubsub;
 mod session;
 mod stop;
 mod store;

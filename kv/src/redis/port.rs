@@ -3,6 +3,7 @@
 use super::clients::Clients;
 use super::instruments::Instruments;
 use super::options::RedisOptions;
+use super::pubsub::Hub;
 use super::store::{Kind, Store};
 use super::timeouts::TIMEOUT;
 use super::topology::Topology;
@@ -23,6 +24,9 @@ const VALUES: usize = 16;
 pub(super) struct Port {
     pub(super) kind: Kind,
     pub(super) store: Store,
+    /// For what any server takes on either port: the keys as the proxy port sees them.
+    pub(super) relay: Store,
+    pub(super) hub: Arc<Hub>,
     pub(super) topology: Arc<Topology>,
     pub(super) clients: Clients,
     /// Commands under way that change keys and may return a long value.
@@ -47,6 +51,7 @@ impl Port {
         service: KvService,
         client: Client,
         topology: Arc<Topology>,
+        hub: Arc<Hub>,
         listener: &StreamPort,
         options: &RedisOptions,
     ) -> Arc<Port> {
@@ -55,15 +60,21 @@ impl Port {
             Kind::Proxy => measure::Port::RedisProxy,
         };
         let instruments = Arc::new(Instruments::new(measured, service.replica.clone()));
+        let timeout = options.timeout.unwrap_or(TIMEOUT);
+        let store = |kind| {
+            Store::new(
+                kind,
+                service.clone(),
+                client.clone(),
+                topology.clone(),
+                timeout,
+            )
+        };
         Arc::new(Port {
             kind,
-            store: Store::new(
-                kind,
-                service,
-                client,
-                topology.clone(),
-                options.timeout.unwrap_or(TIMEOUT),
-            ),
+            store: store(kind),
+            relay: store(Kind::Proxy),
+            hub,
             topology,
             clients: Clients::default(),
             values: Arc::new(Semaphore::new(VALUES)),

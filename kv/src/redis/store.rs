@@ -7,6 +7,7 @@ mod gets;
 mod kind;
 mod proxy;
 mod refusal;
+mod sharing;
 mod writes;
 
 pub(super) use doubts::Doubts;
@@ -24,11 +25,11 @@ use ctrler::access::{Guard, Rights};
 use ctrler_client::config::ShardId;
 use ctrler_client::users::Right;
 use kv_client::api::{Op, Outcome};
+use kv_client::feed::{Errand, Told};
 use kv_client::{Client, ShardSize, WriteError, slot};
 use kv_redis::{Read, Reply};
 use proxy::AnyGroup;
 use refusal::Refusal;
-use std::iter::once;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -49,6 +50,9 @@ struct Behind {
     topology: Arc<Topology>,
     /// The number of shards, once it is known. It never changes.
     shards: OnceLock<u32>,
+    sharing: Arc<sharing::Sharing>,
+    /// Each pipeline that goes to several groups holds a clone.
+    spread: Arc<()>,
 }
 
 /// Why a read has no reply yet.
@@ -79,6 +83,8 @@ impl Store {
             client,
             topology,
             shards: OnceLock::new(),
+            sharing: Arc::default(),
+            spread: Arc::default(),
         };
         Store {
             port: Arc::new(port),
@@ -166,13 +172,41 @@ impl Store {
         shard: ShardId,
         call: impl FnOnce(Client) -> F,
     ) -> Result<T, Reply> {
-        self.settle(once(shard)).await?;
+        self.settle().await?;
         self.told(self.any_group().change(shard, call).await)
     }
 
-    /// Waits until no earlier write of the connection can change these shards any more.
-    pub(super) async fn settle(&self, shards: impl Iterator<Item = ShardId>) -> Result<(), Reply> {
-        self.told(self.any_group().settle(shards).await)
+    /// Waits until no earlier write of the connection can take effect any more.
+    pub(super) async fn settle(&self) -> Result<(), Reply> {
+        self.told(self.any_group().settle().await)
+    }
+
+    /// Awaits something that needs any groups, in the time that the command has.
+    pub(super) async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, Reply> {
+        let allowed = self.allow(Place::AllGroups)?;
+        world::clock::timeout(allowed.left(), work)
+            .await
+            .map_err(|_| {
+                allowed.ran_out();
+                self.unavailable("a group has not answered in time")
+            })
+    }
+
+    /// The answers of all shards of an errand.
+    pub(super) async fn errand(&self, errand: Errand) -> Result<Vec<Told>, Reply> {
+        self.told(self.any_group().errand(errand).await)
+    }
+
+    pub(super) fn may_read(&self, key: &[u8]) -> bool {
+        self.rights.may(Right::Read, key)
+    }
+
+    /// The rule of the cluster port: the keys of a write are in one slot.
+    pub(super) fn check_slots(&self, ops: &[Op]) -> Result<(), Reply> {
+        let bound = ops
+            .iter()
+            .filter(|op| self.port.kind == Kind::Cluster && !is_slotless(op));
+        self.told(one_slot(bound.flat_map(Op::key_list)).map(drop))
     }
 
     pub(super) fn kind(&self) -> Kind {
@@ -274,7 +308,7 @@ impl Store {
         self.told(match self.port.kind {
             Kind::Cluster => self.own_group(slot, shard)?.write(ops, repeats).await,
             Kind::Proxy => {
-                self.settle(once(shard)).await?;
+                self.settle().await?;
                 self.any_group().write(shard, ops).await
             }
         })
@@ -321,6 +355,11 @@ impl Store {
         keys.retain(|key| self.rights.may(Right::Read, key));
         Ok((keys, next))
     }
+}
+
+/// Whether it is a `PUBLISH`, which clients of a cluster send to any server.
+pub(super) fn is_slotless(op: &Op) -> bool {
+    matches!(op, Op::Redis(op) if op.message().is_some_and(|message| !message.sharded))
 }
 
 /// Whether keys are in several hash slots.

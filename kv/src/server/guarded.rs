@@ -124,6 +124,19 @@ impl Guarded {
             }
             Request::Transfer { to } => audit::transfer(self.inner.group, *to),
             Request::ChangeMembers(change) => audit::members(self.inner.group, change),
+            Request::Feed(errand) => {
+                let (guard, peer, errand) = (self.guard.clone(), peer.clone(), errand.clone());
+                let check = move || {
+                    access::check_feed(&guard.rights(Caller::of(&peer))?, &errand.call)
+                        .map_err(Refusal::Denied)
+                };
+                let answer = check().map(|()| pass(body))?;
+                // Again, because a right may be revoked while a pull waits.
+                return Ok(Box::pin(async move {
+                    let answer = answer.await;
+                    check().map_or_else(|why| refusal(CHANNEL, why), |()| answer)
+                }));
+            }
             _ if may_all => return Ok(pass(body)),
             _ => return limited(rights?, request, pass).map_err(Refusal::Denied),
         };

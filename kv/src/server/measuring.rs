@@ -24,6 +24,7 @@ pub(super) fn begin<'a>(
         Request::Scan { shard, .. } => (Kind::Scan, Some(*shard)),
         Request::Open { shard } | Request::Close { shard, .. } => (Kind::Session, Some(*shard)),
         Request::Identify
+        | Request::Feed(_)
         | Request::Status
         | Request::Doors
         | Request::Transfer { .. }

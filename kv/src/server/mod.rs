@@ -234,6 +234,7 @@ impl Member {
             controllers.clone(),
             self.limits.clone(),
         ));
+        let mut trimming = Box::pin(service.clone().trim_feeds());
         let mut keeping = Box::pin(self.wakeup.kept().run(self.disk.clone()));
         let mut sampling = Box::pin(self.reporter.sample());
         let mut redis = Box::pin(redis.serve(service.clone(), controllers, self.limits.clone()));
@@ -258,6 +259,7 @@ impl Member {
                 () = &mut learning => return "the look-up of controllers ended".to_owned(),
                 () = &mut expiring => return "the expiry of keys ended".to_owned(),
                 () = &mut tidying => return "the finishing of transactions ended".to_owned(),
+                () = &mut trimming => return "the trimming of feeds ended".to_owned(),
                 () = &mut keeping => return "the keeping of states for backups ended".to_owned(),
                 never = &mut sampling => match never {},
             }

@@ -1,9 +1,10 @@
 //! Serves the port of a kv server: requests of clients and other groups, and Raft messages.
-//! This file decodes and dispatches them; [`keys`], [`locks`] and [`status`] do the work.
+//! This file decodes and dispatches them; its modules do the work.
 //!
 //! The checks here only reject bad requests early. The state machine repeats those that matter when
 //! it applies the command.
 
+mod feeds;
 mod keys;
 mod locks;
 mod status;
@@ -120,6 +121,7 @@ impl KvService {
                 Request::Write { .. }
                     | Request::Step { .. }
                     | Request::Txn { .. }
+                    | Request::Feed(_)
                     | Request::Open { .. }
                     | Request::Close { .. }
             )
@@ -156,6 +158,11 @@ impl KvService {
         };
         // The body may be long. While the request waits, only the decoded copy is needed.
         drop(body);
+        if Request::is_held(&request) {
+            return Box::pin(self.serve_unmeasured(request, deadline))
+                .await
+                .into_bytes();
+        }
         let operation = measuring::begin(self.replica.measures(), Some(Port::Native), &request);
         if matches!(request, Request::Status) {
             let status = Box::pin(self.status()).await;
@@ -168,6 +175,12 @@ impl KvService {
         let served = self.serve(request, deadline, operation.watch()).await;
         operation.end(served.outcome());
         served.into_bytes()
+    }
+
+    /// For a request that is meant to wait: it would count as slow.
+    async fn serve_unmeasured(&self, request: Request, deadline: Duration) -> Served {
+        self.serve(request, deadline, &self.replica.measures().stopwatch())
+            .await
     }
 
     async fn serve(&self, request: Request, deadline: Duration, watch: &Stopwatch) -> Served {
@@ -218,6 +231,7 @@ impl KvService {
             Request::Txn { shard, call } => {
                 Box::pin(self.take_call(shard, *call, deadline, watch)).await
             }
+            Request::Feed(errand) => Box::pin(self.take_errand(errand, deadline, watch)).await,
             // A session takes little space, and clients need one to delete keys on a full disk.
             Request::Open { shard } => {
                 self.write(Cow::Owned(Command::Open { shard }), false, deadline, watch)
@@ -265,6 +279,11 @@ impl KvService {
 
     /// Answers a client's request.
     pub(crate) async fn answer(&self, request: Request, deadline: Duration) -> Response {
+        if request.is_held() {
+            return Box::pin(self.serve_unmeasured(request, deadline))
+                .await
+                .into_response();
+        }
         let operation = measuring::begin(self.replica.measures(), None, &request);
         let served = self.serve(request, deadline, operation.watch()).await;
         operation.end(served.outcome());

@@ -14,7 +14,7 @@ use kv::mover::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use kv_client::api::{MAX_VALUE, Outcome, Request, Response};
 use raft::session::{Refusal, Seq};
 
-fn hex<T: serde::Serialize>(value: &T) -> String {
+pub(super) fn hex<T: serde::Serialize>(value: &T) -> String {
     postcard::to_stdvec(value)
         .expect("plain data")
         .iter()

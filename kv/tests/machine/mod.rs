@@ -2,6 +2,7 @@
 
 mod backup;
 mod golden;
+mod golden_feeds;
 mod golden_redis;
 mod harness;
 mod level;

@@ -40,7 +40,10 @@ fn begin(group: &mut Group, key: &'static str) -> TxnId {
 }
 
 fn set(key: &'static str, value: impl Into<Bytes>) -> Arc<Part> {
-    Part([(key.into(), Change::Set(value.into(), None))].into()).into()
+    Arc::new(Part {
+        changes: vec![(key.into(), Change::Set(value.into(), None))],
+        notes: Vec::new(),
+    })
 }
 
 #[test]
@@ -195,4 +198,21 @@ fn a_long_record_survives_a_restart_and_no_quota_refuses_its_finish() {
         group.members[0].rows.bytes() < 202_000,
         "the record is gone"
     );
+}
+
+#[test]
+fn a_key_that_came_and_went_looks_different() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    let look = Query::Look {
+        shard: 0,
+        holder: None,
+        claim: claim("k").into(),
+        room: 0,
+    };
+    let before = cluster.owner().read(&look);
+    cluster.redis(None, "set other 1");
+    assert_eq!(cluster.owner().read(&look), before);
+    cluster.redis(None, "set k 1");
+    cluster.redis(None, "del k");
+    assert_ne!(cluster.owner().read(&look), before);
 }

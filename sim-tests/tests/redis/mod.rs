@@ -3,6 +3,7 @@
 
 mod connections;
 mod deadlines;
+mod feeds;
 mod flush;
 mod outage;
 mod runs;

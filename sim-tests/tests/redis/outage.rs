@@ -47,8 +47,8 @@ fn pause(cluster: &KvCluster, group: u64) {
     }
 }
 
-/// Reads and writes take turns, so each waits for the one before. Those of the group that works are
-/// carried out, and what is reported as not carried out never is.
+/// Reads and writes take turns, so each waits for the one before. The group that works is read, and
+/// written by other connections. What is reported as not carried out never is.
 #[madsim::test]
 async fn a_whole_pipeline_is_answered_before_clients_give_up() {
     let cluster = groups(2).await;
@@ -59,25 +59,34 @@ async fn a_whole_pipeline_is_answered_before_clients_give_up() {
         let round = [
             command(&[b"INCR", &stalled]),
             command(&[b"GET", &stalled]),
-            command(&[b"INCR", &well]),
+            command(&[b"GET", &well]),
             command(&[b"MGET", &well, &stalled]),
         ];
         in_time(&mut redis, &round).await;
         pause(&c, 1);
         let pipeline: Vec<Bytes> = round.iter().cycle().take(80).cloned().collect();
         let mut unknown = 0;
-        for sent in 0..3 {
+        let mut another = open(RedisPort::Proxy, 2, 1).await;
+        for sent in 1..=3 {
+            let add = [command(&[b"INCR", &well])];
+            assert_eq!(
+                in_time(&mut another, &add).await,
+                [Ok(Reply::Integer(sent))]
+            );
             let answers = in_time(&mut redis, &pipeline).await;
-            for (n, answers) in (0..).zip(answers.chunks(4)) {
+            for answers in answers.chunks(4) {
                 assert!(
                     [0, 1, 3].map(|at| is_final(&answers[at])) == [true; 3],
                     "{answers:?}"
                 );
-                assert_eq!(answers[2], Ok(Reply::Integer(2 + 20 * sent + n)));
+                assert_eq!(answers[2], Ok(Reply::bulk(sent.to_string())));
                 unknown += i64::from(matches!(answers[0], Err(Failure::Unknown(_))));
             }
         }
-        assert!(unknown <= 3, "{unknown} outcomes are unknown");
+        assert_eq!(unknown, 1, "outcomes that are unknown");
+        // It would overtake that one.
+        let later = in_time(&mut redis, &[command(&[b"INCR", &well])]).await;
+        assert!(matches!(later[..], [Err(Failure::Refused(_))]), "{later:?}");
 
         // The next command waits again.
         let resuming = tokio::spawn(async move {

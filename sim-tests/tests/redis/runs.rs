@@ -1,6 +1,7 @@
 //! Pipelines of writes to many shards, which share log entries.
 
 use super::*;
+use kv_client::{Event, Watched};
 
 /// Additions to keys of many shards, while one moves and leaders die. Each reply is the sum.
 #[madsim::test]
@@ -84,5 +85,100 @@ async fn a_write_of_unknown_outcome_does_not_follow_later_ones_of_its_connection
         }
     };
     cluster.nodes.run(client).await;
+    cluster.nodes.finish().await;
+}
+
+/// A pipeline counts up two keys of different groups in turns, as a few runs or as many. No reader
+/// finds the second ahead of the first, and a watcher sees every step.
+#[madsim::test]
+async fn pipelined_writes_take_effect_in_their_order_across_groups() {
+    const LAST: u64 = 20 * (1 + 2 + 12);
+    let cluster = groups(2).await;
+    let at = cluster.clone();
+    let clients = async move {
+        let client = at.client();
+        let mut watch = client.watch(Watched::key(b"b")).await.expect("a watch");
+        let mut redis = at.redis(RedisPort::Proxy);
+        let writer = tokio::spawn(async move {
+            for pairs in [1, 2, 12].repeat(20) {
+                let commands: Vec<_> = [b"a", b"b"]
+                    .repeat(pairs)
+                    .into_iter()
+                    .map(|key| command(&[b"INCR", key]))
+                    .collect();
+                let replies = redis.pipeline(b"", &commands).await;
+                assert!(replies.iter().all(Result::is_ok), "{replies:?}");
+            }
+        });
+        let number = |value: Option<Bytes>| {
+            value.map_or(0, |digits| {
+                String::from_utf8_lossy(&digits)
+                    .parse::<u64>()
+                    .expect("a number")
+            })
+        };
+        let get = async |key| number(client.get(key).await.expect("a read"));
+        let mut second = 0;
+        while second < LAST {
+            let first = get(b"a").await;
+            assert!(
+                first >= second,
+                "{second} in the second key before {first} in the first"
+            );
+            second = get(b"b").await;
+            assert!(
+                second + 1 >= first,
+                "{first} in the first key before {second} in the second"
+            );
+        }
+        writer.await.expect("the writer panicked");
+        for step in 1..=LAST {
+            let Ok(Event::Put { value, .. }) = watch.next().await else {
+                panic!("no put of {step}")
+            };
+            assert_eq!(number(value), step);
+        }
+    };
+    cluster.nodes.run(clients).await;
+    cluster.nodes.finish().await;
+}
+
+/// Connections that send at the same moment share steps. Each gets its own replies, also when a
+/// step stops at a shard that has moved.
+#[madsim::test]
+async fn connections_that_share_a_step_get_their_own_replies() {
+    let cluster = groups(2).await;
+    let stop = Arc::new(AtomicBool::new(false));
+    let client = |by: i64| {
+        let (mut redis, stop) = (cluster.redis_of(RedisPort::Proxy, &[(2, 1)]), stop.clone());
+        let add = |tag| {
+            command(&[
+                b"INCRBY",
+                format!("{{{tag}}}{by}").as_bytes(),
+                by.to_string().as_bytes(),
+            ])
+        };
+        let commands: Vec<_> = "adbcef".chars().map(add).collect();
+        cluster.nodes.client_node().spawn(async move {
+            for round in (1..).take_while(|_| !stop.load(Relaxed)) {
+                assert_eq!(
+                    redis.pipeline(b"", &commands).await,
+                    vec![Ok(Reply::Integer(round * by)); 6]
+                );
+            }
+        })
+    };
+    let clients: Vec<_> = (1..=12).map(client).collect();
+    for (tag, owner) in [(b"d", 1), (b"d", 2), (b"c", 2), (b"c", 1)] {
+        let shards = cluster.config().await.shards.len() as u32;
+        cluster
+            .move_shard(kv_client::slot::shard(tag, shards), owner)
+            .await;
+        cluster.settled().await;
+    }
+    stop.store(true, Relaxed);
+    for client in clients {
+        client.await.expect("a client panicked");
+    }
     cluster.nodes.finish().await;
 }

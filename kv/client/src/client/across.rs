@@ -83,6 +83,29 @@ impl Client {
         }
     }
 
+    /// For Holdfast's own servers: executes valid writes in their order, as one transaction.
+    /// `None`: one of them fails, and none has had an effect.
+    #[doc(hidden)]
+    pub async fn write_together(
+        &self,
+        writes: &[Batch],
+    ) -> Result<Option<Vec<Vec<Outcome>>>, WriteError> {
+        let deadline = now() + self.timeout;
+        let shards = self.config().await?.shards.len() as u32;
+        let claims = claims(writes.iter().flat_map(|write| &write.0), shards);
+        let mut coordinator = Coordinator::new(self, &claims, deadline);
+        loop {
+            let (scratch, _memory) = coordinator.acquire().await?;
+            let Some((each, parts)) = scratch.execute_each(writes) else {
+                coordinator.abandon().await;
+                return Ok(None);
+            };
+            if coordinator.commit(parts).await? {
+                return Ok(Some(each));
+            }
+        }
+    }
+
     /// For Holdfast's own programs: like [`Client::read_within`] for one command, with keys in any
     /// shards. Feature level 3.
     #[doc(hidden)]

@@ -160,7 +160,7 @@ impl<'a> Coordinator<'a> {
     pub(super) async fn commit(&mut self, parts: Parts) -> Result<bool, WriteError> {
         let id = self.locking.id().expect("the keys are locked");
         let client = self.client.until(self.deadline);
-        let changes = parts.values().any(|part| !part.0.is_empty());
+        let changes = parts.values().any(|part| part.subjects().next().is_some());
         let answer = match check_parts(parts.values()) {
             Ok(()) => {
                 self.alive(client.step(id.home, Step::Commit(id, parts).into()))

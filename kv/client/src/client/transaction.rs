@@ -40,13 +40,28 @@ impl Transaction {
     ///
     /// Return them from the closure. Some only mean that it has to run again.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        if let Some(value) = lock(&self.run).written.get(key) {
+            return Ok(value.clone());
+        }
+        Ok(self.find(key).await?.value)
+    }
+
+    /// Returns the version that a key has before this transaction's writes, or `None` when it does
+    /// not exist. Comparing it with a fencing token makes the writes depend on a lock.
+    ///
+    /// # Errors
+    ///
+    /// See [`Transaction::get`].
+    pub async fn version(&self, key: &[u8]) -> Result<Option<u64>, ReadError> {
+        let found = self.find(key).await?;
+        Ok(found.exists().then_some(found.version))
+    }
+
+    async fn find(&self, key: &[u8]) -> Result<Found, ReadError> {
         check_key(key).map_err(ReadError::Invalid)?;
         let key = copy(key);
         {
             let mut run = lock(&self.run);
-            if let Some(value) = run.written.get(&key) {
-                return Ok(value.clone());
-            }
             if run.asked.len() >= MAX_BATCH && !run.asked.contains(&key) {
                 return Err(ReadError::Invalid(format!(
                     "a transaction may read {MAX_BATCH} keys"
@@ -54,7 +69,7 @@ impl Transaction {
             }
             run.asked.insert(key.clone());
             if let Some(found) = run.found.get(&key) {
-                return Ok(found.value.clone());
+                return Ok(found.clone());
             }
         }
         if self.locked {
@@ -69,12 +84,7 @@ impl Transaction {
         let found = look
             .and_then(|mut look| look.found.pop())
             .expect("a look has its keys");
-        Ok(lock(&self.run)
-            .found
-            .entry(key)
-            .or_insert(found)
-            .value
-            .clone())
+        Ok(lock(&self.run).found.entry(key).or_insert(found).clone())
     }
 
     /// Sets the value of a key, when the transaction commits. The key then has no time to live.

@@ -13,7 +13,7 @@ mod timing;
 use crate::answer::{Answer, RouteError};
 use crate::api::{CHANNEL, FORWARD_CHANNEL, Request, Response};
 use crate::local::LocalServer;
-use crate::{limits, older};
+use crate::{feed, limits, older};
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use group::Group;
 use std::collections::{BTreeMap, BTreeSet};
@@ -204,13 +204,14 @@ impl Route {
     /// Sends a request. `failures` in a row lengthen the time that the server gets. The error says
     /// why there is no response.
     pub async fn call(&self, request: Request, failures: u32) -> Result<Response, Answer> {
+        let held = feed::HOLD * u32::from(request.is_held());
         if let Some(local) = &self.local {
             let bytes = match &request {
                 Request::Write { ops, .. } => limits::size(ops),
                 Request::Step { step, .. } => step.bytes(),
                 _ => 0,
             };
-            let deadline = attempt_deadline(bytes, failures);
+            let deadline = held + attempt_deadline(bytes, failures);
             let response = timeout(deadline, local.clone().call(request, deadline)).await;
             return response.map_err(|_| {
                 let reason = format!("sent, and no answer: none within {deadline:.1?}");
@@ -220,7 +221,7 @@ impl Route {
         let body = encode(&request);
         // While the call waits, only the encoded copy is needed.
         drop(request);
-        let deadline = attempt_deadline(body.len(), failures);
+        let deadline = held + attempt_deadline(body.len(), failures);
         let channel = if self.forwarded {
             FORWARD_CHANNEL
         } else {

@@ -7,9 +7,11 @@ pub mod locking;
 pub mod scratch;
 
 use crate::api::{MAX_BATCH_BYTES, Op, check_key};
+use crate::feed::TransactionId;
 use crate::{limits, slot};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::channels::{Classes, Note};
 use kv_redis::op::{Condition, SetReply};
 use kv_redis::{Deadline, Now, Read, Write};
 use serde::{Deserialize, Serialize};
@@ -36,6 +38,15 @@ pub struct TxnId {
     pub secret: u64,
 }
 
+impl From<TxnId> for TransactionId {
+    fn from(TxnId { home, version, .. }: TxnId) -> TransactionId {
+        TransactionId {
+            shard: home,
+            version,
+        }
+    }
+}
+
 /// What a transaction asks of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
@@ -59,6 +70,8 @@ pub struct Look {
     pub unix_ms: u64,
     /// The keys in their order. Empty if a session had no room for them.
     pub found: Vec<Found>,
+    /// The keyspace notifications that somebody may listen to.
+    pub classes: Classes,
 }
 
 /// A key at one moment.
@@ -72,6 +85,17 @@ pub struct Found {
     pub expires: Option<Remaining>,
     /// Its value, if that was asked for and the answer had room.
     pub value: Option<Bytes>,
+    /// Who hears of it.
+    pub audience: Audience,
+}
+
+/// Who hears of a key, and of the channels with its name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Audience {
+    /// The key is watched.
+    pub watched: bool,
+    /// The subscribers that `PUBLISH` and `SPUBLISH` reach.
+    pub subscribers: [u64; 2],
 }
 
 impl Found {
@@ -113,25 +137,40 @@ pub enum Change {
     Set(Bytes, Option<Remaining>),
 }
 
-/// The changes of a transaction in one shard, by key.
+/// What a transaction does in one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part(pub BTreeMap<Bytes, Change>);
+pub struct Part {
+    /// The changes of keys, in their order. A watched key may have several.
+    pub changes: Vec<(Bytes, Change)>,
+    /// What subscribers are told.
+    pub notes: Vec<Note>,
+}
 
 /// A part for each shard that a transaction has locked, also if nothing changes there.
 pub type Parts = BTreeMap<ShardId, Arc<Part>>;
 
 impl Part {
     fn sets(&self) -> impl Iterator<Item = (&Bytes, Option<Remaining>)> {
-        self.0.values().filter_map(|change| match change {
+        self.changes.iter().filter_map(|(_, change)| match change {
             Change::Set(value, expires) => Some((value, *expires)),
             Change::Delete => None,
         })
     }
 
-    /// Bytes of its keys and values.
+    fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
+        self.changes.iter().map(|(key, _)| key)
+    }
+
+    /// The keys and channels that it writes to.
+    pub fn subjects(&self) -> impl Iterator<Item = &Bytes> {
+        self.keys().chain(self.notes.iter().map(Note::subject))
+    }
+
+    /// Bytes of its keys, values and notes.
     pub fn bytes(&self) -> usize {
         let values = self.sets().map(|(value, _)| value);
-        self.0.keys().chain(values).map(Bytes::len).sum()
+        let changes = self.keys().chain(values).map(Bytes::len);
+        changes.chain(self.notes.iter().map(Note::bytes)).sum()
     }
 
     /// Whether it sets a key.
@@ -189,7 +228,7 @@ pub enum Call {
 }
 
 /// What operations ask of their shards, in a cluster that has `shards`.
-pub fn claims(ops: &[Op], shards: u32) -> Claims {
+pub fn claims<'a>(ops: impl IntoIterator<Item = &'a Op>, shards: u32) -> Claims {
     let mut claims = Claims::new();
     for op in ops {
         let (keys, needs_values) = (op.key_list(), needs_values(op));
@@ -212,6 +251,7 @@ fn needs_values(op: &Op) -> bool {
     match op {
         Op::Put { .. } | Op::Delete { .. } | Op::Expect { .. } => false,
         Op::Append { .. } | Op::CompareAndSet { .. } => true,
+        Op::Redis(op) if op.message().is_some() => false,
         Op::Redis(kv_redis::Op::Read(read)) => !matches!(read, Read::Exists(_)),
         Op::Redis(kv_redis::Op::Write(write)) => !matches!(
             write,
@@ -259,7 +299,13 @@ pub fn check_keys<'a>(keys: impl Iterator<Item = &'a Bytes> + Clone) -> Result<(
 /// # Errors
 /// The reason names the limit.
 pub fn check_parts<'a>(parts: impl Iterator<Item = &'a Arc<Part>> + Clone) -> Result<(), String> {
-    check_keys(parts.clone().flat_map(|part| part.0.keys()))?;
+    check_keys(parts.clone().flat_map(|part| part.keys()))?;
+    if parts.clone().map(|part| part.notes.len()).sum::<usize>() > 2 * MAX_KEYS {
+        return Err(format!(
+            "more than {} notifications in one transaction",
+            2 * MAX_KEYS
+        ));
+    }
     let mut sets = parts.clone().flat_map(|part| part.sets());
     sets.try_for_each(|(value, _)| limits::value(value))?;
     check_bytes(parts.map(|part| part.bytes()).sum())

@@ -3,8 +3,10 @@
 use super::{ABSENT, Change, Claim, Found, Look, Part, Parts, Remaining};
 use crate::api::{MAX_FOUND_BYTES, Op, Outcome};
 use crate::execute::{self, Atomic, check_length};
+use crate::step::Batch;
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::ShardId;
+use kv_redis::channels::{Classes, Message, Note};
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Stat};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -15,12 +17,25 @@ struct Key {
     /// The version that a change gives it.
     next_version: u64,
     found: Found,
+    /// It has a change that is not in its part yet.
     changed: bool,
+    classes: Classes,
+}
+
+impl Key {
+    fn hand_in(&mut self, name: &Bytes, part: &mut Part) {
+        if std::mem::take(&mut self.changed) {
+            let set = |value| Change::Set(value, self.found.expires);
+            let change = self.found.value.clone().map_or(Change::Delete, set);
+            part.changes.push((name.clone(), change));
+        }
+    }
 }
 
 /// Keys of any shards. Its log time is 0: each key counts from the moment of its own look.
 pub struct Scratch {
     keys: BTreeMap<Bytes, Key>,
+    parts: BTreeMap<ShardId, Part>,
     now: Now,
     level: u32,
     /// Bytes of values that were read or made.
@@ -32,6 +47,7 @@ impl Scratch {
     pub fn new(level: u32) -> Scratch {
         Scratch {
             keys: BTreeMap::new(),
+            parts: BTreeMap::new(),
             now: Now::default(),
             level,
             spent: 0,
@@ -46,7 +62,9 @@ impl Scratch {
             next_version: look.version,
             found,
             changed: false,
+            classes: look.classes,
         };
+        self.parts.insert(shard, Part::default());
         let keys = claim.keys.keys().cloned();
         self.keys.extend(keys.zip(look.found.into_iter().map(key)));
     }
@@ -60,16 +78,40 @@ impl Scratch {
     pub fn execute(mut self, ops: &[Op]) -> (Vec<Outcome>, Parts) {
         let Ok(outcomes) = execute::all(&mut self, ops);
         let stands = !outcomes.iter().any(Outcome::fails);
-        let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
-        for (name, key) in self.keys {
-            let Part(changes) = parts.entry(key.shard).or_default();
-            if key.changed && stands {
-                let set = |value| Change::Set(value, key.found.expires);
-                changes.insert(name, key.found.value.map_or(Change::Delete, set));
+        (outcomes, self.into_parts(stands))
+    }
+
+    /// Executes writes one after the other. Watchers get the change that each makes. `None`: one
+    /// has failed.
+    pub fn execute_each(mut self, writes: &[Batch]) -> Option<(Vec<Vec<Outcome>>, Parts)> {
+        let mut all = Vec::with_capacity(writes.len());
+        for Batch(ops) in writes {
+            let Ok(outcomes) = execute::all(&mut self, ops);
+            if outcomes.iter().any(Outcome::fails) {
+                return None;
+            }
+            all.push(outcomes);
+            for name in ops.iter().flat_map(Op::key_list) {
+                let key = self.keys.get_mut(name)?;
+                if key.found.audience.watched {
+                    key.hand_in(name, self.parts.get_mut(&key.shard)?);
+                    let kept = key.found.len as usize;
+                    self.spend(kept).ok()?;
+                }
             }
         }
-        let parts = parts.into_iter().map(|(shard, part)| (shard, part.into()));
-        (outcomes, parts.collect())
+        Some((all, self.into_parts(true)))
+    }
+
+    fn into_parts(mut self, stands: bool) -> Parts {
+        for (name, key) in &mut self.keys {
+            key.hand_in(name, self.parts.entry(key.shard).or_default());
+        }
+        let kept = |part| if stands { part } else { Part::default() };
+        self.parts
+            .into_iter()
+            .map(|(shard, part)| (shard, kept(part).into()))
+            .collect()
     }
 
     fn key(&mut self, key: &Bytes) -> Result<&mut Key, String> {
@@ -106,6 +148,7 @@ impl Scratch {
             len: value.as_ref().map_or(0, |value| value.len() as u64),
             expires,
             value,
+            audience: key.found.audience,
         };
         Ok(())
     }
@@ -185,6 +228,20 @@ impl KeyspaceMut for Scratch {
             self.replace(key, None, None)?;
         }
         Ok(exists)
+    }
+
+    fn notify(&mut self, class: Classes, event: &'static str, name: &Bytes) {
+        if let Some(key) = self.keys.get(name).filter(|key| key.classes.has(class)) {
+            let note = Note::Happened(class, event.into(), name.clone());
+            self.parts.entry(key.shard).or_default().notes.push(note);
+        }
+    }
+
+    fn publish(&mut self, message: &Message) -> u64 {
+        let key = &self.keys[&message.channel];
+        let note = Note::Published(message.clone());
+        self.parts.entry(key.shard).or_default().notes.push(note);
+        key.found.audience.subscribers[usize::from(message.sharded)]
     }
 }
 

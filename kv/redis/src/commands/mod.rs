@@ -16,6 +16,7 @@ pub mod expiry;
 pub mod hyperloglog;
 pub mod keys;
 pub mod objects;
+pub mod pubsub;
 pub mod server;
 pub mod strings;
 pub mod substrings;
@@ -38,4 +39,5 @@ base::operation::families! {
     Server: server,
     Cluster: cluster,
     Acl: acl,
+    Pubsub: pubsub,
 }

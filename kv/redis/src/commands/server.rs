@@ -34,6 +34,12 @@ pub(super) const COMMANDS: &[Command] = &[
         .remote(Remote::Role),
     command("script", -2, "", (0, 0, 0), "slow", "2.6.0", "scripting", "A container for Lua scripts management commands")
         .answered(script),
+    command("save", 1, "admin noscript no_async_loading no_multi", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "Accepted: every write is on disk")
+        .answered(|_| Reply::ok())
+        .between_multi_and_exec(InTransaction::Refused),
+    command("shutdown", -1, "admin noscript loading stale no_multi allow_busy", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "Refused: a signal stops a server")
+        .answered(|_| Reply::error("SHUTDOWN is not supported: send the server SIGTERM"))
+        .between_multi_and_exec(InTransaction::Refused),
     command("slowlog", -2, "", (0, 0, 0), "slow", "2.2.12", "server", "A container for slow log commands")
         .container(SLOWLOG),
     command("time", 1, "loading stale fast", (0, 0, 0), "fast", "2.6.0", "server", "Return the current server time")
@@ -72,7 +78,7 @@ const CONFIG: &[Command] = &[
         .local(Local::ResetStat),
     command("config|rewrite", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.0", "server", "Accepted, without effect")
         .answered(|_| Reply::ok()),
-    command("config|set", -4, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Change the settings of SLOWLOG and LATENCY")
+    command("config|set", -4, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Change the settings of SLOWLOG, LATENCY and keyspace notifications")
         .tips("request_policy:all_nodes response_policy:all_succeeded")
         .local(Local::Instrument(Instrument::ConfigSet)),
 ];

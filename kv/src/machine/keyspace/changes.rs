@@ -1,80 +1,18 @@
 //! The keys of a shard during a write.
 
+use super::touched::{Touched, Value, client_key};
 use super::{Budget, Failure, Target, join};
+use crate::machine::feed::{Hearers, Report};
 use crate::machine::state::Counters;
 use crate::machine::value::{self, Head, PIECE_BYTES, Stored, pieces, span};
 use crate::machine::{absence, keys};
 use bytes::{Bytes, BytesMut};
+use kv_redis::channels::{Classes, Message, Note};
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Stat};
-use raft::store::{Key, Rows, StoreError};
+use raft::store::{Rows, StoreError};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
-
-/// A value that a write may have changed.
-#[derive(Default)]
-struct Value {
-    len: usize,
-    deadline: Option<Deadline>,
-    /// Length of the stored value whose pieces this value still uses, or 0 if it uses none. Such a
-    /// piece is read from its row unless it is in `pieces`.
-    kept: usize,
-    /// Pieces that differ from the stored ones, in the order of their numbers.
-    pieces: SmallVec<[(u32, Bytes); 1]>,
-}
-
-impl Value {
-    fn new(value: Bytes, deadline: Option<Deadline>) -> Value {
-        let len = value.len();
-        let pieces = match pieces(len) {
-            1 => [(0, value)].into(),
-            all => (0..all).map(|n| (n, value.slice(span(n, len)))).collect(),
-        };
-        Value {
-            len,
-            deadline,
-            kept: 0,
-            pieces,
-        }
-    }
-
-    fn stored(head: &Head) -> Value {
-        match &head.value {
-            Stored::Whole(value) => Value::new(value.clone(), head.expires()),
-            Stored::Pieces(len) => Value {
-                len: *len,
-                deadline: head.expires(),
-                kept: *len,
-                pieces: SmallVec::new(),
-            },
-        }
-    }
-
-    /// Where a piece is in `pieces`, or where it belongs.
-    fn changed(&self, number: u32) -> Result<usize, usize> {
-        self.pieces.binary_search_by_key(&number, |(n, _)| *n)
-    }
-}
-
-/// A key that a write has accessed.
-struct Touched {
-    /// The key of its row.
-    data: Key,
-    /// Its row before the write.
-    row: Option<Bytes>,
-    /// That row, decoded. The key may have expired.
-    before: Option<Head>,
-    /// Its value with the changes so far. `None`: it does not exist, or has expired.
-    now: Option<Value>,
-    changed: bool,
-    /// The write has given it a value while it had none.
-    created: bool,
-}
-
-/// The client's key in the key of its row.
-fn client_key(data: &[u8]) -> &[u8] {
-    &data[keys::DATA_PREFIX_LEN..]
-}
 
 /// The keys of a copy of a shard during a write. The write sees its own changes. Nothing is stored
 /// before [`Changes::store`], so a write that fails has no effect.
@@ -85,6 +23,8 @@ pub struct Changes<'a> {
     touched: SmallVec<[Touched; 1]>,
     /// Where each key but the first is in `touched`. Most writes have one, and allocate nothing.
     positions: BTreeMap<Bytes, usize>,
+    hearers: Hearers<'a>,
+    notes: Vec<Note>,
 }
 
 impl<'a> Changes<'a> {
@@ -96,7 +36,15 @@ impl<'a> Changes<'a> {
             budget: Budget::default(),
             touched: SmallVec::new(),
             positions: BTreeMap::new(),
+            hearers: Hearers::default(),
+            notes: Vec::new(),
         }
+    }
+
+    /// Commands reach these subscribers.
+    pub(in crate::machine) fn heard_by(mut self, hearers: Hearers<'a>) -> Changes<'a> {
+        self.hearers = hearers;
+        self
     }
 
     fn touch(&mut self, key: &Bytes) -> Result<&mut Touched, Failure> {
@@ -174,12 +122,16 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Stores all changes, and updates the size of the shard. Returns whether a key now expires
-    /// earlier than before.
+    /// Stores and reports all changes, and updates the size of the shard. Returns whether a key now
+    /// expires earlier than before.
     ///
     /// # Errors
     /// The disk failed, or its data are damaged.
-    pub fn store(mut self, counters: &mut Counters) -> Result<bool, StoreError> {
+    pub fn store(
+        mut self,
+        counters: &mut Counters,
+        report: &mut Report<'_>,
+    ) -> Result<bool, StoreError> {
         let mut expires = false;
         for touched in std::mem::take(&mut self.touched) {
             if touched.changed {
@@ -191,9 +143,13 @@ impl<'a> Changes<'a> {
                 if self.target.level >= 3 {
                     self.store_existence(&touched, counters)?;
                 }
+                if report.is_heard() {
+                    touched.report(&self.target, report);
+                }
                 self.store_key(touched)?;
             }
         }
+        self.notes.iter().for_each(|note| report.note(note));
         Ok(expires)
     }
 
@@ -420,6 +376,18 @@ impl KeyspaceMut for Changes<'_> {
             return Ok(false);
         }
         self.replace(key, None)
+    }
+
+    fn notify(&mut self, class: Classes, event: &'static str, key: &Bytes) {
+        if self.hearers.classes().has(class) {
+            self.notes
+                .push(Note::Happened(class, event.into(), key.clone()));
+        }
+    }
+
+    fn publish(&mut self, message: &Message) -> u64 {
+        self.notes.push(Note::Published(message.clone()));
+        self.hearers.subscribers(&message.channel, message.sharded)
     }
 }
 

@@ -155,7 +155,8 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Sizes { .. }
         | Query::Gets { .. }
         | Query::Look { .. }
-        | Query::Record(_) => Some(Answer::Response(Response::Busy)),
+        | Query::Record(_)
+        | Query::Feed(_) => Some(Answer::Response(Response::Busy)),
         Query::Deadline | Query::Date => Some(Answer::Deadline(None)),
         Query::Pull { .. } | Query::Copy { .. } => Some(Answer::Pull(PullReply::NotYet)),
         Query::PendingWork
@@ -170,6 +171,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Backlog(_)
         | Query::Parts(_)
         | Query::Unlocked(_)
+        | Query::Feeds(_)
         | Query::Converted => None,
     }
 }

@@ -28,7 +28,9 @@ impl ShardRow {
     pub(super) fn prefix_of(&self, shard: ShardId, row: &[u8]) -> Option<[u8; COPY_LEN]> {
         match *row.first()? {
             DATA | PIECES => Some(keys::copy(shard, self.generation())),
-            SESSIONS | DELETIONS | TRANSACTIONS => Some(keys::copy(shard, self.incarnation)),
+            SESSIONS | DELETIONS | TRANSACTIONS | keys::FEED => {
+                Some(keys::copy(shard, self.incarnation))
+            }
             _ => None,
         }
     }

@@ -6,7 +6,7 @@ use crate::machine::command::Ack;
 use crate::machine::keys::{self, COPY_LEN, DATA};
 use crate::machine::moves::{SWEEP_BYTES, SWEEP_ROWS, refused};
 use crate::machine::state::{Counters, Rounds, Row, ShardRow};
-use crate::machine::{KvMachine, Shard, absence, value};
+use crate::machine::{KvMachine, Shard, absence, feed, value};
 use bytes::Bytes;
 use ctrler::report::Arriving;
 use ctrler_client::config::{ConfigNum, ShardId};
@@ -99,6 +99,7 @@ impl KvMachine {
             here.row.flushed = Some(keys::generation(at.index));
             self.bury(rows, shard, old, before.bytes)?;
         }
+        feed::table::discard(rows, shard, incarnation);
         let end = keys::copy_end(shard, incarnation);
         each_row(
             rows,

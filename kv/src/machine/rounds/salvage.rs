@@ -1,13 +1,13 @@
 //! What is left of a shard whose last rounds were lost with the majority of its new owner.
 //!
 //! The rows of such a copy are of different moments. A key in one row is one that existed. The rows
-//! of a long value, a session or a transaction may not fit together, so those are dropped.
+//! of a long value, a session, a transaction or a feed may not fit together, so those are dropped.
 
 use super::receive::{each_row, replace};
 use crate::machine::command::Ack;
 use crate::machine::keys::{self, COPY_LEN, DATA, PIECES, SESSIONS, TRANSACTIONS};
 use crate::machine::moves::refused;
-use crate::machine::{KvMachine, absence, value};
+use crate::machine::{KvMachine, absence, feed, value};
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::api::ShardState;
 use raft::LogPosition;
@@ -46,6 +46,7 @@ impl KvMachine {
                 replace(rows, key, None, &mut here.counters)
             })?;
         }
+        feed::table::discard(rows, shard, incarnation);
         absence::deleted(rows, (shard, incarnation), absence::ALL_KEYS, changes)?;
         self.complete(rows, shard, changes)?;
         self.served(shard).table.renumber(rows, changes)?;

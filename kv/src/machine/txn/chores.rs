@@ -44,7 +44,7 @@ pub enum Unfinished {
     Locks {
         /// The transaction, and the shard.
         of: (TxnId, ShardId),
-        /// The keys.
+        /// The keys, in their order.
         keys: Vec<Bytes>,
         /// The version that changed keys get.
         version: u64,
@@ -60,7 +60,7 @@ impl Unfinished {
     pub fn bytes(&self) -> usize {
         64 + match self {
             Unfinished::Locks { keys, .. } => keys.iter().map(|key| key.len() + 4).sum(),
-            Unfinished::Committed(_, part) => part.bytes() + 32 * part.0.len(),
+            Unfinished::Committed(_, part) => part.bytes() + 32 * part.subjects().count(),
         }
     }
 }

@@ -52,6 +52,9 @@ impl KvMachine {
     /// Reads the transactions of a complete copy from its rows.
     pub(super) fn load_txns(&mut self, rows: &Rows, shard: ShardId) -> Result<(), StoreError> {
         self.with_table(shard, |table| table.load(rows))?;
+        if self.txns.contains_key(&shard) {
+            world::mark!("txn: locks or records are read from their rows");
+        }
         self.wakeup.line().lock(self.locked(shard));
         self.wakeup.has_chores();
         Ok(())
@@ -152,7 +155,7 @@ impl KvMachine {
             return Ok(Stepped::Full(reason));
         }
         let (target, mut left) = (self.target_at(shard, at), MAX_FOUND_BYTES as u64);
-        let look = match values::look_to_change(rows, target, claim, SHORT_VALUES, &mut left) {
+        let look = match self.look_to_change(rows, target, claim, SHORT_VALUES, &mut left) {
             Ok(look) => look,
             Err(failure) => return failure.limit().map(Stepped::Invalid),
         };
@@ -176,6 +179,7 @@ impl KvMachine {
         parts: &Parts,
     ) -> Result<Stepped, StoreError> {
         if self.open_record(home, id).is_none() {
+            world::mark!("txn: a commit finds no open record");
             return Ok(Stepped::Over);
         }
         if !parts
@@ -223,7 +227,9 @@ impl KvMachine {
             return Ok(());
         };
         let keys = self.with_table(shard, |table| table.unlock(rows, id))?;
-        self.store_part(rows, target, part, &keys)?;
+        // They were locked, and are loaded, in their order.
+        let holds = |key: &Bytes| keys.binary_search(key).is_ok();
+        self.store_part(rows, target, (id.into(), part), holds)?;
         self.wakeup.line().unlock(keys.iter());
         Ok(())
     }

@@ -1,11 +1,14 @@
 //! Reads and changes the keys of a transaction.
 
 use crate::machine::KvMachine;
+use crate::machine::feed::Hearers;
 use crate::machine::keyspace::{Changes, Failure, Target, View};
 use crate::machine::query::Answer;
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_FOUND_BYTES, MAX_VALUE, Op, Outcome, Response};
 use kv_client::execute::failed;
+use kv_client::feed::TransactionId;
 use kv_client::step::Stepped;
 use kv_client::txn::scratch::{Scratch, too_many_values};
 use kv_client::txn::{
@@ -16,7 +19,13 @@ use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
 /// Looks at keys, with up to `room` bytes of their values. Changes will get `version`.
-fn look(view: &mut View<'_>, claim: &Claim, version: u64, mut room: u64) -> Result<Look, Failure> {
+fn look(
+    view: &mut View<'_>,
+    hearers: Hearers<'_>,
+    claim: &Claim,
+    version: u64,
+    mut room: u64,
+) -> Result<Look, Failure> {
     let (now, mut found) = (view.now(), Vec::with_capacity(claim.keys.len()));
     for (key, needed) in &claim.keys {
         let stat = view.stat(key)?;
@@ -34,6 +43,7 @@ fn look(view: &mut View<'_>, claim: &Claim, version: u64, mut room: u64) -> Resu
                 .map(|at| Remaining::of(at, now)),
             len,
             value,
+            audience: hearers.of(key),
         });
     }
     let unix_ms = now.unix_ms;
@@ -41,25 +51,34 @@ fn look(view: &mut View<'_>, claim: &Claim, version: u64, mut room: u64) -> Resu
         version,
         unix_ms,
         found,
+        classes: hearers.classes(),
     })
 }
 
-/// The same for keys that may be changed, which reads their old values. `left` is how many bytes
-/// of those the entry may still have.
-pub(super) fn look_to_change(
-    rows: &Rows,
-    target: Target,
-    claim: &Claim,
-    room: u64,
-    left: &mut u64,
-) -> Result<Look, Failure> {
-    let look = look(&mut View::of(rows, target), claim, target.change, room)?;
-    let rest = left.checked_sub(look.found.iter().map(|found| found.len).sum());
-    *left = rest.ok_or_else(|| Failure::TooLarge(too_many_values()))?;
-    Ok(look)
-}
-
 impl KvMachine {
+    /// Looks at keys that may be changed, which reads their old values. `left` is how many bytes of
+    /// those the entry may still have.
+    pub(super) fn look_to_change(
+        &self,
+        rows: &Rows,
+        target: Target,
+        claim: &Claim,
+        room: u64,
+        left: &mut u64,
+    ) -> Result<Look, Failure> {
+        let hearers = self.feeds.report(target.shard).hearers;
+        let look = look(
+            &mut View::of(rows, target),
+            hearers,
+            claim,
+            target.change,
+            room,
+        )?;
+        let rest = left.checked_sub(look.found.iter().map(|found| found.len).sum());
+        *left = rest.ok_or_else(|| Failure::TooLarge(too_many_values()))?;
+        Ok(look)
+    }
+
     /// A shard that is served here, for a change at a position of the group's log.
     pub(super) fn target_at(&self, shard: ShardId, at: LogPosition) -> Target {
         let here = &self.shards[&shard];
@@ -105,7 +124,14 @@ impl KvMachine {
             None => self.target(shard, here, here.row.time(now_ms), 0),
         };
         let mut view = View::of(rows, target);
-        match look(&mut view, claim, target.change, room.min(MAX_VALUE as u64)) {
+        let hearers = self.feeds.report(shard).hearers;
+        match look(
+            &mut view,
+            hearers,
+            claim,
+            target.change,
+            room.min(MAX_VALUE as u64),
+        ) {
             Ok(look) => {
                 let deadline = view.deadline().filter(|_| holder.is_none());
                 let deadline = deadline.map(|at| here.row.log_deadline(at));
@@ -118,20 +144,18 @@ impl KvMachine {
         }
     }
 
-    /// Stores the changes of a shard that are among `keys`. No limit refuses them.
+    /// Stores a part of a transaction, for the keys that it `holds`. No limit refuses that.
     pub(super) fn store_part(
         &mut self,
         rows: &mut Rows,
         target: Target,
-        Part(part): &Part,
-        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+        (id, part): (TransactionId, &Part),
+        holds: impl Fn(&Bytes) -> bool,
     ) -> Result<(), StoreError> {
-        self.changing(rows, target.shard, |rows, counters| {
+        self.changing(rows, target, |rows, counters, report| {
             let mut expires = false;
-            for (key, change) in keys
-                .into_iter()
-                .filter_map(|key| part.get_key_value(key.as_ref()))
-            {
+            report.transaction = Some(id);
+            for (key, change) in part.changes.iter().filter(|(key, _)| holds(key)) {
                 let mut changes = Changes::new(rows, target);
                 let changed = match change {
                     Change::Delete => changes.delete(key).map(drop),
@@ -143,8 +167,10 @@ impl KvMachine {
                     drop(changes);
                     return Err(rows.damaged(failure.limit()?));
                 }
-                expires |= changes.store(counters)?;
+                expires |= changes.store(counters, report)?;
             }
+            let notes = part.notes.iter().filter(|note| holds(note.subject()));
+            notes.for_each(|note| report.note(note));
             Ok(((), expires))
         })
     }
@@ -161,8 +187,14 @@ impl KvMachine {
             Ok(computed) => computed,
             Err(failure) => return Ok(failed(ops.len(), 0, Outcome::TooLarge(failure.limit()?))),
         };
+        let mut first = None;
         for (shard, part) in parts {
-            self.store_part(rows, self.target_at(shard, at), &part, part.0.keys())?;
+            let target = self.target_at(shard, at);
+            let id = *first.get_or_insert(TransactionId {
+                shard,
+                version: target.change,
+            });
+            self.store_part(rows, target, (id, &part), |_| true)?;
             self.observe_execute(at, shard);
         }
         Ok(outcomes)
@@ -179,7 +211,8 @@ impl KvMachine {
             .map_err(Failure::TooLarge)?;
         let (mut scratch, mut left) = (Scratch::new(self.meta.level), MAX_FOUND_BYTES as u64);
         for (shard, claim) in claims {
-            let look = look_to_change(rows, self.target_at(*shard, at), claim, left, &mut left)?;
+            let look =
+                self.look_to_change(rows, self.target_at(*shard, at), claim, left, &mut left)?;
             scratch.add(*shard, claim, look);
         }
         Ok(scratch.execute(ops))

@@ -55,6 +55,14 @@ impl Outbox {
         self.held = self.held.max(self.out.capacity());
     }
 
+    pub(super) fn push(&mut self, lists: &[Vec<Reply>], protocol: Protocol) {
+        for items in lists {
+            self.out.reserve(items.iter().map(Reply::size).sum());
+            Reply::write_push(items, protocol, &mut self.out);
+        }
+        self.held = self.held.max(self.out.capacity());
+    }
+
     /// The client has taken `bytes` of its replies, or has sent as many and may take them later.
     pub(super) fn moved(&mut self, bytes: usize) {
         match &mut self.unsent {

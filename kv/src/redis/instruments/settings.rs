@@ -1,5 +1,4 @@
-//! The settings of the instruments: all that CONFIG SET can change. They last until the server
-//! ends.
+//! The settings of the instruments, which CONFIG SET changes. They last until the server ends.
 
 use super::Instruments;
 use super::slowlog::MAX_ENTRIES;
@@ -74,7 +73,8 @@ fn changes(args: &[Bytes]) -> Result<Vec<(&'static Setting, i64)>, Reply> {
         let Some(setting) = find(name) else {
             let names = SETTINGS.each_ref().map(|setting| setting.name).join(", ");
             return Err(Reply::error(format_args!(
-                "the settings of a server are its flags: see 'kv --help'. CONFIG SET knows {names}"
+                "the settings of a server are its flags: see 'kv --help'. CONFIG SET failed: it knows \
+                 {names}, and outside a transaction notify-keyspace-events"
             )));
         };
         let (name, range) = (setting.name, &setting.range);

@@ -45,7 +45,7 @@ fn is_harmless(command: &Command) -> bool {
     let is_about_keys = matches!(
         command.action,
         Action::Parse(_)
-            | Action::Remote(Remote::AllKeys(_))
+            | Action::Remote(Remote::AllKeys(_) | Remote::Pubsub(_))
             | Action::Remote(Remote::Cluster(
                 Cluster::GetKeysInSlot | Cluster::CountKeysInSlot
             ))
@@ -79,7 +79,7 @@ impl Session {
     }
 
     /// What this connection may do now.
-    fn present_rights(&self) -> Result<Rights, Denied> {
+    pub(super) fn present_rights(&self) -> Result<Rights, Denied> {
         self.guard().rights(match &self.login {
             Some(login) => Caller::User(&login.name, login.ticket),
             None => Caller::Anonymous,

@@ -3,15 +3,18 @@
 mod login;
 mod piped;
 mod settings;
+mod stages;
+mod subscriber;
 mod transaction;
 
 pub(super) use piped::{Piped, Slot};
+pub(super) use stages::{Begun, Done, LongRead, Phase, Shown};
 
 use super::clients::Client;
 use super::errors::wrong_number;
 use super::instruments::{Calls, Feed};
 use super::port::Port;
-use super::store::{Doubts, Get, Store, Unread, are_spread};
+use super::store::{Doubts, Get, Kind, Store, Unread, are_spread, is_slotless};
 use super::timeouts::{Place, Timeouts};
 use super::{all_keys, cluster, info, keys};
 use crate::access;
@@ -23,118 +26,15 @@ use kv_redis::{Protocol, Read, Reply};
 use login::{Login, noperm};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use subscriber::Subscriber;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
-use transaction::{Change, Transaction, Watch};
+use transaction::{Transaction, Watch};
 use world::clock::{Instant, now, timeout, unix_ms};
 use world::net::BoxFuture;
 use world::sync::lock;
 
 /// Bytes of a reply that is read without memory being reserved for it.
 pub(super) const SHORT: usize = 16 << 10;
-
-/// Which commands may be under way at once. The reply to each is as if the one before was done.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
-    /// Nothing is under way that others must wait for.
-    Any,
-    /// Writes: they take effect in the order in which they are begun.
-    Write,
-    /// Reads: they change nothing for each other.
-    Read,
-    /// One command at a time.
-    Alone,
-}
-
-impl Phase {
-    pub(super) fn goes_with(self, next: Phase) -> bool {
-        self == Phase::Any || (self == next && self != Phase::Alone)
-    }
-}
-
-/// What became of a request.
-pub(super) enum Begun {
-    /// It is answered at once.
-    Now(Done),
-    /// It is answered, and then the connection ends.
-    Quit(Done),
-    /// It is carried out when the future is polled.
-    Later(Phase, BoxFuture<Done>),
-    /// A GET that may share a query with its neighbours: see [`Session::get_each`].
-    Get(Get),
-    /// A write that may share an entry with its neighbours: see [`Session::write_each`].
-    Write(Piped),
-}
-
-/// A reply, and what the connection remembers from now on.
-pub(super) struct Done {
-    reply: Shown,
-    /// Boxed, like a long read, because queues of replies move this around.
-    change: Option<Box<Change>>,
-    counted: bool,
-    /// When a command that was under way had its reply.
-    pub(super) ready: Option<Instant>,
-    /// Held until the reply is written: it may carry a long value.
-    permit: Option<OwnedSemaphorePermit>,
-}
-
-/// What is sent for a command.
-pub(super) enum Shown {
-    /// This reply.
-    Reply(Reply),
-    /// The reply to a read that is repeated when there is memory for it.
-    Long(Box<LongRead>),
-}
-
-impl Shown {
-    fn reply(&self) -> Option<&Reply> {
-        match self {
-            Shown::Reply(reply) => Some(reply),
-            Shown::Long(_) => None,
-        }
-    }
-}
-
-/// A read with a long reply.
-pub(super) struct LongRead {
-    /// Bytes of the reply.
-    pub(super) bytes: usize,
-    read: Read,
-    read_only: bool,
-}
-
-impl Done {
-    /// Bytes of the reply, if it is there.
-    pub(super) fn size(&self) -> usize {
-        self.reply.reply().map_or(0, Reply::size)
-    }
-
-    pub(super) fn reply(reply: Reply) -> Done {
-        Done {
-            reply: Shown::Reply(reply),
-            change: None,
-            counted: false,
-            ready: None,
-            permit: None,
-        }
-    }
-
-    /// That of a read that has found this.
-    fn read(found: Result<Reply, Unread>, read: impl FnOnce() -> Read, read_only: bool) -> Done {
-        let reply = match found {
-            Ok(reply) | Err(Unread::Error(reply)) => Shown::Reply(reply),
-            Err(Unread::Long(bytes)) => Shown::Long(Box::new(LongRead {
-                bytes,
-                read: read(),
-                read_only,
-            })),
-        };
-        Done {
-            reply,
-            counted: true,
-            ..Done::reply(Reply::Null)
-        }
-    }
-}
 
 /// The state of a connection.
 pub(super) struct Session {
@@ -160,6 +60,8 @@ pub(super) struct Session {
     calls: Calls,
     /// MONITOR was sent: the lines that wait for this connection.
     feed: Option<Feed>,
+    /// While it has subscribed to something.
+    subscriber: Option<Box<Subscriber>>,
 }
 
 impl Drop for Session {
@@ -177,6 +79,7 @@ impl Session {
             doubts: Arc::default(),
             calls: Calls::new(port.instruments.clone(), client.clone()),
             feed: None,
+            subscriber: None,
             port,
             client,
             from: peer.ip(),
@@ -230,6 +133,23 @@ impl Session {
         self.port.store.within(&self.timeouts, doubts, rights)
     }
 
+    /// The same for a write.
+    fn store_for(&self, ops: &[kv_client::Op]) -> Store {
+        if self.phase_of(ops) != Phase::Relay {
+            return self.store();
+        }
+        let (doubts, rights) = (self.doubts.clone(), self.rights.clone());
+        self.port.relay.within(&self.timeouts, doubts, rights)
+    }
+
+    /// With which others a write may be under way.
+    pub(super) fn phase_of(&self, ops: &[kv_client::Op]) -> Phase {
+        match self.port.kind == Kind::Cluster && ops.iter().any(is_slotless) {
+            true => Phase::Relay,
+            false => Phase::Write,
+        }
+    }
+
     /// Takes in what a command did. Returns what is sent, unless the client wants no reply.
     pub(super) fn finish(
         &mut self,
@@ -244,7 +164,10 @@ impl Session {
                 reply @ (Reply::Moment { .. } | Reply::Array(_)) => reply.at(unix_ms()),
                 reply => reply,
             }),
-            long => long,
+            other => {
+                self.change(done.change, Reply::Null);
+                other
+            }
         };
         if done.counted {
             self.calls.end(shown.reply(), done.ready.unwrap_or(at));
@@ -254,7 +177,8 @@ impl Session {
         }
         let skipped = self.skip > 0;
         self.skip = self.skip.saturating_sub(1);
-        (!skipped && !self.mute).then_some((shown, done.permit))
+        (!skipped && !self.mute || matches!(shown, Shown::Pushes(_)))
+            .then_some((shown, done.permit))
     }
 
     /// Repeats a read whose reply is long. `Err`: it has become longer.
@@ -315,6 +239,9 @@ impl Session {
         if let Some(instead) = self.admit(command, arguments) {
             return instead;
         }
+        if let Some(reply) = self.while_subscribed(command, arguments) {
+            return self.now(reply);
+        }
         if self.transaction.is_some() && command.in_transaction != InTransaction::AtOnce {
             return Begun::Now(Done::reply(self.enqueue(command, arguments)));
         }
@@ -337,8 +264,13 @@ impl Session {
                 Err(reply) => reply,
             },
             Action::Answer(answer) => answer(command.args(arguments)),
-            Action::Local(local) => self.answer(local, command, arguments),
-            Action::Remote(remote) => return self.ask_others(remote, command, arguments.to_vec()),
+            Action::Local(local) => match self.configure(local, command.args(arguments)) {
+                Some(begun) => return begun,
+                None => self.answer(local, command, arguments),
+            },
+            Action::Remote(remote) => {
+                return self.ask_others(remote, command.args(arguments).to_vec());
+            }
             Action::Control(control) => return self.control(control, command.args(arguments)),
             Action::Container => wrong_number(command.name),
         };
@@ -368,17 +300,20 @@ impl Session {
         self.now(reply)
     }
 
-    fn ask_others(&self, remote: Remote, command: &'static Command, request: Vec<Bytes>) -> Begun {
+    fn ask_others(&mut self, remote: Remote, args: Vec<Bytes>) -> Begun {
         let (port, store) = (self.port.clone(), self.store());
-        self.later(Phase::Alone, async move {
-            let args = command.args(&request);
-            match remote {
-                Remote::AllKeys(asked) => all_keys::answer(&store, asked, args).await,
-                Remote::Cluster(asked) => cluster::answer(&port, &store, asked, args).await,
-                Remote::Info => info::info(&port, args).await,
-                Remote::Role => cluster::role(&port).await,
+        let reply: BoxFuture<Reply> = match remote {
+            Remote::AllKeys(asked) => {
+                Box::pin(async move { all_keys::answer(&store, asked, &args).await })
             }
-        })
+            Remote::Cluster(asked) => {
+                Box::pin(async move { cluster::answer(&port, &store, asked, &args).await })
+            }
+            Remote::Info => Box::pin(async move { info::info(&port, &args).await }),
+            Remote::Pubsub(asked) => return self.pubsub(asked, args),
+            Remote::Role => Box::pin(async move { cluster::role(&port).await }),
+        };
+        self.later(Phase::Alone, reply)
     }
 
     fn now(&self, reply: Reply) -> Begun {
@@ -436,6 +371,9 @@ impl Session {
             && let Some(shard) = self.port.store.led_shard(key)
         {
             return Begun::Get((shard, key.clone()));
+        }
+        if let Some(begun) = self.behind_leavers(&op) {
+            return begun;
         }
         match op {
             kv_redis::Op::Read(read) => {

@@ -42,7 +42,7 @@ fn done(queued: Option<Box<Queued>>, outcomes: Outcomes) -> Done {
 impl Session {
     /// Carries out a write that has no neighbours.
     pub(in crate::redis) fn write_one(&self, write: Piped) -> BoxFuture<Done> {
-        let store = self.store();
+        let store = self.store_for(&write.ops);
         Box::pin(async move { done(write.queued, store.write(write.ops).await) })
     }
 
@@ -59,7 +59,8 @@ impl Session {
             }
             Slot::Ready(done) => Place::Ready(done),
         };
-        let (places, store): (Vec<Place>, _) = (slots.map(place).collect(), self.store());
+        let places: Vec<Place> = slots.map(place).collect();
+        let store = self.store_for(writes.first().map_or(&[], |first| &first.0));
         Box::pin(async move {
             let mut outcomes = store.write_each(writes).await.into_iter();
             let fill = |place| match place {

@@ -1,13 +1,14 @@
 //! Commands about the connection itself: HELLO, AUTH, CLIENT and others that need neither keys nor
 //! other servers.
 
-use super::Session;
+use super::{Begun, Phase, Session};
 use crate::redis::errors::not_an_integer;
+use crate::redis::pubsub::setting;
 use crate::redis::store::Kind;
 use crate::redis::{acl, commands, info};
 use bytes::Bytes;
-use kv_redis::table::{Client, Command, Local};
-use kv_redis::{Protocol, Reply, number};
+use kv_redis::table::{Client, Command, Instrument, Local};
+use kv_redis::{Protocol, Reply, glob, number};
 use raft::measure::Limit;
 use world::clock::unix_ms;
 use world::sync::lock;
@@ -45,7 +46,7 @@ impl Session {
             }
             Local::Client(asked) => self.client_command(asked, &request[1..]),
             Local::Command(query) => commands::answer(query, args),
-            Local::ConfigGet => info::config(&self.port, args),
+            Local::ConfigGet => info::config(&self.port, args, None),
             Local::Instrument(asked) => self.port.instruments.answer(asked, args),
             Local::Monitor => self.monitor(),
             Local::ResetStat => {
@@ -68,6 +69,34 @@ impl Session {
         }
     }
 
+    /// Begins a CONFIG GET or SET that names the setting which the cluster keeps.
+    pub(super) fn configure(&self, local: Local, args: &[Bytes]) -> Option<Begun> {
+        let names = |pattern: &Bytes| glob::matches(pattern, setting::NAME.as_bytes(), true);
+        Some(match local {
+            Local::ConfigGet if args.iter().any(names) => {
+                let (port, args) = (self.port.clone(), args.to_vec());
+                self.later(Phase::Alone, async move {
+                    info::config(&port, &args, setting::get(&port.store).await)
+                })
+            }
+            Local::Instrument(set @ Instrument::ConfigSet) => {
+                let own = |(classes, others): (_, Vec<_>)| {
+                    (classes, self.port.instruments.answer(set, &others))
+                };
+                let (store, classes) = match setting::split(args)?.map(own) {
+                    Err(error) | Ok((_, error @ Reply::Error(_))) => return Some(self.now(error)),
+                    Ok((classes, _)) => (self.store(), classes),
+                };
+                self.later(Phase::Alone, async move {
+                    setting::set(&store, classes)
+                        .await
+                        .unwrap_or_else(|error| error)
+                })
+            }
+            _ => return None,
+        })
+    }
+
     /// RESET: the connection is as a new one.
     pub(super) fn reset(&mut self) -> Reply {
         self.transaction = None;
@@ -75,6 +104,8 @@ impl Session {
         self.set_login(None);
         self.read_only = false;
         self.stop_monitoring();
+        self.subscriber = None;
+        lock(&self.client.shown).filters = [0; 3];
         (self.mute, self.skip) = (false, 0);
         self.set_protocol(Protocol::V2);
         lock(&self.client.shown).name = Bytes::new();

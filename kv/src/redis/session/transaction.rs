@@ -11,6 +11,7 @@ use bytes::Bytes;
 use ctrler_client::users::Right;
 use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome};
 use kv_redis::Reply;
+use kv_redis::channels::Filter;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, InTransaction};
 use raft::measure::Limit;
@@ -48,6 +49,8 @@ pub(super) enum Change {
     Commands(Vec<(usize, Local)>),
     /// The connection is this user's. With the other arguments of HELLO, if that has logged in.
     Login(Login, Option<Vec<Bytes>>),
+    /// A command about channels has ended. The connection lacks these now.
+    Channels(Vec<Filter>),
 }
 
 /// A command that needs neither keys nor other servers, with its row and its request.
@@ -201,7 +204,10 @@ impl Session {
             let queued = Some(Box::new(queued));
             return Begun::Write(Piped { ops, queued });
         }
-        let store = self.store();
+        if let Err(refusal) = self.port.store.check_slots(&ops) {
+            return self.now(refusal);
+        }
+        let store = self.store_for(&ops);
         let command = async move {
             if ops.is_empty() {
                 return queued.reply(Vec::new());
@@ -291,6 +297,10 @@ impl Session {
             (Some(Change::Login(login, hello)), reply) => {
                 self.set_login(Some(login));
                 hello.map_or(reply, |args| self.hello(&args))
+            }
+            (Some(Change::Channels(dropped)), reply) => {
+                self.confirm(dropped);
+                reply
             }
             (_, reply) => reply,
         }

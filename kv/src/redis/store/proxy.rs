@@ -7,12 +7,12 @@ use crate::redis::timeouts::{Allowed, CommandTime, Place};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
 use kv_client::api::{Op, Outcome, check_write};
+use kv_client::feed::{Errand, Told};
 use kv_client::older::TOO_NEW;
-use kv_client::step::{Lane, Step, Stepped};
+use kv_client::step::Lane;
 use kv_client::{Client, ShardSize, WriteError, slot};
 use kv_redis::{Read, Reply};
 use smallvec::SmallVec;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The server's own client, in the time that one command has.
@@ -41,19 +41,28 @@ impl AnyGroup<'_> {
             .flat_map(Op::key_list)
             .map(|key| slot::shard(key, total))
             .collect();
-        let home = shards.iter().copied().min().unwrap_or(0);
-        self.settle(shards.iter().copied()).await?;
         let write = |client: Client| async move { client.write_across(ops).await };
-        let result = self.carry_across(&shards, write).await;
+        self.change_across(&shards, write).await
+    }
+
+    /// A call that writes to any shards, behind the connection's earlier writes.
+    pub(super) async fn change_across<T, F: Future<Output = Result<T, WriteError>>>(
+        self,
+        shards: &[ShardId],
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Refusal> {
+        self.settle().await?;
+        let result = self.carry_across(shards, call).await;
         if matches!(result, Err(Refusal::Unknown(_))) {
+            let home = shards.iter().copied().min().unwrap_or(0);
             // A group below level 3 has got it as an ordinary write.
-            self.doubts.add(Lane::Writes(home), [home]);
-            self.doubts.add(Lane::Steps(home), shards);
+            self.doubts.add(Lane::Writes(home));
+            self.doubts.add(Lane::Steps(home));
         }
         result
     }
 
-    /// The same for a read. Returns its reply, or the size of that if it is above `limit`.
+    /// A read of any shards. Returns its reply, or the size of that if it is above `limit`.
     pub(super) async fn read_across(
         self,
         total: u32,
@@ -77,41 +86,37 @@ impl AnyGroup<'_> {
     ) -> Result<T, Refusal> {
         let result = self.carry(shard, call).await;
         if matches!(result, Err(Refusal::Unknown(_))) {
-            self.doubts.add(Lane::Writes(shard), [shard]);
+            self.doubts.add(Lane::Writes(shard));
         }
         result
     }
 
-    /// Waits until no earlier write of the connection can change these shards any more.
-    pub(super) async fn settle(self, shards: impl Iterator<Item = ShardId>) -> Result<(), Refusal> {
-        if self.doubts.is_empty() {
-            return Ok(());
-        }
-        let mut settled = BTreeSet::new();
-        for shard in shards {
-            while let Some(lane) = self.doubts.about(shard) {
-                if settled.insert(lane) {
-                    world::mark!("proxy: a write waits for one whose outcome is unknown");
-                    let (Lane::Writes(home) | Lane::Steps(home)) = lane;
-                    let settle = |client: Client| async move { client.settle(lane).await };
-                    // Boxed, or the future of every write would be larger.
-                    let result = Box::pin(self.carry(home, settle)).await;
-                    result.map_err(|refusal| match refusal {
-                        Refusal::Overdue => refusal,
-                        _ => {
-                            Refusal::unavailable("an earlier write to its shard has no outcome yet")
-                        }
-                    })?;
-                }
-                self.doubts.remove(shard, lane);
-            }
+    /// Waits until no earlier write of the connection can take effect any more.
+    pub(super) async fn settle(self) -> Result<(), Refusal> {
+        while let Some(lane) = self.doubts.first() {
+            world::mark!("proxy: a write waits for one whose outcome is unknown");
+            let (Lane::Writes(home) | Lane::Steps(home)) = lane;
+            let settle = |client: Client| async move { client.settle(lane).await };
+            // Boxed, or the future of every write would be larger.
+            let result = Box::pin(self.carry(home, settle)).await;
+            result.map_err(|refusal| match refusal {
+                Refusal::Overdue => refusal,
+                _ => Refusal::unavailable("an earlier write of this connection has no outcome yet"),
+            })?;
+            self.doubts.remove(lane);
         }
         Ok(())
     }
 
-    pub(super) async fn step(self, home: ShardId, step: Arc<Step>) -> Result<Stepped, Refusal> {
-        let step = |client: Client| async move { client.step(home, step).await };
-        self.carry(home, step).await
+    pub(super) async fn errand(self, errand: Errand) -> Result<Vec<Told>, Refusal> {
+        let ((client, allowed), changes) = (self.client_for(Place::AllGroups)?, errand.changes());
+        client.errand(errand).await.map_err(|error| {
+            allowed.failed();
+            match error.into() {
+                WriteError::Unavailable(reason) if changes => Refusal::Unknown(reason),
+                error => error.into(),
+            }
+        })
     }
 
     /// The replies, or their size if that is above `limit`.

@@ -1,16 +1,22 @@
-//! Consecutive writes of a connection. Those of one group share a log entry, which saves most of
-//! what a write costs. Whatever that leaves undone is sent again alone.
+//! Consecutive writes of a connection, in their order. A *run* of writes to one group shares a log
+//! entry, and many runs share a transaction. Whatever that leaves undone is sent again alone.
 
 use super::refusal::Refusal;
+use super::sharing::results;
 use super::{Kind, Store, one_slot};
-use ctrler_client::config::{GroupId, ShardId};
+use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_client::api::{Op, Outcome, check_write};
-use kv_client::slot;
-use kv_client::step::{Batch, Lane, Step, Stepped, Written};
+use kv_client::step::{Batch, Lane, Step, Written};
+use kv_client::{Client, slot};
 use kv_redis::Reply;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// So many runs, one after the other, take no longer than a transaction.
+const FEW_RUNS: usize = 4;
+/// More pipelines of a port than this would meet at their locks. Their runs share steps instead.
+const FEW_PIPELINES: usize = 8;
 
 /// The outcomes of a write, or its error.
 pub(in crate::redis) type Outcomes = Result<Vec<Outcome>, Reply>;
@@ -22,41 +28,74 @@ impl Store {
             Ok(shards) => shards,
             Err(error) => return vec![Err(error); writes.len()],
         };
-        let config = match self.port.kind {
-            Kind::Proxy => self.any_group().config().await.ok(),
-            Kind::Cluster => None,
+        let (mut valid, mut homes) = (
+            Vec::with_capacity(writes.len()),
+            Vec::with_capacity(writes.len()),
+        );
+        let sort = |write| {
+            homes.push(self.told(shard_of(&write, shards))?);
+            valid.push(write);
+            Ok(Vec::new())
         };
-        let mut all = Vec::with_capacity(writes.len());
-        // The writes of each group, and their places in `all`.
-        let mut groups: BTreeMap<Option<GroupId>, (Vec<Batch>, Vec<usize>)> = BTreeMap::new();
-        for write in writes {
-            let shard = self.told(shard_of(&write, shards));
-            if let Ok(shard) = shard {
-                let owner = config.as_ref().and_then(|c| c.shards[shard as usize]);
-                let (writes, places) = groups.entry(owner).or_default();
-                writes.push(write);
-                places.push(all.len());
-            }
-            all.push(shard.map(|_| Vec::new()));
-        }
-        let runs = groups.into_values().map(|(writes, places)| async move {
-            places
-                .into_iter()
-                .zip(self.write_in_order(writes, shards).await)
-        });
-        for (place, outcomes) in join_all(runs).await.into_iter().flatten() {
-            all[place] = outcomes;
-        }
+        let mut all: Vec<Outcomes> = writes.into_iter().map(sort).collect();
+        let done = self.write_runs(valid, &homes, shards).await;
+        let places = all.iter_mut().filter(|place| place.is_ok());
+        places
+            .zip(done)
+            .for_each(|(place, outcomes)| *place = outcomes);
         all
+    }
+
+    /// Carries out valid writes, whose shards are `homes`.
+    async fn write_runs(
+        &self,
+        writes: Vec<Batch>,
+        homes: &[ShardId],
+        shards: u32,
+    ) -> Vec<Outcomes> {
+        let config = match self.sends_steps() {
+            true => self.any_group().config().await.ok(),
+            false => None,
+        };
+        let owner = |shard: &ShardId| config.as_ref().map(|of| of.shards[*shard as usize]);
+        let runs: Vec<usize> = homes
+            .chunk_by(|a, b| owner(a) == owner(b))
+            .map(<[_]>::len)
+            .collect();
+        let spread = (runs.len() > FEW_RUNS).then(|| self.port.spread.clone());
+        let is_rare = spread
+            .as_ref()
+            .is_some_and(|all| Arc::strong_count(all) - 1 <= FEW_PIPELINES);
+        // A transaction takes two entries for each of its shards.
+        if is_rare && runs.len() > 2 * BTreeSet::from_iter(homes).len() {
+            let all = &writes;
+            let together = |client: Client| async move { client.write_together(all).await };
+            match Box::pin(self.any_group().change_across(homes, together)).await {
+                Ok(Some(each)) => return each.into_iter().map(Ok).collect(),
+                Err(unknown @ Refusal::Unknown(_)) => {
+                    return vec![self.told(Err(unknown)); writes.len()];
+                }
+                // Nothing has happened, and the reason may concern only some of them.
+                Ok(None) | Err(_) => {}
+            }
+        }
+        let (mut done, mut writes) = (Vec::with_capacity(writes.len()), writes.into_iter());
+        for length in runs {
+            let run = writes.by_ref().take(length).collect();
+            done.extend(self.write_in_order(run, shards).await);
+        }
+        done
     }
 
     /// Carries out valid writes that seem to be of one group.
     async fn write_in_order(&self, mut rest: Vec<Batch>, shards: u32) -> Vec<Outcomes> {
-        if let Err(refusal) = self.settle(shards_of(&rest, shards)).await {
+        if let Err(refusal) = self.settle().await {
             return vec![Err(refusal); rest.len()];
         }
         let mut done = Vec::with_capacity(rest.len());
-        while rest.len() > 1 && self.port.service.wakeup.level() >= 3 {
+        // On the proxy port even one write may share its step with other connections.
+        let alone = usize::from(self.port.kind == Kind::Cluster);
+        while rest.len() > alone && self.port.service.wakeup.level() >= 3 {
             let home = shard_of(&rest[0], shards).unwrap_or_default();
             let step = Arc::new(Step::Run(rest));
             let ran = self.run(home, &step).await;
@@ -67,8 +106,7 @@ impl Store {
                 Ok(written) => written,
                 Err(Refusal::Unknown(reason)) => {
                     if self.port.kind == Kind::Proxy {
-                        self.doubts
-                            .add(Lane::Steps(home), shards_of(&writes, shards));
+                        self.doubts.add(Lane::Steps(home));
                     }
                     let unknown = self.told(Err(Refusal::Unknown(reason)));
                     done.resize(done.len() + writes.len(), unknown);
@@ -99,7 +137,7 @@ impl Store {
             return done;
         }
         // Together, because writes that waited each for itself might go on in another order.
-        if let Err(refusal) = self.settle(shards_of(&rest, shards)).await {
+        if let Err(refusal) = self.settle().await {
             done.resize(done.len() + rest.len(), Err(refusal));
             return done;
         }
@@ -114,24 +152,18 @@ impl Store {
 
     /// The results of the first writes of a run.
     async fn run(&self, home: ShardId, step: &Arc<Step>) -> Result<Vec<Written>, Refusal> {
-        let stepped = match self.port.kind {
+        match self.port.kind {
             Kind::Cluster => {
                 let own = self.own_group(0, home).map_err(|_| Refusal::Overdue)?;
-                own.step(step.clone()).await?
+                Ok(results(own.step(step.clone()).await?)?)
             }
-            Kind::Proxy => self.any_group().step(home, step.clone()).await?,
-        };
-        match stepped {
-            Stepped::Ran(written, _) => Ok(written),
-            other => Err(Refusal::Unknown(format!("unexpected answer {other:?}"))),
+            Kind::Proxy => {
+                self.any_group()
+                    .carry(home, |client| self.port.sharing.run(client, home, step))
+                    .await
+            }
         }
     }
-}
-
-fn shards_of(writes: &[Batch], shards: u32) -> impl Iterator<Item = ShardId> + Send {
-    writes
-        .iter()
-        .filter_map(move |write| shard_of(write, shards).ok())
 }
 
 /// The shard of a write that is within the limits.

@@ -5,6 +5,7 @@ use super::arguments::{Call, Clock, Parsed};
 use super::op::Op;
 use super::operation::Level;
 use crate::Reply;
+use crate::channels::Kind;
 use bytes::Bytes;
 
 /// What is done with a request.
@@ -192,8 +193,25 @@ pub enum Remote {
     Cluster(Cluster),
     /// `INFO`.
     Info,
+    /// A command about subscribers.
+    Pubsub(Pubsub),
     /// `ROLE`.
     Role,
+}
+
+/// Commands about subscribers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pubsub {
+    /// `PUBSUB CHANNELS`, `SHARDCHANNELS`.
+    Channels(Kind),
+    /// `PUBSUB NUMPAT`.
+    Patterns,
+    /// `SUBSCRIBE`, `PSUBSCRIBE`, `SSUBSCRIBE`.
+    Subscribe(Kind),
+    /// `PUBSUB NUMSUB`, `SHARDNUMSUB`.
+    Subscribers(Kind),
+    /// `UNSUBSCRIBE`, `PUNSUBSCRIBE`, `SUNSUBSCRIBE`.
+    Unsubscribe(Kind),
 }
 
 /// Commands on all keys.
@@ -264,6 +282,7 @@ impl Action {
         use {Control::*, Local::*};
         match self {
             Action::Local(Hello | Client(_) | Instrument(_) | Monitor | ResetStat)
+            | Action::Remote(Remote::Pubsub(_))
             | Action::Control(Reset) => true,
             Action::Local(
                 Acl(_) | Auth | Command(_) | ConfigGet | Help | LastSave | ReadOnly | ReadWrite

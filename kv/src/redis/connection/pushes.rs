@@ -1,6 +1,6 @@
-//! A connection that has sent MONITOR: the commands of others become its replies.
+//! What a connection is sent without a request: the lines of MONITOR, and messages.
 
-use super::Served;
+use super::{Intake, SHORT, Served};
 use kv_redis::Reply;
 use raft::measure::Limit;
 use std::task::{Context, Poll};
@@ -34,9 +34,31 @@ impl Served<'_> {
         true
     }
 
-    /// The time after which this connection is closed if it is idle. A monitor never is.
+    /// The same for the messages of a subscriber, which may come between replies.
+    pub(super) fn deliver(&mut self, cx: &Context<'_>) -> bool {
+        if !self.session.keeps_up(cx) {
+            self.port.pressure.note(world::net::Limited::Slow);
+            tracing::warn!("a subscriber was disconnected: it would have missed messages");
+            return false;
+        }
+        // A connection that ends gets only what its last UNSUBSCRIBE waits for.
+        let goes_on = matches!(self.intake, Intake::Open) && self.watch.stops.is_none();
+        while self.session.is_subscriber()
+            && (goes_on || self.is_under_way())
+            && (self.turn > 0 && self.takes_reply())
+            && (self.outbox.is_empty() || self.memory.try_hold(self.held() + SHORT))
+            && let Some(message) = self.session.next_message()
+        {
+            let Ok(message) = message else { return false };
+            self.turn -= 1;
+            self.show((message, None));
+        }
+        true
+    }
+
+    /// The time after which this connection is closed if it is idle. One that listens never is.
     pub(super) fn idle_timeout(&self) -> Option<std::time::Duration> {
         let timeout = self.port.idle_timeout;
-        timeout.filter(|_| self.session.feed().is_none())
+        timeout.filter(|_| self.session.feed().is_none() && !self.session.is_subscriber())
     }
 }

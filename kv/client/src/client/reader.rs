@@ -1,0 +1,188 @@
+//! Follows a topic in several shards.
+//!
+//! ```text
+//!            its group confirms the subscription
+//!   joining ────────────────────────────────────▶ in the one pull at that group
+//!           ◀────────────────────────────────────
+//!            a failure, a move, or time to renew
+//! ```
+
+use super::Client;
+use super::fanout::{Attempt, Fanout};
+use crate::error::{ReadError, WatchError};
+use crate::feed::{Call, Entry, Errand, Position, Told, Topic};
+use crate::router::Route;
+use ctrler_client::config::{GroupId, ShardId};
+use futures_util::future::{Either, select};
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+use world::clock::{Instant, now};
+use world::codec::decode;
+
+/// An entry, with its shard and the ordinal behind it.
+pub type Pulled = (ShardId, u64, Entry);
+
+/// Reads each entry of a topic once, in the order of its shard. It asks only while it is polled.
+pub struct Reader {
+    topic: Topic,
+    /// `None`: the shard has yet to confirm a new subscription.
+    positions: BTreeMap<ShardId, Option<Position>>,
+    joining: BTreeSet<ShardId>,
+    joins: Fanout,
+    groups: BTreeMap<GroupId, Pull>,
+    pub(super) pulls: Fanout,
+    /// Since when some shard does not answer, and the last reason.
+    trouble: Option<(Instant, String)>,
+    patience: Duration,
+}
+
+/// The shards that one server is asked for.
+struct Pull {
+    route: Route,
+    shards: BTreeSet<ShardId>,
+    renewed: Instant,
+    /// The attempt whose answer counts.
+    attempt: Option<u64>,
+}
+
+impl Reader {
+    /// One without shards.
+    pub fn new(client: &Client, topic: Topic) -> Reader {
+        Reader {
+            topic,
+            positions: BTreeMap::new(),
+            joining: BTreeSet::new(),
+            joins: Fanout::new(client),
+            groups: BTreeMap::new(),
+            pulls: Fanout::new(client),
+            trouble: None,
+            patience: client.timeout,
+        }
+    }
+
+    /// Follows those of these shards too that it does not yet: from a position, or from now on.
+    pub fn add(&mut self, shards: impl IntoIterator<Item = (ShardId, Option<Position>)>) {
+        let is_new = |(shard, _): &(ShardId, _)| !self.positions.contains_key(shard);
+        let new: BTreeMap<_, _> = shards.into_iter().filter(is_new).collect();
+        self.positions.extend(&new);
+        self.join(new.into_keys().collect(), 0);
+    }
+
+    /// How far a shard is read. `None`: it has no subscription yet.
+    pub fn position(&self, shard: ShardId) -> Option<Position> {
+        *self.positions.get(&shard)?
+    }
+
+    /// Why some shard has not confirmed its subscription.
+    pub(super) fn unavailable(&self) -> WatchError {
+        let reason = self.trouble.as_ref().map(|(_, reason)| &reason[..]);
+        WatchError::Unavailable(reason.unwrap_or("a group is silent").to_owned())
+    }
+
+    /// Waits until all shards have confirmed their subscriptions.
+    pub(super) async fn confirm(&mut self) -> Result<(), WatchError> {
+        while !self.joining.is_empty() {
+            let attempt = self.joins.next().await;
+            self.joined(attempt)?;
+        }
+        Ok(())
+    }
+
+    /// Waits for one answer, and returns its entries, which may be none. Cancellation-safe.
+    ///
+    /// # Errors
+    /// After any but [`WatchError::Unavailable`] it must not be used again.
+    pub async fn step(&mut self) -> Result<Vec<Pulled>, WatchError> {
+        for (group, mut pull) in std::mem::take(&mut self.groups) {
+            if pull.attempt.is_none() && pull.renewed.elapsed() >= self.topic.renewal() {
+                self.join(pull.shards, 0);
+                continue;
+            }
+            pull.attempt.get_or_insert_with(|| {
+                let errand = self.errand(Call::Pull, &pull.shards);
+                self.pulls.send_to(Ok(pull.route.clone()), errand, 0)
+            });
+            self.groups.insert(group, pull);
+        }
+        let ended = match select(pin!(self.joins.next()), pin!(self.pulls.next())).await {
+            Either::Left((join, _)) => Either::Left(join),
+            Either::Right((pull, _)) => Either::Right(pull),
+        };
+        match ended {
+            Either::Left(join) => self.joined(join).map(|()| Vec::new()),
+            Either::Right(pull) => self.pulled(pull),
+        }
+    }
+
+    fn errand(&self, call: fn(Topic) -> Call, shards: &BTreeSet<ShardId>) -> Errand {
+        Errand {
+            call: call(self.topic.clone()),
+            shards: shards
+                .iter()
+                .map(|shard| (*shard, self.position(*shard)))
+                .collect(),
+        }
+    }
+
+    fn join(&mut self, shards: BTreeSet<ShardId>, failures: u32) {
+        self.joins.send(self.errand(Call::Join, &shards), failures);
+        self.joining.extend(shards);
+    }
+
+    fn joined(&mut self, attempt: Attempt) -> Result<(), WatchError> {
+        if let Some(ReadError::Invalid(reason)) = attempt.error {
+            return Err(WatchError::Invalid(reason));
+        }
+        self.join(attempt.rest, attempt.failures);
+        for (shard, told) in attempt.told {
+            let (Told::At(position), Some(route)) = (told, &attempt.route) else {
+                return Err(WatchError::Compacted);
+            };
+            self.positions.insert(shard, Some(position));
+            self.joining.remove(&shard);
+            let pull = self.groups.entry(route.group).or_insert_with(|| Pull {
+                route: route.clone(),
+                shards: BTreeSet::new(),
+                renewed: now(),
+                attempt: None,
+            });
+            pull.shards.insert(shard);
+            (pull.route, pull.attempt) = (route.clone(), None);
+        }
+        self.trouble.take_if(|_| self.joining.is_empty());
+        if let Some(ReadError::Unavailable(reason)) = attempt.error {
+            let since = self.trouble.take().map_or_else(now, |(since, _)| since);
+            if since.elapsed() > self.patience {
+                return Err(WatchError::Unavailable(reason));
+            }
+            self.trouble = Some((since, reason));
+        }
+        Ok(())
+    }
+
+    fn pulled(&mut self, attempt: Attempt) -> Result<Vec<Pulled>, WatchError> {
+        let mut pulls = self.groups.values_mut();
+        // Otherwise a later pull has asked for the same entries.
+        let Some(pull) = pulls.find(|pull| pull.attempt == Some(attempt.id)) else {
+            return Ok(Vec::new());
+        };
+        pull.attempt = None;
+        pull.shards.retain(|shard| !attempt.rest.contains(shard));
+        self.groups.retain(|_, pull| !pull.shards.is_empty());
+        self.join(attempt.rest, attempt.failures);
+        let mut all = Vec::new();
+        for (shard, told) in attempt.told {
+            let (Told::Entries(entries), Some(Some(at))) = (told, self.positions.get_mut(&shard))
+            else {
+                return Err(WatchError::Compacted);
+            };
+            for (entry, ordinal) in entries {
+                let newer = || WatchError::Invalid("an event of a newer version".into());
+                all.push((shard, ordinal, decode(&entry).ok_or_else(newer)?));
+                at.ordinal = ordinal;
+            }
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,238 @@
+//! The messages of feeds, which carry changes to watchers and messages to subscribers.
+//! `kv/docs/watch.md` has the design. From feature level 3 on.
+//!
+//! Logs and rows contain these types, so variants are only appended.
+
+use crate::api::{MAX_VALUE, check_key};
+use crate::slot;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_redis::channels::{Classes, Filter, KEYEVENT, KEYSPACE, Kind, Message};
+use serde::{Deserialize, Serialize};
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+
+/// How long a server holds a pull for which it has nothing.
+pub const HOLD: Duration = Duration::from_secs(5);
+
+/// What a subscription collects. All readers of a topic share one in each shard.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Topic {
+    /// The changes of a key.
+    Key(Bytes),
+    /// The changes of all keys that begin like this.
+    Prefix(Bytes),
+    /// The messages for the subscribers of one server, which has drawn this number.
+    Messages(u64),
+}
+
+impl Topic {
+    /// Its key or its prefix.
+    pub fn name(&self) -> &[u8] {
+        match self {
+            Topic::Key(name) | Topic::Prefix(name) => name,
+            Topic::Messages(_) => &[],
+        }
+    }
+
+    /// The shards in which it can have entries, of a cluster that has `total`.
+    pub fn shards(&self, total: u32) -> Range<ShardId> {
+        let shard = slot::shard(self.name(), total);
+        match self {
+            Topic::Key(_) => shard..shard + 1,
+            Topic::Prefix(name) if slot::hashed(name).len() < name.len() => shard..shard + 1,
+            _ => 0..total,
+        }
+    }
+
+    /// How long its entries are kept, and the subscription after its last renewal.
+    pub fn lifetime(&self) -> Duration {
+        match self {
+            Topic::Messages(_) => Duration::from_secs(30),
+            _ => Duration::from_secs(3600),
+        }
+    }
+
+    /// The time after which a reader renews it.
+    pub fn renewal(&self) -> Duration {
+        match self {
+            Topic::Messages(_) => HOLD,
+            _ => Duration::from_secs(120),
+        }
+    }
+}
+
+/// The shards in which messages for a filter can arise. `None`: in all.
+pub fn sources(Filter { kind, name }: &Filter, total: u32) -> Option<[ShardId; 2]> {
+    let key = name.strip_prefix(KEYSPACE).unwrap_or(name);
+    let is_anywhere = *kind == Kind::Pattern || name.starts_with(KEYEVENT);
+    (!is_anywhere).then(|| [slot::shard(name, total), slot::shard(key, total)])
+}
+
+/// A place in the entries of a subscription in one shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The version of the shard at which the subscription began. No other one there has it.
+    pub since: u64,
+    /// The number of its next row.
+    pub ordinal: u64,
+}
+
+/// What a subscription holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Entry {
+    /// A change of keys.
+    Changed(Event),
+    /// A message, and the key or channel that its reader must have the right to read.
+    Published(Message, Bytes),
+    /// From here on, the [`Call::Listen`] of this number holds.
+    Listening(u64),
+}
+
+/// A change that a [`Watch`](crate::Watch) yields.
+///
+/// The versions of a key's events never fall. Writes that share a log entry have the same one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Event {
+    /// A key has a new value, or a new time to live.
+    Put {
+        /// The key.
+        key: Bytes,
+        /// Its whole value. `None`: that is longer than 16 KiB, and must be read.
+        value: Option<Bytes>,
+        /// Its new version.
+        version: u64,
+        /// The transaction over several shards that has written it.
+        transaction: Option<TransactionId>,
+    },
+    /// A key was deleted.
+    Delete {
+        /// The key.
+        key: Bytes,
+        /// The version of the deletion.
+        version: u64,
+        /// The transaction over several shards that has deleted it.
+        transaction: Option<TransactionId>,
+    },
+    /// A key has expired.
+    Expire {
+        /// The key.
+        key: Bytes,
+        /// The version that it had.
+        version: u64,
+    },
+    /// `FLUSHALL` has deleted all keys of some hash slots.
+    Flush {
+        /// The slots. [`slot::slot`] gives that of a key.
+        slots: RangeInclusive<u32>,
+        /// The version of the deletion.
+        version: u64,
+    },
+}
+
+/// The same in all events of one transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct TransactionId {
+    /// Its lowest shard.
+    pub shard: ShardId,
+    /// Its version there.
+    pub version: u64,
+}
+
+/// `notify-keyspace-events` in one shard. Of two, the higher one holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Setting {
+    /// Above all that its author has found.
+    pub stamp: u64,
+    /// The notifications that are sent.
+    pub classes: Classes,
+}
+
+/// A request for several shards. A group answers for those that it serves. It may be repeated, and
+/// come at any later time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Errand {
+    /// What is asked of each.
+    pub call: Call,
+    /// The shards, each with the caller's position if it has one.
+    pub shards: Vec<(ShardId, Option<Position>)>,
+}
+
+/// What an [`Errand`] asks of a shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Call {
+    /// Renews a subscription. Without a position, begins one if there is none.
+    Join(Topic),
+    /// Returns the entries from the position on. Waits up to [`HOLD`] for the first.
+    Pull(Topic),
+    /// Sets the numbers of a server's subscribers, unless a later call has.
+    Listen {
+        /// The number in its [`Topic::Messages`].
+        server: u64,
+        /// Rises with each change.
+        number: u64,
+        /// All filters whose change some of these shards may lack, with their subscribers.
+        counts: Vec<(Filter, u64)>,
+    },
+    /// Counts the subscribers of the filters of a kind whose names belong to the shard: of these,
+    /// or of all.
+    Count(Kind, Option<Vec<Bytes>>),
+    /// Returns the setting.
+    Setting,
+    /// Raises the setting.
+    Set(Setting),
+}
+
+impl Errand {
+    /// One without positions.
+    pub fn new(call: Call, shards: impl IntoIterator<Item = ShardId>) -> Errand {
+        let shards = shards.into_iter().map(|shard| (shard, None)).collect();
+        Errand { call, shards }
+    }
+
+    /// Whether it goes into the log.
+    pub fn changes(&self) -> bool {
+        matches!(
+            self.call,
+            Call::Join(_) | Call::Listen { .. } | Call::Set(_)
+        )
+    }
+
+    /// Its limits, whatever the state is.
+    ///
+    /// # Errors
+    /// The reason names the limit.
+    pub fn check(&self) -> Result<(), String> {
+        if !(1..=slot::SLOTS as usize).contains(&self.shards.len()) {
+            return Err(format!("expected 1 to {} shards", slot::SLOTS));
+        }
+        match &self.call {
+            Call::Join(topic) | Call::Pull(topic) => check_key(topic.name()),
+            Call::Listen { counts, .. } => {
+                counts.iter().try_for_each(|(of, _)| check_key(&of.name))
+            }
+            Call::Count(..) | Call::Setting | Call::Set(_) => Ok(()),
+        }
+    }
+}
+
+/// Most bytes of the names in the answer to [`Call::Count`].
+pub const MAX_NAMES: usize = MAX_VALUE;
+
+/// The answer of one shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Told {
+    /// To Join: where the caller reads on.
+    At(Position),
+    /// To Pull: each [`Entry`], encoded, with the ordinal behind it.
+    Entries(Vec<(Bytes, u64)>),
+    /// The subscription has lapsed, or the position is below its floor.
+    Compacted,
+    /// To Listen and Set.
+    Done,
+    /// To Count: names with the subscribers of one server each.
+    Counts(Vec<(Bytes, u64)>),
+    /// To Setting.
+    Setting(Setting),
+}

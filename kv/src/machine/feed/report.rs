@@ -1,0 +1,116 @@
+//! Collects what a command does in one shard, as far as somebody has subscribed to it.
+
+use super::table::Feed;
+use bytes::Bytes;
+use kv_client::feed::{Entry, Event, TransactionId};
+use kv_client::txn::Audience;
+use kv_redis::channels::{Classes, Message, Note};
+use std::ops::RangeInclusive;
+
+/// An entry, and the subscriptions that take it.
+pub(in crate::machine) type Addressed = (Vec<u64>, Entry);
+
+/// The entries of a command in one shard. Without a feed there, every method returns at once.
+#[derive(Default)]
+pub struct Report<'a> {
+    pub(in crate::machine) hearers: Hearers<'a>,
+    pub(in crate::machine) transaction: Option<TransactionId>,
+    pub(in crate::machine) entries: Vec<Addressed>,
+}
+
+/// Who has subscribed in a shard.
+#[derive(Clone, Copy, Default)]
+pub(in crate::machine) struct Hearers<'a>(Option<&'a Feed>);
+
+impl Hearers<'_> {
+    /// The keyspace notifications that somebody may listen to.
+    pub(in crate::machine) fn classes(self) -> Classes {
+        let heard = self.0.filter(|feed| !feed.servers.is_empty());
+        heard.map(|feed| feed.setting.classes).unwrap_or_default()
+    }
+
+    pub(in crate::machine) fn subscribers(self, channel: &Bytes, sharded: bool) -> u64 {
+        let servers = self
+            .0
+            .iter()
+            .flat_map(|feed| feed.listeners(channel, sharded));
+        servers.map(|(_, count)| count).fold(0, u64::saturating_add)
+    }
+
+    pub(in crate::machine) fn of(self, key: &Bytes) -> Audience {
+        Audience {
+            watched: self.0.is_some_and(|feed| !feed.watchers(key).is_empty()),
+            subscribers: [false, true].map(|sharded| self.subscribers(key, sharded)),
+        }
+    }
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn new(feed: Option<&'a Feed>) -> Report<'a> {
+        Report {
+            hearers: Hearers(feed),
+            ..Report::default()
+        }
+    }
+
+    pub(in crate::machine) fn is_heard(&self) -> bool {
+        self.hearers.0.is_some()
+    }
+
+    /// A key has changed. `event` gets the key.
+    pub(in crate::machine) fn changed(&mut self, key: &[u8], event: impl FnOnce(Bytes) -> Event) {
+        let readers = self.hearers.0.map(|feed| feed.watchers(key));
+        self.add(readers, || {
+            Entry::Changed(event(Bytes::copy_from_slice(key)))
+        });
+    }
+
+    /// A key with this version has expired.
+    pub(in crate::machine) fn expired(&mut self, key: &[u8], version: u64) {
+        self.changed(key, |key| Event::Expire { key, version });
+        self.happened(Classes::EXPIRED, "expired", key);
+    }
+
+    pub(in crate::machine) fn flushed(&mut self, slots: RangeInclusive<u32>, version: u64) {
+        let all = |feed: &Feed| {
+            feed.keys
+                .values()
+                .chain(feed.prefixes.values())
+                .copied()
+                .collect()
+        };
+        self.add(self.hearers.0.map(all), || {
+            Entry::Changed(Event::Flush { slots, version })
+        });
+    }
+
+    pub(in crate::machine) fn happened(&mut self, class: Classes, event: &str, key: &[u8]) {
+        for message in self.hearers.classes().messages(class, event, key) {
+            self.published(&message, key);
+        }
+    }
+
+    pub(in crate::machine) fn note(&mut self, note: &Note) {
+        match note {
+            Note::Published(message) => self.published(message, &message.channel),
+            Note::Happened(class, event, key) => self.happened(*class, event, key),
+        }
+    }
+
+    fn published(&mut self, message: &Message, subject: &[u8]) {
+        let servers = self
+            .hearers
+            .0
+            .map(|feed| feed.listeners(&message.channel, message.sharded));
+        let readers = servers.map(|servers| servers.map(|(since, _)| since).collect());
+        self.add(readers, || {
+            Entry::Published(message.clone(), Bytes::copy_from_slice(subject))
+        });
+    }
+
+    fn add(&mut self, readers: Option<Vec<u64>>, entry: impl FnOnce() -> Entry) {
+        if let Some(readers) = readers.filter(|readers| !readers.is_empty()) {
+            self.entries.push((readers, entry()));
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The messages that wait for one connection. No publisher waits for it: one that falls behind is
+//! closed, because it could not tell which messages it has missed.
+
+use bytes::Bytes;
+use kv_redis::Reply;
+use kv_redis::channels::{Filter, Kind, Message};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Waker};
+use tokio::sync::oneshot;
+use world::sync::lock;
+
+/// A connection for which more bytes wait is closed by its next message.
+const MAX_BEHIND: usize = 8 << 20;
+/// The same while all messages in a server have more than [`MAX_UNSENT`].
+const MAX_BEHIND_CROWDED: usize = 0;
+const MAX_UNSENT: usize = 256 << 20;
+/// Bytes counted for a message besides its texts.
+const OVERHEAD: usize = 64;
+
+/// Counts the bytes of the messages in all mailboxes, each once.
+#[derive(Clone, Default)]
+pub(super) struct Unsent(Arc<AtomicUsize>);
+
+/// A message, which its mailboxes share.
+pub(in crate::redis) struct Letter {
+    pub(super) message: Message,
+    /// The key or channel that a subscriber must have the right to read.
+    pub(in crate::redis) subject: Bytes,
+    bytes: usize,
+    unsent: Unsent,
+}
+
+impl Unsent {
+    pub(super) fn keep(&self, message: Message, subject: Bytes) -> Arc<Letter> {
+        let bytes = OVERHEAD + message.channel.len() + message.payload.len() + subject.len();
+        self.0.fetch_add(bytes, Relaxed);
+        Arc::new(Letter {
+            message,
+            subject,
+            bytes,
+            unsent: self.clone(),
+        })
+    }
+}
+
+impl Drop for Letter {
+    fn drop(&mut self) {
+        self.unsent.0.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+/// A message, and why a connection gets it.
+pub(in crate::redis) struct Delivery {
+    pub(in crate::redis) filter: Filter,
+    pub(in crate::redis) letter: Arc<Letter>,
+}
+
+impl Delivery {
+    /// What the client is sent.
+    pub(in crate::redis) fn into_push(self) -> Vec<Reply> {
+        let (Filter { kind, name }, message) = (self.filter, &self.letter.message);
+        let pattern = (kind == Kind::Pattern).then_some(name);
+        let head = [kind.word("message").into()].into_iter().chain(pattern);
+        head.chain([message.channel.clone(), message.payload.clone()])
+            .map(Reply::Bulk)
+            .collect()
+    }
+}
+
+enum Mail {
+    Delivery(Delivery),
+    /// What follows waits until [`Mailbox::resume`].
+    Pause,
+    /// Somebody waits until all before it is taken.
+    Receipt(oneshot::Sender<()>),
+}
+
+#[derive(Default)]
+struct State {
+    waiting: VecDeque<Mail>,
+    bytes: usize,
+    is_closed: bool,
+    waker: Option<Waker>,
+}
+
+pub(in crate::redis) struct Mailbox {
+    pub(super) id: u64,
+    state: Mutex<State>,
+}
+
+impl Mailbox {
+    pub(super) fn new(id: u64) -> Mailbox {
+        Mailbox {
+            id,
+            state: Mutex::default(),
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        let mut state = lock(&self.state);
+        change(&mut state);
+        if state.is_closed {
+            (state.waiting, state.bytes) = Default::default();
+        }
+        if let Some(waker) = state.waker.take() {
+            waker.wake();
+        }
+    }
+
+    pub(super) fn put(&self, delivery: Delivery) {
+        let is_crowded = delivery.letter.unsent.0.load(Relaxed) > MAX_UNSENT;
+        let limit = if is_crowded {
+            MAX_BEHIND_CROWDED
+        } else {
+            MAX_BEHIND
+        };
+        self.change(|state| {
+            // The first does not count: one message may be longer than the limit.
+            let first = match state.waiting.front() {
+                Some(Mail::Delivery(first)) if !is_crowded => first.letter.bytes,
+                _ => 0,
+            };
+            state.is_closed |= state.bytes - first > limit;
+            state.bytes += delivery.letter.bytes;
+            state.waiting.push_back(Mail::Delivery(delivery));
+        });
+    }
+
+    pub(super) fn close(&self) {
+        self.change(|state| state.is_closed = true);
+    }
+
+    /// Keeps later messages behind a confirmation that is yet to be sent.
+    pub(in crate::redis) fn pause(&self) {
+        self.change(|state| state.waiting.push_back(Mail::Pause));
+    }
+
+    pub(in crate::redis) fn resume(&self) {
+        self.change(|state| state.waiting.retain(|mail| !matches!(mail, Mail::Pause)));
+    }
+
+    /// Waits until the messages that it has now are taken.
+    pub(in crate::redis) async fn drained(&self) {
+        let (receipt, taken) = oneshot::channel();
+        self.change(|state| state.waiting.push_back(Mail::Receipt(receipt)));
+        let _ = taken.await;
+    }
+
+    /// Whether its connection may go on. The task is woken by the next change.
+    pub(in crate::redis) fn is_open(&self, cx: &Context<'_>) -> bool {
+        let mut state = lock(&self.state);
+        state.waker = Some(cx.waker().clone());
+        !state.is_closed
+    }
+
+    pub(in crate::redis) fn take(&self) -> Option<Delivery> {
+        let mut state = lock(&self.state);
+        loop {
+            match state.waiting.pop_front() {
+                Some(Mail::Delivery(delivery)) => {
+                    state.bytes -= delivery.letter.bytes;
+                    return Some(delivery);
+                }
+                Some(Mail::Receipt(receipt)) => _ = receipt.send(()),
+                Some(Mail::Pause) => break state.waiting.push_front(Mail::Pause),
+                None => break state.waiting.shrink_to(4),
+            }
+        }
+        None
+    }
+}

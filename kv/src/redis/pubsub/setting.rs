@@ -1,0 +1,68 @@
+//! `notify-keyspace-events`, which every shard keeps for itself.
+
+use crate::redis::store::Store;
+use bytes::Bytes;
+use kv_client::feed::{Call, Errand, Setting, Told};
+use kv_redis::Reply;
+use kv_redis::channels::Classes;
+use std::time::Duration;
+use world::clock::timeout;
+
+pub(in crate::redis) const NAME: &str = "notify-keyspace-events";
+/// How long CONFIG GET waits for it. Tools ask for all settings, also while a group is down.
+const WAIT: Duration = Duration::from_secs(1);
+
+/// The highest setting of the first `shards`.
+async fn newest(store: &Store, shards: u32) -> Result<Setting, Reply> {
+    let all = store.errand(Errand::new(Call::Setting, 0..shards)).await?;
+    let settings = all.into_iter().filter_map(|told| match told {
+        Told::Setting(setting) => Some(setting),
+        _ => None,
+    });
+    Ok(settings.max().unwrap_or_default())
+}
+
+/// Its letters, if they are known in time.
+pub(in crate::redis) async fn get(store: &Store) -> Option<String> {
+    Some(
+        timeout(WAIT, newest(store, 1))
+            .await
+            .ok()?
+            .ok()?
+            .classes
+            .to_string(),
+    )
+}
+
+pub(in crate::redis) async fn set(store: &Store, classes: Classes) -> Result<Reply, Reply> {
+    let shards = store.shards().await?;
+    let stamp = newest(store, shards).await?.stamp.saturating_add(1);
+    let call = Call::Set(Setting { stamp, classes });
+    store
+        .errand(Errand::new(call, 0..shards))
+        .await
+        .map(|_| Reply::ok())
+}
+
+/// Takes it out of the arguments of CONFIG SET, if they have it. Returns the others too.
+pub(in crate::redis) fn split(args: &[Bytes]) -> Option<Result<(Classes, Vec<Bytes>), Reply>> {
+    let is_own = |pair: &&[Bytes]| pair[0].eq_ignore_ascii_case(NAME.as_bytes());
+    let (own, others): (Vec<_>, Vec<_>) = args.chunks(2).partition(is_own);
+    let classes = match own[..] {
+        [] | [[_]] => return None,
+        [[_, letters]] => {
+            Classes::parse(letters).ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
+        }
+        _ => Err("duplicate parameter"),
+    };
+    let refusal = |why| {
+        Reply::error(format_args!(
+            "CONFIG SET failed (possibly related to argument '{NAME}') - {why}"
+        ))
+    };
+    Some(
+        classes
+            .map(|classes| (classes, others.concat()))
+            .map_err(refusal),
+    )
+}

@@ -1,0 +1,130 @@
+//! The stages of a request: begun, done, shown.
+
+use super::Piped;
+use super::transaction::Change;
+use crate::redis::store::{Get, Unread};
+use kv_redis::{Read, Reply};
+use tokio::sync::OwnedSemaphorePermit;
+use world::clock::Instant;
+use world::net::BoxFuture;
+
+/// Which commands may be under way at once. The reply to each is as if the one before was done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::redis) enum Phase {
+    /// Nothing is under way that others must wait for.
+    Any,
+    /// Writes: they take effect in the order in which they are begun.
+    Write,
+    /// The same on the cluster port, for those that it carries to any group.
+    Relay,
+    /// Reads: they change nothing for each other.
+    Read,
+    /// One command at a time.
+    Alone,
+}
+
+impl Phase {
+    pub(in crate::redis) fn goes_with(self, next: Phase) -> bool {
+        self == Phase::Any || (self == next && self != Phase::Alone)
+    }
+}
+
+/// What became of a request.
+pub(in crate::redis) enum Begun {
+    /// It is answered at once.
+    Now(Done),
+    /// It is answered, and then the connection ends.
+    Quit(Done),
+    /// It is carried out when the future is polled.
+    Later(Phase, BoxFuture<Done>),
+    /// A GET that may share a query with its neighbours: see `Session::get_each`.
+    Get(Get),
+    /// A write that may share an entry with its neighbours: see `Session::write_each`.
+    Write(Piped),
+}
+
+/// A reply, and what the connection remembers from now on.
+pub(in crate::redis) struct Done {
+    pub(super) reply: Shown,
+    /// Boxed, like a long read, because queues of replies move this around.
+    pub(super) change: Option<Box<Change>>,
+    pub(super) counted: bool,
+    /// When a command that was under way had its reply.
+    pub(in crate::redis) ready: Option<Instant>,
+    /// Held until the reply is written: it may carry a long value.
+    pub(super) permit: Option<OwnedSemaphorePermit>,
+}
+
+/// What is sent for a command.
+pub(in crate::redis) enum Shown {
+    /// This reply.
+    Reply(Reply),
+    /// The reply to a read that is repeated when there is memory for it.
+    Long(Box<LongRead>),
+    /// Lists for a subscriber, which it gets even if it wants no replies.
+    Pushes(Vec<Vec<Reply>>),
+}
+
+impl Shown {
+    pub(super) fn reply(&self) -> Option<&Reply> {
+        match self {
+            Shown::Reply(reply) => Some(reply),
+            Shown::Long(_) | Shown::Pushes(_) => None,
+        }
+    }
+
+    /// Bytes that it takes on the wire at most, about.
+    pub(in crate::redis) fn size(&self) -> usize {
+        match self {
+            Shown::Reply(reply) => reply.size(),
+            Shown::Long(read) => read.bytes,
+            Shown::Pushes(lists) => lists.iter().flatten().map(Reply::size).sum(),
+        }
+    }
+}
+
+/// A read with a long reply.
+pub(in crate::redis) struct LongRead {
+    /// Bytes of the reply.
+    pub(in crate::redis) bytes: usize,
+    pub(super) read: Read,
+    pub(super) read_only: bool,
+}
+
+impl Done {
+    /// Bytes of the reply, if it is there.
+    pub(in crate::redis) fn size(&self) -> usize {
+        self.reply.reply().map_or(0, Reply::size)
+    }
+
+    pub(in crate::redis) fn reply(reply: Reply) -> Done {
+        Done {
+            reply: Shown::Reply(reply),
+            change: None,
+            counted: false,
+            ready: None,
+            permit: None,
+        }
+    }
+
+    /// That of a read that has found this.
+    pub(super) fn read(
+        found: Result<Reply, Unread>,
+        read: impl FnOnce() -> Read,
+        read_only: bool,
+    ) -> Done {
+        let reply = match found {
+            Ok(reply) | Err(Unread::Error(reply)) => Shown::Reply(reply),
+            Err(Unread::Long(bytes)) => Shown::Long(Box::new(LongRead {
+                bytes,
+                read: read(),
+                read_only,
+            })),
+        };
+        Done {
+            reply,
+            counted: true,
+            ..Done::reply(Reply::Null)
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Subscribers and watchers whose groups fail.
+
+use super::*;
+use kv_client::api::{Request, Response};
+use kv_client::feed::{Call as Asked, Errand, Told, Topic};
+use kv_client::{WatchError, Watched};
+use tokio::time::timeout;
+
+const LONG: Duration = Duration::from_secs(20);
+
+/// A connection to the first server of group 2.
+async fn open() -> Connection {
+    Connection::open(&redis_address(RedisPort::Proxy, 2, 1))
+        .await
+        .expect("the server runs")
+}
+
+async fn ask(connection: &mut Connection, words: &[&[u8]]) -> Result<Reply, Failure> {
+    connection.exchange(&[command(words)], LONG).await.remove(0)
+}
+
+#[madsim::test]
+async fn a_subscriber_whose_server_lives_misses_no_message() {
+    let cluster = groups(2).await;
+    let (shard, stop) = (a_shard(&cluster).await, Arc::new(AtomicBool::new(false)));
+    let (channel, stops) = (cluster.key_of(shard, 0), stop.clone());
+    let client = cluster.nodes.client_node().spawn(async move {
+        let (mut subscriber, mut publisher, mut sent) = (open().await, open().await, 0);
+        ask(&mut subscriber, &[b"SUBSCRIBE", &channel])
+            .await
+            .expect("a confirmation");
+        while !stops.load(Relaxed) {
+            let count = ask(
+                &mut publisher,
+                &[b"PUBLISH", &channel, sent.to_string().as_bytes()],
+            )
+            .await;
+            assert_eq!(count, Ok(Reply::Integer(1)));
+            sent += 1;
+            sleep(between(0, 100)).await;
+        }
+        for n in 0..sent {
+            let message = [b"message".to_vec(), channel.clone(), n.to_string().into()];
+            let found = timeout(LONG, subscriber.reply()).await.expect("it comes");
+            assert_eq!(
+                found.ok(),
+                Some(Reply::Array(message.map(Reply::bulk).into()))
+            );
+        }
+    });
+    for owner in [2, 1, 2, 1] {
+        // Together longer than a subscription that is not renewed.
+        sleep(Duration::from_secs(10)).await;
+        another_leader(&cluster, 1).await;
+        cluster.move_shard(shard, owner).await;
+        cluster.settled().await;
+    }
+    stop.store(true, Relaxed);
+    client.await.expect("the client panicked");
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn the_subscribers_of_a_server_that_was_away_count_no_more_and_are_closed() {
+    let cluster = groups(2).await;
+    let (at, channel) = (cluster.clone(), cluster.key_of(a_shard(&cluster).await, 0));
+    let client = async move {
+        let (mut subscriber, mut publisher) =
+            (open().await, at.redis_of(RedisPort::Proxy, &[(1, 1)]));
+        let publish = [command(&[b"PUBLISH", &channel, b"x"])];
+        ask(&mut subscriber, &[b"SUBSCRIBE", &channel])
+            .await
+            .expect("a confirmation");
+        at.nodes.pause(at.key(2, 1));
+        sleep(2 * LONG).await;
+        assert_eq!(publisher.ask(b"", &publish).await, Ok(Reply::Integer(0)));
+        at.nodes.resume(at.key(2, 1));
+        assert!(
+            timeout(LONG, subscriber.reply())
+                .await
+                .expect("it ends")
+                .is_err()
+        );
+        let mut again = open().await;
+        ask(&mut again, &[b"SUBSCRIBE", &channel])
+            .await
+            .expect("a confirmation");
+        // If the group itself stands still, nothing lapses.
+        at.group(1)
+            .into_iter()
+            .for_each(|member| at.nodes.pause(member));
+        sleep(2 * LONG).await;
+        at.group(1)
+            .into_iter()
+            .for_each(|member| at.nodes.resume(member));
+        sleep(LONG).await;
+        assert_eq!(publisher.ask(b"", &publish).await, Ok(Reply::Integer(1)));
+    };
+    cluster.nodes.run(client).await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_group_that_is_down_is_reported_and_delays_no_other() {
+    let cluster = groups(2).await;
+    let (at, owners) = (cluster.clone(), cluster.config().await.shards);
+    let shard = |group| {
+        owners
+            .iter()
+            .position(|owner| *owner == Some(group))
+            .expect("a shard")
+    };
+    let [down, well] = [1, 2].map(|group| cluster.key_of(shard(group) as u32, 0));
+    let client = async move {
+        let (client, mut subscriber) = (at.client_within(LONG), open().await);
+        let mut watch = client.watch(Watched::prefix(b"")).await.expect("a watch");
+        at.kill_group(1);
+        let refused = ask(&mut subscriber, &[b"PSUBSCRIBE", b"*"]).await;
+        assert!(matches!(refused, Err(Failure::Refused(_))), "{refused:?}");
+        ask(&mut subscriber, &[b"SUBSCRIBE", &well])
+            .await
+            .expect("a confirmation");
+        assert_eq!(
+            ask(&mut open().await, &[b"PUBLISH", &well, b""]).await,
+            Ok(Reply::Integer(1))
+        );
+        client.put(&well, b"").await.expect("a write");
+        watch.next().await.expect("its event");
+        assert!(matches!(
+            watch.next().await,
+            Err(WatchError::Unavailable(_))
+        ));
+        at.start_group(1);
+        client.put(&down, b"").await.expect("a write");
+        watch.next().await.expect("its event");
+    };
+    cluster.nodes.run(client).await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_member_that_lags_does_not_call_a_position_lost() {
+    let cluster = groups(1).await;
+    let (at, lagging) = (cluster.clone(), 1 + cluster.leader(1).await % 3);
+    for member in cluster.group(1) {
+        cluster.nodes.cut(member, cluster.key(1, lagging));
+    }
+    let client = async move {
+        let topic = Topic::Prefix(Bytes::new());
+        let joined = at
+            .client()
+            .errand(Errand::new(Asked::Join(topic.clone()), [0]))
+            .await;
+        let Ok([Told::At(position)]) = joined.as_deref() else {
+            panic!("{joined:?}")
+        };
+        let pull = Errand {
+            call: Asked::Pull(topic),
+            shards: vec![(0, Some(*position))],
+        };
+        let answer = kv::ctl::ask(
+            &at.address(1, lagging),
+            &Request::Feed(pull.into()),
+            None,
+            LONG,
+        )
+        .await;
+        assert!(
+            matches!(answer, Ok(Response::NotLeader(_) | Response::Busy)),
+            "{answer:?}"
+        );
+    };
+    cluster.nodes.run(client).await;
+    cluster.nodes.finish().await;
+}
