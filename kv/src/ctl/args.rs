@@ -6,7 +6,9 @@ mod members;
 mod users;
 
 pub use super::values::GroupSpec;
-pub use data::{Batch, Cas, Count, Expire, Get, Incr, Json, Key, KeyValue, Mget, Put, Scan};
+pub use data::{
+    Batch, Cas, Count, Expire, Get, Incr, Json, Key, KeyValue, Mget, Put, Scan, Txn, Watch,
+};
 pub use inout::{Export, Format, Import, RedisSource, Url};
 pub use members::{MemberCommand, Wait};
 pub use users::{NewPassword, UserCommand};
@@ -80,7 +82,7 @@ pub enum Command {
     /// Print several keys and their values; exit with 1 if a key is absent
     ///
     /// Each line has a key, a tab and the value. Bytes that are not plain text are escaped. The
-    /// keys are read one by one, not at a single point in time.
+    /// keys are read at one moment, unless they exceed the limits of a transaction.
     Mget(With<Mget>),
     /// Set a key
     #[command(
@@ -130,6 +132,23 @@ pub enum Command {
         Example:\n  printf 'put {bob}a 1\\nput {bob}b 2\\n' | kvctl batch"
     )]
     Batch(With<Batch>),
+    /// Read and write keys atomically if conditions hold, read from standard input
+    #[command(
+        after_help = "First come the conditions, one per line:\n  if KEY = VALUE\n  if KEY != VALUE\n  if KEY exists\n  \
+        if KEY absent\n  if KEY version N\nThen what is done if all hold, and after a line `else` what is done otherwise:\n  \
+        put KEY VALUE\n  delete KEY\n  get KEY\nLines are written as for `batch`. If a condition does not hold, the exit code is 1.\n\n\
+        Example:\n  printf 'if alice = 10\\nif bob absent\\nput alice 7\\nput bob 3\\nelse\\nget alice\\n' | kvctl txn"
+    )]
+    Txn(With<Txn>),
+    /// Print the changes of the keys that begin with PREFIX, until it is interrupted
+    ///
+    /// Each line has put, delete, expire or flush, the version, the key and the value, with tabs
+    /// between them. With --json it also has a cursor. If changes are not kept any more, the exit
+    /// code is 1.
+    #[command(
+        after_help = "Examples:\n  kvctl watch config/\n  kvctl watch config/ --json --from CURSOR"
+    )]
+    Watch(With<Watch>),
     /// Write keys with their values and deadlines, as JSON lines or as commands of Redis
     ///
     /// Each key is read at one moment, but not all at the same one. Keys that exist throughout are
@@ -228,6 +247,8 @@ impl Command {
             Command::Get(with) => &with.common,
             Command::Mget(with) => &with.common,
             Command::Batch(with) => &with.common,
+            Command::Txn(with) => &with.common,
+            Command::Watch(with) => &with.common,
             Command::Put(with) => &with.common,
             Command::Append(with) => &with.common,
             Command::Delete(with) | Command::Ttl(with) | Command::Persist(with) => &with.common,

@@ -1,9 +1,8 @@
 //! `batch`: writes that take effect together, read as text.
 
-mod text;
-
 use super::args::Batch;
-use super::data::{describe, found, put_bytes, shown_bytes, usage};
+use super::data::{describe, found, put_bytes, shown_bytes};
+use super::lines::{self, Line};
 use super::{Failure, Io};
 use bytes::Bytes;
 use kv_client::Client;
@@ -11,24 +10,41 @@ use kv_client::api::{Op, Outcome};
 use serde_json::{Map, Value};
 use std::io::Read;
 
-/// Longest text of a batch, bytes. The longest operations fit in, also with JSON's escapes.
-const MAX_BATCH_TEXT: u64 = 64 << 20;
+impl Line for Op {
+    const FORMS: &str = "put KEY VALUE, append KEY VALUE, delete KEY or cas KEY OLD NEW";
+
+    fn parse<'a>(words: &'a [&'a str]) -> Option<(Op, &'a [&'a str])> {
+        let of = |text: &str| Bytes::copy_from_slice(text.as_bytes());
+        let [verb, key, words @ ..] = words else {
+            return None;
+        };
+        let key = of(key);
+        Some(match (verb.to_ascii_lowercase().as_str(), words) {
+            ("put", [value, rest @ ..]) => {
+                let value = of(value);
+                (Op::Put { key, value }, rest)
+            }
+            ("append", [value, rest @ ..]) => {
+                let value = of(value);
+                (Op::Append { key, value }, rest)
+            }
+            ("delete", rest) => (Op::Delete { key }, rest),
+            ("cas", [old, new, rest @ ..]) => {
+                let op = Op::CompareAndSet {
+                    key,
+                    expected: Some(of(old)),
+                    value: Some(of(new)),
+                };
+                (op, rest)
+            }
+            _ => return None,
+        })
+    }
+}
 
 /// Reads the operations of a batch from standard input, and warns of quotes that will be stored.
 pub fn read_batch(stdin: &mut dyn Read, io: &mut Io<'_>) -> Result<Vec<Op>, Failure> {
-    let mut bytes = Vec::new();
-    let read = stdin.take(MAX_BATCH_TEXT + 1).read_to_end(&mut bytes);
-    read.map_err(|error| Failure::no(format!("cannot read standard input: {error}")))?;
-    if bytes.len() as u64 > MAX_BATCH_TEXT {
-        return Err(Failure::no(format!(
-            "the batch has more than {MAX_BATCH_TEXT} bytes of text: split it"
-        )));
-    }
-    let parsed = text::parse(&bytes).map_err(|message| usage(&message))?;
-    if let Some(warning) = parsed.warning() {
-        io.note(warning);
-    }
-    Ok(parsed.ops)
+    lines::read(stdin, io)
 }
 
 pub(super) async fn batch(

@@ -5,7 +5,8 @@ use super::{Failure, Io};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use kv_client::api::{Op, Outcome};
-use kv_client::{Client, PutOptions};
+use kv_client::{Client, PutOptions, ReadError};
+use kv_redis::Reply;
 use serde_json::{Map, Value};
 use std::ffi::OsStr;
 use std::io::Read;
@@ -133,7 +134,27 @@ pub(super) async fn get(client: &Client, args: &Get, io: &mut Io<'_>) -> Result<
 }
 
 pub(super) async fn mget(client: &Client, args: &Mget, io: &mut Io<'_>) -> Result<(), Failure> {
-    let asked = args.keys.iter().map(|key| client.get(bytes(key)));
+    let keys = args
+        .keys
+        .iter()
+        .map(|key| Bytes::copy_from_slice(bytes(key)));
+    let at_once = match client
+        .read_across(kv_redis::Read::GetAll(keys.collect()), u64::MAX)
+        .await
+    {
+        Ok(Ok(Reply::Array(values))) => values,
+        // Below level 3, or beyond the limits of a transaction.
+        Ok(_) | Err(ReadError::Invalid(_)) => Vec::new(),
+        Err(error) => return Err(error.into()),
+    };
+    let at_once = &at_once;
+    let asked = (0..args.keys.len()).map(|at| async move {
+        match at_once.get(at) {
+            Some(Reply::Bulk(value)) => Ok(Some(value.clone())),
+            Some(_) => Ok(None),
+            None => client.get(bytes(&args.keys[at])).await,
+        }
+    });
     let mut answers = futures_util::stream::iter(asked).buffered(MGET_AT_ONCE);
     let (mut list, mut missing) = (Vec::new(), Vec::new());
     for key in &args.keys {

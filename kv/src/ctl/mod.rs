@@ -15,6 +15,7 @@ pub mod histogram;
 mod import;
 mod leave;
 mod lifetime;
+mod lines;
 pub mod login;
 mod members;
 pub mod plan;
@@ -26,9 +27,11 @@ pub mod served;
 pub mod status;
 pub(crate) mod table;
 pub mod transfer;
+pub mod txn;
 mod upgrade;
 pub mod users;
 mod values;
+mod watch;
 
 use args::{Command, Common};
 use kv_client::api::{CHANNEL, Op, Request, Response};
@@ -206,6 +209,8 @@ pub async fn run(
         Command::Get(with) => data::get(&client, &with.own, io).await,
         Command::Mget(with) => data::mget(&client, &with.own, io).await,
         Command::Batch(with) => batch::batch(&client, &with.own, ops, io).await,
+        Command::Txn(with) => txn::txn(&client, &with.own, io).await,
+        Command::Watch(with) => watch::watch(&client, &with.own, io).await,
         Command::Put(with) => data::put(&client, &with.own, io).await,
         Command::Append(with) => data::append(&client, &with.own, io).await,
         Command::Delete(with) => data::delete(&client, &with.own, io).await,

@@ -4,6 +4,7 @@ mod builds;
 mod ctrlers;
 mod exposure;
 mod json;
+mod locks;
 mod moves;
 mod text;
 
@@ -109,6 +110,15 @@ async fn once(
 }
 
 impl Picture {
+    /// The report of the member that speaks for a group.
+    fn report(&self, group: GroupId) -> Option<&ctrler::report::Report> {
+        let members = self.groups.get(&group).map_or(&[][..], Vec::as_slice);
+        let node = speaker(members).map(|page| page.replica.node);
+        let mut speakers = members.iter();
+        let said = speakers.find(|(_, page)| page.as_ref().ok().map(|p| p.replica.node) == node);
+        said.and_then(|(address, _)| self.exposure.report(address))
+    }
+
     fn not_served(&self) -> BTreeMap<String, Vec<ShardId>> {
         let Ok(config) = &self.config else {
             return BTreeMap::new();

@@ -125,7 +125,7 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("read", "get"),
     ("cat", "get"),
     ("swap", "cas"),
-    ("txn", "batch"),
+    ("transaction", "txn"),
     ("multi", "batch"),
     ("setex", "put"),
     ("incrby", "incr"),
@@ -226,6 +226,9 @@ async fn work(cli: Cli) -> Result<(), Failure> {
         Task::Ctl(mut command) => {
             cli.login.install()?;
             read_stdin(&mut command.values(), &mut std::io::stdin())?;
+            if let Command::Txn(with) = &mut command {
+                with.own.script = kv::ctl::txn::read(&mut std::io::stdin(), &mut io)?;
+            }
             let batch = match command {
                 Command::Batch(_) => read_batch(&mut std::io::stdin(), &mut io)?,
                 _ => Vec::new(),

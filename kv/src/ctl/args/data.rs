@@ -1,8 +1,10 @@
 //! Arguments of the commands that read and write keys.
 
+use crate::ctl::txn::Script;
 use crate::ctl::values::parse_lifetime;
 use clap::Args;
 use clap::builder::FalseyValueParser;
+use kv_client::Cursor;
 use startup::within;
 use std::ffi::OsString;
 use std::time::Duration;
@@ -155,4 +157,36 @@ pub struct Count {
     /// The output format.
     #[command(flatten)]
     pub json: Json,
+}
+
+/// `txn`
+#[derive(Args, Clone, Debug)]
+pub struct Txn {
+    /// What standard input says.
+    #[arg(skip)]
+    pub script: Script,
+    /// The output format.
+    #[command(flatten)]
+    pub json: Json,
+}
+
+/// `watch`
+#[derive(Args, Clone, Debug)]
+pub struct Watch {
+    /// What the keys begin with, any bytes [default: all keys]
+    #[arg(default_value = "", hide_default_value = true)]
+    pub prefix: OsString,
+    /// Follow only the key PREFIX itself
+    #[arg(long)]
+    pub key: bool,
+    /// Continue behind this cursor of an earlier watch [default: now]
+    #[arg(long, value_name = "CURSOR")]
+    pub from: Option<Cursor>,
+    /// Stop after this number of changes; 0 prints the present cursor
+    #[arg(long, value_name = "N", value_parser = within(0..=u64::MAX))]
+    pub limit: Option<u64>,
+    /// Print a JSON object per line; bytes that are not UTF-8 are hexadecimal, in a field named
+    /// …_hex
+    #[arg(long, env = "KV_JSON", value_parser = FalseyValueParser::new())]
+    pub json: bool,
 }

@@ -31,6 +31,7 @@ pub(super) fn to_json(picture: &Picture) -> Value {
                 "learners": picture.learners.get(group).map(|all| all.iter().map(learner_json).collect::<Vec<_>>()),
                 "shards": speaker.map(|page| page.shards.iter().map(shard_json).collect::<Vec<_>>()),
                 "copying": picture.copying(*group),
+                "old_lock": picture.old_lock(*group),
                 "sweeping_bytes": speaker.map(|page| page.sweeping),
             })
         })

@@ -26,11 +26,7 @@ impl Picture {
             let page = speaker(self.groups.get(&group)?)?;
             page.shards.iter().find(|copy| copy.shard == shard)
         };
-        let members = self.groups.get(&group).map_or(&[][..], Vec::as_slice);
-        let node = speaker(members).map(|page| page.replica.node);
-        let mut speakers = members.iter();
-        let said = speakers.find(|(_, page)| page.as_ref().ok().map(|p| p.replica.node) == node);
-        let report = said.and_then(|(address, _)| self.exposure.report(address));
+        let report = self.report(group);
         let arrivals = report.into_iter().flat_map(|report| &report.arrivals);
         let copying = arrivals.filter_map(|arriving| {
             let new = copy(group, arriving.shard)?;

@@ -75,6 +75,9 @@ fn print_group(
         print_note(note, io)?;
     }
     print_shards(page, io)?;
+    if let Some(lock) = picture.old_lock(group) {
+        print_note(&lock.to_string(), io)?;
+    }
     let mut copying = picture.copying(group).into_iter();
     copying.try_for_each(|shard| print_note(&shard.to_string(), io))
 }

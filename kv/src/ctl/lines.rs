@@ -1,9 +1,9 @@
-//! The text of a batch, as people type it and as editors and shells save it.
+//! The text of a batch or a transaction, as people type it and as editors and shells save it.
 
-use crate::ctl::data::shown_bytes;
-use bytes::Bytes;
-use kv_client::api::Op;
+use super::data::{shown_bytes, usage};
+use super::{Failure, Io};
 use std::borrow::Cow;
+use std::io::Read;
 
 /// The form of a line in which keys and values can be any text.
 const JSON_FORM: &str = r#"write the line as JSON, as in ["put","a key","a value"]"#;
@@ -11,18 +11,46 @@ const JSON_FORM: &str = r#"write the line as JSON, as in ["put","a key","a value
 const SHOWN: usize = 80;
 /// Quotes that open and close, also those that word processors put in.
 const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('„', '“'), ('‘', '’')];
+/// Longest text of a batch, bytes. The longest operations fit in, also with JSON's escapes.
+const MAX_BATCH_TEXT: u64 = 64 << 20;
+
+/// What one line says.
+pub(super) trait Line: Sized {
+    /// How it is written, for errors.
+    const FORMS: &str;
+
+    /// The line with which these words begin, and the words behind it.
+    fn parse<'a>(words: &'a [&'a str]) -> Option<(Self, &'a [&'a str])>;
+}
+
+/// Reads all lines from standard input, and warns of quotes that will be stored.
+pub(super) fn read<L: Line>(stdin: &mut dyn Read, io: &mut Io<'_>) -> Result<Vec<L>, Failure> {
+    let mut bytes = Vec::new();
+    let read = stdin.take(MAX_BATCH_TEXT + 1).read_to_end(&mut bytes);
+    read.map_err(|error| Failure::no(format!("cannot read standard input: {error}")))?;
+    if bytes.len() as u64 > MAX_BATCH_TEXT {
+        return Err(Failure::no(format!(
+            "the batch has more than {MAX_BATCH_TEXT} bytes of text: split it"
+        )));
+    }
+    let parsed = parse(&bytes).map_err(|message| usage(&message))?;
+    if let Some(warning) = parsed.warning() {
+        io.note(warning);
+    }
+    Ok(parsed.ops)
+}
 
 /// A batch that was read.
-#[derive(Debug, Default)]
-pub(super) struct Parsed {
-    pub(super) ops: Vec<Op>,
+#[derive(Debug)]
+struct Parsed<L> {
+    ops: Vec<L>,
     /// The numbers of the lines that have a key or a value in quotes, which are part of it.
     quoted: Vec<usize>,
 }
 
-impl Parsed {
+impl<L> Parsed<L> {
     /// One warning for all lines whose quotes are stored.
-    pub(super) fn warning(&self) -> Option<String> {
+    fn warning(&self) -> Option<String> {
         let (first, others) = self.quoted.split_first()?;
         let more = match others.len() {
             0 => String::new(),
@@ -36,9 +64,12 @@ impl Parsed {
 }
 
 /// Parses the operations of a batch, one per line. Errors name the line.
-pub(super) fn parse(bytes: &[u8]) -> Result<Parsed, String> {
+fn parse<L: Line>(bytes: &[u8]) -> Result<Parsed<L>, String> {
     let text = decode(bytes)?;
-    let mut parsed = Parsed::default();
+    let mut parsed = Parsed {
+        ops: Vec::new(),
+        quoted: Vec::new(),
+    };
     let lines = text.lines().flat_map(|line| line.split('\r'));
     for (line, number) in lines.zip(1..) {
         // Files that were joined have a byte order mark at the beginning of each.
@@ -86,7 +117,7 @@ fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
 }
 
 /// A line that is an array of strings, perhaps with a comment behind it.
-fn json(line: &str) -> Result<Op, String> {
+fn json<L: Line>(line: &str) -> Result<L, String> {
     let mut values = serde_json::Deserializer::from_str(line).into_iter::<Vec<String>>();
     let words = values.next().transpose().map_err(|error| {
         let column = error.column();
@@ -94,55 +125,26 @@ fn json(line: &str) -> Result<Op, String> {
     })?;
     let words: Vec<&str> = words.iter().flatten().map(String::as_str).collect();
     let after = line[values.byte_offset()..].trim_start();
-    match operation(&words) {
+    match L::parse(&words) {
         Some((op, [])) if after.is_empty() || after.starts_with('#') => Ok(op),
-        _ => Err(expected(line)),
+        _ => Err(expected(L::FORMS, line)),
     }
 }
 
 /// A line of words, and whether some stand in quotes. Behind a whole operation, a `#` by itself
 /// begins a comment; within it, `#` is text like any other.
-fn plain(line: &str) -> Result<(Op, bool), String> {
+fn plain<L: Line>(line: &str) -> Result<(L, bool), String> {
     let words: Vec<&str> = line.split_whitespace().collect();
-    match operation(&words) {
+    match L::parse(&words) {
         Some((op, rest @ ([] | ["#", ..]))) => {
             Ok((op, has_quotes(&words[..words.len() - rest.len()])))
         }
         Some(_) => Err(format!(
             "{}\nFor a key or value with spaces, {JSON_FORM}",
-            expected(line)
+            expected(L::FORMS, line)
         )),
-        None => Err(expected(line)),
+        None => Err(expected(L::FORMS, line)),
     }
-}
-
-/// The operation with which these words begin, and the words behind it.
-fn operation<'a>(words: &'a [&'a str]) -> Option<(Op, &'a [&'a str])> {
-    let of = |text: &str| Bytes::copy_from_slice(text.as_bytes());
-    let [verb, key, words @ ..] = words else {
-        return None;
-    };
-    let key = of(key);
-    Some(match (verb.to_ascii_lowercase().as_str(), words) {
-        ("put", [value, rest @ ..]) => {
-            let value = of(value);
-            (Op::Put { key, value }, rest)
-        }
-        ("append", [value, rest @ ..]) => {
-            let value = of(value);
-            (Op::Append { key, value }, rest)
-        }
-        ("delete", rest) => (Op::Delete { key }, rest),
-        ("cas", [old, new, rest @ ..]) => {
-            let op = Op::CompareAndSet {
-                key,
-                expected: Some(of(old)),
-                value: Some(of(new)),
-            };
-            (op, rest)
-        }
-        _ => return None,
-    })
 }
 
 /// Whether a word begins with a quote that it, or a later word, ends with.
@@ -157,13 +159,13 @@ fn has_quotes(words: &[&str]) -> bool {
     })
 }
 
-fn expected(line: &str) -> String {
+fn expected(forms: &str, line: &str) -> String {
     let (shown, more) = match line.char_indices().nth(SHOWN) {
         Some((end, _)) => (&line[..end], "…"),
         None => (line, ""),
     };
     format!(
-        "expected put KEY VALUE, append KEY VALUE, delete KEY or cas KEY OLD NEW; found: {}{more}",
+        "expected {forms}; found: {}{more}",
         shown_bytes(shown.as_bytes())
     )
 }
@@ -171,12 +173,14 @@ fn expected(line: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::Bytes;
+    use kv_client::Op;
 
     #[test]
     fn a_batch_is_read_line_by_line() {
         let text = "put {a}1 x\n\n  append {a}1 y\ndelete {a}2\ncas {a}1 xy z\n[\"put\",\"{a} 3\",\"b c\"]\n";
         let of = |text: &str| Bytes::copy_from_slice(text.as_bytes());
-        let ops = parse(text.as_bytes()).expect("well-formed").ops;
+        let ops = parse::<Op>(text.as_bytes()).expect("well-formed").ops;
         assert_eq!(ops.len(), 5);
         assert_eq!(
             ops[3],
@@ -199,7 +203,7 @@ mod tests {
             (b"[\"put\", 1]", "line 1"),
             (b"put a \xff", "a batch is UTF-8 text"),
         ] {
-            let refused = parse(text).expect_err("refused");
+            let refused = parse::<Op>(text).expect_err("refused");
             assert!(refused.contains(says), "{refused}");
         }
     }
