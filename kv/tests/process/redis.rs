@@ -42,6 +42,8 @@ impl Redis {
                 self.0.read_exact(&mut bytes).expect("the whole value");
                 String::from_utf8_lossy(&bytes[..len as usize]).into_owned()
             }
+            ("%", Ok(len)) => (0..2 * len).map(|_| self.reply() + " ").collect(),
+            (">", Ok(len)) => (0..len).fold("push".into(), |all, _| all + " " + &self.reply()),
             ("*", Ok(len)) => {
                 let replies: Vec<String> = (0..len).map(|_| self.reply()).collect();
                 format!("[{}]", replies.join(" "))

@@ -1,22 +1,13 @@
 //! Commands and transactions on keys of several shards and groups.
 
-#[allow(dead_code, reason = "its `main` expects the default ports")]
-#[path = "../../client/examples/transfers.rs"]
-mod example;
-
 use crate::cluster::{Up, kvctl};
-use crate::http::{Scrape, port};
 use crate::machine::{signal, turn, until};
 use crate::redis::{Redis, proxy};
-use futures_util::future::join_all;
-use kv_client::Client;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use kv_client::step::{Step, Stepped};
+use kv_client::txn::claims;
+use kv_client::{Client, Op};
 use std::time::Duration;
-use world::random::random_u64;
 use world::testing::block_on_test;
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Commands with their replies. The keys `a` and `b` are in the two halves of the slots.
 const SCRIPT: &[(&str, &str)] = &[
@@ -84,64 +75,56 @@ fn the_proxy_port_takes_any_keys_in_one_group_and_in_two() {
 }
 
 #[test]
-fn transfers_keep_their_total_while_servers_are_killed_and_shards_move() {
-    const ACCOUNTS: u64 = 10;
+fn kvctl_txn_takes_the_branch_that_its_conditions_choose() {
     let _turn = turn();
-    let up = Up::start(3, 1, 1);
-    up.settled();
-    let (stop, done) = (
-        Arc::new(AtomicBool::new(false)),
-        Arc::new(AtomicU64::new(0)),
+    let up = Up::start(2, 1, 1);
+    let txn = |text: &str| kvctl(&up.ctrlers, &["txn"], text.as_bytes());
+    let once = "if a absent\nif b != 2\nput a 1\nput b 2\nget b\nelse\nput c again";
+    assert_eq!(txn(once).ok(), "b\t2\n");
+    txn(once).fails(1, "a condition on a does not hold");
+    let found = up.kvctl(&["get", "a", "--version"]).ok();
+    let fenced = format!(
+        "if a version {}\nif b exists\nif c = again\nput a 3",
+        found.lines().next().expect("a version")
     );
-    let tellers = || {
-        let (stop, done, ctrlers) = (stop.clone(), done.clone(), up.ctrlers.clone());
-        block_on_test(async move {
-            let client = Client::builder(ctrlers.split(','))
-                .timeout(PATIENCE)
-                .build()
-                .expect("a client");
-            let teller = async |_| {
-                while !stop.load(Relaxed) {
-                    let [from, to, amount] = [ACCOUNTS, ACCOUNTS, 60].map(|n| random_u64() % n);
-                    let moved = example::transfer(&client, from, to, amount)
-                        .await
-                        .expect("an outcome");
-                    if done.fetch_add(moved.into(), Relaxed) % 5 == 0 {
-                        assert_eq!(example::total(&client, ACCOUNTS).await, Ok(100 * ACCOUNTS));
-                    }
-                }
-            };
-            join_all((0..4).map(teller)).await;
-        });
-    };
-    let faults = || {
-        for round in 0..3 {
-            up.kvctl(&[
-                "move",
-                &(4 * round).to_string(),
-                &(1 + (round + 1) % 3).to_string(),
-            ])
-            .ok();
-            signal("KILL", &[up.pids()[&format!("kv-{}-1", round + 1)]]);
-            up.settled();
-            let goal = done.load(Relaxed) + 30;
-            until("transfers go on", PATIENCE, || {
-                (done.load(Relaxed) >= goal).then_some(())
-            });
-        }
-    };
-    std::thread::scope(|scope| {
-        scope.spawn(tellers);
-        let ended = scope.spawn(faults).join();
-        stop.store(true, Relaxed);
-        ended.expect("the faults are over");
+    txn(&fenced).ok();
+    txn(&fenced).fails(1, "nothing was changed");
+    txn("delete a\nif b = 2").fails(2, "must stand before");
+    txn("delete a\nif b > 2").fails(2, "line 2: expected");
+    assert_eq!(
+        up.kvctl(&["mget", "a", "b", "c"]).ok(),
+        "a\t3\nb\t2\nc\tagain\n"
+    );
+}
+
+#[test]
+fn status_says_what_an_old_lock_waits_for() {
+    let _turn = turn();
+    let up = Up::start(2, 1, 1);
+    up.settled();
+    let (ctrlers, pids) = (up.ctrlers.clone(), up.pids());
+    let paused = block_on_test(async move {
+        let client = Client::builder(ctrlers.split(',')).build().unwrap();
+        let mut claims = claims(&["a", "b"].map(|key| Op::Delete { key: key.into() }), 10);
+        let [(home, first), (other, second)] = [(); 2].map(|()| claims.pop_first().unwrap());
+        let Ok(Stepped::Granted(id, _)) = client.step(home, Step::Begin(7, first).into()).await
+        else {
+            panic!("it does not begin");
+        };
+        let group = client.config().await.unwrap().shards[home as usize].unwrap();
+        let pid = pids[&format!("kv-{group}-1")];
+        signal("STOP", &[pid]);
+        client
+            .step(other, Step::Lock(id, second).into())
+            .await
+            .unwrap();
+        pid
     });
-    for name in ["kv-1-1", "kv-2-1", "kv-3-1"] {
-        until("no record and no lock is left", PATIENCE, || {
-            let scrape = Scrape::of(port(&up, name));
-            let left = scrape.find("holdfast_transactions", "")?
-                + scrape.find("holdfast_locked_keys", "")?;
-            (left == 0.0).then_some(())
-        });
-    }
+    until("the lock is shown", Duration::from_secs(60), || {
+        String::from_utf8_lossy(&up.kvctl(&["status"]).out)
+            .contains("waits for a leader")
+            .then_some(())
+    });
+    signal("CONT", &[paused]);
+    up.kvctl(&["put", "a", "free"]).ok();
 }

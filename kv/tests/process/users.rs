@@ -7,7 +7,7 @@ use crate::redis::{Redis, proxy};
 use crate::secured::{PATIENCE, Visitor};
 use bytes::Bytes;
 use kv_client::api::{CHANNEL, Op, Request, Response};
-use kv_client::{Client, WriteError};
+use kv_client::{Client, WatchError, Watched, WriteError};
 use raft_api::{Refusal, Seq};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
@@ -360,4 +360,56 @@ fn a_transaction_over_two_groups_has_the_rights_of_its_user() {
         }
         assert_eq!(client.get(b"r:{a}").await, Ok(None));
     });
+}
+
+#[test]
+fn a_user_hears_only_of_its_prefixes() {
+    let _turn = turn();
+    let up = Up::start(1, 1, 1);
+    add_users(&up);
+    as_user(&up, "ann", &["watch", "r:x", "--limit=0"], "").ok();
+    as_user(&up, "ann", &["watch", "r", "--limit=0"], "").fails(1, "ann");
+    let [mut root, mut ann] = ["root", "ann"].map(|name| logged_in(proxy(&up, 1, 1), name));
+    let setting = "config set notify-keyspace-events EA";
+    for denied in [
+        "publish r:1 x",
+        "subscribe b",
+        "subscribe __keyspace@0__:b",
+        setting,
+    ] {
+        assert!(ann.ask(denied).starts_with("-NOPERM "), "{denied}");
+    }
+    assert_eq!(ann.ask("psubscribe *"), "[psubscribe * 1]");
+    root.pipeline(&[
+        setting,
+        "publish b{t} secret",
+        "set b{t} 1",
+        "set r:{t} 1",
+        "publish a:{t} open",
+    ]);
+    assert_eq!(ann.reply(), "[pmessage * __keyevent@0__:set r:{t}]");
+    assert_eq!(ann.reply(), "[pmessage * a:{t} open]");
+
+    // A right is revoked while a subscriber and a watcher wait.
+    assert_eq!(ann.ask("subscribe r:1"), "[subscribe r:1 2]");
+    let mut asking = logged_in(proxy(&up, 1, 1), "ann");
+    let builder = Client::builder(up.ctrlers.split(',')).login("ann", "ann-word");
+    let (waits, waiting) = std::sync::mpsc::sync_channel(1);
+    let watcher = async move {
+        let client = builder.build().expect("a client");
+        let mut watch = client.watch(Watched::prefix(b"r:")).await.expect("a watch");
+        waits.send(()).expect("the test waits");
+        let next = watch.next().await;
+        assert!(matches!(next, Err(WatchError::Invalid(_))), "{next:?}");
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| block_on_test(watcher));
+        waiting.recv().expect("it watches");
+        as_user(&up, "root", &["user", "revoke", "ann", "read=r:"], "").ok();
+        until("the server knows", PATIENCE, || {
+            asking.ask("get r:1").starts_with("-NOPERM").then_some(())
+        });
+        root.pipeline(&["set r:1 secret", "publish r:1 secret"]);
+    });
+    assert_eq!(ann.0.read(&mut [0]).ok(), Some(0), "it is closed");
 }
