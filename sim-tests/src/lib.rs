@@ -19,7 +19,7 @@
 //!   them, the record of a run, and the coverage marks that runs must hit.
 //! - [`history`] and [`linear`]: the operations of the clients, and the linearizability checker
 //!   that judges them. [`digest`] keeps long values out of its states. [`serial`] judges
-//!   transactions.
+//!   transactions, and [`delivery`] subscribers.
 //! - [`report`]: everything about a failing run: the command that replays it, a minimised plan, the
 //!   timeline, and the first difference between two runs.
 //!
@@ -43,6 +43,7 @@
 pub mod campaign;
 #[cfg(madsim)]
 pub mod configs;
+pub mod delivery;
 pub mod digest;
 pub mod history;
 pub mod linear;

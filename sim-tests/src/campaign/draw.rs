@@ -65,6 +65,7 @@ pub fn plan(seed: u64) -> Plan {
         && !options.no_snapshots
     {
         options.transactions = store.pick(&[0, 0, 2, 4]);
+        options.feeds = options.transactions > 0 && store.percent(75);
     }
     drawing.events.sort_by_key(|e| e.at_ms);
     Plan {

@@ -109,6 +109,8 @@ pub struct Options {
     pub visitor: bool,
     /// Number of clients whose transactions span shards.
     pub transactions: u64,
+    /// One client watches their keys, and others publish and subscribe.
+    pub feeds: bool,
     /// Number of clients of the Redis ports. In old plans there are none.
     pub redis: u64,
     /// One more client of each Redis port sends pipelines that exceed its socket's buffers before
@@ -210,6 +212,7 @@ impl Default for Options {
             deadline_ms: 20_000,
             visitor: false,
             transactions: 0,
+            feeds: false,
             redis: 0,
             long_pipelines: false,
             uncommitted_kib: 0,

@@ -71,6 +71,10 @@
 //!   [`super::backups`], at the end.
 //! - I34: transactions over several keys, and backups, are strictly serializable, and no lock stays
 //!   once faults end. Checked by [`super::transactions`], at the end.
+//! - I35: a watch yields the changes of its keys once and in their order, and ends only for a
+//!   reason. Checked by [`super::watchers`], at every event.
+//! - I36: so does a subscriber with the messages of a channel, while its connection lasts. Checked
+//!   by [`super::channels`], at the end.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

@@ -7,6 +7,7 @@
 pub mod backups;
 mod bounds;
 pub mod campaign;
+pub mod channels;
 pub mod faults;
 pub mod invariants;
 pub mod kv_cluster;
@@ -24,6 +25,7 @@ mod sessions;
 pub mod trace;
 pub mod transactions;
 pub mod upgrades;
+pub mod watchers;
 pub mod wire;
 pub mod workload;
 

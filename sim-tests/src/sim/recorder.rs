@@ -2,6 +2,7 @@
 //! is linearizable (I8), and every unique token is there exactly once (I9).
 
 use super::backups::{self, Cut};
+use super::channels::Channels;
 use super::trace::now_us;
 use super::transactions::Lists;
 use crate::history::{Answer, Call, History, Operation, short};
@@ -22,6 +23,8 @@ pub struct Recorder {
     backups: Arc<Mutex<Vec<Cut>>>,
     /// The history of transactions over several keys.
     pub lists: Lists,
+    /// That of publishers and subscribers.
+    pub channels: Channels,
 }
 
 /// A client of the store that records what it does in a [`Recorder`].
@@ -154,6 +157,7 @@ impl Recorder {
                 }
             }
         }
+        self.channels.judge();
         self.lists.judge(&lock(&self.backups));
         backups::judge(&history, &lock(&self.backups));
         drop(history);

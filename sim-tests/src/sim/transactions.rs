@@ -21,7 +21,9 @@ use world::random::random_u64;
 use world::sync::lock;
 
 /// Number of lists.
-const KEYS: u64 = 6;
+pub(super) const KEYS: u64 = 6;
+/// What their keys begin with.
+pub(super) const PREFIX: &str = "list of transactions ";
 /// One caller of so many gives up in the middle, as a coordinator that dies.
 const DIES_ONE_IN: u64 = 40;
 
@@ -38,8 +40,8 @@ pub struct Lists {
     below: Arc<Mutex<BTreeMap<u64, u64>>>,
 }
 
-fn key(n: u64) -> Bytes {
-    format!("list of transactions {n}").into()
+pub(super) fn key(n: u64) -> Bytes {
+    format!("{PREFIX}{n}").into()
 }
 
 /// Long, so that a list soon does not come along with its lock.
@@ -47,7 +49,7 @@ fn element(number: usize) -> Bytes {
     format!("{number:100}").into()
 }
 
-fn list(value: Option<&Bytes>) -> Vec<usize> {
+pub(super) fn list(value: Option<&Bytes>) -> Vec<usize> {
     let text = String::from_utf8_lossy(value.map_or(&[][..], |value| value));
     let numbers = text.split_whitespace().map(str::parse);
     numbers
@@ -81,7 +83,7 @@ impl Lists {
         });
     }
 
-    fn is_level_3_since(&self, us: u64) -> bool {
+    pub(super) fn is_level_3_since(&self, us: u64) -> bool {
         lock(&self.below).values().all(|until| *until < us)
     }
 

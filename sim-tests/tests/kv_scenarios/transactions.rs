@@ -1,4 +1,5 @@
-//! Transactions over three groups, while shards move, leaders die and backups are taken (I34).
+//! Transactions over three groups, while shards move, leaders die and backups are taken (I34),
+//! with a watcher (I35) and subscribers (I36).
 
 use bytes::Bytes;
 use kv::backup::BackupOptions;
@@ -8,6 +9,7 @@ use kv_client::{Client, Op, WriteError};
 use sim_tests::sim::backups::Shelf;
 use sim_tests::sim::faults::between;
 use sim_tests::sim::kv_cluster::small;
+use sim_tests::sim::watchers::Watcher;
 use sim_tests::sim::{KvCluster, KvOptions, Recorder};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -41,6 +43,15 @@ async fn among(fault: impl AsyncFn(&KvCluster, &Recorder)) {
             .client(cluster.clone(), 20, stop.clone())
     };
     let clients = [(); 5].map(|()| cluster.nodes.client_node().spawn(client()));
+    let (listeners, node) = (
+        recorder.channels.start(&cluster, &stop),
+        cluster.nodes.client_node(),
+    );
+    let watcher = node.spawn(Watcher::run(
+        cluster.clone(),
+        recorder.lists.clone(),
+        stop.clone(),
+    ));
     let since = world::clock::now();
     while recorder.lists.committed() < 120 {
         assert!(
@@ -50,13 +61,18 @@ async fn among(fault: impl AsyncFn(&KvCluster, &Recorder)) {
         fault(&cluster, &recorder).await;
     }
     stop.store(true, Relaxed);
-    for client in clients {
+    let watcher = watcher.await.expect("the watcher panicked");
+    for client in clients.into_iter().chain(listeners) {
         client.await.expect("a client panicked");
     }
     cluster
         .nodes
         .run(recorder.lists.clone().last(cluster.clone()))
         .await;
+    node.spawn(watcher.finish())
+        .await
+        .expect("the watcher panicked");
+    assert!(recorder.channels.delivered() > 0);
     recorder.judge();
     cluster.nodes.finish().await;
 }
@@ -189,5 +205,28 @@ async fn hot_keys_starve_nobody() {
     for hog in hogs {
         hog.await.expect("a client panicked");
     }
+    cluster.nodes.finish().await;
+}
+
+/// Three runs of the closure meet a change, and the fourth outlasts its locks.
+#[madsim::test]
+async fn a_reader_that_has_lost_its_locks_reads_again() {
+    let cluster = cluster().await;
+    let at = cluster.clone();
+    let test = async move {
+        let (client, mut runs) = (&at.client_within(Duration::from_secs(90)), 0);
+        let found = client.transaction(|tx| {
+            runs += 1;
+            async move {
+                let found = tx.get(b"k").await?;
+                if runs <= 4 {
+                    client.append(b"k", b"x").await?;
+                }
+                Ok::<_, WriteError>(found)
+            }
+        });
+        assert_eq!(found.await, Ok(Some("xxxx".into())));
+    };
+    cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
 }

@@ -32,7 +32,6 @@ use super::trace;
 use crate::campaign::plan::Plan;
 use crate::campaign::record::{Record, Server};
 use crate::configs;
-use disk_filler::DiskFiller;
 use machines::Machines;
 use madsim::runtime::NodeHandle;
 use nemesis::Nemesis;
@@ -42,8 +41,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
-use traffic::Traffic;
-use work::Resting;
+use traffic::{Stopped, Traffic};
 use world::sync::lock;
 use world::{Event, Site};
 
@@ -93,19 +91,12 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     lock(&observed.bands).extend(forever);
     *lock(&observed.healed_us) = Some(trace::now_us());
     let supervisor = desk.spawn(machines.clone().supervise());
-    let (resting, disk_filler) = traffic.stop().await;
+    let stopped = traffic.stop().await;
 
     // The liveness phase: the cluster converges and serves.
     if !options.over_budget && !options.safety_only {
         let (machines, recorder) = (machines.clone(), observed.recorder.clone());
-        let converges = converge(
-            machines,
-            plan.clone(),
-            recorder,
-            orders,
-            resting,
-            disk_filler,
-        );
+        let converges = converge(machines, plan.clone(), recorder, orders, stopped);
         desk.spawn(converges)
             .await
             .expect("the liveness phase panicked");
@@ -192,8 +183,7 @@ async fn converge(
     plan: Arc<Plan>,
     recorder: super::Recorder,
     orders: Orders,
-    resting: Resting,
-    disk_filler: DiskFiller,
+    stopped: Stopped,
 ) {
     // An order whose sender was aborted may still reach the controllers.
     if plan.events.iter().any(|e| e.fault.family() == "shards") {
@@ -210,13 +200,18 @@ async fn converge(
             .enlarge_outgrown(plan.options.disk_kib << 10)
     };
     let enlarging = may_lose_two.then(|| tokio::spawn(enlarge()));
-    disk_filler.end(&machines, id).await;
+    stopped.disk_filler.end(&machines, id).await;
     for task in [operator, enlarging].into_iter().flatten() {
         task.abort();
     }
     liveness::quiet(&machines, &plan.options, &recorder).await;
     if plan.options.transactions > 0 {
         recorder.lists.clone().last(machines.cluster.clone()).await;
+        if let Some((node, watcher)) = stopped.watcher {
+            node.spawn(watcher.finish())
+                .await
+                .expect("the watcher panicked");
+        }
     }
     if plan.options.previous_release && !plan.options.core_only {
         upgrade::install_everywhere(&machines).await;
@@ -224,7 +219,7 @@ async fn converge(
         upgrade::finishes(&machines).await;
         liveness::quiet(&machines, &plan.options, &recorder).await;
     }
-    resting.write_once_more(id).await;
+    stopped.resting.write_once_more(id).await;
     configurations(&machines.cluster, &orders).await;
     if plan.options.redis > 0 {
         redis::expires(&machines, &plan.options, &recorder).await;

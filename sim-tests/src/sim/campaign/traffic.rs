@@ -9,7 +9,9 @@ use super::work::{self, Clients, Resting};
 use crate::campaign::plan::Plan;
 use crate::sim::kv_cluster::KvCluster;
 use crate::sim::recorder::Recorder;
+use crate::sim::watchers::Watcher;
 use ctrler_client::config::{GroupId, ShardId};
+use madsim::runtime::NodeHandle;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -36,6 +38,14 @@ pub(super) struct Traffic {
     untouched: JoinHandle<()>,
     redis: Vec<JoinHandle<()>>,
     transactions: Vec<JoinHandle<()>>,
+    watcher: Option<(NodeHandle, JoinHandle<Watcher>)>,
+}
+
+/// Traffic that has stopped, and has something left to do in the healed cluster.
+pub(super) struct Stopped {
+    pub(super) resting: Resting,
+    pub(super) disk_filler: DiskFiller,
+    pub(super) watcher: Option<(NodeHandle, Watcher)>,
 }
 
 impl Traffic {
@@ -63,7 +73,17 @@ impl Traffic {
         );
         let untouched = cluster.nodes.client_node().spawn(untouched);
         let _ = reached.await;
-        let redis = redis::start(cluster, plan, recorder, &clients.stop);
+        let mut redis = redis::start(cluster, plan, recorder, &clients.stop);
+        let watcher = options.feeds.then(|| {
+            redis.extend(recorder.channels.start(cluster, &clients.stop));
+            let node = cluster.nodes.client_node();
+            let task = node.spawn(Watcher::run(
+                cluster.clone(),
+                recorder.lists.clone(),
+                clients.stop.clone(),
+            ));
+            (node, task)
+        });
         let transact = |_| {
             let client = recorder
                 .lists
@@ -73,6 +93,7 @@ impl Traffic {
         };
         Traffic {
             transactions: (0..options.transactions).map(transact).collect(),
+            watcher,
             newest,
             spared,
             clients,
@@ -86,7 +107,7 @@ impl Traffic {
     }
 
     /// Stops all of it. The clients keep their sessions for a last write.
-    pub(super) async fn stop(self) -> (Resting, DiskFiller) {
+    pub(super) async fn stop(self) -> Stopped {
         let resting = self.clients.stop().await;
         self.untouched
             .await
@@ -104,7 +125,15 @@ impl Traffic {
         for asker in self.asking {
             asker.await.expect("a client of the controllers panicked");
         }
-        (resting, self.disk_filler)
+        let watcher = match self.watcher {
+            Some((node, task)) => Some((node, task.await.expect("the watcher panicked"))),
+            None => None,
+        };
+        Stopped {
+            resting,
+            disk_filler: self.disk_filler,
+            watcher,
+        }
     }
 }
 

@@ -137,7 +137,7 @@ impl Connection {
     }
 
     /// The next reply.
-    async fn reply(&mut self) -> io::Result<Reply> {
+    pub async fn reply(&mut self) -> io::Result<Reply> {
         loop {
             if let Some((reply, len)) = parse(&self.buffer) {
                 self.buffer.advance(len);

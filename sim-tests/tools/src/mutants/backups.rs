@@ -113,7 +113,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a hold is not read from the rows after a restart or a snapshot",
         seen: "that member applies what the others refuse",
         edits: &[edit(
-            "kv::load",
+            "kv::rebuild",
             "Some(row) => Backups::from_row(&row)?,",
             "Some(_) => Backups::default(),",
         )],

@@ -10,15 +10,16 @@
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
 //!   leadership), U (upgrades), A (backups), G (users and TLS), P (runs of the state), J (moves
-//!   in rounds), D (quota, dropped families, cold reads), T (transactions) and X: bugs that this
-//!   code base had, and shortcuts that would lose data or availability in this design. Instead of a
-//!   reference they name the consequence or the broken rule.
+//!   in rounds), D (quota, dropped families, cold reads), T (transactions), F (feeds) and X: bugs
+//!   that this code base had, and shortcuts that would lose data or availability in this design.
+//!   Instead of a reference they name the consequence or the broken rule.
 
 mod access;
 mod backups;
 mod controller;
 mod election;
 mod fed;
+mod feeds;
 mod found;
 mod keys;
 mod known_bugs;
@@ -120,6 +121,7 @@ const FAMILIES: &[&[Mutant]] = &[
     backups::MUTANTS,
     access::MUTANTS,
     transactions::MUTANTS,
+    feeds::MUTANTS,
 ];
 
 /// All known bugs, in the order of the table.

@@ -320,8 +320,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "that one overwrites an acknowledged write",
         edits: &[edit(
             "kv::settle",
-            "if self.doubts.is_empty() {",
-            "if self.doubts.is_empty() || true {",
+            "self.doubts.first() {",
+            "self.doubts.first().filter(|_| false) {",
         )],
         tests: &["sim-tests/redis::runs::a_write_of_unknown_outcome"],
     },

@@ -60,7 +60,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "kv::finish_txn",
             "return Ok(());",
             "let target = self.target(shard, &self.shards[&shard], 0, 1);
-            return self.store_part(rows, target, part, part.0.keys());",
+            return self.store_part(rows, target, (id.into(), part), |_| true);",
         )],
         tests: &["explore/transactions::two_on"],
     },
@@ -118,7 +118,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "locks are not read at a start",
         seen: "a restarted member differs from the others",
         edits: &[edit(
-            "kv::load",
+            "kv::rebuild",
             "is_complete && self.meta.level >= 3",
             "is_complete && false",
         )],
@@ -241,4 +241,117 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/kv_scenarios::transactions::hot_keys"],
     },
+    Mutant {
+        id: "T21",
+        star: false,
+        what: "an open transaction has no record yet",
+        seen: "its lock is released, and then it commits",
+        edits: &[edit(
+            "kv::has_record",
+            "table.records.contains_key(&id)",
+            "table.records.contains_key(&id) && table.open(id).is_none()",
+        )],
+        tests: &["explore/transactions::two_on"],
+    },
+    Mutant {
+        id: "T22",
+        star: false,
+        what: "the steps of a transaction have no numbers",
+        seen: "a repeated commit hears that it is over, and runs again",
+        edits: &[edit(
+            "kv::step",
+            "let at_home = self.time_in(home, at);",
+            "let at_home = self.time_in(home, at);
+            let seq = seq.filter(|_| matches!(step, Step::Run(_) | Step::Nothing));",
+        )],
+        tests: &["explore/transactions::two_on"],
+    },
+    Mutant {
+        id: "T23",
+        star: false,
+        what: "locks are taken without regard to who waits",
+        seen: "a hot key starves somebody",
+        edits: &[edit(
+            "kv::is_first",
+            "let mut flushes =",
+            "if *intent == Intent::Lock { return true; }
+        let mut flushes =",
+        )],
+        tests: &["sim-tests/kv_scenarios::transactions::hot_keys"],
+    },
+    Mutant {
+        id: "T24",
+        star: false,
+        what: "a result is returned without a commit",
+        seen: "a reader that has lost a lock sees half a transfer",
+        edits: &[edit(
+            "kv-client::commit",
+            "Ok(Stepped::Over | Stepped::Stopped(_)) => Ok(false),",
+            "Ok(Stepped::Over | Stepped::Stopped(_)) => Ok(!changes),",
+        )],
+        tests: &["sim-tests/kv_scenarios::transactions::a_reader_that"],
+    },
+    Mutant {
+        id: "T25",
+        star: false,
+        what: "the quota refuses a finish",
+        seen: "half a transaction is missing",
+        edits: &[edit(
+            "kv::notice",
+            "Ok(()) => self.finish_txn(",
+            "Ok(()) if self.lacks_space(rows, 1).is_some() => return Ok(Response::Busy),
+                Ok(()) => self.finish_txn(",
+        )],
+        tests: &["kv/shards::locks::a_long_record"],
+    },
+    Mutant {
+        id: "T26",
+        star: false,
+        what: "all absent keys have one version",
+        seen: "a key is set and deleted between two looks",
+        edits: &[edit(
+            "kv::look",
+            "ABSENT | view.last_version(key)?",
+            "ABSENT",
+        )],
+        tests: &["kv/shards::locks::a_key_that_came"],
+    },
+    Mutant {
+        id: "T27",
+        star: false,
+        what: "the runs of a pipeline go to their groups at once",
+        seen: "a worker finds the id of a job before the job",
+        edits: &[edit(
+            "kv::write_runs",
+            "for length in runs {",
+            "if let [a, b] = runs[..] {
+            let run = |n| self.write_in_order(writes.by_ref().take(n).collect(), shards);
+            return join_all([a, b].map(run)).await.concat();
+        }
+        for length in runs {",
+        )],
+        tests: &["sim-tests/redis::runs::pipelined"],
+    },
+    Mutant {
+        id: "T28",
+        star: false,
+        what: "a backup takes a record's changes under the lock of another",
+        seen: "a finished record overwrites a later write",
+        edits: &[edit(
+            "kv::new",
+            "= parts.get(of)",
+            "= parts.iter().find(|(at, _)| at.1 == of.1).map(|found| found.1)",
+        )],
+        tests: &["kv/lib::backup::committed::tests"],
+    },
+Mutant { id: "T29", star: false, what: "a run that has met an obstacle is not stored", seen: "a late copy runs again",
+edits: &[edit("kv::step", "Some(seq) => self.store_reply(", "Some(_) if matches!(response, Response::Stepped(Stepped::Ran(_, Some(_)))) => Ok(response.into()),
+            Some(seq) => self.store_reply(")], tests: &["kv/shards::runs::a_run_stops"] },
+Mutant { id: "T30", star: false, what: "the other shards of a run are judged before its session", seen: "a retry hears that they have parted, and runs again",
+edits: &[edit("kv::step", "let at_home = self.time_in(home, at);", "let at_home = self.time_in(home, at);
+            if claims(step.ops(), self.total_shards()).keys().any(|at| self.refusal(*at).is_some()) {
+                return Ok(Response::Stepped(Stepped::Ran(Vec::new(), Some(Obstacle::Split))).into());
+            }")], tests: &["kv/shards::runs::a_run_stops"] },
+Mutant { id: "T31", star: false, what: "the results of a shared step are handed out in another order", seen: "a connection gets the replies of another",
+edits: &[edit("kv::send_gathered", "in runs {", "in runs.into_iter().rev() {")], tests: &["sim-tests/redis::runs::connections_that"] },
 ];
