@@ -192,7 +192,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
                 let target = self.target(shard, here, at.time_ms, here.row.change(at.index));
                 let counters = &mut self.served(shard).counters;
                 for record in &load.records {
-                    let _ = load_one(rows, target, counters, load, record, &mut Loaded::default());
+                    let _ = load_one(rows, target, (counters, &mut Report::default()), load, record, &mut Loaded::default());
                 }
                 return Ok(decode(&stored).unwrap_or(Stepped::NoSession));
             }",
