@@ -173,3 +173,25 @@ async fn a_member_that_lags_does_not_call_a_position_lost() {
     cluster.nodes.run(client).await;
     cluster.nodes.finish().await;
 }
+
+/// A client may learn of a join before the group does. An error about the level would end a watch.
+#[madsim::test]
+async fn a_group_without_a_configuration_does_not_refuse_for_its_level() {
+    let options = KvOptions {
+        groups: 2,
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1]).await;
+    cluster.identify(2).await;
+    let leader = cluster.address(2, cluster.leader(2).await);
+    let join = Request::Feed(Errand::new(Asked::Join(Topic::Messages(1)), [0]).into());
+    let answer = cluster
+        .nodes
+        .run(async move { kv::ctl::ask(&leader, &join, None, LONG).await })
+        .await;
+    assert!(
+        matches!(answer, Ok(Response::WrongGroup { .. })),
+        "{answer:?}"
+    );
+    cluster.nodes.finish().await;
+}

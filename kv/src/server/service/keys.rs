@@ -146,6 +146,11 @@ impl KvService {
             Ok(bytes) => bytes,
             Err(Unfit::NotLeader) if self.replica.is_elected() => return Response::Busy.into(),
             Err(Unfit::NotLeader) => return self.not_the_leader().into(),
+            // It serves nothing, and takes the cluster's level with its first configuration.
+            Err(Unfit::TooNew { .. }) if shards == 0 => {
+                let (config, owner) = (0, None);
+                return Response::WrongGroup { config, owner }.into();
+            }
             // The answer of an older build. The caller sends the older form, if there is one.
             Err(Unfit::TooNew { needs, level }) => {
                 let group = self.group;
