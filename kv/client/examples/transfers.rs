@@ -1,6 +1,7 @@
 //! Eight tasks move money between ten accounts in any shards, and the total stays the same. Start a
 //! cluster first: `cargo run --release --bin kvctl -- up`.
 
+use futures_util::future::try_join_all;
 use kv_client::{Client, Transaction, WriteError};
 use std::error::Error;
 
@@ -48,11 +49,9 @@ pub async fn transfer(
 /// What the first accounts have together, at one moment.
 pub async fn total(client: &Client, accounts: u64) -> Result<u64, WriteError> {
     let transaction = client.transaction(|tx| async move {
-        let mut total = 0;
-        for account in 0..accounts {
-            total += balance(&tx, account).await?;
-        }
-        Ok(total)
+        // All at once: one after the other, each read would wait for the locks of its key in turn.
+        let balances = try_join_all((0..accounts).map(|account| balance(&tx, account))).await?;
+        Ok(balances.iter().sum())
     });
     transaction.await
 }

@@ -126,9 +126,14 @@ impl Client {
         let mut last = None;
         match world::clock::timeout(self.timeout, self.repeat(shard, request, &mut last)).await {
             Ok(result) => result,
-            Err(_) => Err(ReadError::Unavailable(
-                last.unwrap_or_else(|| self.no_config()),
-            )),
+            Err(_) => {
+                Err(ReadError::Unavailable(last.unwrap_or_else(
+                    || match self.inner.router.config() {
+                        Some(_) => "the first attempt has no answer yet".to_owned(),
+                        None => self.no_config(),
+                    },
+                )))
+            }
         }
     }
 

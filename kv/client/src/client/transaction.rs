@@ -10,8 +10,12 @@ use crate::txn::{Claim, Claims, Found, claims};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use world::clock::{Instant, now};
+use world::clock::{Duration, Instant, now};
 use world::sync::lock;
+
+/// After a run that has failed and taken this long, the next one takes locks. Those keep their
+/// place in the line of a hot key, while a read loses its own with each attempt.
+const LONG_RUN: Duration = Duration::from_secs(1);
 
 /// The keys as one run of the closure of [`Client::transaction`] sees them. Cheap to clone.
 #[derive(Clone)]
@@ -111,7 +115,11 @@ impl Transaction {
             return stands(client.write_across(ops).await?);
         }
         let claims = claims(&ops, self.shards);
-        let looks = client.look_at_all(&claims, 0).await?;
+        let hasty = client.with_timeout(LONG_RUN.min(client.timeout));
+        let looks = match hasty.look_at_all(&claims, 0).await {
+            Err(ReadError::Unavailable(_)) if now() < self.deadline => return Ok(false),
+            looks => looks?,
+        };
         let mut keys = looks
             .iter()
             .flat_map(|(shard, look)| claims[shard].keys.keys().zip(&look.found));
@@ -210,13 +218,16 @@ impl Client {
         };
         let mut claims = Claims::new();
         for _ in 0..TRIES {
-            let tx = begin(false);
+            let (tx, begun) = (begin(false), now());
             let result = body(tx.clone()).await;
             let run = tx.end(result.is_ok());
             if tx.commit(&run).await? {
                 return result;
             }
             run.extend(&mut claims, shards);
+            if begun.elapsed() >= LONG_RUN {
+                break;
+            }
         }
         loop {
             let (held, tx) = (claims.clone(), begin(true));
