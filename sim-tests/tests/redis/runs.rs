@@ -182,3 +182,36 @@ async fn connections_that_share_a_step_get_their_own_replies() {
     }
     cluster.nodes.finish().await;
 }
+
+#[madsim::test]
+async fn a_write_waits_for_the_slow_group_of_the_one_before_it() {
+    let cluster = groups(2).await;
+    let (at, owners) = (cluster.clone(), cluster.config().await.shards);
+    let shard = |group| {
+        owners
+            .iter()
+            .position(|owner| *owner == Some(group))
+            .expect("a shard")
+    };
+    let [job, id] = [1, 2].map(|group| cluster.key_of(shard(group) as u32, 0));
+    let clients = async move {
+        let mut redis = at.redis_of(RedisPort::Proxy, &[(2, 1)]);
+        let both = [&job, &id].map(|key| command(&[b"INCR", key]));
+        redis.pipeline(b"", &both).await;
+        at.group(1)
+            .into_iter()
+            .for_each(|member| at.nodes.pause(member));
+        let writer = tokio::spawn(async move { redis.pipeline(b"", &both).await });
+        sleep(Duration::from_millis(300)).await;
+        assert_eq!(at.client().get(&id).await, Ok(Some("1".into())));
+        at.group(1)
+            .into_iter()
+            .for_each(|member| at.nodes.resume(member));
+        assert_eq!(
+            writer.await.expect("it ends"),
+            vec![Ok(Reply::Integer(2)); 2]
+        );
+    };
+    cluster.nodes.run(clients).await;
+    cluster.nodes.finish().await;
+}

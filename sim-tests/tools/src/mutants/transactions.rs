@@ -330,7 +330,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         }
         for length in runs {",
         )],
-        tests: &["sim-tests/redis::runs::pipelined"],
+        tests: &["sim-tests/redis::runs::a_write_waits"],
     },
     Mutant {
         id: "T28",
