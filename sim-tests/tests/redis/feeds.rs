@@ -182,7 +182,7 @@ async fn a_group_without_a_configuration_does_not_refuse_for_its_level() {
         ..KvOptions::default()
     };
     let cluster = KvCluster::with_groups(options, &[1]).await;
-    cluster.identify(2).await;
+    cluster.agreed(2).await;
     let leader = cluster.address(2, cluster.leader(2).await);
     let join = Request::Feed(Errand::new(Asked::Join(Topic::Messages(1)), [0]).into());
     let answer = cluster
