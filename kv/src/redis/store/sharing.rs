@@ -1,7 +1,7 @@
 //! Lets the runs of several connections share a step, if they come at the same moment.
 //!
-//! Only those with the same home do. They are in one session anyway, so none depends on a shard
-//! that it did not depend on before.
+//! Only those with the same home do. They are in one session anyway, so a shard that is not served
+//! stops no more of them than before. The brake of a move slows all runs of a step.
 
 use ctrler_client::config::ShardId;
 use kv_client::api::MAX_BATCH;
