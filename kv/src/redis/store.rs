@@ -266,9 +266,11 @@ impl Store {
     }
 
     /// Whether single writes are sent as steps. This server's level is only a guess at that of a
-    /// key's group, and either way works at both.
+    /// key's group, and either way works at both. The level of a group that has never joined says
+    /// nothing, so it takes the way that keeps a pipeline's order.
     fn sends_steps(&self) -> bool {
-        self.port.kind == Kind::Proxy && self.port.service.wakeup.level() >= 3
+        let own = &self.port.service.wakeup;
+        self.port.kind == Kind::Proxy && (own.level() >= 3 || own.shards() == 0)
     }
 
     /// A read of keys in any slots, at one moment. The inner error says why it cannot be one: it

@@ -181,8 +181,8 @@ impl Client {
     ///
     /// The closure runs again when a key that it has read has changed, so it should have no other
     /// effects. A run that is discarded may see values of different moments. The result is that of
-    /// the one run that counts. If that is an error, nothing is written. From the fourth run on,
-    /// the keys are locked while the closure runs.
+    /// the one run that counts. If that is an error, nothing is written. After three runs, or one
+    /// that took a second, the keys are locked while the closure runs.
     ///
     /// ```no_run
     /// # async fn example(client: kv_client::Client) -> Result<(), kv_client::WriteError> {
