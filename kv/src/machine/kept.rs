@@ -54,7 +54,11 @@ impl KeptState {
     pub fn batch(&self, shard: ShardId, after: Option<&[u8]>) -> Option<Result<Batch, StoreError>> {
         let row = self.shards.get(&shard)?;
         let (copy, mut moment) = ((shard, row.generation()), self.moment);
-        moment.now.log_ms = row.time(moment.now.log_ms);
+        // The next owner continues the time of a frozen copy, so its keys do not age here.
+        moment.now.log_ms = match row.frozen {
+            true => row.frozen_ms,
+            false => row.time(moment.now.log_ms),
+        };
         self.pin
             .read(|rows| record::batch(rows, copy, moment, after))
     }
