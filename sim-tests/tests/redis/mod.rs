@@ -1,6 +1,8 @@
 //! The Redis ports of a cluster whose leaders fail and whose shards move: the order of
 //! pipelines, what counts once, scans and errors.
 
+mod blocking;
+mod collections;
 mod connections;
 mod deadlines;
 mod feeds;

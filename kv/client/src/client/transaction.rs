@@ -47,7 +47,9 @@ impl Transaction {
         if let Some(value) = lock(&self.run).written.get(key) {
             return Ok(value.clone());
         }
-        Ok(self.find(key).await?.value)
+        let found = self.find(key).await?;
+        found.kind.expect_string().map_err(ReadError::Invalid)?;
+        Ok(found.value)
     }
 
     /// Returns the version that a key has before this transaction's writes, or `None` when it does
@@ -230,8 +232,8 @@ impl Client {
             }
         }
         loop {
-            let (held, tx) = (claims.clone(), begin(true));
-            let mut coordinator = Coordinator::new(self, &held, deadline);
+            let tx = begin(true);
+            let mut coordinator = Coordinator::new(self, claims.clone(), deadline);
             let (scratch, _memory) = coordinator.acquire().await?;
             lock(&tx.run).found = scratch
                 .found()
