@@ -4,7 +4,6 @@
 
 mod across;
 mod commands;
-mod compute;
 mod coordinator;
 mod fanout;
 mod keys;
@@ -182,9 +181,6 @@ struct Inner {
     steps: Writers<Step>,
     /// Bytes of long values that transactions may have fetched together.
     values: Arc<Semaphore>,
-    /// Computations that may be heavy at a time.
-    heavy: Semaphore,
-    threads: Arc<Semaphore>,
     watches: Arc<Semaphore>,
 }
 
@@ -209,8 +205,6 @@ impl Client {
                 writers: Writers::new(router.clone()),
                 steps: Writers::new(router.clone()),
                 values: Arc::new(Semaphore::new(api::MAX_FOUND_BYTES)),
-                threads: Semaphore::new(compute::THREADS).into(),
-                heavy: Semaphore::new(compute::HEAVY_AT_ONCE),
                 watches: Arc::new(Semaphore::new(watch::MAX_WATCHES)),
                 router,
                 controllers,

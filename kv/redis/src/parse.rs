@@ -12,13 +12,7 @@ use bytes::Bytes;
 /// # Errors
 /// The reply that says what is wrong with the arguments.
 pub fn op(name: &str, arguments: &[Bytes], clock: Clock) -> Option<Result<Op, Reply>> {
-    let row = table::find(name.as_bytes())?;
-    let subcommand = arguments.get(1).and_then(|word| row.subcommand(word));
-    match subcommand
-        .filter(|own| own.takes(arguments.len()))
-        .unwrap_or(row)
-        .action
-    {
+    match table::find(name.as_bytes())?.action {
         Action::Parse(parser) => Some(parser.parse(arguments, clock)),
         _ => None,
     }

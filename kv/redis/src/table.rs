@@ -3,11 +3,10 @@
 use crate::Reply;
 use crate::commands::FAMILIES;
 pub use crate::commands::base::action::{
-    Acl, Action, AllKeys, Client, Cluster, Control, InTransaction, Instrument, Library, Local,
-    Parser, Pubsub, Query, Remote, Script,
+    Acl, Action, AllKeys, Client, Cluster, Control, InTransaction, Instrument, Local, Parser,
+    Pubsub, Query, Remote,
 };
 use crate::commands::base::arguments::wrong_number;
-pub use crate::commands::base::movable::Movable;
 pub use crate::commands::base::row::{Command, KeySpec, Subcommand};
 use bytes::Bytes;
 
@@ -234,10 +233,7 @@ mod tests {
                 );
                 continue;
             }
-            // MOVE also has its key in another database.
-            let mut named = op.keys();
-            named.retain(|key| crate::database::of(key) == 0);
-            assert_eq!(named, keys, "{}", row.name);
+            assert_eq!(op.keys(), keys, "{}", row.name);
             if let Op::Write(_) = op {
                 assert!(row.has("write"), "{}", row.name);
                 assert!(op.grows() || !row.has("denyoom"), "{}", row.name);

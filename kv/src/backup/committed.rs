@@ -1,27 +1,24 @@
 //! Completes the transactions that a cut has in part. A backup then holds only keys.
 
 use crate::machine::keys::Place;
-use crate::machine::record::{
-    BATCH_BYTES, BATCH_RECORDS, Batch, Expiry, Mark, Record, Value, WHOLE,
-};
+use crate::machine::record::{BATCH_BYTES, BATCH_RECORDS, Batch, Expiry, Record, Value};
 use crate::machine::txn::Unfinished;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::txn::Change;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-/// Records of a shard in their order. `None`: it is deleted.
-type Keys = BTreeMap<(Place, Mark), Option<Record>>;
+/// Keys of a shard in the order of their rows. `None`: it is deleted.
+type Keys = BTreeMap<(Place, Bytes), Option<Record>>;
 
-fn order(mark: &Mark) -> (Place, Mark) {
-    (Place::of(&mark.0), mark.clone())
+fn order(key: &Bytes) -> (Place, Bytes) {
+    (Place::of(key), key.clone())
 }
 
-/// Changes that are committed at a cut, and that their shards do not have yet. With the keys that
-/// keep none of their pages.
+/// Changes that are committed at a cut, and that their shards do not have yet.
 #[derive(Default)]
-pub(super) struct Committed(BTreeMap<ShardId, Keys>, BTreeSet<Bytes>);
+pub(super) struct Committed(BTreeMap<ShardId, Keys>);
 
 impl Committed {
     /// `all` is from the newest copy of each shard. A change counts only where its lock remains:
@@ -44,27 +41,20 @@ impl Committed {
                 let changes = part
                     .iter()
                     .filter(|(key, _)| keys.binary_search(key).is_ok());
-                for (key, change) in changes {
-                    if !matches!(change, Change::Patch(patch, _) if !patch.fresh) {
-                        committed.1.insert(key.clone());
-                    }
-                    committed
-                        .0
-                        .entry(of.1)
-                        .or_default()
-                        .extend(records(key, change, *version, *unix_ms));
-                }
+                let changed = changes
+                    .map(|(key, change)| (order(key), record(key, change, *version, *unix_ms)));
+                committed.0.entry(of.1).or_default().extend(changed);
             }
         }
         committed
     }
 
-    /// The keys of a batch that follows `after`, with the changes. Each list is within the
+    /// The keys of a batch that follows the key `after`, with the changes. Each list is within the
     /// limits of a batch.
     pub(super) fn complete(
         &self,
         shard: ShardId,
-        after: Option<&Mark>,
+        after: Option<&Bytes>,
         batch: Batch,
     ) -> Vec<Vec<Record>> {
         let Some(changed) = self.0.get(&shard) else {
@@ -75,8 +65,7 @@ impl Committed {
         let mut keys: Keys = batch
             .records
             .into_iter()
-            .filter(|record| !self.1.contains(&record.key))
-            .map(|r| (order(&r.mark()), Some(r)))
+            .map(|r| (order(&r.key), Some(r)))
             .collect();
         keys.extend(
             changed
@@ -98,36 +87,19 @@ impl Committed {
 }
 
 /// What a change makes of a key that was locked at this version and time of day.
-fn records(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Keys {
-    let expiry = change.expires().map(|left| Expiry {
-        unix_ms: left.unix_ms.unwrap_or(unix_ms.saturating_add(left.ms)),
-        dated: left.unix_ms.is_some(),
-    });
-    let record = |(number, value): (u64, Option<Value>)| {
-        let (key, expiry) = (key.clone(), expiry.filter(|_| number == WHOLE));
-        (
-            order(&(key.clone(), number)),
-            value.map(|value| Record {
-                key,
-                version,
-                expiry,
-                value,
-            }),
-        )
+fn record(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Option<Record> {
+    let Change::Set(value, expires) = change else {
+        return None;
     };
-    let (pages, last) = match change {
-        Change::Delete => (None, None),
-        Change::Set(value, _) => (None, Some(Value::String(value.clone()))),
-        Change::Patch(patch, _) => (
-            Some(patch.pages.clone()),
-            Some(Value::Head(patch.kind, patch.head.clone())),
-        ),
-    };
-    let pages = pages
-        .into_iter()
-        .flatten()
-        .map(|(n, page)| (n, page.map(|page| Value::Page(n, page))));
-    pages.chain([(WHOLE, last)]).map(record).collect()
+    Some(Record {
+        key: key.clone(),
+        version,
+        expiry: expires.map(|left| Expiry {
+            unix_ms: left.unix_ms.unwrap_or(unix_ms.saturating_add(left.ms)),
+            dated: left.unix_ms.is_some(),
+        }),
+        value: Value::String(value.clone()),
+    })
 }
 
 #[cfg(test)]

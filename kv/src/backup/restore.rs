@@ -137,7 +137,7 @@ async fn has_all_keys(
         }
     }
     let shards: Vec<ShardId> = (0..groups.shards).collect();
-    let sizes = client.sizes_of_databases(&shards).await;
+    let sizes = client.sizes(&shards).await;
     let sizes = sizes.map_err(|error| BackupError::Unavailable(error.to_string()))?;
     match sizes.iter().map(|size| size.keys).sum::<u64>() {
         0 => Ok(false),
@@ -248,8 +248,7 @@ impl Restoring<'_> {
         let mut all = Loaded::default();
         while let Some(mut records) = blocks.next_records().await? {
             let bytes = size(&records);
-            records
-                .retain(|record| kv_redis::database::name(&record.key).starts_with(&self.prefix));
+            records.retain(|record| record.key.starts_with(&self.prefix));
             // Keys are in the order of their slots, and a shard is a range of slots. A long value
             // goes alone: with others it might not fit into an entry of the log.
             let together = |a: &Record, b: &Record| shard(a) == shard(b) && b.bytes() < BATCH_BYTES;

@@ -5,7 +5,6 @@ use super::command::Ack;
 use super::feed::Report;
 use super::keys::{DATES, DEADLINES};
 use super::keyspace::Target;
-use super::pages::Pages;
 use super::query::Deadline;
 use super::state::{Counters, Row};
 use super::{KvMachine, absence, keys, value};
@@ -29,7 +28,7 @@ impl KvMachine {
         Ok(())
     }
 
-    /// Deletes expired keys of a shard, the earliest deadline first, and pages that no key has.
+    /// Deletes expired keys of a shard, the earliest deadline first.
     pub(super) fn expire(
         &mut self,
         rows: &mut Rows,
@@ -48,10 +47,10 @@ impl KvMachine {
         if expired.is_empty() && self.unix_ms > 0 {
             expired = due(DATES, self.unix_ms)?;
         }
-        target.pages().reap(rows, &mut counters)?;
-        if expired.is_empty() && counters == here.counters {
+        if expired.is_empty() {
             return Ok(Ack::Done);
         }
+        world::mark!("expiry: rows of keys that have expired are deleted");
         let (mut dropped, mut report) = (0, self.feeds.report(shard));
         for (row, _) in expired {
             if dropped >= EXPIRE_PIECES {
@@ -60,7 +59,6 @@ impl KvMachine {
             let Some((_, key)) = keys::deadline_in(&row) else {
                 return Err(rows.damaged("the row of a deadline is too short"));
             };
-            world::mark!("expiry: rows of keys that have expired are deleted");
             dropped += delete(rows, &target, key, &mut counters, &mut report)?;
             self.wakeup.expired.add(1);
         }
@@ -91,7 +89,7 @@ impl KvMachine {
     }
 
     /// The earliest time in an index of deadlines ([`DEADLINES`] or [`DATES`]), of all shards that
-    /// are served here. Pages that no key has are due at once.
+    /// are served here.
     pub(super) fn next_deadline(
         &self,
         rows: &Rows,
@@ -101,13 +99,6 @@ impl KvMachine {
         for (shard, here) in self.shards.iter().filter(|(_, here)| here.row.accepts()) {
             if !here.may_expire.get() || (index == DATES && self.unix_ms == 0) {
                 continue;
-            }
-            if index == DEADLINES
-                && !Pages(*shard, here.row.generation())
-                    .graves(rows, 1)?
-                    .is_empty()
-            {
-                return Ok(Some((*shard, 0)));
             }
             let (from, to) = keys::deadlines(*shard, here.row.generation(), index, u64::MAX);
             let first = self.free_deadlines(rows, *shard, (&from, &to), 1)?.pop();
@@ -158,10 +149,6 @@ fn delete(
     if target.level >= 3 {
         let copy = (target.shard, target.incarnation);
         absence::deleted(rows, copy, absence::bucket(key), head.change)?;
-        target.ledger().count(rows, key, [Some(true), None])?;
-    }
-    if let Some(collection) = head.value.paged() {
-        target.pages().dig(rows, collection, 0)?;
     }
     report.expired(key, head.change);
     Ok(head.value.pieces())

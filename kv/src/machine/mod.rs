@@ -30,14 +30,11 @@ pub(crate) mod inspect;
 pub mod kept;
 pub mod keys;
 pub mod keyspace;
-mod ledger;
 pub(crate) mod level_1;
 pub(crate) mod line;
-mod listing;
 mod load;
 mod moves;
 mod moving;
-mod pages;
 pub mod query;
 pub mod quota;
 mod read;
@@ -349,9 +346,6 @@ impl KvMachine {
         let here = self.shards.get(&shard);
         let row = here.map(|here| &here.row);
         self.moving.update(shard, row);
-        if row.is_none_or(|row| row.frozen) {
-            self.wakeup.waits().ring_all();
-        }
         let event = Ownership {
             shard: u64::from(shard),
             state: row.map_or(ShardState::Absent, |r| r.state) as u64,
@@ -461,6 +455,7 @@ impl TypedMachine for KvMachine {
 
     /// What it has when it is sent.
     fn answer_bytes(answer: &Answer) -> usize {
-        write::encoded_len(answer)
+        let size = postcard::serialize_with_flavor(answer, postcard::ser_flavors::Size::default());
+        size.expect("plain data has a size")
     }
 }

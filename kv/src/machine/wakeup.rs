@@ -27,7 +27,6 @@ pub struct Wakeup {
     brake: Brake,
     line: Line,
     bells: Bells,
-    waits: Bells,
     chores: Notify,
 }
 
@@ -55,11 +54,6 @@ impl Wakeup {
     /// Where pulls wait for entries.
     pub(crate) fn bells(&self) -> &Bells {
         &self.bells
-    }
-
-    /// Where blocking commands wait for a change of a collection.
-    pub(crate) fn waits(&self) -> &Bells {
-        &self.waits
     }
 
     /// Notifies that a committed transaction may have to be finished.

@@ -8,12 +8,10 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use kv_client::api::Sieve;
 use kv_client::slot::shard_of;
 use kv_client::{Client, ShardSize, slot};
 use kv_redis::table::AllKeys;
 use kv_redis::{Reply, glob, number};
-use std::collections::BTreeMap;
 
 /// Keys that SCAN looks at when the client names no number.
 const SCAN_COUNT: i64 = 10;
@@ -29,25 +27,18 @@ const MAX_KEYS_BYTES: usize = 8 << 20;
 const MAX_PATTERN: usize = 1 << 10;
 
 /// Answers one of these commands.
-pub(super) async fn answer(store: &Store, database: u8, asked: AllKeys, args: &[Bytes]) -> Reply {
-    let (sieve, flushed) = (
-        Sieve {
-            database,
-            kind: None,
-        },
-        (asked == AllKeys::FlushDatabase).then_some(database),
-    );
+pub(super) async fn answer(store: &Store, asked: AllKeys, args: &[Bytes]) -> Reply {
     let result = match asked {
-        AllKeys::Scan => scan(store, sieve, args).await,
-        AllKeys::Keys => keys(store, sieve, &args[0]).await,
+        AllKeys::Scan => scan(store, args).await,
+        AllKeys::Keys => keys(store, &args[0]).await,
         AllKeys::Size => size(store)
             .await
-            .map(|all| Reply::Integer(all.get(&database).map_or(0, |(keys, _)| *keys as i64))),
-        AllKeys::Random => random_key(store, sieve).await,
-        AllKeys::Flush | AllKeys::FlushDatabase => match args {
-            [] => flush(store, flushed).await,
+            .map(|(keys, _)| Reply::Integer(keys as i64)),
+        AllKeys::Random => random_key(store).await,
+        AllKeys::Flush => match args {
+            [] => flush(store).await,
             [mode] if mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async") => {
-                flush(store, flushed).await
+                flush(store).await
             }
             _ => Err(Reply::error("syntax error")),
         },
@@ -63,11 +54,10 @@ struct Listed<'a> {
     shards: Vec<ShardId>,
     /// Number of shards of the cluster.
     total: u32,
-    sieve: Sieve,
 }
 
 impl<'a> Listed<'a> {
-    async fn of(store: &'a Store, sieve: Sieve) -> Result<Listed<'a>, Reply> {
+    async fn of(store: &'a Store) -> Result<Listed<'a>, Reply> {
         let total = store.shards().await?;
         let shards = match store.kind() {
             Kind::Proxy => (0..total).collect(),
@@ -75,7 +65,6 @@ impl<'a> Listed<'a> {
                 .own_sizes()
                 .await?
                 .iter()
-                .filter(|size| size.database == 0)
                 .map(|size| size.shard)
                 .collect(),
         };
@@ -83,7 +72,6 @@ impl<'a> Listed<'a> {
             store,
             shards,
             total,
-            sieve,
         })
     }
 
@@ -102,10 +90,8 @@ impl<'a> Listed<'a> {
         for round in 0..ROUNDS {
             let asked = &rest[..width.min(rest.len())];
             let each = (count - found.len()).div_ceil(width).max(count.min(4)) as u32;
-            let scan = |shard: &ShardId| {
-                self.store
-                    .scan(*shard, from.max(self.start(*shard)), each, self.sieve)
-            };
+            let scan =
+                |shard: &ShardId| self.store.scan(*shard, from.max(self.start(*shard)), each);
             let answers = join_all(asked.iter().map(scan)).await;
             width = (2 * width).min(WIDTH);
             for answer in answers {
@@ -136,7 +122,7 @@ impl<'a> Listed<'a> {
 }
 
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].
-async fn scan(store: &Store, mut sieve: Sieve, args: &[Bytes]) -> Result<Reply, Reply> {
+async fn scan(store: &Store, args: &[Bytes]) -> Result<Reply, Reply> {
     let invalid = || Reply::error("invalid cursor");
     let cursor = number::integer(&args[0]).and_then(|c| u64::try_from(c).ok());
     let cursor = cursor.ok_or_else(invalid)?;
@@ -150,15 +136,12 @@ async fn scan(store: &Store, mut sieve: Sieve, args: &[Bytes]) -> Result<Reply, 
                     return Err(Reply::error("syntax error"));
                 }
             }
-            (b"type", Some(given)) => {
-                sieve.kind = kv_redis::Kind::named(given);
-                of_kind = sieve.kind.is_some();
-            }
+            (b"type", Some(given)) => of_kind = given.eq_ignore_ascii_case(b"string"),
             _ => return Err(Reply::error("syntax error")),
         }
     }
     let count = count.min(STEP as i64) as usize;
-    let (mut found, next) = Listed::of(store, sieve).await?.step(cursor, count).await?;
+    let (mut found, next) = Listed::of(store).await?.step(cursor, count).await?;
     found.retain(|key| of_kind && pattern.is_none_or(|p| glob::matches(p, key, false)));
     let keys = found.into_iter().map(Reply::Bulk).collect();
     Ok(Reply::Array(vec![
@@ -176,9 +159,9 @@ fn check_pattern(pattern: &Bytes) -> Result<&Bytes, Reply> {
     }
 }
 
-async fn keys(store: &Store, sieve: Sieve, pattern: &Bytes) -> Result<Reply, Reply> {
+async fn keys(store: &Store, pattern: &Bytes) -> Result<Reply, Reply> {
     let pattern = check_pattern(pattern)?;
-    let listed = Listed::of(store, sieve).await?;
+    let listed = Listed::of(store).await?;
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(0));
     while let Some(from) = cursor {
         let (mut keys, next) = listed.step(from, STEP).await?;
@@ -209,9 +192,7 @@ pub(super) async fn of_slot(store: &Store, slot: u32, count: usize) -> Result<Ve
     {
         // Most slots have few keys, and the step would read on into the next ones.
         let step = (2 * found.len()).clamp(16, STEP);
-        let (keys, next) = store
-            .scan(shard, from, step as u32, Sieve::default())
-            .await?;
+        let (keys, next) = store.scan(shard, from, step as u32).await?;
         found.extend(keys.into_iter().filter(|key| slot::slot(key) == slot));
         cursor = next;
     }
@@ -227,20 +208,16 @@ async fn sizes(store: &Store) -> Result<Vec<ShardSize>, Reply> {
     }
 }
 
-/// Of each database that has keys: their number, and that of those with a deadline. Keys that have
-/// expired count until they are deleted.
-pub(super) async fn size(store: &Store) -> Result<BTreeMap<u8, (u64, u64)>, Reply> {
-    let mut all = BTreeMap::<u8, (u64, u64)>::new();
-    for size in sizes(store).await?.iter().filter(|size| size.keys > 0) {
-        let sum = all.entry(size.database).or_default();
-        *sum = (sum.0 + size.keys, sum.1 + size.expiring);
-    }
-    Ok(all)
+/// Number of keys, and of those with a deadline. Keys that have expired count until they are
+/// deleted.
+pub(super) async fn size(store: &Store) -> Result<(u64, u64), Reply> {
+    let add = |(keys, expiring), size: &ShardSize| (keys + size.keys, expiring + size.expiring);
+    Ok(sizes(store).await?.iter().fold((0, 0), add))
 }
 
-async fn random_key(store: &Store, sieve: Sieve) -> Result<Reply, Reply> {
+async fn random_key(store: &Store) -> Result<Reply, Reply> {
     let mut sizes = sizes(store).await?;
-    sizes.retain(|size| size.keys > 0 && size.database == sieve.database);
+    sizes.retain(|size| size.keys > 0);
     let total = store.shards().await?;
     let drawn = world::random::random_u64();
     let start = drawn as usize % sizes.len().max(1);
@@ -254,14 +231,11 @@ async fn random_key(store: &Store, sieve: Sieve) -> Result<Reply, Reply> {
             store,
             shards,
             total,
-            sieve,
         };
         // From a random place on, then from the beginning. Keys may have expired.
         for mut cursor in [Some(place), Some(0)] {
-            let mut count = 1;
             while let Some(from) = cursor {
-                let (keys, next) = listed.step(from, count).await?;
-                count = STEP;
+                let (keys, next) = listed.step(from, 1).await?;
                 if let Some(key) = keys.into_iter().next() {
                     return Ok(Reply::Bulk(key));
                 }
@@ -274,7 +248,7 @@ async fn random_key(store: &Store, sieve: Sieve) -> Result<Reply, Reply> {
 
 /// Empties the shards of a port, with one write for each that has keys. On the cluster port those
 /// that come or go count too: their writes follow them.
-async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
+async fn flush(store: &Store) -> Result<Reply, Reply> {
     let shards = match store.kind() {
         Kind::Proxy => (0..store.shards().await?).collect(),
         Kind::Cluster => store.present_shards().await?,
@@ -282,12 +256,11 @@ async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
     // A shard that is empty now is left out, so no earlier write may be on its way there.
     store.settle().await?;
     let mut sizes = store.sizes(shards).await?;
-    sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));
-    sizes.dedup_by_key(|size| size.shard);
+    sizes.retain(|size| size.keys > 0);
     let several = sizes.len() > 1;
     let flushes = sizes.into_iter().map(|ShardSize { shard, .. }| {
         store.change(shard, move |client: Client| async move {
-            client.flush_database(shard, database).await
+            client.flush_shard(shard).await
         })
     });
     let mut flushes = futures_util::stream::iter(flushes).buffer_unordered(WIDTH);

@@ -21,7 +21,7 @@ const KEYSPACE_WAIT: Duration = Duration::from_secs(1);
 const SETTINGS: &[(&str, &str)] = &[
     ("appendfsync", "always"),
     ("appendonly", "yes"),
-    ("databases", "16"),
+    ("databases", "1"),
     ("latency-tracking", "yes"),
     ("maxmemory", "0"),
     ("maxmemory-policy", "noeviction"),
@@ -162,10 +162,7 @@ fn clients(port: &Port) -> Vec<String> {
         format!("maxclients:{}", port.limits.max_connections),
     ];
     lines.extend(port.instruments.stats.buffer_lines());
-    lines.extend([
-        format!("blocked_clients:{}", port.clients.blocked()),
-        "tracking_clients:0".into(),
-    ]);
+    lines.extend(["blocked_clients:0".into(), "tracking_clients:0".into()]);
     lines
 }
 
@@ -216,12 +213,8 @@ fn cpu() -> Vec<String> {
 /// is not shown.
 async fn keyspace(port: &Port) -> Vec<String> {
     match timeout(KEYSPACE_WAIT, all_keys::size(&port.store)).await {
-        Ok(Ok(sizes)) => {
-            let line = |(number, (keys, expires))| {
-                format!("db{number}:keys={keys},expires={expires},avg_ttl=0")
-            };
-            sizes.into_iter().map(line).collect()
-        }
+        Ok(Ok((0, _))) => Vec::new(),
+        Ok(Ok((keys, expires))) => vec![format!("db0:keys={keys},expires={expires},avg_ttl=0")],
         _ => vec!["keyspace_unavailable:1".to_owned()],
     }
 }

@@ -164,13 +164,13 @@ impl BackupService {
         id: u128,
         index: u64,
         shard: ShardId,
-        after: Option<crate::machine::record::Mark>,
+        after: Option<Bytes>,
     ) -> Response {
         let Some(state) = self.wakeup.kept().get(id, index) else {
             return self.not_kept(id, index);
         };
         let _turn = self.reads.acquire().await;
-        let read = move || state.batch(shard, after.as_ref());
+        let read = move || state.batch(shard, after.as_deref());
         match self.disk.job(read).await {
             Some(Ok(batch)) => Response::Batch(batch),
             Some(Err(error)) => {

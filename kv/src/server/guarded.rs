@@ -172,14 +172,11 @@ fn limited(
         }
         Request::Txn { call, .. } => access::check_call(&rights, call)?,
         Request::Close { session, .. } => *session = reveal(*session),
-        Request::Open { .. } | Request::Scan { .. } | Request::Sift { .. } => {}
+        Request::Open { .. } | Request::Scan { .. } => {}
         _ => rights.check(Right::Admin, b"")?,
     }
     let answer = pass(encode(&request));
-    if !matches!(
-        request,
-        Request::Open { .. } | Request::Scan { .. } | Request::Sift { .. }
-    ) {
+    if !matches!(request, Request::Open { .. } | Request::Scan { .. }) {
         return Ok(answer);
     }
     Ok(Box::pin(async move {
@@ -189,7 +186,7 @@ fn limited(
                 encode(&Response::Session(sessions::hide(user, id)))
             }
             (Some(Response::Keys { mut keys, next }), _) => {
-                keys.retain(|key| rights.may(Right::Read, kv_redis::database::name(key)));
+                keys.retain(|key| rights.may(Right::Read, key));
                 encode(&Response::Keys { keys, next })
             }
             _ => answer,

@@ -168,7 +168,7 @@ impl Lists {
                 cut.keys
                     .get(&key(n))
                     .map(|record| &record.value)
-                    .map(Value::bytes)
+                    .map(|Value::String(v)| v)
             };
             history.push(Txn {
                 called: cut.at_us,

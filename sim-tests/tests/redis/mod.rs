@@ -1,8 +1,6 @@
 //! The Redis ports of a cluster whose leaders fail and whose shards move: the order of
 //! pipelines, what counts once, scans and errors.
 
-mod blocking;
-mod collections;
 mod connections;
 mod deadlines;
 mod feeds;

@@ -5,7 +5,7 @@ use super::transaction::Change;
 use crate::redis::store::{Get, Unread};
 use kv_redis::{Read, Reply};
 use tokio::sync::OwnedSemaphorePermit;
-use world::clock::{Duration, Instant};
+use world::clock::Instant;
 use world::net::BoxFuture;
 
 /// Which commands may be under way at once. The reply to each is as if the one before was done.
@@ -51,8 +51,6 @@ pub(in crate::redis) struct Done {
     pub(super) counted: bool,
     /// When a command that was under way had its reply.
     pub(in crate::redis) ready: Option<Instant>,
-    /// How long it was blocked.
-    pub(super) waited: Duration,
     /// Held until the reply is written: it may carry a long value.
     pub(super) permit: Option<OwnedSemaphorePermit>,
 }
@@ -105,7 +103,6 @@ impl Done {
             change: None,
             counted: false,
             ready: None,
-            waited: Duration::ZERO,
             permit: None,
         }
     }

@@ -95,7 +95,7 @@ impl Store {
         let mut done = Vec::with_capacity(rest.len());
         // On the proxy port even one write may share its step with other connections.
         let alone = usize::from(self.port.kind == Kind::Cluster);
-        while rest.len() > alone && (self.sends_steps() || self.port.service.wakeup.level() >= 3) {
+        while rest.len() > alone && self.port.service.wakeup.level() >= 3 {
             let home = shard_of(&rest[0], shards).unwrap_or_default();
             let step = Arc::new(Step::Run(rest));
             let ran = self.run(home, &step).await;

@@ -29,7 +29,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "here.row.accepts()",
             "here.row.accepts() || here.row.frozen",
         )],
-        tests: &["kv/shards::feeds::a_frozen_copy"],
+        tests: &["kv/shards::feeds::a_reader_gets"],
     },
     Mutant {
         id: "F04",
@@ -141,7 +141,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "(Some(from), _) => (from.since, from.ordinal),",
             "(Some(from), found) => (from.since, found.map_or(0, |(_, of)| of.queue.end())),",
         )],
-        tests: &["kv/shards::feeds::a_reader_that_joins"],
+        tests: &["sim-tests/kv_scenarios::transactions::they_are"],
     },
     Mutant {
         id: "F14",
