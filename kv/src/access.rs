@@ -1,18 +1,20 @@
 //! The rights that an operation on keys needs. The server's own port and both Redis ports ask here.
+//! A right on a key holds in all databases.
 
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
 use kv_client::api::Op;
 use kv_client::feed::{self, Topic};
 use kv_client::step::Step;
-use kv_client::txn::{Call, Notice};
-use kv_redis::{KeyList, Read};
+use kv_client::txn::{Call, Fetch, Notice};
+use kv_redis::database::name;
+use kv_redis::{KeyList, Read, Words};
 
 /// Checks an operation of a write.
 pub(crate) fn check(rights: &Rights, op: &Op) -> Result<(), String> {
     match op {
         Op::Redis(op) => check_redis(rights, op),
-        Op::Expect { key, .. } => rights.check(Right::Read, key),
+        Op::Expect { key, .. } => rights.check(Right::Read, name(key)),
         op => check_keys(rights, Right::Write, op.key_list()),
     }
 }
@@ -20,12 +22,12 @@ pub(crate) fn check(rights: &Rights, op: &Op) -> Result<(), String> {
 /// Checks a step. Whoever may read a key may lock it: reads of hot keys need that.
 pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
     match step {
-        Step::Begin(_, claim) | Step::Lock(_, claim) => {
+        Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
             check_keys(rights, Right::Read, claim.keys.keys().collect())
         }
         Step::Commit(_, parts) => {
             let mut keys = parts.values().flat_map(|part| part.subjects());
-            keys.try_for_each(|key| rights.check(Right::Write, key))
+            keys.try_for_each(|key| rights.check(Right::Write, name(key)))
         }
         Step::Run(_) | Step::Nothing | Step::Yield => {
             step.ops().try_for_each(|op| check(rights, op))
@@ -38,6 +40,9 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
     match call {
         Call::Look { claim, .. } => check_keys(rights, Right::Read, claim.keys.keys().collect()),
         Call::Wait { keys, .. } => check_keys(rights, Right::Read, keys.iter().collect()),
+        Call::Pages(Fetch { key, .. }) | Call::Await(key, _) => {
+            rights.check(Right::Read, name(key))
+        }
         Call::Tell(_, Notice::Finish(_) | Notice::Forget) => rights.check(Right::Write, b""),
         Call::Tell(_, Notice::Renew | Notice::Abort | Notice::Release) | Call::Ask(_) => Ok(()),
     }
@@ -59,6 +64,9 @@ pub(crate) fn check_redis(rights: &Rights, op: &kv_redis::Op) -> Result<(), Stri
     match op {
         // Without making a list of its keys.
         _ if rights.may(Right::Write, b"") => Ok(()),
+        _ if op.words().is_some_and(Words::roams) && !rights.may(Right::Read, b"") => {
+            rights.check(Right::Read, b"")
+        }
         kv_redis::Op::Read(read) => check_read(rights, read),
         op => check_keys(rights, Right::Write, op.key_list()),
     }
@@ -76,6 +84,8 @@ pub(crate) fn check_read(rights: &Rights, read: &Read) -> Result<(), String> {
 fn check_keys(rights: &Rights, right: Right, keys: KeyList<'_>) -> Result<(), String> {
     match keys.is_empty() {
         true => rights.check(right, b""),
-        false => keys.iter().try_for_each(|key| rights.check(right, key)),
+        false => keys
+            .iter()
+            .try_for_each(|key| rights.check(right, name(key))),
     }
 }

@@ -9,6 +9,7 @@ const ALL: &[(&str, &str)] = &[
     ("ctrler-client", "ctrler/client"),
     ("ctrler", "ctrler"),
     ("kv-redis", "kv/redis"),
+    ("kv-script", "kv/script"),
     ("kv-client", "kv/client"),
     ("kv", "kv"),
     ("explore", "sim-tests/explore"),

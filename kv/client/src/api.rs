@@ -146,13 +146,39 @@ pub enum Request {
     /// A request about the feeds of shards. Feature level 3.
     #[doc(hidden)]
     Feed(Arc<Errand>),
+    /// Like `Scan`, for other keys than all of database 0. Feature level 3.
+    #[doc(hidden)]
+    Sift {
+        /// The shard.
+        shard: ShardId,
+        /// Where to begin.
+        from: u64,
+        /// Keys to look at, about.
+        count: u32,
+        /// Which of them are returned.
+        sieve: Sieve,
+    },
+}
+
+/// Which keys a scan returns.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sieve {
+    /// Those of this database.
+    pub database: u8,
+    /// Only those of this kind.
+    pub kind: Option<kv_redis::Kind>,
 }
 
 impl Request {
     /// Whether a server may hold it for [`HOLD`](crate::feed::HOLD).
     #[doc(hidden)]
     pub fn is_held(&self) -> bool {
-        matches!(self, Request::Feed(errand) if matches!(errand.call, crate::feed::Call::Pull(_)))
+        match self {
+            Request::Feed(errand) => matches!(errand.call, crate::feed::Call::Pull(_)),
+            Request::Txn { call, .. } => matches!(**call, Call::Await(..)),
+            _ => false,
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod across;
 mod commands;
+mod compute;
 mod coordinator;
 mod fanout;
 mod keys;
@@ -181,6 +182,9 @@ struct Inner {
     steps: Writers<Step>,
     /// Bytes of long values that transactions may have fetched together.
     values: Arc<Semaphore>,
+    /// Computations that may be heavy at a time.
+    heavy: Semaphore,
+    threads: Arc<Semaphore>,
     watches: Arc<Semaphore>,
 }
 
@@ -205,6 +209,8 @@ impl Client {
                 writers: Writers::new(router.clone()),
                 steps: Writers::new(router.clone()),
                 values: Arc::new(Semaphore::new(api::MAX_FOUND_BYTES)),
+                threads: Semaphore::new(compute::THREADS).into(),
+                heavy: Semaphore::new(compute::HEAVY_AT_ONCE),
                 watches: Arc::new(Semaphore::new(watch::MAX_WATCHES)),
                 router,
                 controllers,

@@ -9,6 +9,19 @@ use kv_redis::{KeyspaceMut, Write};
 /// Longest present value that the reply to a failed comparison contains, bytes.
 pub const MAX_ACTUAL: usize = 4 << 10;
 
+/// The [work](kv_redis::Keyspace::spend) that one log entry or one query may take: some
+/// milliseconds, for which all other keys of the group wait.
+pub const LIGHT_WORK: u64 = 24 << 20;
+/// Why a member refuses more. A coordinator then does it, beside the group.
+pub const HEAVY: &str = "the command is too much work for one log entry or one read";
+
+/// Whether a write has had no effect, and is left to a coordinator.
+pub fn is_heavy(outcomes: &[Outcome]) -> bool {
+    outcomes
+        .iter()
+        .any(|outcome| matches!(outcome, Outcome::TooLarge(why) if why == HEAVY))
+}
+
 /// Keys whose changes can be discarded.
 pub trait Atomic: KeyspaceMut {
     /// An error that leaves the write without outcomes.
@@ -65,6 +78,11 @@ pub fn check_length(len: usize) -> Result<(), String> {
 
 /// Put, Append and Delete are the Redis writes SET, APPEND and DEL with outcomes of their own.
 fn run<K: Atomic>(changes: &mut K, op: &Op) -> Result<Outcome, K::Error> {
+    if let Op::Append { key, .. } | Op::CompareAndSet { key, .. } = op
+        && let Some(Err(reason)) = changes.stat(key)?.map(|stat| stat.kind.expect_string())
+    {
+        return Ok(Outcome::TooLarge(reason));
+    }
     Ok(match op {
         Op::Put { key, value } => put(changes, key, value)?,
         Op::Append { key, value } => append(changes, key, value)?,

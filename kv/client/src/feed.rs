@@ -7,7 +7,7 @@ use crate::api::{MAX_VALUE, check_key};
 use crate::slot;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_redis::channels::{Classes, Filter, KEYEVENT, KEYSPACE, Kind, Message};
+use kv_redis::channels::{Classes, Filter, KEYEVENT, Kind, Message, subject};
 use serde::{Deserialize, Serialize};
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl Topic {
 
 /// The shards in which messages for a filter can arise. `None`: in all.
 pub fn sources(Filter { kind, name }: &Filter, total: u32) -> Option<[ShardId; 2]> {
-    let key = name.strip_prefix(KEYSPACE).unwrap_or(name);
+    let key = subject(name);
     let is_anywhere = *kind == Kind::Pattern || name.starts_with(KEYEVENT);
     (!is_anywhere).then(|| [slot::shard(name, total), slot::shard(key, total)])
 }

@@ -5,7 +5,7 @@
 //! request that has no older form is refused.
 
 use crate::api::{Op, Request};
-use kv_redis::{Read, Write};
+use kv_redis::{Kind, Read};
 use world::clock::unix_ms;
 
 /// The beginning of every [`refusal`].
@@ -18,7 +18,7 @@ pub fn refusal(reason: &str) -> String {
 
 /// The older form of a write, if it has another one. That of a flush has no operations.
 pub fn ops(ops: &[Op]) -> Option<Vec<Op>> {
-    if ops == [Op::Redis(kv_redis::Op::Write(Write::Flush))] {
+    if matches!(ops, [op] if op.is_flush()) {
         return Some(Vec::new());
     }
     let is_newer = |op: &Op| matches!(op, Op::Redis(op) if op.level() > 2);
@@ -38,6 +38,21 @@ pub(crate) fn request(request: &Request) -> Option<Request> {
             seq,
             ref ops,
         } => self::ops(ops).map(|ops| Request::Write { shard, seq, ops }),
+        // Such a server has only strings of database 0: a scan from the last place finds nothing.
+        Request::Sift {
+            shard,
+            from,
+            count,
+            sieve,
+        } => {
+            let has_any = sieve.database == 0 && sieve.kind.is_none_or(|kind| kind == Kind::String);
+            let from = if has_any {
+                from
+            } else {
+                (u64::from(crate::slot::SLOTS) << 32) - 1
+            };
+            Some(Request::Scan { shard, from, count })
+        }
         // It shows that the server is up to date. Its status then has the sizes.
         Request::Read {
             shard, ref reads, ..

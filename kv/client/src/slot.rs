@@ -32,7 +32,7 @@ pub fn hashed(key: &[u8]) -> &[u8] {
 
 /// The hash slot of a key: [`crc16`] of its [hashed] part, modulo 16 384.
 pub fn slot(key: &[u8]) -> u32 {
-    u32::from(crc16(hashed(key))) % SLOTS
+    u32::from(crc16(hashed(kv_redis::database::bare(key)))) % SLOTS
 }
 
 /// The shard of a key: slot × shards / 16 384. `shards` is the cluster's number of shards, from 1

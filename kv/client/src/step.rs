@@ -6,10 +6,9 @@
 
 use crate::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, bounded, check_write};
 use crate::limits::size;
-use crate::txn::{Claim, Look, Parts, TxnId, check_keys, check_parts};
+use crate::txn::{Claim, Look, Parts, Presence, TxnId, check_keys, check_parts};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_redis::Write;
 use serde::{Deserialize, Serialize};
 
 /// Most writes of one [`Step::Run`].
@@ -40,6 +39,9 @@ pub enum Step {
     Commit(TxnId, Parts),
     /// Meets [`Obstacle::Locked`]. A leader proposes it for a lock that must let others go first.
     Yield,
+    /// Locks keys of any shard anew, in the place of those that the transaction holds there. Its
+    /// coordinator never waits for them, so they need no order.
+    Widen(TxnId, Claim),
 }
 
 /// The operations of one write: all take effect, or none does.
@@ -67,6 +69,10 @@ pub enum Stepped {
     Full(String),
     /// Nothing happened: it exceeds this limit, or is not well formed.
     Invalid(String),
+    /// To a request for pages: those that exist, with their numbers.
+    Pages(Vec<(u64, Bytes)>),
+    /// To a wait for a key.
+    Seen(Presence),
 }
 
 /// The result of a write. The error is the reason for which the quota refuses it.
@@ -81,6 +87,8 @@ pub enum Obstacle {
     Locked(ShardId),
     /// The group has no room for more transactions at the moment.
     Crowded,
+    /// Its work, or its reply, is more than the step has left. A coordinator has more.
+    Heavy,
 }
 
 impl Step {
@@ -96,7 +104,9 @@ impl Step {
     /// Bytes of its keys and values.
     pub fn bytes(&self) -> usize {
         match self {
-            Step::Begin(_, claim) | Step::Lock(_, claim) => claim.keys.keys().map(Bytes::len).sum(),
+            Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
+                claim.keys.keys().map(Bytes::len).sum()
+            }
             Step::Commit(_, parts) => parts.values().map(|part| part.bytes()).sum(),
             _ => self.ops().map(Op::bytes).sum(),
         }
@@ -105,7 +115,9 @@ impl Step {
     /// Whether it may make the stored data grow.
     pub fn stores(&self) -> bool {
         match self {
-            Step::Begin(_, claim) | Step::Lock(_, claim) => claim.stores.is_some(),
+            Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
+                claim.stores.is_some()
+            }
             Step::Commit(_, parts) => parts.values().any(|part| part.stores()),
             _ => self.ops().any(Op::stores),
         }
@@ -114,7 +126,7 @@ impl Step {
     /// Whether it is a step of a transaction that needs the time of day.
     pub fn is_dated(&self) -> bool {
         match self {
-            Step::Begin(_, claim) | Step::Lock(_, claim) => claim.dated,
+            Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => claim.dated,
             Step::Commit(_, parts) => parts.values().any(|part| part.is_dated()),
             _ => false,
         }
@@ -127,14 +139,16 @@ impl Step {
     pub fn check(&self) -> Result<(), String> {
         let writes = match self {
             Step::Run(writes) => writes,
-            Step::Begin(_, claim) | Step::Lock(_, claim) => return check_keys(claim.keys.keys()),
+            Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
+                return check_keys(claim.keys.keys());
+            }
             Step::Commit(_, parts) => return check_parts(parts.values()),
             Step::Nothing | Step::Yield => return Ok(()),
         };
         let (mut ops, mut bytes) = (0, 0);
         for Batch(write) in writes {
             check_write(write)?;
-            if matches!(write[..], [Op::Redis(kv_redis::Op::Write(Write::Flush))]) {
+            if write.iter().any(Op::is_flush) {
                 return Err("a flush must be a write of its own".into());
             }
             (ops, bytes) = (ops + write.len(), bytes + size(write));

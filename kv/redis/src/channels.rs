@@ -2,17 +2,27 @@
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
-use crate::glob;
+use crate::{database, glob};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// With a key behind it, the channel that tells what happens to that key.
-pub const KEYSPACE: &[u8] = b"__keyspace@0__:";
-/// With an event behind it, the channel that tells to which keys that happens.
-pub const KEYEVENT: &[u8] = b"__keyevent@0__:";
+/// With a database, `__:` and a key behind it, the channel that tells what happens to that key.
+pub const KEYSPACE: &[u8] = b"__keyspace@";
+/// The same with an event: the channel that tells to which keys that happens.
+pub const KEYEVENT: &[u8] = b"__keyevent@";
+
+/// The key that a channel tells about, or else the channel itself.
+pub fn subject(channel: &[u8]) -> &[u8] {
+    match channel.strip_prefix(KEYSPACE) {
+        Some([b'1', b'0'..=b'5', rest @ ..] | [b'0'..=b'9', rest @ ..]) => {
+            rest.strip_prefix(b"__:").unwrap_or(channel)
+        }
+        _ => channel,
+    }
+}
 
 /// What `PUBLISH` and `SPUBLISH` send.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +134,20 @@ impl Classes {
     const KEYEVENT: Classes = Classes(1 << 12);
     const ALL: Classes = Classes((1 << IN_ALL) - 1);
 
+    /// The class of the commands for a kind of key.
+    pub fn of(kind: crate::Kind) -> Classes {
+        Classes(
+            1 << match kind {
+                crate::Kind::String => 1,
+                crate::Kind::List => 2,
+                crate::Kind::Set => 3,
+                crate::Kind::Hash => 4,
+                crate::Kind::SortedSet => 5,
+                crate::Kind::Stream => 8,
+            },
+        )
+    }
+
     /// `None`: a letter is not known.
     pub fn parse(letters: &[u8]) -> Option<Classes> {
         let add = |bits, letter: &u8| match letter {
@@ -145,15 +169,17 @@ impl Classes {
         event: &'a str,
         key: &'a [u8],
     ) -> impl Iterator<Item = Message> {
-        let event = event.as_bytes();
+        let (event, (database, key)) = (event.as_bytes(), database::split(key));
         [
             (Classes::KEYSPACE, KEYSPACE, key, event),
             (Classes::KEYEVENT, KEYEVENT, event, key),
         ]
         .into_iter()
-        .filter(move |(form, ..)| self.has(*form) && self.has(class))
-        .map(|(_, prefix, name, payload)| Message {
-            channel: [prefix, name].concat().into(),
+        .filter(move |(form, ..)| self.has(*form) && self.has(class) && database < database::COUNT)
+        .map(move |(_, prefix, name, payload)| Message {
+            channel: [prefix, format!("{database}__:").as_bytes(), name]
+                .concat()
+                .into(),
             payload: Bytes::copy_from_slice(payload),
             sharded: false,
         })

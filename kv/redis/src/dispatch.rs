@@ -10,7 +10,7 @@ use crate::commands::{
     strings, substrings, transactions,
 };
 use crate::op::{Op, Read, Write};
-use crate::{Keyspace, KeyspaceMut, Reply};
+use crate::{Keyspace, KeyspaceMut, Protocol, Reply, Words};
 use bytes::Bytes;
 
 /// The keys of an operation.
@@ -40,10 +40,27 @@ impl Op {
         }
     }
 
+    /// Its request, if it is a command on collections.
+    pub fn words(&self) -> Option<&Words> {
+        match self {
+            Op::Read(Read::Words(words)) | Op::Write(Write::Words(words)) => Some(words),
+            _ => None,
+        }
+    }
+
+    /// The same for a client that speaks this protocol. `seed` decides what it draws, if it does.
+    pub fn for_client(mut self, protocol: Protocol, seed: impl FnOnce() -> u64) -> Op {
+        if let Op::Read(Read::Words(words)) | Op::Write(Write::Words(words)) = &mut self {
+            words.set_client(protocol, seed);
+        }
+        self
+    }
+
     /// Bytes of its keys and values.
     pub fn bytes(&self) -> usize {
         let keys: usize = self.key_list().iter().map(|key| key.len()).sum();
         match self {
+            Op::Read(Read::Words(words)) => keys + words.properties().value_bytes,
             Op::Read(_) => keys,
             Op::Write(write) => keys + write.visit(Describe).value_bytes,
         }
@@ -83,6 +100,11 @@ impl Write {
         self.visit(Keys)
     }
 
+    /// Whether it empties a shard. It names no key then.
+    pub fn is_flush(&self) -> bool {
+        matches!(self, Write::Flush | Write::FlushDatabase(_))
+    }
+
     /// Whether its reply may carry a value, which may be long.
     pub fn returns_value(&self) -> bool {
         self.visit(Describe).returns_value
@@ -95,7 +117,10 @@ impl Write {
 
     /// Carries it out.
     pub fn execute<K: KeyspaceMut>(&self, db: &mut K) -> Result<Reply, K::Error> {
-        self.visit(Execute(db))
+        match self.refusal(db)? {
+            Some(refusal) => Ok(refusal),
+            None => self.visit(Execute(db)),
+        }
     }
 
     fn visit<'a, V: WriteVisitor<'a>>(&'a self, visitor: V) -> V::Output {
@@ -185,7 +210,8 @@ impl Write {
                 unix_ms: *unix_ms,
                 condition: *condition,
             }),
-            Write::Flush => visitor.visit(all_keys::Flush),
+            Write::Words(words) => visitor.visit(words),
+            Write::Flush | Write::FlushDatabase(_) => visitor.visit(all_keys::Flush),
             Write::Family(operation) => operation.visit(visitor),
         }
     }
@@ -204,7 +230,10 @@ impl Read {
 
     /// Carries it out.
     pub fn execute<K: Keyspace>(&self, db: &mut K) -> Result<Reply, K::Error> {
-        self.visit(Execute(db))
+        match self.refusal(db)? {
+            Some(refusal) => Ok(refusal),
+            None => self.visit(Execute(db)),
+        }
     }
 
     fn visit<'a, V: ReadVisitor<'a>>(&'a self, visitor: V) -> V::Output {
@@ -257,6 +286,7 @@ impl Read {
             }),
             Read::Versions(keys) => visitor.visit(transactions::Versions { keys }),
             Read::Watch(keys) => visitor.visit(transactions::Watch { keys }),
+            Read::Words(words) => visitor.visit(words),
             Read::Sizes => visitor.visit(all_keys::Sizes),
             Read::Family(operation) => operation.visit(visitor),
         }

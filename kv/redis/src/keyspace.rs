@@ -3,6 +3,8 @@
 
 use crate::channels::{Classes, Message};
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// When a key expires.
@@ -41,10 +43,95 @@ pub struct Now {
     pub unix_ms: u64,
 }
 
+/// What a key holds. Rows and backups contain the numbers, and logs the order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kind {
+    /// Bytes.
+    #[default]
+    String = 1,
+    /// Fields with values.
+    Hash = 2,
+    /// Elements in a sequence.
+    List = 3,
+    /// Members.
+    Set = 4,
+    /// Members in the order of their scores.
+    SortedSet = 5,
+    /// Entries in the order of their ids, and the groups that read them.
+    Stream = 6,
+}
+
+impl Kind {
+    /// All kinds.
+    pub const ALL: [Kind; 6] = [
+        Kind::String,
+        Kind::Hash,
+        Kind::List,
+        Kind::Set,
+        Kind::SortedSet,
+        Kind::Stream,
+    ];
+
+    /// The kind with this number.
+    pub fn numbered(number: u8) -> Option<Kind> {
+        Kind::ALL.into_iter().find(|kind| *kind as u8 == number)
+    }
+
+    /// The kind with this [name](Kind::name), in any case.
+    pub fn named(name: &[u8]) -> Option<Kind> {
+        Kind::ALL
+            .into_iter()
+            .find(|kind| name.eq_ignore_ascii_case(kind.name().as_bytes()))
+    }
+
+    /// What `TYPE` calls it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::String => "string",
+            Kind::Hash => "hash",
+            Kind::List => "list",
+            Kind::Set => "set",
+            Kind::SortedSet => "zset",
+            Kind::Stream => "stream",
+        }
+    }
+
+    /// For callers that know only strings.
+    ///
+    /// # Errors
+    /// The reason names any other kind.
+    pub fn expect_string(self) -> Result<(), String> {
+        match self {
+            Kind::String => Ok(()),
+            _ => Err(format!(
+                "the key holds a {}, not a string: use a Redis client",
+                self.name()
+            )),
+        }
+    }
+}
+
+/// A change of a [collection](crate::collection). Logs contain it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Patch {
+    /// Its kind.
+    pub kind: Kind,
+    /// It replaces whatever the key held, with all its pages.
+    pub fresh: bool,
+    /// It makes the collection larger.
+    pub grows: bool,
+    /// The new head.
+    pub head: Bytes,
+    /// The pages that change. `None`: it is deleted.
+    pub pages: BTreeMap<u64, Option<Bytes>>,
+}
+
 /// What is known of a key without reading its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stat {
-    /// Length of the value, bytes.
+    /// What it holds.
+    pub kind: Kind,
+    /// Length of the value, bytes. The value of a collection is its head.
     pub len: usize,
     /// When the key expires.
     pub deadline: Option<Deadline>,
@@ -78,6 +165,15 @@ pub trait Keyspace {
     /// A part of the value of a key that exists. The range lies within it.
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, Self::Error>;
 
+    /// A page of a collection, if it has one with this number.
+    fn page(&mut self, key: &Bytes, number: u64) -> Result<Option<Bytes>, Self::Error>;
+
+    /// Counts work against the command's budget. A unit is about the copying of a byte.
+    fn spend(&mut self, work: u64) -> Result<(), Self::Error>;
+
+    /// Announces that the command will read keys which it does not name.
+    fn roam(&mut self) -> Result<(), Self::Error>;
+
     /// The whole value of a key, if it exists.
     fn get(&mut self, key: &Bytes) -> Result<Option<Bytes>, Self::Error> {
         match self.stat(key)? {
@@ -100,6 +196,19 @@ pub trait KeyspaceMut: Keyspace {
     /// Overwrites a part of a value, which grows with zeros up to there when it is shorter. An
     /// absent key counts as empty and has no deadline; one that exists keeps its own.
     fn write(&mut self, key: &Bytes, offset: usize, bytes: &[u8]) -> Result<(), Self::Error>;
+
+    /// Creates or changes a collection. The key keeps its deadline.
+    fn patch(&mut self, key: &Bytes, patch: Patch) -> Result<(), Self::Error>;
+
+    /// Gives a collection another key, if that needs no copy of its pages. Returns whether it has.
+    fn relink(&mut self, _from: &Bytes, _to: &Bytes) -> Result<bool, Self::Error> {
+        Ok(false)
+    }
+
+    /// Fails the whole write, if this keyspace lacks a way that another one may have had.
+    fn give_up(&mut self, _reason: &str) -> Result<(), Self::Error> {
+        Ok(())
+    }
 
     /// Changes the deadline of a key that exists.
     fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), Self::Error>;

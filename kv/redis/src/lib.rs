@@ -1,9 +1,14 @@
 //! Redis for the store: the protocol, the commands, and what each command does.
 
+pub mod blocking;
 pub mod channels;
+pub mod collection;
 pub mod commands;
+pub mod database;
 mod dispatch;
+pub mod double;
 pub mod dump;
+mod geohash;
 pub mod glob;
 pub mod hyperloglog;
 pub mod keyspace;
@@ -13,6 +18,7 @@ mod limits;
 pub mod memory;
 pub mod number;
 mod older;
+mod only_strings;
 pub mod parse;
 pub mod reply;
 pub mod request;
@@ -21,9 +27,10 @@ pub mod table;
 mod testing;
 
 pub use commands::base::op;
+pub use commands::base::words::Words;
 pub use commands::bits;
 pub use dispatch::KeyList;
-pub use keyspace::{Deadline, Keyspace, KeyspaceMut, Now, Stat};
+pub use keyspace::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat};
 pub use op::{Op, Read, Write};
 pub use reply::{Protocol, Reply};
 

@@ -1,6 +1,7 @@
 //! What pairs of indices mean in a value, and the limit of a value's length.
 
 use crate::Reply;
+use std::ops::Range;
 
 /// The error for a value that would be longer than [`crate::MAX_VALUE`].
 pub(crate) fn too_long() -> Reply {
@@ -27,4 +28,22 @@ pub(crate) fn clamped(start: i64, end: i64, len: usize) -> Option<(usize, usize)
     };
     let (start, end) = (from_end(start), from_end(end).min(len - 1));
     (start <= end && len > 0).then_some((start as usize, end as usize))
+}
+
+/// The positions in a collection that a pair of indices means, ends included.
+pub(crate) fn positions(start: i64, end: i64, len: u64) -> Range<u64> {
+    let len = len as i64;
+    let from_end = |index: i64| if index < 0 { len + index } else { index };
+    let start = from_end(start).clamp(0, len);
+    start as u64..from_end(end).saturating_add(1).clamp(start, len) as u64
+}
+
+/// At most `count` positions of a range behind the first `skipped`, from its end if `reverse`.
+pub(crate) fn window(all: Range<u64>, skipped: u64, count: u64, reverse: bool) -> Range<u64> {
+    let skipped = skipped.min(all.end - all.start);
+    let count = count.min(all.end - all.start - skipped);
+    match reverse {
+        false => all.start + skipped..all.start + skipped + count,
+        true => all.end - skipped - count..all.end - skipped,
+    }
 }

@@ -1,6 +1,6 @@
 //! A keyspace in memory, for tests: what the store must do, without the store.
 
-use crate::{Deadline, Keyspace, KeyspaceMut, Now, Stat, level};
+use crate::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, level};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -8,6 +8,8 @@ use std::ops::Range;
 
 #[derive(Clone, Debug)]
 struct Entry {
+    kind: Kind,
+    pages: BTreeMap<u64, Bytes>,
     value: Vec<u8>,
     deadline: Option<Deadline>,
     version: u64,
@@ -20,6 +22,8 @@ pub struct Memory {
     pub now_ms: u64,
     /// Time of day, milliseconds since 1970.
     pub unix_ms: u64,
+    /// All that commands have [spent](Keyspace::spend).
+    pub work: u64,
     keys: BTreeMap<Bytes, Entry>,
     changes: u64,
 }
@@ -31,6 +35,23 @@ impl Memory {
         living.cloned().collect()
     }
 
+    /// Bytes of all pages of a key.
+    pub fn paged(&self, key: &Bytes) -> u64 {
+        let pages = self
+            .live(key)
+            .into_iter()
+            .flat_map(|entry| entry.pages.values());
+        pages.map(|page| page.len() as u64).sum()
+    }
+
+    /// Gives a key that exists its next version.
+    fn changed(&mut self, key: &Bytes) -> &mut Entry {
+        self.changes += 1;
+        let entry = self.keys.get_mut(key).expect("the key exists");
+        entry.version = self.changes;
+        entry
+    }
+
     fn live(&self, key: &Bytes) -> Option<&Entry> {
         let live = |entry: &&Entry| entry.deadline.is_none_or(|at| at.remaining(self.now()) > 0);
         self.keys.get(key).filter(live)
@@ -39,6 +60,8 @@ impl Memory {
     fn change(&mut self, key: &Bytes, value: Vec<u8>, deadline: Option<Deadline>) {
         self.changes += 1;
         let entry = Entry {
+            kind: Kind::String,
+            pages: BTreeMap::new(),
             value,
             deadline,
             version: self.changes,
@@ -63,6 +86,7 @@ impl Keyspace for Memory {
 
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Infallible> {
         Ok(self.live(key).map(|entry| Stat {
+            kind: entry.kind,
             len: entry.value.len(),
             deadline: entry.deadline,
             version: entry.version,
@@ -72,6 +96,21 @@ impl Keyspace for Memory {
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, Infallible> {
         let entry = self.live(key).expect("only a key that exists is read");
         Ok(Bytes::copy_from_slice(&entry.value[range]))
+    }
+
+    fn page(&mut self, key: &Bytes, number: u64) -> Result<Option<Bytes>, Infallible> {
+        Ok(self
+            .live(key)
+            .and_then(|entry| entry.pages.get(&number).cloned()))
+    }
+
+    fn spend(&mut self, work: u64) -> Result<(), Infallible> {
+        self.work = self.work.saturating_add(work);
+        Ok(())
+    }
+
+    fn roam(&mut self) -> Result<(), Infallible> {
+        Ok(())
     }
 }
 
@@ -98,8 +137,26 @@ impl KeyspaceMut for Memory {
     }
 
     fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), Infallible> {
-        let value = self.live(key).expect("the key exists").value.clone();
-        self.change(key, value, deadline);
+        self.changed(key).deadline = deadline;
+        Ok(())
+    }
+
+    fn patch(&mut self, key: &Bytes, patch: Patch) -> Result<(), Infallible> {
+        if patch.fresh {
+            self.change(
+                key,
+                Vec::new(),
+                self.live(key).and_then(|entry| entry.deadline),
+            );
+        }
+        let entry = self.changed(key);
+        (entry.kind, entry.value) = (patch.kind, patch.head.into());
+        for (number, page) in patch.pages {
+            match page {
+                Some(page) => entry.pages.insert(number, page),
+                None => entry.pages.remove(&number),
+            };
+        }
         Ok(())
     }
 

@@ -12,7 +12,13 @@ use bytes::Bytes;
 /// # Errors
 /// The reply that says what is wrong with the arguments.
 pub fn op(name: &str, arguments: &[Bytes], clock: Clock) -> Option<Result<Op, Reply>> {
-    match table::find(name.as_bytes())?.action {
+    let row = table::find(name.as_bytes())?;
+    let subcommand = arguments.get(1).and_then(|word| row.subcommand(word));
+    match subcommand
+        .filter(|own| own.takes(arguments.len()))
+        .unwrap_or(row)
+        .action
+    {
         Action::Parse(parser) => Some(parser.parse(arguments, clock)),
         _ => None,
     }

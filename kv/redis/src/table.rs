@@ -3,10 +3,11 @@
 use crate::Reply;
 use crate::commands::FAMILIES;
 pub use crate::commands::base::action::{
-    Acl, Action, AllKeys, Client, Cluster, Control, InTransaction, Instrument, Local, Parser,
-    Pubsub, Query, Remote,
+    Acl, Action, AllKeys, Client, Cluster, Control, InTransaction, Instrument, Library, Local,
+    Parser, Pubsub, Query, Remote, Script,
 };
 use crate::commands::base::arguments::wrong_number;
+pub use crate::commands::base::movable::Movable;
 pub use crate::commands::base::row::{Command, KeySpec, Subcommand};
 use bytes::Bytes;
 
@@ -233,7 +234,10 @@ mod tests {
                 );
                 continue;
             }
-            assert_eq!(op.keys(), keys, "{}", row.name);
+            // MOVE also has its key in another database.
+            let mut named = op.keys();
+            named.retain(|key| crate::database::of(key) == 0);
+            assert_eq!(named, keys, "{}", row.name);
             if let Op::Write(_) = op {
                 assert!(row.has("write"), "{}", row.name);
                 assert!(op.grows() || !row.has("denyoom"), "{}", row.name);

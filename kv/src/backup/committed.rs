@@ -1,24 +1,27 @@
 //! Completes the transactions that a cut has in part. A backup then holds only keys.
 
 use crate::machine::keys::Place;
-use crate::machine::record::{BATCH_BYTES, BATCH_RECORDS, Batch, Expiry, Record, Value};
+use crate::machine::record::{
+    BATCH_BYTES, BATCH_RECORDS, Batch, Expiry, Mark, Record, Value, WHOLE,
+};
 use crate::machine::txn::Unfinished;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::txn::Change;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-/// Keys of a shard in the order of their rows. `None`: it is deleted.
-type Keys = BTreeMap<(Place, Bytes), Option<Record>>;
+/// Records of a shard in their order. `None`: it is deleted.
+type Keys = BTreeMap<(Place, Mark), Option<Record>>;
 
-fn order(key: &Bytes) -> (Place, Bytes) {
-    (Place::of(key), key.clone())
+fn order(mark: &Mark) -> (Place, Mark) {
+    (Place::of(&mark.0), mark.clone())
 }
 
-/// Changes that are committed at a cut, and that their shards do not have yet.
+/// Changes that are committed at a cut, and that their shards do not have yet. With the keys that
+/// keep none of their pages.
 #[derive(Default)]
-pub(super) struct Committed(BTreeMap<ShardId, Keys>);
+pub(super) struct Committed(BTreeMap<ShardId, Keys>, BTreeSet<Bytes>);
 
 impl Committed {
     /// `all` is from the newest copy of each shard. A change counts only where its lock remains:
@@ -41,20 +44,27 @@ impl Committed {
                 let changes = part
                     .iter()
                     .filter(|(key, _)| keys.binary_search(key).is_ok());
-                let changed = changes
-                    .map(|(key, change)| (order(key), record(key, change, *version, *unix_ms)));
-                committed.0.entry(of.1).or_default().extend(changed);
+                for (key, change) in changes {
+                    if !matches!(change, Change::Patch(patch, _) if !patch.fresh) {
+                        committed.1.insert(key.clone());
+                    }
+                    committed
+                        .0
+                        .entry(of.1)
+                        .or_default()
+                        .extend(records(key, change, *version, *unix_ms));
+                }
             }
         }
         committed
     }
 
-    /// The keys of a batch that follows the key `after`, with the changes. Each list is within the
+    /// The keys of a batch that follows `after`, with the changes. Each list is within the
     /// limits of a batch.
     pub(super) fn complete(
         &self,
         shard: ShardId,
-        after: Option<&Bytes>,
+        after: Option<&Mark>,
         batch: Batch,
     ) -> Vec<Vec<Record>> {
         let Some(changed) = self.0.get(&shard) else {
@@ -65,7 +75,8 @@ impl Committed {
         let mut keys: Keys = batch
             .records
             .into_iter()
-            .map(|r| (order(&r.key), Some(r)))
+            .filter(|record| !self.1.contains(&record.key))
+            .map(|r| (order(&r.mark()), Some(r)))
             .collect();
         keys.extend(
             changed
@@ -87,19 +98,36 @@ impl Committed {
 }
 
 /// What a change makes of a key that was locked at this version and time of day.
-fn record(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Option<Record> {
-    let Change::Set(value, expires) = change else {
-        return None;
+fn records(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Keys {
+    let expiry = change.expires().map(|left| Expiry {
+        unix_ms: left.unix_ms.unwrap_or(unix_ms.saturating_add(left.ms)),
+        dated: left.unix_ms.is_some(),
+    });
+    let record = |(number, value): (u64, Option<Value>)| {
+        let (key, expiry) = (key.clone(), expiry.filter(|_| number == WHOLE));
+        (
+            order(&(key.clone(), number)),
+            value.map(|value| Record {
+                key,
+                version,
+                expiry,
+                value,
+            }),
+        )
     };
-    Some(Record {
-        key: key.clone(),
-        version,
-        expiry: expires.map(|left| Expiry {
-            unix_ms: left.unix_ms.unwrap_or(unix_ms.saturating_add(left.ms)),
-            dated: left.unix_ms.is_some(),
-        }),
-        value: Value::String(value.clone()),
-    })
+    let (pages, last) = match change {
+        Change::Delete => (None, None),
+        Change::Set(value, _) => (None, Some(Value::String(value.clone()))),
+        Change::Patch(patch, _) => (
+            Some(patch.pages.clone()),
+            Some(Value::Head(patch.kind, patch.head.clone())),
+        ),
+    };
+    let pages = pages
+        .into_iter()
+        .flatten()
+        .map(|(n, page)| (n, page.map(|page| Value::Page(n, page))));
+    pages.chain([(WHOLE, last)]).map(record).collect()
 }
 
 #[cfg(test)]

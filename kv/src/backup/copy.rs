@@ -119,7 +119,9 @@ impl Copying<'_> {
         let (mut file, mut after) = self.disk.job(open).await?;
         (self.report)(Progress::Bytes(file.totals().bytes));
         let shards = self.manifest.settings.shards;
-        let first = after.as_ref().map_or(0, |key| slot::shard(key, shards));
+        let first = after
+            .as_ref()
+            .map_or(0, |(key, _)| slot::shard(key, shards));
         // Followers come first: the leader has more to do.
         let mut source = 0;
         for &shard in part.shards.iter().filter(|shard| **shard >= first) {

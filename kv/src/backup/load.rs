@@ -106,7 +106,7 @@ impl<'a> Loader<'a> {
             });
             match self.step_at(shard, &load).await? {
                 Stepped::Loaded(loaded) => {
-                    let done = loaded.stored + loaded.expired + loaded.kept;
+                    let done = loaded.stored + loaded.expired + loaded.kept + loaded.pages;
                     records = records.get(done as usize..).unwrap_or_default();
                     all += loaded;
                     let (acked, next) = (seq.seq, seq.seq + 1);

@@ -4,6 +4,7 @@
 //!  file    "HOLDFAST"  block …
 //!  block   checksum u64 │ stored u32 │ plain u32 │ `stored` bytes: one zstd frame of records
 //!  record  kind u8 │ flags u8 │ version u64 │ [expiry u64] │ key u32 │ value u32 │ key │ value
+//!  kind    that of the key; 0: a page, which has its number (u64) behind the version
 //!  flags   1 the key expires, 2 a client has named that time of day
 //! ```
 //!
@@ -12,9 +13,10 @@
 
 use super::BackupError;
 use super::manifest::{Part, Totals};
-use crate::machine::record::{BATCH_BYTES, BATCH_RECORDS, Expiry, Record, Value};
+use crate::machine::record::{BATCH_BYTES, BATCH_RECORDS, Expiry, Mark, Record, Value};
 use bytes::{Buf, BufMut, Bytes};
 use kv_client::api::{MAX_BATCH_BYTES, MAX_KEY, MAX_VALUE};
+use kv_redis::Kind;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use world::disk::{Disk, File, Open};
@@ -27,8 +29,8 @@ const HEADER: usize = 16;
 const RECORD_HEADER: usize = 26;
 /// Most bytes of the records of a block: those of a batch that ends with the longest one.
 const MAX_PLAIN: usize = BATCH_BYTES + MAX_BATCH_BYTES + BATCH_RECORDS * RECORD_HEADER;
-/// Kind: a string of bytes.
-const STRING: u8 = 1;
+/// In the place of a kind. A page has no expiry.
+const PAGE: u8 = 0;
 const EXPIRES: u8 = 1;
 const DATED: u8 = 2;
 /// The level of zstd. Higher ones cost more time than the servers take to send the keys.
@@ -41,14 +43,21 @@ pub fn encode_records(records: &[Record]) -> Vec<u8> {
     let bytes = records.iter().map(|record| record.bytes() + RECORD_HEADER);
     let mut plain = Vec::with_capacity(bytes.sum());
     for record in records {
-        let Value::String(value) = &record.value;
-        plain.put_u8(STRING);
+        let value = record.value.bytes();
+        plain.put_u8(match record.value {
+            Value::String(_) => Kind::String as u8,
+            Value::Head(kind, _) => kind as u8,
+            Value::Page(..) => PAGE,
+        });
         plain.put_u8(match record.expiry {
             None => 0,
             Some(Expiry { dated: false, .. }) => EXPIRES,
             Some(Expiry { dated: true, .. }) => EXPIRES | DATED,
         });
         plain.put_u64(record.version);
+        if let Value::Page(number, _) = record.value {
+            plain.put_u64(number);
+        }
         if let Some(expiry) = record.expiry {
             plain.put_u64(expiry.unix_ms);
         }
@@ -62,10 +71,12 @@ pub fn encode_records(records: &[Record]) -> Vec<u8> {
 
 /// Decodes the next record. `None`: it is cut off, exceeds a limit, or is of an unknown kind.
 fn decode_record(plain: &mut Bytes) -> Option<Record> {
-    let (STRING, flags) = (plain.try_get_u8().ok()?, plain.try_get_u8().ok()?) else {
-        return None;
-    };
+    let (kind, flags) = (plain.try_get_u8().ok()?, plain.try_get_u8().ok()?);
     let version = plain.try_get_u64().ok()?;
+    let (kind, number) = match kind {
+        PAGE => (None, plain.try_get_u64().ok()?),
+        _ => (Some(Kind::numbered(kind)?), 0),
+    };
     let expiry = match flags {
         0 => None,
         _ if flags & !DATED == EXPIRES => Some(Expiry {
@@ -80,7 +91,11 @@ fn decode_record(plain: &mut Bytes) -> Option<Record> {
         key: plain.split_to(key),
         version,
         expiry,
-        value: Value::String(plain.split_to(value)),
+        value: match (kind, plain.split_to(value)) {
+            (None, page) => Value::Page(number, page),
+            (Some(Kind::String), value) => Value::String(value),
+            (Some(kind), head) => Value::Head(kind, head),
+        },
     })
 }
 
@@ -134,17 +149,17 @@ impl PartFile {
     }
 
     /// Opens or creates a part of the unfinished backup `id`, and cuts it after its last intact
-    /// block. Returns the last key in it, too.
+    /// block. Returns the place of its last record, too.
     pub fn continued(
         disk: &Disk,
         id: u128,
         part: &Part,
-    ) -> Result<(PartFile, Option<Bytes>), BackupError> {
+    ) -> Result<(PartFile, Option<Mark>), BackupError> {
         let mut opened = PartFile::at_start(disk, id, part, Open::Create)?;
         let mut last = None;
         loop {
             match opened.next_block() {
-                Ok(Some(mut records)) => last = records.pop().map(|record| record.key).or(last),
+                Ok(Some(records)) => last = records.last().map(Record::mark).or(last),
                 Ok(None) | Err(BackupError::Damaged { .. }) => break,
                 Err(error) => return Err(error),
             }
@@ -173,7 +188,7 @@ impl PartFile {
 
     fn advance(&mut self, block: &[u8], records: &[Record]) {
         self.totals.file_bytes += block.len() as u64;
-        self.totals.keys += records.len() as u64;
+        self.totals.keys += records.iter().filter(|record| !record.is_page()).count() as u64;
         self.totals.bytes += records.iter().map(Record::bytes).sum::<usize>() as u64;
     }
 

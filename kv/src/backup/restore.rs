@@ -8,7 +8,7 @@ use super::users::add_missing;
 use super::verify::{Blocks, verify};
 use super::{BackupError, Progress, Report};
 use crate::machine::backup::{History, Loaded, Step};
-use crate::machine::record::{BATCH_BYTES, Record};
+use crate::machine::record::{BATCH_BYTES, Record, Value};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
@@ -137,7 +137,7 @@ async fn has_all_keys(
         }
     }
     let shards: Vec<ShardId> = (0..groups.shards).collect();
-    let sizes = client.sizes(&shards).await;
+    let sizes = client.sizes_of_databases(&shards).await;
     let sizes = sizes.map_err(|error| BackupError::Unavailable(error.to_string()))?;
     match sizes.iter().map(|size| size.keys).sum::<u64>() {
         0 => Ok(false),
@@ -245,10 +245,17 @@ impl Restoring<'_> {
         let size = |records: &[Record]| records.iter().map(Record::bytes).sum::<usize>() as u64;
         let shard = |record: &Record| slot::shard(&record.key, self.groups.shards);
         let mut blocks = Blocks::open(self.disk, self.manifest.id, part).await?;
-        let mut all = Loaded::default();
+        let (mut all, mut gathered) = (Loaded::default(), Gathered::default());
         while let Some(mut records) = blocks.next_records().await? {
             let bytes = size(&records);
-            records.retain(|record| record.key.starts_with(&self.prefix));
+            records
+                .retain(|record| kv_redis::database::name(&record.key).starts_with(&self.prefix));
+            for Record { key, .. } in records.extract_if(.., |record| !gathered.admits(record)) {
+                let name = kv_redis::database::name(&key).escape_ascii();
+                (self.report)(Progress::Note(format!(
+                    "the key '{name}' is not restored: its collection is malformed"
+                )));
+            }
             // Keys are in the order of their slots, and a shard is a range of slots. A long value
             // goes alone: with others it might not fit into an entry of the log.
             let together = |a: &Record, b: &Record| shard(a) == shard(b) && b.bytes() < BATCH_BYTES;
@@ -259,5 +266,48 @@ impl Restoring<'_> {
             (self.report)(Progress::Bytes(bytes));
         }
         Ok(all)
+    }
+}
+
+/// The key of the last pages, and their bytes.
+#[derive(Default)]
+struct Gathered(bytes::Bytes, u64);
+
+impl Gathered {
+    /// False for a head that does not fit its pages. Whoever may write a key can commit one, and
+    /// that must not stop the restore of all others.
+    fn admits(&mut self, record: &Record) -> bool {
+        if self.0 != record.key {
+            *self = Gathered(record.key.clone(), 0);
+        }
+        match &record.value {
+            Value::Page(_, page) => self.1 += page.len() as u64,
+            Value::Head(_, head) => return kv_redis::collection::paged(head) == self.1,
+            Value::String(_) => {}
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_head_needs_the_pages_of_its_own_key() {
+        let (page, head) = (
+            Value::Page(0, "x".into()),
+            Value::Head(kv_redis::Kind::List, "\x01".into()),
+        );
+        let mut gathered = Gathered::default();
+        let admitted = [("a", page), ("a", head.clone()), ("b", head)].map(|(key, value)| {
+            gathered.admits(&Record {
+                key: key.into(),
+                version: 1,
+                expiry: None,
+                value,
+            })
+        });
+        assert_eq!(admitted, [true, true, false]);
     }
 }

@@ -37,7 +37,7 @@ pub enum Request {
         /// The shard.
         shard: ShardId,
         /// The key that they follow. `None`: the first ones.
-        after: Option<Bytes>,
+        after: Option<crate::machine::record::Mark>,
     },
     /// Asks any member for the transactions in the state of a hold.
     Unfinished {

@@ -5,16 +5,19 @@ mod target;
 
 use super::args::{Export, Format};
 use super::data::{bytes, put_bytes};
-use super::import::{counted, progress, runs};
+use super::import::{MAX_PAYLOAD, counted, progress, runs};
 use super::login::lacks_right;
 use super::{Failure, Io, exit};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::api::MAX_BATCH;
+use kv_client::execute::HEAVY;
 use kv_client::{Client, ReadError, slot};
-use kv_redis::{Protocol, Read, Reply};
+use kv_redis::{Protocol, Read, Reply, database};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::path::Path;
 use target::Target;
@@ -33,6 +36,8 @@ const LOOKS: usize = 64;
 struct Entry {
     key: Bytes,
     value: Bytes,
+    /// The value is what `DUMP` returns.
+    is_payload: bool,
     expires_at_ms: Option<i64>,
 }
 
@@ -148,20 +153,27 @@ async fn copy(
 ) -> Result<Readable, Stop> {
     let mut readable = Readable::ask(client, prefix).await.map_err(Stop::Read)?;
     let progress = shows_progress.then(progress);
-    let mut pages = client.keys(prefix);
-    while let Some(page) = pages.next().await.map_err(Stop::Read)? {
-        let plan = plan(client, page).await.map_err(Stop::Read)?;
-        let reads = stream::iter(plan).map(|keys| entries(client, keys));
-        let mut reads = reads.buffered(READS);
-        while let Some(entries) = reads.try_next().await.map_err(Stop::Read)? {
+    for number in databases(client).await.map_err(Stop::Read)? {
+        if number > 0 && format == Format::Resp {
             let mut text = BytesMut::new();
-            *count += entries.len() as u64;
-            for entry in entries {
-                entry.write(format, &mut text);
-            }
+            command(vec!["SELECT".into(), number.to_string().into()], &mut text);
             out.write_all(&text).map_err(Stop::Write)?;
         }
-        progress.iter().for_each(|bar| bar.set_position(*count));
+        let mut pages = client.keys(prefix).in_database(number);
+        while let Some(page) = pages.next().await.map_err(Stop::Read)? {
+            let plan = plan(client, page).await.map_err(Stop::Read)?;
+            let reads = stream::iter(plan).map(|keys| entries(client, keys));
+            let mut reads = reads.buffered(READS);
+            while let Some(entries) = reads.try_next().await.map_err(Stop::Read)? {
+                let mut text = BytesMut::new();
+                *count += entries.len() as u64;
+                for entry in entries {
+                    entry.write(format, &mut text);
+                }
+                out.write_all(&text).map_err(Stop::Write)?;
+            }
+            progress.iter().for_each(|bar| bar.set_position(*count));
+        }
     }
     if readable == Readable::All {
         // A right may have been revoked meanwhile.
@@ -175,6 +187,17 @@ async fn copy(
         return Err(Stop::Read(ReadError::Invalid(why)));
     }
     out.flush().map(|()| readable).map_err(Stop::Write)
+}
+
+/// Database 0, and the others that have keys.
+async fn databases(client: &Client) -> Result<BTreeSet<u8>, ReadError> {
+    let shards = Vec::from_iter(0..client.config().await?.shards.len() as u32);
+    Ok(client
+        .sizes_of_databases(&shards)
+        .await?
+        .iter()
+        .map(|size| size.database)
+        .collect())
 }
 
 /// Divides keys into reads, by their shards and the lengths of their values.
@@ -192,7 +215,8 @@ async fn plan(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Vec<Bytes>>, Read
         let lengths = client.read(keys.iter().cloned().map(Read::Length).collect());
         let lengths = lengths.await?.into_iter().map(|reply| match reply {
             Reply::Integer(length) => length as usize,
-            _ => 0,
+            // A collection is read alone.
+            _ => READ_BYTES,
         });
         let sized: Vec<(Bytes, usize)> = keys.into_iter().zip(lengths).collect();
         let reads = runs(sized, READ_KEYS, READ_BYTES, |(key, len)| key.len() + len);
@@ -236,8 +260,17 @@ async fn entries(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Entry>, ReadEr
                 [Reply::Bulk(value), Reply::Integer(at)] => entries.push(Entry {
                     key: key.clone(),
                     value: value.clone(),
+                    is_payload: false,
                     expires_at_ms: (*at >= 0).then_some(*at),
                 }),
+                [Reply::Error(_), Reply::Integer(at)] => {
+                    entries.extend(payload(client, key).await?.map(|value| Entry {
+                        key: key.clone(),
+                        value,
+                        is_payload: true,
+                        expires_at_ms: (*at >= 0).then_some(*at),
+                    }))
+                }
                 _ => return Err(ReadError::Invalid("an answer to another request".into())),
             }
         }
@@ -245,13 +278,47 @@ async fn entries(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Entry>, ReadEr
     Ok(entries)
 }
 
+/// A collection at one moment, unless it is gone by now.
+async fn payload(client: &Client, key: &Bytes) -> Result<Option<Bytes>, ReadError> {
+    let reply = match client.read(vec![Read::Dump(key.clone())]).await {
+        Err(ReadError::Invalid(why)) if why == HEAVY => {
+            client
+                .read_across(Read::Dump(key.clone()), MAX_PAYLOAD as u64)
+                .await?
+        }
+        replies => Ok(replies?.remove(0)),
+    };
+    let why = match reply {
+        Ok(Reply::Bulk(payload)) => return Ok(Some(payload)),
+        Ok(Reply::Error(why)) => why,
+        Ok(_) => return Ok(None),
+        Err(_) => format!("it has more than {MAX_PAYLOAD} bytes, which only `kvctl backup` takes"),
+    };
+    Err(ReadError::Invalid(format!(
+        "the key '{}': {why}",
+        database::name(key).escape_ascii()
+    )))
+}
+
+fn command(words: Vec<Bytes>, out: &mut BytesMut) {
+    Reply::Array(words.into_iter().map(Reply::Bulk).collect()).write(Protocol::V2, out);
+}
+
 impl Entry {
     fn write(self, format: Format, out: &mut BytesMut) {
+        let (number, name) = database::split(&self.key);
+        let key = self.key.slice_ref(name);
         match format {
             Format::Jsonl => {
                 let mut pair = Map::new();
-                put_bytes(&mut pair, "key", &self.key);
-                put_bytes(&mut pair, "value", &self.value);
+                put_bytes(&mut pair, "key", &key);
+                match self.is_payload {
+                    true => {
+                        _ = pair
+                            .insert("payload_base64".into(), STANDARD.encode(&self.value).into())
+                    }
+                    false => put_bytes(&mut pair, "value", &self.value),
+                }
                 let mut line = Value::Object(pair).to_string();
                 // By hand, so that lines begin with their keys: a map sorts its fields.
                 line.pop();
@@ -259,15 +326,30 @@ impl Entry {
                     self.expires_at_ms
                         .map(|at| format!(",\"expires_at_ms\":{at}")),
                 );
+                line.extend((number > 0).then(|| format!(",\"db\":{number}")));
                 out.extend_from_slice(line.as_bytes());
                 out.extend_from_slice(b"}\n");
             }
+            Format::Resp if self.is_payload => {
+                let at = self.expires_at_ms.unwrap_or(0).to_string().into();
+                command(
+                    vec![
+                        "RESTORE".into(),
+                        key,
+                        at,
+                        self.value,
+                        "REPLACE".into(),
+                        "ABSTTL".into(),
+                    ],
+                    out,
+                );
+            }
             Format::Resp => {
-                let mut words = vec!["SET".into(), self.key, self.value];
+                let mut words = vec!["SET".into(), key, self.value];
                 if let Some(at) = self.expires_at_ms {
                     words.extend(["PXAT".into(), at.to_string().into()]);
                 }
-                Reply::Array(words.into_iter().map(Reply::Bulk).collect()).write(Protocol::V2, out);
+                command(words, out);
             }
         }
     }

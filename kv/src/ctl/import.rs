@@ -20,6 +20,7 @@ use super::{Failure, Io};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use kv_client::Client;
 use queue::{Item, Sender};
+pub(super) use record::MAX_PAYLOAD;
 use report::{End, Report};
 use std::pin::pin;
 use std::time::Duration;
@@ -58,7 +59,7 @@ pub(super) async fn import(
             match item {
                 Item::Record(record) => {
                     report.reached(record.line);
-                    match record.key.starts_with(prefix) {
+                    match kv_redis::database::name(&record.key).starts_with(prefix) {
                         true => records.push(record),
                         false => report.outside_prefix += 1,
                     }

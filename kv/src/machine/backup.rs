@@ -147,6 +147,8 @@ pub struct Loaded {
     pub expired: u64,
     /// Keys that exist, and were to be kept.
     pub kept: u64,
+    /// Records that were pages.
+    pub pages: u64,
 }
 
 impl std::ops::AddAssign for Loaded {
@@ -154,6 +156,7 @@ impl std::ops::AddAssign for Loaded {
         self.stored += more.stored;
         self.expired += more.expired;
         self.kept += more.kept;
+        self.pages += more.pages;
     }
 }
 

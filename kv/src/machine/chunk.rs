@@ -190,6 +190,11 @@ pub(super) fn check_row(
                 return Err("a deletion or a time of day that cannot be".to_owned());
             }
         }
+        Some(&keys::PAGES)
+            if level >= 3 && row.key.len() == 17 && row.value.len() <= PIECE_BYTES => {}
+        Some(&keys::GRAVES)
+            if level >= 3 && row.key.len() == 9 && u64::from_row(&row.value).is_ok() => {}
+        Some(&keys::LEDGER) if level >= 3 && super::ledger::is_sound(&row.key, &row.value) => {}
         Some(&keys::TRANSACTIONS) if level >= 3 && is_sound(&row.key, &row.value) => {}
         Some(&keys::FEED) if level >= 3 && super::feed::table::is_sound(&row.key, &row.value) => {}
         _ => return Err("a row of no known kind".to_owned()),
@@ -228,10 +233,10 @@ pub fn counted(key: &[u8], value: &Bytes) -> u64 {
     let length = |key| keys::key_in(key).map_or(0, <[u8]>::len);
     let bytes = match key.first() {
         Some(&DATA) => match Head::from_row(value).map(|head| head.value) {
-            Ok(Stored::Whole(value)) => length(key) + value.len(),
+            Ok(Stored::Whole(value) | Stored::Collection(.., value)) => length(key) + value.len(),
             _ => length(key),
         },
-        Some(&PIECES) => value.len(),
+        Some(&PIECES | &keys::PAGES) => value.len(),
         _ => 0,
     };
     bytes as u64

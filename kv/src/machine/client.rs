@@ -7,11 +7,12 @@ use super::feed::Report;
 use super::keyspace::Target;
 use super::reply::Reply;
 use super::state::{Counters, Row};
-use super::write::{self, Executed};
+use super::write::{self, Allowance, Executed};
 use super::{KvMachine, Shard, keys, level_1};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, Response, ShardState, check_write};
+use kv_client::feed::Topic;
 use raft::LogPosition;
 use raft::session::{MAX_REPLY, Refusal, Seq, Table, Verdict};
 use raft::store::{Rows, StoreError};
@@ -48,6 +49,7 @@ impl KvMachine {
         at: LogPosition,
         shard: ShardId,
         ops: &[Op],
+        allowance: &mut Allowance,
     ) -> Result<Vec<Outcome>, StoreError> {
         if self.is_at_level_1() {
             return level_1::execute(rows, shard, self.served(shard), ops);
@@ -57,13 +59,14 @@ impl KvMachine {
             world::mark!("shard: written while it leaves, before the freeze");
         }
         if write::is_flush(ops) {
-            self.flush(rows, at, shard)?;
-            return Ok(vec![Outcome::Reply(kv_redis::Reply::ok())]);
+            return Ok(vec![Outcome::Reply(
+                self.flush_for(rows, at, shard, &ops[0])?,
+            )]);
         }
         let target = self.target(shard, here, at.time_ms, here.row.change(at.index));
         self.changing(rows, target, |rows, counters, report| {
             let Executed { outcomes, expires } =
-                write::execute(rows, target, counters, report, ops)?;
+                write::execute(rows, target, counters, report, ops, allowance)?;
             Ok((outcomes, expires))
         })
     }
@@ -98,6 +101,9 @@ impl KvMachine {
         }
         if expires {
             self.wakeup.expires();
+        }
+        for key in report.collections {
+            self.wakeup.waits().ring(&Topic::Key(key));
         }
         self.announce(rows, (shard, now.log_ms), report.entries)?;
         Ok(changed)
@@ -178,7 +184,7 @@ impl KvMachine {
                 keys,
             ));
         }
-        let outcomes = self.run(rows, at, shard, ops)?;
+        let outcomes = self.run(rows, at, shard, ops, &mut Allowance::default())?;
         let forgotten = |_: &Response| Response::Written(vec![Outcome::Forgotten; ops.len()]);
         self.store_reply(
             rows,
@@ -258,7 +264,7 @@ impl KvMachine {
         let Some(incarnation) = self.shards.get(&shard).map(|here| here.row.incarnation) else {
             return Ok(Response::Busy);
         };
-        let outcomes = self.run(rows, at, shard, ops)?;
+        let outcomes = self.run(rows, at, shard, ops, &mut Allowance::default())?;
         let event = Event::Execute {
             shard: u64::from(shard),
             incarnation,

@@ -367,14 +367,19 @@ impl Command {
 
 /// The lowest feature level of a group whose log may have the operation.
 fn op_level(op: &Op) -> u32 {
-    match op {
+    let own = match op {
         Op::Put { .. }
         | Op::Append { .. }
         | Op::Delete { .. }
         | Op::CompareAndSet { .. }
         | Op::Expect { .. } => LEAST_LEVEL,
         Op::Redis(op) => op.level(),
-    }
+    };
+    let has_database = op
+        .key_list()
+        .iter()
+        .any(|key| kv_redis::database::of(key) > 0);
+    if has_database { own.max(3) } else { own }
 }
 
 /// The reply to a command that did not come from a client.

@@ -5,6 +5,7 @@ use super::command::Ack;
 use super::feed::Report;
 use super::keys::{DATES, DEADLINES};
 use super::keyspace::Target;
+use super::pages::Pages;
 use super::query::Deadline;
 use super::state::{Counters, Row};
 use super::{KvMachine, absence, keys, value};
@@ -28,7 +29,7 @@ impl KvMachine {
         Ok(())
     }
 
-    /// Deletes expired keys of a shard, the earliest deadline first.
+    /// Deletes expired keys of a shard, the earliest deadline first, and pages that no key has.
     pub(super) fn expire(
         &mut self,
         rows: &mut Rows,
@@ -47,10 +48,12 @@ impl KvMachine {
         if expired.is_empty() && self.unix_ms > 0 {
             expired = due(DATES, self.unix_ms)?;
         }
-        if expired.is_empty() {
+        target.pages().reap(rows, &mut counters)?;
+        let is_unchanged = expired.is_empty() && counters == here.counters;
+        self.served(shard).reaped_ms = at.time_ms;
+        if is_unchanged {
             return Ok(Ack::Done);
         }
-        world::mark!("expiry: rows of keys that have expired are deleted");
         let (mut dropped, mut report) = (0, self.feeds.report(shard));
         for (row, _) in expired {
             if dropped >= EXPIRE_PIECES {
@@ -59,6 +62,7 @@ impl KvMachine {
             let Some((_, key)) = keys::deadline_in(&row) else {
                 return Err(rows.damaged("the row of a deadline is too short"));
             };
+            world::mark!("expiry: rows of keys that have expired are deleted");
             dropped += delete(rows, &target, key, &mut counters, &mut report)?;
             self.wakeup.expired.add(1);
         }
@@ -89,15 +93,29 @@ impl KvMachine {
     }
 
     /// The earliest time in an index of deadlines ([`DEADLINES`] or [`DATES`]), of all shards that
-    /// are served here.
+    /// are served here. Pages that no key has are due since the last were deleted, so a queue
+    /// that leaves some all the time takes turns with the other shards.
     pub(super) fn next_deadline(
         &self,
         rows: &Rows,
         index: u8,
     ) -> Result<Option<Deadline>, StoreError> {
         let mut next: Option<Deadline> = None;
+        let mut offer = |shard, deadline| {
+            if next.is_none_or(|(_, earliest)| deadline < earliest) {
+                next = Some((shard, deadline));
+            }
+        };
         for (shard, here) in self.shards.iter().filter(|(_, here)| here.row.accepts()) {
             if !here.may_expire.get() || (index == DATES && self.unix_ms == 0) {
+                continue;
+            }
+            if index == DEADLINES
+                && !Pages(*shard, here.row.generation())
+                    .graves(rows, 1)?
+                    .is_empty()
+            {
+                offer(*shard, here.reaped_ms);
                 continue;
             }
             let (from, to) = keys::deadlines(*shard, here.row.generation(), index, u64::MAX);
@@ -115,9 +133,7 @@ impl KvMachine {
                 DEADLINES => here.row.log_time(deadline),
                 _ => deadline,
             };
-            if next.is_none_or(|(_, earliest)| deadline < earliest) {
-                next = Some((*shard, deadline));
-            }
+            offer(*shard, deadline);
         }
         Ok(next)
     }
@@ -149,6 +165,10 @@ fn delete(
     if target.level >= 3 {
         let copy = (target.shard, target.incarnation);
         absence::deleted(rows, copy, absence::bucket(key), head.change)?;
+        target.ledger().count(rows, key, [Some(true), None])?;
+    }
+    if let Some(collection) = head.value.paged() {
+        target.pages().dig(rows, collection, 0)?;
     }
     report.expired(key, head.change);
     Ok(head.value.pieces())

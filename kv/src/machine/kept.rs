@@ -1,7 +1,7 @@
 //! The states that this member keeps for backups. They are not replicated and not durable: every
 //! member pins its own rows when it applies a hold.
 
-use super::record::{self, Batch, Moment};
+use super::record::{self, Batch, Mark, Moment};
 use super::state::ShardRow;
 use super::txn::Unfinished;
 use ctrler_client::config::ShardId;
@@ -49,14 +49,22 @@ impl KeptState {
             .collect()
     }
 
-    /// The keys of a shard that follow the key `after`. `None`: the store has closed the state, or
+    /// The keys of a shard that follow `after`. `None`: the store has closed the state, or
     /// it has no complete copy of the shard. Blocks.
-    pub fn batch(&self, shard: ShardId, after: Option<&[u8]>) -> Option<Result<Batch, StoreError>> {
+    pub fn batch(&self, shard: ShardId, after: Option<&Mark>) -> Option<Result<Batch, StoreError>> {
         let row = self.shards.get(&shard)?;
         let (copy, mut moment) = ((shard, row.generation()), self.moment);
-        moment.now.log_ms = row.time(moment.now.log_ms);
+        // The next owner continues the time of a frozen copy, so its keys do not age here.
+        moment.now.log_ms = match row.frozen {
+            true => row.frozen_ms,
+            false => row.time(moment.now.log_ms),
+        };
+        let is_locked = |key: &_| {
+            let holds = |item: &_| matches!(item, Unfinished::Locks { keys, .. } if keys.binary_search(key).is_ok());
+            self.unfinished.iter().any(holds)
+        };
         self.pin
-            .read(|rows| record::batch(rows, copy, moment, after))
+            .read(|rows| record::batch(rows, copy, moment, after, is_locked))
     }
 }
 

@@ -47,6 +47,12 @@
 //!  ┌──────┬────┬─────┬────────────┐
 //!  │ copy │ 70 │ key │ number u32 │                            a piece of a long value
 //!  └──────┴────┴─────┴────────────┘
+//!  ┌──────┬────┬────────────────┬──────────┐
+//!  │ copy │ 71 │ collection u64 │ page u64 │                   a page (`pages`; level 3)
+//!  └──────┴────┴────────────────┴──────────┘
+//!  ┌──────┬────┬────────────────┐
+//!  │ copy │ 72 │ collection u64 │                              pages to delete (level 3)
+//!  └──────┴────┴────────────────┘
 //!  ┌──────┬────┬───┐
 //!  │ copy │ 73 │ … │                                           sessions (`raft::session`)
 //!  └──────┴────┴───┘
@@ -62,6 +68,9 @@
 //!  ┌──────┬────┬───┐
 //!  │ copy │ 77 │ … │                                           subscriptions (`feed`; level 3)
 //!  └──────┴────┴───┘
+//!  ┌──────┬────┬─────────┐
+//!  │ copy │ 78 │ line u8 │                                     counts (`ledger`; level 3)
+//!  └──────┴────┴─────────┘
 //!
 //!  ┌─────────┬──────────┬─────┐
 //!  │ journal │ round u8 │ row │                                a row that changed (level 3)
@@ -77,7 +86,7 @@
 //! shard is handed off, a row 04 replaces its row 02, and the rows of the copy are deleted.
 //! The rows of one kind in a copy are a family of the store, which drops them unread.
 //!
-//! The rows of keys (64 to 70) are the *generation* of a copy. A flush begins a new generation,
+//! The rows of keys (64 to 72) are the *generation* of a copy. A flush begins a new generation,
 //! which has a prefix of its own with another number in place of the incarnation, and the old one
 //! is deleted like a copy that was handed off. The other rows stay where they are. The journal of a
 //! move in [rounds](super::rounds) has such a prefix too, and is deleted in the same way.
@@ -116,6 +125,10 @@ pub const DEADLINES: u8 = b'e';
 pub const DATA: u8 = b'k';
 /// First byte after the prefix of a copy: pieces of long values.
 pub const PIECES: u8 = b'p';
+/// First byte after the prefix of a copy: pages of collections.
+pub const PAGES: u8 = b'q';
+/// First byte after the prefix of a copy: collections whose pages are to be deleted.
+pub const GRAVES: u8 = b'r';
 /// First byte after the prefix of a copy: sessions.
 pub const SESSIONS: u8 = b's';
 /// First byte after the prefix of a copy: buckets of deletions.
@@ -126,6 +139,8 @@ pub const FROZEN_AT: u8 = b'u';
 pub const TRANSACTIONS: u8 = b'v';
 /// First byte after the prefix of a copy: subscriptions and their entries.
 pub const FEED: u8 = b'w';
+/// First byte after the prefix of a copy: the counts of collections and of databases.
+pub const LEDGER: u8 = b'x';
 /// Length of the prefix of a copy, bytes.
 pub const COPY_LEN: usize = FAMILY_LEN - 1;
 
@@ -337,6 +352,21 @@ pub fn piece(shard: ShardId, incarnation: ConfigNum, key: &[u8], number: u32) ->
     row.extend_from_slice(key);
     row.extend_from_slice(&number.to_be_bytes());
     row
+}
+
+/// Key of a row of a copy that has numbers behind its kind.
+pub fn numbered(shard: ShardId, generation: u64, kind: u8, numbers: &[u64]) -> Key {
+    let mut row = Key::from_slice(&copy(shard, generation));
+    row.push(kind);
+    numbers
+        .iter()
+        .for_each(|number| row.extend_from_slice(&number.to_be_bytes()));
+    row
+}
+
+/// The last number in a key made by [`numbered`].
+pub fn last_number(row: &[u8]) -> u64 {
+    row.last_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 
 /// Prefix of the sessions of a copy.

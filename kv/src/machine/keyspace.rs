@@ -4,6 +4,7 @@
 //! limits. A key whose deadline has passed does not exist here, even if its rows do.
 
 mod changes;
+mod storing;
 mod touched;
 
 pub use super::target::Target;
@@ -14,8 +15,10 @@ use super::value::{self, Head, PIECE_BYTES, Stored};
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::api::MAX_FOUND_BYTES;
+use kv_client::execute::{HEAVY, LIGHT_WORK};
 use kv_redis::{Deadline, Keyspace, Now, Stat};
 use raft::store::{Rows, StoreError};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Most keys that one command may access. Every member looks them up in one uninterrupted step.
@@ -31,6 +34,10 @@ pub enum Failure {
 }
 
 impl Failure {
+    pub(super) fn heavy() -> Failure {
+        Failure::TooLarge(HEAVY.to_owned())
+    }
+
     /// The limit that it names. The error is that of the disk.
     pub(super) fn limit(self) -> Result<String, StoreError> {
         match self {
@@ -51,9 +58,17 @@ impl From<StoreError> for Failure {
 struct Budget {
     keys: usize,
     bytes: usize,
+    work: u64,
 }
 
 impl Budget {
+    fn work(&mut self, work: u64) -> Result<(), Failure> {
+        self.work = self.work.saturating_add(work);
+        (self.work < LIGHT_WORK)
+            .then_some(())
+            .ok_or_else(Failure::heavy)
+    }
+
     fn key(&mut self) -> Result<(), Failure> {
         self.keys += 1;
         if self.keys > MAX_KEYS {
@@ -116,6 +131,8 @@ pub struct View<'a> {
     /// The last key looked up, which may have expired. Most commands need its length first, then
     /// its value.
     last: Option<(Bytes, Option<Head>)>,
+    /// The numbers of the collections whose pages were read.
+    paged: BTreeMap<Bytes, u64>,
     /// See [`View::deadline`].
     deadline: Option<Deadline>,
 }
@@ -144,6 +161,7 @@ impl<'a> View<'a> {
             target,
             budget: Budget::default(),
             last: None,
+            paged: BTreeMap::new(),
             deadline: None,
         }
     }
@@ -208,6 +226,7 @@ impl Keyspace for View<'_> {
 
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Failure> {
         Ok(self.head(key)?.map(|head| Stat {
+            kind: head.value.kind(),
             len: head.value.len(),
             deadline: head.expires(),
             version: head.change,
@@ -218,11 +237,29 @@ impl Keyspace for View<'_> {
         self.budget.bytes(range.len())?;
         let (rows, target) = (self.rows, self.target);
         Ok(match self.head(key)?.map(|head| head.value.clone()) {
-            Some(Stored::Whole(value)) => part(&value, range),
+            Some(Stored::Whole(value) | Stored::Collection(.., value)) => part(&value, range),
             Some(Stored::Pieces(len)) => {
                 join(range, |number| target.stored_piece(rows, key, number, len))?
             }
             None => Bytes::new(),
         })
+    }
+
+    fn page(&mut self, key: &Bytes, number: u64) -> Result<Option<Bytes>, Failure> {
+        if !self.paged.contains_key(key) {
+            let collection = self.head(key)?.and_then(|head| head.value.paged());
+            self.paged.insert(key.clone(), collection.unwrap_or(0));
+        }
+        Ok(self
+            .rows
+            .get(&self.target.pages().row(self.paged[key], number))?)
+    }
+
+    fn spend(&mut self, work: u64) -> Result<(), Failure> {
+        self.budget.work(work)
+    }
+
+    fn roam(&mut self) -> Result<(), Failure> {
+        Err(Failure::heavy())
     }
 }

@@ -39,6 +39,7 @@ impl KvMachine {
             self.drop_txns(*shard);
         }
         self.feeds = Default::default();
+        self.wakeup.waits().ring_all();
         self.shards.clear();
         self.moving = Moving::default();
         self.dead.clear();

@@ -30,11 +30,14 @@ pub(crate) mod inspect;
 pub mod kept;
 pub mod keys;
 pub mod keyspace;
+mod ledger;
 pub(crate) mod level_1;
 pub(crate) mod line;
+mod listing;
 mod load;
 mod moves;
 mod moving;
+mod pages;
 pub mod query;
 pub mod quota;
 mod read;
@@ -109,6 +112,8 @@ struct Shard {
     /// False once the index of deadlines was found empty, until a key gets a deadline. The leader
     /// asks for the next one every second, and reading a range sorts all changed rows.
     may_expire: Cell<bool>,
+    /// The log time at which graves were last looked at. Only a leader's choice depends on it.
+    reaped_ms: u64,
 }
 
 impl Shard {
@@ -119,6 +124,7 @@ impl Shard {
             counters,
             table,
             may_expire: Cell::new(true),
+            reaped_ms: 0,
         }
     }
 }
@@ -346,6 +352,9 @@ impl KvMachine {
         let here = self.shards.get(&shard);
         let row = here.map(|here| &here.row);
         self.moving.update(shard, row);
+        if row.is_none_or(|row| row.frozen) {
+            self.wakeup.waits().ring_all();
+        }
         let event = Ownership {
             shard: u64::from(shard),
             state: row.map_or(ShardState::Absent, |r| r.state) as u64,
@@ -455,7 +464,6 @@ impl TypedMachine for KvMachine {
 
     /// What it has when it is sent.
     fn answer_bytes(answer: &Answer) -> usize {
-        let size = postcard::serialize_with_flavor(answer, postcard::ser_flavors::Size::default());
-        size.expect("plain data has a size")
+        write::encoded_len(answer)
     }
 }

@@ -150,6 +150,12 @@ pub enum Query {
     Feed(Arc<Errand>),
     /// Answered with the [`Summary`] of the feeds at this log time.
     Feeds(u64),
+    /// A `Scan` with its shard, cursor and count, of the keys that pass a sieve.
+    Sift(ShardId, u64, u32, kv_client::api::Sieve),
+    /// Pages of a collection. Answered with a `Response`.
+    Pages(ShardId, Box<kv_client::txn::Fetch>),
+    /// Whether a key holds a collection. Answered with a `Response`.
+    Presence(ShardId, Bytes),
 }
 
 /// The answer to a [`Query`]. Its encoding is that of the content alone.

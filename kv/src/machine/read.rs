@@ -1,7 +1,8 @@
 //! Answers to queries. Each answer comes from one state of the rows.
 
-use super::keys::{DATES, DEADLINES, Place};
-use super::keyspace::{Failure, Target, View};
+use super::keys::{DATES, DEADLINES};
+use super::keyspace::{Failure, View};
+use super::ledger::Ledger;
 use super::query::{
     Answer, Arrival, Departure, PENDING_WORK_ENTRIES, Page, PendingWork, PullReply, Query,
 };
@@ -11,16 +12,9 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Response, ShardState, ShardStatus};
 use kv_client::slot;
-use kv_redis::{Keyspace, Reply};
+use kv_redis::{Keyspace, Kind, Reply};
 use raft::store::{Rows, StoreError};
 use world::{Event, observe};
-
-/// Most keys that one step of a scan reads, besides those that share the last place.
-const SCAN_KEYS: usize = 1000;
-/// A step of a scan ends after this many bytes of rows.
-const SCAN_BYTES: usize = 1 << 20;
-/// Most deadlines that one query counts in shards that have no counter of them (level 2).
-const COUNTED_DEADLINES: usize = 16 << 10;
 
 /// The response to reads whose replies may have `limit` bytes together.
 fn within(replies: Vec<Reply>, limit: u64) -> Response {
@@ -28,6 +22,20 @@ fn within(replies: Vec<Reply>, limit: u64) -> Response {
     match bytes <= limit {
         true => Response::Replies(replies),
         false => Response::Long(bytes),
+    }
+}
+
+/// The response to a native Get, from the replies to `TYPE` and `GET`.
+fn only_string(mut replies: Vec<Reply>) -> Response {
+    match (replies.pop(), replies.pop()) {
+        (Some(Reply::Bulk(value)), _) => Response::Value(Some(value)),
+        (_, Some(Reply::Simple(kind))) => {
+            match Kind::named(kind.as_bytes()).map(Kind::expect_string) {
+                Some(Err(reason)) => Response::Invalid(reason),
+                _ => Response::Value(None),
+            }
+        }
+        _ => Response::Value(None),
     }
 }
 
@@ -46,17 +54,11 @@ impl KvMachine {
         Ok(match *query {
             Query::Converted => Answer::Size(level_1::converted(rows)?),
             Query::Get { shard, ref key } => {
-                let get = [kv_redis::Read::Get(key.clone())];
-                self.read_keys(
-                    rows,
-                    now_ms,
-                    shard,
-                    (&get, u64::MAX),
-                    |mut replies| match replies.pop() {
-                        Some(Reply::Bulk(value)) => Response::Value(Some(value)),
-                        _ => Response::Value(None),
-                    },
-                )?
+                let get = [
+                    kv_redis::Read::Type(key.clone()),
+                    kv_redis::Read::Get(key.clone()),
+                ];
+                self.read_keys(rows, now_ms, shard, (&get, u64::MAX), only_string)?
             }
             Query::Read {
                 shard,
@@ -77,8 +79,15 @@ impl KvMachine {
                 Answer::Each(keys.iter().map(get).collect::<Result<_, _>>()?)
             }
             Query::Scan { shard, from, count } => {
-                Answer::Response(self.scan(rows, now_ms, shard, from, count)?)
+                Answer::Response(self.scan(rows, now_ms, shard, from, count, Default::default())?)
             }
+            Query::Sift(shard, from, count, sieve) => {
+                Answer::Response(self.scan(rows, now_ms, shard, from, count, sieve)?)
+            }
+            Query::Pages(shard, ref asked) => {
+                Answer::Response(self.fetch_pages(rows, shard, asked)?)
+            }
+            Query::Presence(shard, ref key) => Answer::Response(self.presence(rows, shard, key)?),
             Query::Deadline => Answer::Deadline(self.next_deadline(rows, DEADLINES)?),
             Query::Date => Answer::Deadline(self.next_deadline(rows, DATES)?),
             Query::Sizes { shard } => Answer::Response(self.sizes(rows, shard)?),
@@ -140,7 +149,7 @@ impl KvMachine {
     /// The locked keys in the served shards that a scan or a count looks at.
     fn locked_for(&self, query: &Query) -> Vec<Bytes> {
         let shards = match *query {
-            Query::Scan { shard, .. } => shard..=shard,
+            Query::Scan { shard, .. } | Query::Sift(shard, ..) => shard..=shard,
             _ => 0..=ShardId::MAX,
         };
         let shards = self.txns.range(shards).map(|(shard, _)| *shard);
@@ -235,83 +244,6 @@ impl KvMachine {
         }
         let deadline = view.deadline().map(|at| here.row.log_deadline(at));
         Ok(Answer::Timed(deadline, respond(replies)))
-    }
-
-    /// One step of a scan. All keys that share a place are in the same step, so the next place is a
-    /// complete cursor.
-    fn scan(
-        &self,
-        rows: &Rows,
-        now_ms: u64,
-        shard: ShardId,
-        from: u64,
-        count: u32,
-    ) -> Result<Response, StoreError> {
-        let here = match self.served_for_read(shard) {
-            Ok(here) => here,
-            Err(refusal) => return Ok(refusal),
-        };
-        let Some(from) = Place::from_cursor(from) else {
-            return Ok(Response::Invalid(format!("{from} is not a cursor")));
-        };
-        let Target {
-            generation, now, ..
-        } = self.target(shard, here, here.row.time(now_ms), 0);
-        let end = keys::data_end(shard, generation);
-        let start = keys::data_from(shard, generation, from);
-        let count = (count as usize).clamp(1, SCAN_KEYS);
-        let mut found = rows.range(&start, &end, count, SCAN_BYTES)?;
-        let mut next = None;
-        if let Some((last, _)) = found.last() {
-            let last = last[keys::COPY_LEN..].to_vec();
-            next = keys::place_in(&last).and_then(Place::next);
-            // The other keys at the last place.
-            let behind = [&keys::copy(shard, generation)[..], &last, &[0]].concat();
-            let until = match next {
-                Some(next) => keys::data_from(shard, generation, next),
-                None => end.clone(),
-            };
-            found.append(&mut rows.range(&behind, &until, usize::MAX, usize::MAX)?);
-            next = match next {
-                Some(_) if rows.range(&until, &end, 1, 1)?.is_empty() => None,
-                next => next,
-            };
-        }
-        let mut keys = Vec::with_capacity(found.len());
-        for (row, value) in found {
-            let row = row.slice(keys::COPY_LEN..);
-            if value::head(rows, &value)?.lives(now)
-                && let Some(key) = keys::key_in(&row)
-            {
-                keys.push(Bytes::copy_from_slice(key));
-            }
-        }
-        let next = next.map(Place::cursor);
-        Ok(Response::Keys { keys, next })
-    }
-
-    /// The sizes of the shards that are served here. Refuses unless `shard` is one of them.
-    fn sizes(&self, rows: &Rows, shard: Option<ShardId>) -> Result<Response, StoreError> {
-        if let Some(Err(refusal)) = shard.map(|shard| self.served_for_read(shard)) {
-            return Ok(refusal);
-        }
-        let (mut numbers, mut left) = (Vec::new(), COUNTED_DEADLINES);
-        for (shard, here) in self.shards.iter().filter(|(_, here)| here.row.accepts()) {
-            let expiring = match here.counters.more.expiring {
-                Some(expiring) => expiring,
-                None if here.counters.keys == 0 || !here.may_expire.get() => 0,
-                None => {
-                    let generation = here.row.generation();
-                    let (from, to) = keys::deadlines(*shard, generation, DEADLINES, u64::MAX);
-                    let found = rows.range(&from, &to, left, SCAN_BYTES)?.len();
-                    left -= found;
-                    found as u64
-                }
-            };
-            numbers.extend([u64::from(*shard), here.counters.keys, expiring]);
-        }
-        let numbers = numbers.into_iter().map(|n| Reply::Integer(n as i64));
-        Ok(Response::Replies(vec![Reply::Array(numbers.collect())]))
     }
 
     /// Whether all migrations for the present configuration are complete: no shard is still to be
@@ -429,8 +361,8 @@ impl KvMachine {
             Ok(row) => row,
             Err(refusal) => return Ok(refusal),
         };
-        // Only rounds carry transactions.
-        if self.txns.contains_key(&shard) {
+        // Only rounds carry transactions, collections and databases.
+        if self.txns.contains_key(&shard) || Ledger(shard, row.incarnation).is_open(rows)? {
             return Ok(PullReply::NotYet);
         }
         if !row.frozen {

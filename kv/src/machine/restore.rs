@@ -1,4 +1,7 @@
 //! Stores keys from a backup. They get new versions, above all that their old cluster gave.
+//!
+//! The pages of a collection gather under a hidden key, which gets its name with the head. So no
+//! client sees a part of it, and what a restore leaves behind expires.
 
 use super::backup::{Load, Loaded, Stepped};
 use super::feed::Report;
@@ -6,10 +9,12 @@ use super::keyspace::{Changes, Failure, Target};
 use super::record::{BATCH_RECORDS, Record, Value};
 use super::state::{Counters, Row};
 use super::{KvMachine, keys};
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_VALUE, Response, check_key};
 use kv_client::slot;
-use kv_redis::{Deadline, Keyspace, KeyspaceMut};
+use kv_redis::collection::{MAX_PAGE, paged};
+use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Patch, database};
 use raft::LogPosition;
 use raft::session::{Refusal, Verdict};
 use raft::store::{Rows, StoreError};
@@ -19,6 +24,8 @@ use world::codec::{decode, encode};
 pub const MAX_FLOOR: u64 = 1 << 62;
 /// A load ends with the key that brings the values that it has replaced to this many bytes.
 const REPLACED_BYTES: usize = MAX_VALUE;
+/// Pages wait so long for the next record of their key, milliseconds.
+const STAGED_MS: u64 = 600_000;
 
 impl KvMachine {
     /// Why a shard takes no keys here, or `None` if it does.
@@ -94,14 +101,13 @@ impl KvMachine {
             for record in &load.records {
                 match load_one(rows, target, (counters, report), load, record, &mut loaded) {
                     Ok(bytes) => replaced += bytes,
-                    Err(failure) => return Err(rows.damaged(failure.limit()?)),
+                    Err(failure) => return Ok((Stepped::Invalid(failure.limit()?), true)),
                 }
                 if replaced >= REPLACED_BYTES {
                     break;
                 }
             }
-            let expires = load.records.iter().any(|record| record.expiry.is_some());
-            Ok((Stepped::Loaded(loaded), expires))
+            Ok((Stepped::Loaded(loaded), true))
         })?;
         let here = self.served(shard);
         here.table.store(rows, at, load.seq, &encode(&stepped))?;
@@ -115,10 +121,15 @@ fn check_load(load: &Load, shards: u32) -> Result<(), String> {
         return Err(format!("more than {BATCH_RECORDS} keys at once"));
     }
     for Record { key, value, .. } in &load.records {
-        let Value::String(value) = value;
         check_key(key)?;
-        if value.len() > MAX_VALUE {
-            return Err(format!("a value of more than {MAX_VALUE} bytes"));
+        match value {
+            Value::String(value) if value.len() > MAX_VALUE => {
+                return Err(format!("a value of more than {MAX_VALUE} bytes"));
+            }
+            Value::String(_) => {}
+            Value::Head(Kind::String, _) => return Err("a string with a head".to_owned()),
+            _ if (1..=MAX_PAGE).contains(&value.bytes().len()) => {}
+            _ => return Err("a head or a page that cannot be".to_owned()),
         }
         if slot::shard(key, shards) != load.shard {
             return Err(format!("a key that is not of shard {}", load.shard));
@@ -143,19 +154,83 @@ fn load_one(
             unix_ms: expiry.dated.then_some(expiry.unix_ms),
         }
     });
-    if deadline.is_some_and(|at| at.remaining(target.now) == 0) {
-        loaded.expired += 1;
-        return Ok(0);
+    let (mut changes, key, mut replaced) = (Changes::new(rows, target), &record.key, 0);
+    let (before, staged) = (changes.stat(key)?, || database::key(database::STAGED, key));
+    match &record.value {
+        Value::Page(number, page) => {
+            stage(&mut changes, &staged(), *number, page)?;
+            loaded.pages += 1;
+        }
+        _ if deadline.is_some_and(|at| at.remaining(target.now) == 0) => loaded.expired += 1,
+        _ if before.is_some() && load.keep_existing => loaded.kept += 1,
+        value => {
+            match value {
+                Value::Head(kind, head) => unstage(&mut changes, [&staged(), key], *kind, head)?,
+                _ => changes.set(key, value.bytes().clone(), None)?,
+            }
+            changes.set_deadline(key, deadline)?;
+            loaded.stored += 1;
+            replaced = before.map_or(0, |stat| stat.len);
+        }
     }
-    let mut changes = Changes::new(rows, target);
-    let before = changes.stat(&record.key)?;
-    if before.is_some() && load.keep_existing {
-        loaded.kept += 1;
-        return Ok(0);
+    if let Value::Head(..) = record.value {
+        changes.delete(&staged())?;
     }
-    let Value::String(value) = &record.value;
-    changes.set(&record.key, value.clone(), deadline)?;
     changes.store(counters, report)?;
-    loaded.stored += 1;
-    Ok(before.map_or(0, |stat| stat.len))
+    Ok(replaced)
+}
+
+/// The head of a hidden key: the bytes of its pages, and the number of the last.
+fn gathered(changes: &mut Changes<'_>, staged: &Bytes) -> Result<Option<(u64, u64)>, Failure> {
+    Ok(changes.get(staged)?.and_then(|head| decode(&head)))
+}
+
+/// Adds a page to a hidden key. Numbers rise, so one that does not is of a restore that begins
+/// anew.
+fn stage(
+    changes: &mut Changes<'_>,
+    staged: &Bytes,
+    number: u64,
+    page: &Bytes,
+) -> Result<(), Failure> {
+    let before = gathered(changes, staged)?.filter(|(_, last)| *last < number);
+    let bytes = before
+        .map_or(0, |(bytes, _)| bytes)
+        .saturating_add(page.len() as u64);
+    let patch = Patch {
+        kind: Kind::List,
+        fresh: before.is_none(),
+        grows: true,
+        head: encode(&(bytes, number)),
+        pages: [(number, Some(page.clone()))].into(),
+    };
+    changes.patch(staged, patch)?;
+    changes.set_deadline(staged, Some(Deadline::at(changes.now().log_ms + STAGED_MS)))
+}
+
+/// Gives a key a head, and the pages that have gathered for it.
+fn unstage(
+    changes: &mut Changes<'_>,
+    [staged, key]: [&Bytes; 2],
+    kind: Kind,
+    head: &Bytes,
+) -> Result<(), Failure> {
+    let fresh = paged(head) == 0;
+    if !fresh {
+        if gathered(changes, staged)?.is_none_or(|(bytes, _)| bytes != paged(head)) {
+            let reason =
+                "pages of a collection are missing, after a flush or another restore: run it again";
+            return Err(Failure::TooLarge(reason.to_owned()));
+        }
+        changes.relink(staged, key)?;
+    }
+    changes.patch(
+        key,
+        Patch {
+            kind,
+            fresh,
+            head: head.clone(),
+            ..Patch::default()
+        },
+    )
 }

@@ -345,6 +345,7 @@ row!(super::txn::table::Lock, "a lock");
 row!(super::txn::table::Record, "the record of a transaction");
 row!(kv_client::txn::Parts, "the changes of a transaction");
 row!(u64, "a number of a shard");
+row!((u64, u64), "the keys of a database");
 
 /// The versions of a shard's row. Those from level 3 on add to the first.
 #[derive(Serialize, Deserialize)]

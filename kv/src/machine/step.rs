@@ -2,17 +2,21 @@
 
 use super::KvMachine;
 use super::reply::Reply;
-use super::write::check_shard;
+use super::write::{Allowance, check_shard, encoded_len};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, Response};
+use kv_client::execute::is_heavy;
 use kv_client::slot;
 use kv_client::step::{Batch, Obstacle, Step, Stepped, Written};
 use kv_client::txn::{Look, claims};
 use raft::LogPosition;
-use raft::session::Seq;
+use raft::session::{MAX_REPLY, Seq};
 use raft::store::{Rows, StoreError};
 use world::{Event, observe};
+
+/// Most bytes of the response to a run besides its results.
+const FRAME: usize = 32;
 
 impl KvMachine {
     /// Judges the home's ownership, then the session, and only then the other shards: a step that
@@ -42,6 +46,7 @@ impl KvMachine {
             Step::Run(writes) => self.run_each(rows, at, home, writes)?,
             Step::Begin(secret, claim) => self.begin_txn(rows, at, (home, *secret), claim)?,
             Step::Lock(id, claim) => self.lock_keys(rows, at, (home, *id), claim)?,
+            Step::Widen(id, claim) => self.take_locks(rows, at, (home, *id), claim)?,
             Step::Commit(id, parts) => self.commit_txn(rows, (home, *id), parts)?,
             Step::Yield => Stepped::Stopped(Obstacle::Locked(home)),
         });
@@ -65,6 +70,15 @@ impl KvMachine {
         writes: &[Batch],
     ) -> Result<Stepped, StoreError> {
         let mut written = Vec::with_capacity(writes.len());
+        // What is popped must not be forgotten, be it for a neighbour's long reply.
+        let keeps_all = writes
+            .iter()
+            .flat_map(|write| &write.0)
+            .any(|op| op.words().is_some());
+        let allowance = &mut Allowance {
+            work: 0,
+            room: keeps_all.then_some(MAX_REPLY - FRAME),
+        };
         for Batch(ops) in writes {
             let total = self.total_shards();
             let first = ops.iter().flat_map(Op::key_list).next();
@@ -81,14 +95,22 @@ impl KvMachine {
             if obstacle.is_some() {
                 return Ok(Stepped::Ran(written, obstacle));
             }
-            written.push(match (self.lacks_space_for(rows, ops), across) {
+            let result = match (self.lacks_space_for(rows, ops), across) {
                 (Some(reason), _) => Err(reason),
-                (None, Some(claims)) => Ok(self.run_across(rows, at, &claims, ops)?),
+                (None, Some(claims)) => Ok(self.run_across(rows, at, &claims, ops, allowance)?),
                 (None, None) => {
                     self.observe_execute(at, shard);
-                    Ok(self.run(rows, self.time_in(shard, at), shard, ops)?)
+                    Ok(self.run(rows, self.time_in(shard, at), shard, ops, allowance)?)
                 }
-            });
+            };
+            let room = allowance
+                .room
+                .map(|room| room.checked_sub(encoded_len(&result)));
+            if room == Some(None) || result.as_deref().is_ok_and(is_heavy) {
+                return Ok(Stepped::Ran(written, Some(Obstacle::Heavy)));
+            }
+            allowance.room = room.flatten();
+            written.push(result);
         }
         Ok(Stepped::Ran(written, None))
     }

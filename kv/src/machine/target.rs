@@ -1,5 +1,6 @@
 //! The copy of a shard that a command works on, and the keys of its rows.
 
+use super::ledger::Ledger;
 use super::{keys, value};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
@@ -24,6 +25,10 @@ pub struct Target {
 }
 
 impl Target {
+    pub(super) fn ledger(&self) -> Ledger {
+        Ledger(self.shard, self.incarnation)
+    }
+
     pub(super) fn data(&self, key: &[u8]) -> Key {
         keys::data(self.shard, self.generation, key)
     }

@@ -11,6 +11,9 @@
 //!  flags: 1 the value is in pieces, 2 the key has a deadline, 4 a time of day (u64) follows it
 //! ```
 //!
+//! The value of any [kind](Kind) but a string is the number of its pages (u64)
+//! and its head.
+//!
 //! Numbers are big-endian. `change` is the version of the key: the number of its last change. It
 //! rises with every change in the shard, whichever group has it. So a key that was deleted and set
 //! again has a higher one. The deadline is in log time. All pieces but the last have PIECE_BYTES
@@ -20,7 +23,7 @@ use super::keys;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::api::MAX_VALUE;
-use kv_redis::{Deadline, Now};
+use kv_redis::{Deadline, Kind, Now};
 use raft::store::{Rows, StoreError};
 use std::ops::Range;
 
@@ -29,8 +32,6 @@ pub const PIECE_BYTES: usize = 16 << 10;
 /// Version, kind, flags and change number, bytes.
 const HEADER: usize = 11;
 const VERSION: u8 = 1;
-/// The only kind of value: a string of bytes.
-const STRING: u8 = 1;
 /// Flag: the value is in pieces.
 const PIECES: u8 = 1;
 /// Flag: a deadline follows the change number.
@@ -59,13 +60,16 @@ pub enum Stored {
     Whole(Bytes),
     /// In pieces, with this total length in bytes.
     Pieces(usize),
+    /// The kind of a collection, the number under which its pages are (0: it has had none), and
+    /// its head. From level 3 on.
+    Collection(Kind, u64, Bytes),
 }
 
 impl Stored {
     /// Length of the value, bytes.
     pub fn len(&self) -> usize {
         match self {
-            Stored::Whole(value) => value.len(),
+            Stored::Whole(value) | Stored::Collection(.., value) => value.len(),
             Stored::Pieces(len) => *len,
         }
     }
@@ -75,10 +79,26 @@ impl Stored {
         self.len() == 0
     }
 
+    /// What it is.
+    pub fn kind(&self) -> Kind {
+        match self {
+            Stored::Collection(kind, ..) => *kind,
+            _ => Kind::String,
+        }
+    }
+
+    /// The number under which its pages are, if it has had any.
+    pub fn paged(&self) -> Option<u64> {
+        match self {
+            Stored::Collection(_, number @ 1.., _) => Some(*number),
+            _ => None,
+        }
+    }
+
     /// Number of rows with pieces.
     pub fn pieces(&self) -> u32 {
         match self {
-            Stored::Whole(_) => 0,
+            Stored::Whole(_) | Stored::Collection(..) => 0,
             Stored::Pieces(len) => pieces(*len),
         }
     }
@@ -109,20 +129,23 @@ impl Head {
 
     /// Encodes the row.
     pub fn to_row(&self) -> Bytes {
-        let (pieces, rest) = match &self.value {
-            Stored::Whole(value) => (0, &value[..]),
-            Stored::Pieces(len) => (PIECES, &(*len as u32).to_be_bytes()[..]),
+        let (pieces, number, rest): (_, &[u8], &[u8]) = match &self.value {
+            Stored::Whole(value) => (0, &[], value),
+            Stored::Pieces(len) => (PIECES, &(*len as u32).to_be_bytes(), &[]),
+            Stored::Collection(_, number, head) => (0, &number.to_be_bytes(), head),
         };
         let times = [self.deadline, self.unix_ms].into_iter().flatten();
         let flags =
             pieces | self.deadline.map_or(0, |_| EXPIRES) | self.unix_ms.map_or(0, |_| DATED);
         // Exact, or `Bytes` needs a second allocation.
-        let mut row = Vec::with_capacity(HEADER + 8 * times.clone().count() + rest.len());
-        row.extend_from_slice(&[VERSION, STRING, flags]);
+        let mut row =
+            Vec::with_capacity(HEADER + 8 * times.clone().count() + number.len() + rest.len());
+        row.extend_from_slice(&[VERSION, self.value.kind() as u8, flags]);
         row.extend_from_slice(&self.change.to_be_bytes());
         for time in times {
             row.extend_from_slice(&time.to_be_bytes());
         }
+        row.extend_from_slice(number);
         row.extend_from_slice(rest);
         row.into()
     }
@@ -140,9 +163,9 @@ impl Head {
             return unknown("its bytes are", row);
         };
         let [version, kind, flags, change @ ..] = header;
-        if (*version, *kind) != (VERSION, STRING) {
+        let (VERSION, Some(kind)) = (*version, Kind::numbered(*kind)) else {
             return unknown("version and kind are", &header[..2]);
-        }
+        };
         let (mut deadline, mut unix_ms, mut others) = (None, None, *flags);
         for (flag, time) in [(EXPIRES, &mut deadline), (DATED, &mut unix_ms)] {
             if flags & flag == 0 {
@@ -155,6 +178,12 @@ impl Head {
             others &= !flag;
         }
         let value = match others {
+            _ if kind != Kind::String => match rest.split_first_chunk() {
+                Some((number, head)) if others == 0 && (1..=PIECE_BYTES).contains(&head.len()) => {
+                    Stored::Collection(kind, u64::from_be_bytes(*number), row.slice_ref(head))
+                }
+                _ => return unknown("kind and flags are", &header[1..3]),
+            },
             0 if rest.len() <= PIECE_BYTES => Stored::Whole(row.slice_ref(rest)),
             PIECES => match rest.try_into().map(u32::from_be_bytes) {
                 Ok(len) if (PIECE_BYTES + 1..=MAX_VALUE).contains(&(len as usize)) => {

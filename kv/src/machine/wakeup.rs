@@ -27,6 +27,7 @@ pub struct Wakeup {
     brake: Brake,
     line: Line,
     bells: Bells,
+    waits: Bells,
     chores: Notify,
 }
 
@@ -54,6 +55,11 @@ impl Wakeup {
     /// Where pulls wait for entries.
     pub(crate) fn bells(&self) -> &Bells {
         &self.bells
+    }
+
+    /// Where blocking commands wait for a change of a collection.
+    pub(crate) fn waits(&self) -> &Bells {
+        &self.waits
     }
 
     /// Notifies that a committed transaction may have to be finished.

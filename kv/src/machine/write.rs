@@ -26,6 +26,30 @@ pub fn check_shard(ops: &[Op], shard: ShardId, shards: u32) -> Result<(), String
     Ok(())
 }
 
+/// What the writes of one log entry have used, and may still use.
+#[derive(Debug, Default)]
+pub struct Allowance {
+    /// Their work so far.
+    pub(super) work: u64,
+    /// Bytes that their session can still keep of the outcomes. `None`: it need not keep them.
+    pub(super) room: Option<usize>,
+}
+
+impl Allowance {
+    /// The outcomes of a write that is not stored yet, or its failure if they could not be kept.
+    pub(super) fn judge(&self, outcomes: Vec<Outcome>) -> Vec<Outcome> {
+        match self.room.is_some_and(|room| encoded_len(&outcomes) >= room) {
+            true => vec![Outcome::TooLarge(execute::HEAVY.to_owned())],
+            false => outcomes,
+        }
+    }
+}
+
+pub(super) fn encoded_len(value: &impl serde::Serialize) -> usize {
+    let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
+    size.expect("plain data has a size")
+}
+
 /// The result of a write.
 #[derive(Debug)]
 pub struct Executed {
@@ -46,9 +70,12 @@ pub fn execute(
     counters: &mut Counters,
     report: &mut Report<'_>,
     ops: &[Op],
+    allowance: &mut Allowance,
 ) -> Result<Executed, StoreError> {
     let mut changes = Changes::new(rows, target).heard_by(report.hearers);
-    let outcomes = execute::all(&mut changes, ops)?;
+    *changes.work() = allowance.work;
+    let outcomes = allowance.judge(execute::all(&mut changes, ops)?);
+    allowance.work = *changes.work();
     let expires = !outcomes.iter().any(Outcome::fails) && changes.store(counters, report)?;
     Ok(Executed { outcomes, expires })
 }
@@ -67,8 +94,5 @@ impl Atomic for Changes<'_> {
 
 /// Whether a write deletes all keys of its shard.
 pub(crate) fn is_flush(ops: &[Op]) -> bool {
-    matches!(
-        ops,
-        [Op::Redis(kv_redis::Op::Write(kv_redis::Write::Flush))]
-    )
+    matches!(ops, [op] if op.is_flush())
 }

@@ -33,6 +33,13 @@ pub(super) fn add(sheet: &mut Sheet, measures: &Measures, ports: &[Port]) {
         let labels = [("port", port.name()), ("kind", kind.name())];
         times.times(&labels, operations.times(port, kind));
     }
+    let ended = measures.unblocks.get();
+    sheet
+        .gauge(
+            "holdfast_blocked_clients",
+            "Connections that wait for an element.",
+        )
+        .whole(&[], measures.blocks.get().saturating_sub(ended));
 }
 
 pub(super) fn connections(sheet: &mut Sheet, usage: &Usage) {

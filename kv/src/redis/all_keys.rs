@@ -8,10 +8,12 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
+use kv_client::api::Sieve;
 use kv_client::slot::shard_of;
 use kv_client::{Client, ShardSize, slot};
 use kv_redis::table::AllKeys;
 use kv_redis::{Reply, glob, number};
+use std::collections::BTreeMap;
 
 /// Keys that SCAN looks at when the client names no number.
 const SCAN_COUNT: i64 = 10;
@@ -27,18 +29,27 @@ const MAX_KEYS_BYTES: usize = 8 << 20;
 const MAX_PATTERN: usize = 1 << 10;
 
 /// Answers one of these commands.
-pub(super) async fn answer(store: &Store, asked: AllKeys, args: &[Bytes]) -> Reply {
+pub(super) async fn answer(store: &Store, database: u8, asked: AllKeys, args: &[Bytes]) -> Reply {
+    let (sieve, flushed) = (
+        Sieve {
+            database,
+            kind: None,
+        },
+        (asked == AllKeys::FlushDatabase).then_some(database),
+    );
     let result = match asked {
-        AllKeys::Scan => scan(store, args).await,
-        AllKeys::Keys => keys(store, &args[0]).await,
+        AllKeys::Scan => scan(store, sieve, args).await,
+        AllKeys::Keys => keys(store, sieve, &args[0])
+            .await
+            .map(|all| Reply::Array(all.into_iter().map(Reply::Bulk).collect())),
         AllKeys::Size => size(store)
             .await
-            .map(|(keys, _)| Reply::Integer(keys as i64)),
-        AllKeys::Random => random_key(store).await,
-        AllKeys::Flush => match args {
-            [] => flush(store).await,
+            .map(|all| Reply::Integer(all.get(&database).map_or(0, |(keys, _)| *keys as i64))),
+        AllKeys::Random => random_key(store, sieve).await,
+        AllKeys::Flush | AllKeys::FlushDatabase => match args {
+            [] => flush(store, flushed).await,
             [mode] if mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async") => {
-                flush(store).await
+                flush(store, flushed).await
             }
             _ => Err(Reply::error("syntax error")),
         },
@@ -54,10 +65,11 @@ struct Listed<'a> {
     shards: Vec<ShardId>,
     /// Number of shards of the cluster.
     total: u32,
+    sieve: Sieve,
 }
 
 impl<'a> Listed<'a> {
-    async fn of(store: &'a Store) -> Result<Listed<'a>, Reply> {
+    async fn of(store: &'a Store, sieve: Sieve) -> Result<Listed<'a>, Reply> {
         let total = store.shards().await?;
         let shards = match store.kind() {
             Kind::Proxy => (0..total).collect(),
@@ -65,6 +77,7 @@ impl<'a> Listed<'a> {
                 .own_sizes()
                 .await?
                 .iter()
+                .filter(|size| size.database == 0)
                 .map(|size| size.shard)
                 .collect(),
         };
@@ -72,6 +85,7 @@ impl<'a> Listed<'a> {
             store,
             shards,
             total,
+            sieve,
         })
     }
 
@@ -90,8 +104,10 @@ impl<'a> Listed<'a> {
         for round in 0..ROUNDS {
             let asked = &rest[..width.min(rest.len())];
             let each = (count - found.len()).div_ceil(width).max(count.min(4)) as u32;
-            let scan =
-                |shard: &ShardId| self.store.scan(*shard, from.max(self.start(*shard)), each);
+            let scan = |shard: &ShardId| {
+                self.store
+                    .scan(*shard, from.max(self.start(*shard)), each, self.sieve)
+            };
             let answers = join_all(asked.iter().map(scan)).await;
             width = (2 * width).min(WIDTH);
             for answer in answers {
@@ -121,8 +137,16 @@ impl<'a> Listed<'a> {
     }
 }
 
-/// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type].
-async fn scan(store: &Store, args: &[Bytes]) -> Result<Reply, Reply> {
+/// The arguments of `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
+pub(super) struct Scan<'a> {
+    cursor: u64,
+    count: usize,
+    pub(super) pattern: Option<&'a Bytes>,
+    /// `None`: the type is unknown.
+    pub(super) sieve: Option<Sieve>,
+}
+
+pub(super) fn parse_scan(mut sieve: Sieve, args: &[Bytes]) -> Result<Scan<'_>, Reply> {
     let invalid = || Reply::error("invalid cursor");
     let cursor = number::integer(&args[0]).and_then(|c| u64::try_from(c).ok());
     let cursor = cursor.ok_or_else(invalid)?;
@@ -136,13 +160,34 @@ async fn scan(store: &Store, args: &[Bytes]) -> Result<Reply, Reply> {
                     return Err(Reply::error("syntax error"));
                 }
             }
-            (b"type", Some(given)) => of_kind = given.eq_ignore_ascii_case(b"string"),
+            (b"type", Some(given)) => {
+                sieve.kind = kv_redis::Kind::named(given);
+                of_kind = sieve.kind.is_some();
+            }
             _ => return Err(Reply::error("syntax error")),
         }
     }
-    let count = count.min(STEP as i64) as usize;
-    let (mut found, next) = Listed::of(store).await?.step(cursor, count).await?;
-    found.retain(|key| of_kind && pattern.is_none_or(|p| glob::matches(p, key, false)));
+    let (count, sieve) = (count.min(STEP as i64) as usize, of_kind.then_some(sieve));
+    Ok(Scan {
+        cursor,
+        count,
+        pattern,
+        sieve,
+    })
+}
+
+async fn scan(store: &Store, all: Sieve, args: &[Bytes]) -> Result<Reply, Reply> {
+    let Scan {
+        cursor,
+        count,
+        pattern,
+        sieve,
+    } = parse_scan(all, args)?;
+    let (mut found, next) = Listed::of(store, sieve.unwrap_or(all))
+        .await?
+        .step(cursor, count)
+        .await?;
+    found.retain(|key| sieve.is_some() && pattern.is_none_or(|p| glob::matches(p, key, false)));
     let keys = found.into_iter().map(Reply::Bulk).collect();
     Ok(Reply::Array(vec![
         Reply::bulk(next.unwrap_or(0).to_string()),
@@ -159,9 +204,13 @@ fn check_pattern(pattern: &Bytes) -> Result<&Bytes, Reply> {
     }
 }
 
-async fn keys(store: &Store, pattern: &Bytes) -> Result<Reply, Reply> {
+pub(super) async fn keys(
+    store: &Store,
+    sieve: Sieve,
+    pattern: &Bytes,
+) -> Result<Vec<Bytes>, Reply> {
     let pattern = check_pattern(pattern)?;
-    let listed = Listed::of(store).await?;
+    let listed = Listed::of(store, sieve).await?;
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(0));
     while let Some(from) = cursor {
         let (mut keys, next) = listed.step(from, STEP).await?;
@@ -176,11 +225,11 @@ async fn keys(store: &Store, pattern: &Bytes) -> Result<Reply, Reply> {
                 size_of::<Reply>()
             )));
         }
-        found.extend(keys.into_iter().map(Reply::Bulk));
+        found.extend(keys);
         cursor = next;
         tokio::task::yield_now().await;
     }
-    Ok(Reply::Array(found))
+    Ok(found)
 }
 
 /// Some keys of a slot.
@@ -192,7 +241,9 @@ pub(super) async fn of_slot(store: &Store, slot: u32, count: usize) -> Result<Ve
     {
         // Most slots have few keys, and the step would read on into the next ones.
         let step = (2 * found.len()).clamp(16, STEP);
-        let (keys, next) = store.scan(shard, from, step as u32).await?;
+        let (keys, next) = store
+            .scan(shard, from, step as u32, Sieve::default())
+            .await?;
         found.extend(keys.into_iter().filter(|key| slot::slot(key) == slot));
         cursor = next;
     }
@@ -208,16 +259,20 @@ async fn sizes(store: &Store) -> Result<Vec<ShardSize>, Reply> {
     }
 }
 
-/// Number of keys, and of those with a deadline. Keys that have expired count until they are
-/// deleted.
-pub(super) async fn size(store: &Store) -> Result<(u64, u64), Reply> {
-    let add = |(keys, expiring), size: &ShardSize| (keys + size.keys, expiring + size.expiring);
-    Ok(sizes(store).await?.iter().fold((0, 0), add))
+/// Of each database that has keys: their number, and that of those with a deadline. Keys that have
+/// expired count until they are deleted.
+pub(super) async fn size(store: &Store) -> Result<BTreeMap<u8, (u64, u64)>, Reply> {
+    let mut all = BTreeMap::<u8, (u64, u64)>::new();
+    for size in sizes(store).await?.iter().filter(|size| size.keys > 0) {
+        let sum = all.entry(size.database).or_default();
+        *sum = (sum.0 + size.keys, sum.1 + size.expiring);
+    }
+    Ok(all)
 }
 
-async fn random_key(store: &Store) -> Result<Reply, Reply> {
+async fn random_key(store: &Store, sieve: Sieve) -> Result<Reply, Reply> {
     let mut sizes = sizes(store).await?;
-    sizes.retain(|size| size.keys > 0);
+    sizes.retain(|size| size.keys > 0 && size.database == sieve.database);
     let total = store.shards().await?;
     let drawn = world::random::random_u64();
     let start = drawn as usize % sizes.len().max(1);
@@ -231,11 +286,14 @@ async fn random_key(store: &Store) -> Result<Reply, Reply> {
             store,
             shards,
             total,
+            sieve,
         };
         // From a random place on, then from the beginning. Keys may have expired.
         for mut cursor in [Some(place), Some(0)] {
+            let mut count = 1;
             while let Some(from) = cursor {
-                let (keys, next) = listed.step(from, 1).await?;
+                let (keys, next) = listed.step(from, count).await?;
+                count = STEP;
                 if let Some(key) = keys.into_iter().next() {
                     return Ok(Reply::Bulk(key));
                 }
@@ -248,7 +306,7 @@ async fn random_key(store: &Store) -> Result<Reply, Reply> {
 
 /// Empties the shards of a port, with one write for each that has keys. On the cluster port those
 /// that come or go count too: their writes follow them.
-async fn flush(store: &Store) -> Result<Reply, Reply> {
+async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
     let shards = match store.kind() {
         Kind::Proxy => (0..store.shards().await?).collect(),
         Kind::Cluster => store.present_shards().await?,
@@ -256,11 +314,12 @@ async fn flush(store: &Store) -> Result<Reply, Reply> {
     // A shard that is empty now is left out, so no earlier write may be on its way there.
     store.settle().await?;
     let mut sizes = store.sizes(shards).await?;
-    sizes.retain(|size| size.keys > 0);
+    sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));
+    sizes.dedup_by_key(|size| size.shard);
     let several = sizes.len() > 1;
     let flushes = sizes.into_iter().map(|ShardSize { shard, .. }| {
         store.change(shard, move |client: Client| async move {
-            client.flush_shard(shard).await
+            client.flush_database(shard, database).await
         })
     });
     let mut flushes = futures_util::stream::iter(flushes).buffer_unordered(WIDTH);

@@ -1,5 +1,7 @@
 //! The connections of a port, as CLIENT LIST and CLIENT KILL know them.
 
+use super::errors::not_an_integer;
+use super::waits::Interrupt;
 use bytes::Bytes;
 use ctrler::access::Guard;
 use ctrler_client::users::DEFAULT;
@@ -21,6 +23,7 @@ pub(super) struct Client {
     since: Instant,
     pub(super) shown: Mutex<Shown>,
     killed: Arc<Notify>,
+    pub(super) interrupt: Interrupt,
 }
 
 #[derive(Clone, Default)]
@@ -34,6 +37,7 @@ pub(super) struct Shown {
     pub(super) protocol: Protocol,
     pub(super) active: Option<Instant>,
     pub(super) read_only: bool,
+    pub(super) database: u8,
     pub(super) monitors: bool,
     /// Its patterns, channels and shard channels.
     pub(super) filters: [usize; 3],
@@ -66,6 +70,7 @@ impl Clients {
             since: now(),
             shown: Mutex::default(),
             killed: Arc::default(),
+            interrupt: Interrupt::default(),
         });
         lock(&self.open).insert(client.id, client.clone());
         client
@@ -81,6 +86,32 @@ impl Clients {
 
     pub(super) fn count(&self) -> usize {
         lock(&self.open).len()
+    }
+
+    /// Number of those that wait in a blocking command.
+    pub(super) fn blocked(&self) -> usize {
+        lock(&self.open)
+            .values()
+            .filter(|client| client.interrupt.is_blocked())
+            .count()
+    }
+
+    /// CLIENT UNBLOCK id, perhaps with TIMEOUT or ERROR.
+    pub(super) fn unblock(&self, args: &[Bytes]) -> Reply {
+        let reply = match args.get(1).map(|how| how.to_ascii_lowercase()).as_deref() {
+            None | Some(b"timeout") => Reply::NullArray,
+            Some(b"error") => Reply::Error("UNBLOCKED client unblocked via CLIENT UNBLOCK".into()),
+            _ => return Reply::error("CLIENT UNBLOCK reason should be TIMEOUT or ERROR"),
+        };
+        let Some(id) = number::integer(&args[0]) else {
+            return not_an_integer();
+        };
+        let found = lock(&self.open).get(&(id as u64)).cloned();
+        Reply::Integer(
+            found
+                .is_some_and(|client| client.interrupt.unblock(reply))
+                .into(),
+        )
     }
 
     /// Connections accepted so far.
@@ -214,6 +245,7 @@ impl Client {
             (shown.monitors, 'O'),
             (self.kind() == Type::Pubsub, 'P'),
             (shown.queued.is_some(), 'x'),
+            (self.interrupt.is_blocked(), 'b'),
             (shown.read_only, 'r'),
         ];
         let flags: String = flags
@@ -225,11 +257,11 @@ impl Client {
         let (multi, queued) = shown.queued.map_or((-1, 0), |(n, bytes)| (n as i64, bytes));
         let (received, arguments) = request.map_or((0, 0), request_bytes);
         let resp = if shown.protocol == Protocol::V3 { 3 } else { 2 };
-        let [psub, sub, ssub] = shown.filters;
+        let ([psub, sub, ssub], database) = (shown.filters, shown.database);
         // Clients and tools expect all fields of Redis, in its order.
         format!(
-            "id={} addr={} laddr={} fd=0 name={} age={age} idle={idle} flags={flags} db=0 \
-             sub={sub} psub={psub} ssub={ssub} \
+            "id={} addr={} laddr={} fd=0 name={} age={age} idle={idle} flags={flags} \
+             db={database} sub={sub} psub={psub} ssub={ssub} \
              multi={multi} qbuf={received} qbuf-free=0 argv-mem={arguments} \
              multi-mem={queued} rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem={} events=r cmd={} \
              user={} redir=-1 resp={resp} lib-name={} lib-ver={}\n",

@@ -1,7 +1,7 @@
 //! The COMMAND command: what the table of commands says.
 
 use bytes::Bytes;
-use kv_redis::table::{self, COMMANDS, Command, KeySpec, Query};
+use kv_redis::table::{self, COMMANDS, Command, KeySpec, Movable, Query};
 use kv_redis::{Reply, glob};
 
 /// Names that COMMAND INFO and DOCS take: a reply is some hundred times as long as a name. More are
@@ -92,7 +92,14 @@ fn info(command: &Command) -> Reply {
         Reply::Integer(step.into()),
         Reply::Set(words(command.categories, "@")),
         Reply::Set(tips.collect()),
-        Reply::Set(command.key_specs().into_iter().map(key_spec).collect()),
+        Reply::Set(
+            command
+                .key_specs()
+                .into_iter()
+                .map(key_spec)
+                .chain(command.movable.map(movable_spec))
+                .collect(),
+        ),
         match command.subcommands() {
             [] => Reply::Set(Vec::new()),
             subcommands => Reply::Array(subcommands.iter().map(info).collect()),
@@ -104,28 +111,69 @@ fn map<const N: usize>(pairs: [(&str, Reply); N]) -> Reply {
     Reply::Map(pairs.map(|(name, value)| (Reply::bulk(name), value)).into())
 }
 
-fn key_spec(spec: KeySpec) -> Reply {
-    let number = |number: i32| Reply::Integer(number.into());
-    let search = |kind: &str, spec| map([("type", Reply::bulk(kind)), ("spec", spec)]);
-    // It counts from the first key, or from the end.
-    let last = if spec.last < 0 {
-        spec.last
-    } else {
-        spec.last - spec.first
-    };
-    let range = [
-        ("lastkey", number(last)),
-        ("keystep", number(spec.step)),
-        ("limit", number(0)),
-    ];
+fn search<const N: usize>(kind: &str, numbers: [(&str, i64); N]) -> Reply {
+    let spec = map(numbers.map(|(name, number)| (name, Reply::Integer(number))));
+    map([("type", Reply::bulk(kind)), ("spec", spec)])
+}
+
+fn range(last: i32, step: i32, limit: i64) -> Reply {
+    search(
+        "range",
+        [
+            ("lastkey", last.into()),
+            ("keystep", step.into()),
+            ("limit", limit),
+        ],
+    )
+}
+
+fn spec(flags: &str, begin: Reply, find: Reply) -> Reply {
     map([
-        ("flags", Reply::Set(words(spec.flags, ""))),
-        (
-            "begin_search",
-            search("index", map([("index", number(spec.first))])),
-        ),
-        ("find_keys", search("range", map(range))),
+        ("flags", Reply::Set(words(flags, ""))),
+        ("begin_search", begin),
+        ("find_keys", find),
     ])
+}
+
+fn key_spec(
+    KeySpec {
+        flags,
+        first,
+        last,
+        step,
+    }: KeySpec,
+) -> Reply {
+    // It counts from the first key, or from the end.
+    let last = if last < 0 { last } else { last - first };
+    spec(
+        flags,
+        search("index", [("index", first.into())]),
+        range(last, step, 0),
+    )
+}
+
+fn movable_spec((flags, keys): (&str, Movable)) -> Reply {
+    match keys {
+        Movable::Counted(at) => {
+            let counted = search(
+                "keynum",
+                [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)],
+            );
+            spec(flags, search("index", [("index", at as i64)]), counted)
+        }
+        Movable::Streams(from) => {
+            let keyword = map([
+                ("keyword", Reply::bulk("STREAMS")),
+                ("startfrom", Reply::count(from)),
+            ]);
+            spec(
+                flags,
+                map([("type", Reply::bulk("keyword")), ("spec", keyword)]),
+                range(-1, 1, 2),
+            )
+        }
+        Movable::Stored(_) => spec(flags, search("unknown", []), search("unknown", [])),
+    }
 }
 
 fn docs(command: &Command) -> (Reply, Reply) {
@@ -148,7 +196,7 @@ fn docs(command: &Command) -> (Reply, Reply) {
 fn keys(request: &[Bytes], show: impl Fn(Reply, &str) -> Reply) -> Reply {
     match table::named(request) {
         None => Reply::error("Invalid command specified"),
-        Some(command) if command.uses.is_empty() => {
+        Some(command) if command.uses.is_empty() && command.movable.is_none() => {
             Reply::error("The command has no key arguments")
         }
         Some(command) if !command.takes(request.len()) => {

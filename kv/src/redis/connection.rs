@@ -151,6 +151,7 @@ impl<'a> Served<'a> {
             let poll = |cx: &mut Context<'_>| {
                 if self.watch.stops.is_none() && stops.as_mut().poll(cx).is_ready() {
                     self.watch.stops = Some(now());
+                    self.session.hang_up();
                 }
                 self.poll(cx)
             };
@@ -167,6 +168,10 @@ impl<'a> Served<'a> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Box<LongRead>>>> {
         self.turn = TURN;
         (self.hearing).take_if(|hearing| hearing.as_mut().poll(cx).is_ready());
+        // Before a blocked command may pop: its client may be gone.
+        while self.session.is_blocked() && self.turn > TURN / 2 && self.read(cx)? {
+            self.turn = self.turn.saturating_sub(1);
+        }
         loop {
             // All replies that are ready leave in one write.
             while self.turn > 0 && (self.collect(cx) | self.begin() | self.read(cx)?) {
@@ -421,7 +426,10 @@ impl<'a> Served<'a> {
             _ => return Poll::Pending,
         };
         let held = self.held();
-        let fits = ready!(self.memory.poll_hold(held, size, cx));
+        let fits = ready!(
+            self.memory
+                .poll_reply((held, self.inbox.backlog()), size, cx)
+        );
         if fits {
             self.memory.settle(held + size, self.inbox.backlog());
         }

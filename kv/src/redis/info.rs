@@ -21,7 +21,7 @@ const KEYSPACE_WAIT: Duration = Duration::from_secs(1);
 const SETTINGS: &[(&str, &str)] = &[
     ("appendfsync", "always"),
     ("appendonly", "yes"),
-    ("databases", "1"),
+    ("databases", "16"),
     ("latency-tracking", "yes"),
     ("maxmemory", "0"),
     ("maxmemory-policy", "noeviction"),
@@ -90,7 +90,7 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
     let stats = &port.instruments.stats;
     section("Server", &|| server(port, mode));
     section("Clients", &|| clients(port));
-    section("Memory", &used_memory);
+    section("Memory", &|| used_memory(port));
     section("Persistence", &|| {
         vec!["loading:0".into(), "aof_enabled:1".into()]
     });
@@ -162,12 +162,15 @@ fn clients(port: &Port) -> Vec<String> {
         format!("maxclients:{}", port.limits.max_connections),
     ];
     lines.extend(port.instruments.stats.buffer_lines());
-    lines.extend(["blocked_clients:0".into(), "tracking_clients:0".into()]);
+    lines.extend([
+        format!("blocked_clients:{}", port.clients.blocked()),
+        "tracking_clients:0".into(),
+    ]);
     lines
 }
 
 /// The memory of the whole process. The keys are on disk, so it does not grow with them.
-fn used_memory() -> Vec<String> {
+fn used_memory(port: &Port) -> Vec<String> {
     let used = memory::resident().unwrap_or(0);
     let sizes = [
         ("used_memory", used),
@@ -187,7 +190,10 @@ fn used_memory() -> Vec<String> {
     };
     let lines = sizes.into_iter().flat_map(both);
     lines
-        .chain(["maxmemory_policy:noeviction".into()])
+        .chain([
+            "maxmemory_policy:noeviction".into(),
+            format!("number_of_cached_scripts:{}", port.scripts.cached()),
+        ])
         .collect()
 }
 
@@ -213,8 +219,12 @@ fn cpu() -> Vec<String> {
 /// is not shown.
 async fn keyspace(port: &Port) -> Vec<String> {
     match timeout(KEYSPACE_WAIT, all_keys::size(&port.store)).await {
-        Ok(Ok((0, _))) => Vec::new(),
-        Ok(Ok((keys, expires))) => vec![format!("db0:keys={keys},expires={expires},avg_ttl=0")],
+        Ok(Ok(sizes)) => {
+            let line = |(number, (keys, expires))| {
+                format!("db{number}:keys={keys},expires={expires},avg_ttl=0")
+            };
+            sizes.into_iter().map(line).collect()
+        }
         _ => vec!["keyspace_unavailable:1".to_owned()],
     }
 }

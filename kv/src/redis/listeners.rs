@@ -7,6 +7,7 @@ use super::pubsub::Hub;
 use super::stop::Running;
 use super::store::Kind;
 use super::topology::Topology;
+use super::waits::Waits;
 use crate::server::local::Local;
 use crate::server::service::{KvService, PortAddresses};
 use kv_client::Client;
@@ -91,16 +92,19 @@ impl RedisPorts {
         info!(redis, proxy, "Redis ports");
         let local = Arc::new(Local::new(service.clone()));
         let inside = Arc::downgrade(&local);
-        let Ok(client) = Client::builder(ctrlers.clone())
-            .hello(Hello::server)
-            .send_queue(limits.send_queue)
-            .build_inside(inside)
-        else {
+        let build = || {
+            Client::builder(ctrlers.clone())
+                .hello(Hello::server)
+                .send_queue(limits.send_queue)
+                .build_inside(inside.clone())
+        };
+        let (Ok(client), Ok(waiting)) = (build(), build()) else {
             return;
         };
         let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::server));
         let topology = Topology::new(service.clone(), asking, limits);
         let (running, hub) = (self.running, Arc::<Hub>::default());
+        let shared = (hub.clone(), Waits::new(waiting), Arc::default());
         let mut reading = Box::pin(hub.run(client.clone()));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {
@@ -109,7 +113,7 @@ impl RedisPorts {
                     service.clone(),
                     client.clone(),
                     topology.clone(),
-                    hub.clone(),
+                    shared.clone(),
                     &listener,
                     &self.options,
                 );

@@ -26,11 +26,13 @@ mod listeners;
 mod options;
 mod port;
 mod pubsub;
+mod scripts;
 mod session;
 mod stop;
 mod store;
 mod timeouts;
 mod topology;
+mod waits;
 
 pub(crate) use listeners::RedisPorts;
 pub use options::RedisOptions;

@@ -4,9 +4,11 @@ use super::clients::Clients;
 use super::instruments::Instruments;
 use super::options::RedisOptions;
 use super::pubsub::Hub;
+use super::scripts::Scripts;
 use super::store::{Kind, Store};
 use super::timeouts::TIMEOUT;
 use super::topology::Topology;
+use super::waits::Waits;
 use crate::server::service::KvService;
 use kv_client::Client;
 use raft::measure;
@@ -27,6 +29,8 @@ pub(super) struct Port {
     /// For what any server takes on either port: the keys as the proxy port sees them.
     pub(super) relay: Store,
     pub(super) hub: Arc<Hub>,
+    pub(super) waits: Arc<Waits>,
+    pub(super) scripts: Arc<Scripts>,
     pub(super) topology: Arc<Topology>,
     pub(super) clients: Clients,
     /// Commands under way that change keys and may return a long value.
@@ -51,7 +55,7 @@ impl Port {
         service: KvService,
         client: Client,
         topology: Arc<Topology>,
-        hub: Arc<Hub>,
+        (hub, waits, scripts): (Arc<Hub>, Arc<Waits>, Arc<Scripts>),
         listener: &StreamPort,
         options: &RedisOptions,
     ) -> Arc<Port> {
@@ -75,6 +79,8 @@ impl Port {
             store: store(kind),
             relay: store(Kind::Proxy),
             hub,
+            waits,
+            scripts,
             topology,
             clients: Clients::default(),
             values: Arc::new(Semaphore::new(VALUES)),

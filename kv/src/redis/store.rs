@@ -13,7 +13,7 @@ mod writes;
 pub(super) use doubts::Doubts;
 pub(super) use gets::{Get, MAX_GETS};
 pub(super) use kind::Kind;
-pub(super) use refusal::in_part;
+pub(super) use refusal::{cross_slot, in_part};
 pub(super) use writes::Outcomes;
 
 use super::timeouts::{Allowed, CommandTime, Place, Timeouts};
@@ -24,10 +24,12 @@ use cluster::OwnGroup;
 use ctrler::access::{Guard, Rights};
 use ctrler_client::config::ShardId;
 use ctrler_client::users::Right;
-use kv_client::api::{Op, Outcome};
+use kv_client::api::{Op, Outcome, Sieve};
+use kv_client::execute::HEAVY;
 use kv_client::feed::{Errand, Told};
+use kv_client::step::Lane;
 use kv_client::{Client, ShardSize, WriteError, slot};
-use kv_redis::{Read, Reply};
+use kv_redis::{Read, Reply, database};
 use proxy::AnyGroup;
 use refusal::Refusal;
 use std::sync::{Arc, OnceLock};
@@ -117,6 +119,32 @@ impl Store {
             doubts,
             rights,
         }
+    }
+
+    /// The same for a try that begins now, and has at least this time.
+    pub(super) fn anew(&self, time: Duration) -> Store {
+        self.within(
+            &Timeouts::new(time.max(self.timeout())),
+            self.doubts.clone(),
+            self.rights.clone(),
+        )
+    }
+
+    /// Like [`Store::change`], for a transaction whose shards are not known before. Its error names
+    /// its home.
+    pub(super) async fn compute<T, F: Future<Output = Result<T, (WriteError, ShardId)>>>(
+        &self,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Reply> {
+        self.settle().await?;
+        let doubt = |(error, home)| {
+            if matches!(error, WriteError::Unknown(_)) {
+                self.doubts.add(Lane::Steps(home));
+            }
+            error
+        };
+        let call = |client| async { call(client).await.map_err(doubt) };
+        self.told(self.any_group().carry_across(&[], call).await)
     }
 
     /// The server's users.
@@ -266,9 +294,11 @@ impl Store {
     }
 
     /// Whether single writes are sent as steps. This server's level is only a guess at that of a
-    /// key's group, and either way works at both.
-    fn sends_steps(&self) -> bool {
-        self.port.kind == Kind::Proxy && self.port.service.wakeup.level() >= 3
+    /// key's group, and either way works at both. The level of a group that has never joined says
+    /// nothing, so it takes the way that keeps a pipeline's order.
+    pub(super) fn sends_steps(&self) -> bool {
+        let own = &self.port.service.wakeup;
+        self.port.kind == Kind::Proxy && (own.level() >= 3 || own.shards() == 0)
     }
 
     /// A read of keys in any slots, at one moment. The inner error says why it cannot be one: it
@@ -298,15 +328,25 @@ impl Store {
 
     /// `repeats`: after a refusal that may pass, the cluster port waits and proposes it again.
     async fn write_once(&self, ops: Vec<Op>, repeats: bool) -> Outcomes {
-        let is_spread = || are_spread(ops.iter().flat_map(Op::key_list));
-        if self.sends_steps() || self.port.kind == Kind::Proxy && is_spread() {
+        let needs_step = || {
+            are_spread(ops.iter().flat_map(Op::key_list))
+                || ops.iter().any(|op| op.words().is_some())
+        };
+        if self.sends_steps() || self.port.kind == Kind::Proxy && needs_step() {
             let shards = self.shards().await?;
             return self.told(self.any_group().write_across(shards, ops).await);
         }
         let slot = self.told(one_slot(ops.iter().flat_map(Op::key_list)))?;
         let shard = slot::shard_of(slot, self.shards().await?);
         self.told(match self.port.kind {
-            Kind::Cluster => self.own_group(slot, shard)?.write(ops, repeats).await,
+            Kind::Cluster => {
+                match self.told(self.own_group(slot, shard)?.write(ops, repeats).await)? {
+                    Ok(outcomes) => Ok(outcomes),
+                    Err(heavy) => {
+                        Box::pin(self.any_group().write_across(self.shards().await?, heavy)).await
+                    }
+                }
+            }
             Kind::Proxy => {
                 self.settle().await?;
                 self.any_group().write(shard, ops).await
@@ -323,35 +363,46 @@ impl Store {
         limit: usize,
     ) -> Result<Reply, Unread> {
         let slot = self.told(one_slot(read.key_list()))?;
+        let may_be_heavy = matches!(read, Read::Words(_) | Read::Dump(_)).then(|| read.clone());
         let (reads, limit) = (vec![read], limit as u64);
         let shard = slot::shard_of(slot, self.shards().await?);
-        let found = self.told(match self.port.kind {
+        let found = match self.port.kind {
             Kind::Cluster => {
                 self.own_group(slot, shard)?
                     .read(reads, read_only, limit)
                     .await
             }
             Kind::Proxy => self.any_group().read(shard, reads, limit).await,
-        })?;
-        let mut replies = found.map_err(|bytes| Unread::Long(bytes as usize))?;
+        };
+        if let (Err(Refusal::Invalid(why)), Some(read)) = (&found, may_be_heavy)
+            && why == HEAVY
+        {
+            return Ok(Box::pin(self.read_across(&read, limit as usize)).await??);
+        }
+        let mut replies = self
+            .told(found)?
+            .map_err(|bytes| Unread::Long(bytes as usize))?;
         let missing = || Reply::error("the server gave no reply to this command");
         Ok(replies.pop().unwrap_or_else(missing))
     }
 
-    /// Some keys of a shard, and the next cursor.
+    /// The names of some keys of a shard, and the next cursor.
     pub(super) async fn scan(
         &self,
         shard: ShardId,
         from: u64,
         count: u32,
+        sieve: Sieve,
     ) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
         let (mut keys, next) = self.told(match self.port.kind {
             Kind::Cluster => {
                 let slot = slot::slots(shard, self.shards().await?).0;
-                self.own_group(slot, shard)?.scan(from, count).await
+                self.own_group(slot, shard)?.scan(from, count, sieve).await
             }
-            Kind::Proxy => self.any_group().scan(shard, from, count).await,
+            Kind::Proxy => self.any_group().scan(shard, from, count, sieve).await,
         })?;
+        keys.iter_mut()
+            .for_each(|key| *key = key.slice_ref(database::name(key)));
         keys.retain(|key| self.rights.may(Right::Read, key));
         Ok((keys, next))
     }

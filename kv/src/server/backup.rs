@@ -164,13 +164,13 @@ impl BackupService {
         id: u128,
         index: u64,
         shard: ShardId,
-        after: Option<Bytes>,
+        after: Option<crate::machine::record::Mark>,
     ) -> Response {
         let Some(state) = self.wakeup.kept().get(id, index) else {
             return self.not_kept(id, index);
         };
         let _turn = self.reads.acquire().await;
-        let read = move || state.batch(shard, after.as_deref());
+        let read = move || state.batch(shard, after.as_ref());
         match self.disk.job(read).await {
             Some(Ok(batch)) => Response::Batch(batch),
             Some(Err(error)) => {

@@ -172,11 +172,14 @@ fn limited(
         }
         Request::Txn { call, .. } => access::check_call(&rights, call)?,
         Request::Close { session, .. } => *session = reveal(*session),
-        Request::Open { .. } | Request::Scan { .. } => {}
+        Request::Open { .. } | Request::Scan { .. } | Request::Sift { .. } => {}
         _ => rights.check(Right::Admin, b"")?,
     }
     let answer = pass(encode(&request));
-    if !matches!(request, Request::Open { .. } | Request::Scan { .. }) {
+    if !matches!(
+        request,
+        Request::Open { .. } | Request::Scan { .. } | Request::Sift { .. }
+    ) {
         return Ok(answer);
     }
     Ok(Box::pin(async move {
@@ -186,7 +189,7 @@ fn limited(
                 encode(&Response::Session(sessions::hide(user, id)))
             }
             (Some(Response::Keys { mut keys, next }), _) => {
-                keys.retain(|key| rights.may(Right::Read, key));
+                keys.retain(|key| rights.may(Right::Read, kv_redis::database::name(key)));
                 encode(&Response::Keys { keys, next })
             }
             _ => answer,

@@ -17,11 +17,11 @@ pub(super) fn begin<'a>(
         Request::Get { shard, .. } | Request::Read { shard, .. } => (Kind::Read, Some(*shard)),
         Request::Write { shard, .. } | Request::Step { shard, .. } => (Kind::Write, Some(*shard)),
         Request::Txn { shard, call } => match **call {
-            Call::Look { .. } | Call::Ask(_) => (Kind::Read, Some(*shard)),
+            Call::Look { .. } | Call::Ask(_) | Call::Pages(_) => (Kind::Read, Some(*shard)),
             Call::Tell(..) => (Kind::Write, Some(*shard)),
-            Call::Wait { .. } => (Kind::Other, None),
+            Call::Wait { .. } | Call::Await(..) => (Kind::Other, None),
         },
-        Request::Scan { shard, .. } => (Kind::Scan, Some(*shard)),
+        Request::Scan { shard, .. } | Request::Sift { shard, .. } => (Kind::Scan, Some(*shard)),
         Request::Open { shard } | Request::Close { shard, .. } => (Kind::Session, Some(*shard)),
         Request::Identify
         | Request::Feed(_)

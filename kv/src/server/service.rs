@@ -8,6 +8,7 @@ mod feeds;
 mod keys;
 mod locks;
 mod status;
+mod waits;
 
 use super::backup::BackupService;
 use super::forwarder::Forwarder;
@@ -214,6 +215,15 @@ impl KvService {
             Request::Scan { shard, from, count } => {
                 let query = Query::Scan { shard, from, count };
                 Box::pin(self.read_all(query, deadline, watch)).await
+            }
+            Request::Sift {
+                shard,
+                from,
+                count,
+                sieve,
+            } => {
+                Box::pin(self.read_all(Query::Sift(shard, from, count, sieve), deadline, watch))
+                    .await
             }
             Request::Write { shard, seq, ops } => match check_write(&ops) {
                 Ok(()) => {

@@ -115,7 +115,7 @@ fn an_unfinished_file_continues_after_its_last_intact_block() {
         let blocks = file.totals().keys / 2;
         let expected = blocks
             .checked_sub(1)
-            .map(|block| records(block).remove(1).key);
+            .map(|block| records(block).remove(1).mark());
         assert_eq!((last, blocks == 2), (expected, len == whole.len()));
         (blocks..2).for_each(|block| file.append(&records(block)).unwrap());
         assert_eq!(disk.read(&part.file(), 1 << 20).unwrap(), whole);

@@ -85,7 +85,7 @@ impl Member {
         let state = self.1.kept().get(id, index).expect("it is kept");
         let (mut all, mut after, mut batches) = (BTreeMap::new(), None, 0);
         loop {
-            let batch = state.batch(0, after.as_deref()).expect("open").unwrap();
+            let batch = state.batch(0, after.as_ref()).expect("open").unwrap();
             let but_last = batch.records.iter().rev().skip(1);
             assert!(but_last.map(Record::bytes).sum::<usize>() < BATCH_BYTES);
             for record in batch.records {
@@ -149,6 +149,7 @@ fn loaded(stored: u64, expired: u64, kept: u64) -> Stepped {
         stored,
         expired,
         kept,
+        pages: 0,
     })
 }
 
@@ -367,9 +368,46 @@ fn golden_steps() {
     for (step, bytes) in steps {
         assert_eq!(hex(&Command::Backup(step).to_bytes()), bytes);
     }
-    assert_eq!(hex(&encode(&loaded(1, 2, 3))), "04010203");
+    assert_eq!(hex(&encode(&loaded(1, 2, 3))), "0401020300");
     let mut member = Member::new();
     member.hold(9);
     let row = member.rows.get(kv::machine::keys::BACKUPS).unwrap();
     assert_eq!(hex(&row.expect("a row")), "0001090401cc01000000");
+}
+
+#[test]
+fn a_collection_comes_back_whole_or_not_at_all() {
+    let mut old = Member::new();
+    old.push_pages("k", 12);
+    let (index, mut batches, mut after) = (old.hold(1).index, Vec::new(), None);
+    while batches.is_empty() || after.is_some() {
+        let batch = old
+            .1
+            .kept()
+            .get(1, index)
+            .unwrap()
+            .batch(0, after.as_ref())
+            .unwrap()
+            .unwrap();
+        after = batch.next;
+        batches.push(batch.records);
+    }
+    let [first, last] = &batches[..] else {
+        panic!("{} batches", batches.len());
+    };
+    let mut new = Member::new();
+    new.say("rpush k before");
+    let session = new.prepare(true);
+    // A restore that lacks pages, one that stops, and one that is whole.
+    for (seq, records) in (1..).zip([last, first, first, last]) {
+        assert_eq!(new.say("llen k"), Reply::Integer(1));
+        let stepped = new.step(load(session, seq, false, records.clone()));
+        assert_eq!(
+            matches!(stepped, Stepped::Invalid(_)),
+            seq == 1,
+            "{stepped:?}"
+        );
+    }
+    assert_eq!(new.read("lrange k 0 -1"), old.read("lrange k 0 -1"));
+    assert_eq!(new.page().shards[0].keys, 1);
 }

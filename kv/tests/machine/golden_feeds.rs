@@ -83,6 +83,7 @@ fn golden_transactions() {
         expires,
         value: Some("v".into()),
         audience,
+        kind: kv_redis::Kind::String,
     }];
     let look = Look {
         version: 9,
@@ -92,7 +93,7 @@ fn golden_transactions() {
     };
     has(
         Stepped::Granted(ID, look),
-        "02 010203 0906 01 0801 01040105 010176 010203 40",
+        "02 010203 0906 01 0801 01040105 010176 010203 00 40",
     );
 }
 

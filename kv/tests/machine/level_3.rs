@@ -52,7 +52,7 @@ impl One {
         else {
             panic!("no sizes");
         };
-        let sizes = ShardSize::from_reply(&replies[0]).expect("sizes");
+        let sizes = ShardSize::from_replies(&replies).expect("sizes");
         (sizes[0].keys, sizes[0].expiring)
     }
 

@@ -292,6 +292,7 @@ fn check(one: &One, map: &BTreeMap<&'static str, Vec<u8>>) {
             let (is, count) = match head(one, key).value {
                 Stored::Whole(_) => (true, 0),
                 Stored::Pieces(len) => (false, pieces(len) as usize),
+                other => panic!("{other:?}"),
             };
             assert_eq!(is, whole);
             rows += 1 + count;

@@ -1,6 +1,7 @@
 //! The state machine of one group, without a replica around it.
 
 mod backup;
+mod collections;
 mod golden;
 mod golden_feeds;
 mod golden_redis;

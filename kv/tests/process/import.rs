@@ -171,7 +171,7 @@ fn scripted_redis() -> u16 {
                 "*2\r\n$1\r\n0\r\n*3\r\n$1\r\ns\r\n$1\r\nh\r\n$1\r\nl".into()
             }
             "TYPE s" | "TYPE l" => "+string".into(),
-            "TYPE h" => "+hash".into(),
+            "TYPE h" => "+ReJSON-RL".into(),
             "STRLEN s" => ":1".into(),
             "STRLEN h" => "-WRONGTYPE Operation against a key".into(),
             "STRLEN l" => format!(":{}", 9 << 20),
@@ -228,7 +228,7 @@ fn what_a_redis_keeps_is_reported_and_its_password_is_not() {
     let report = String::from_utf8_lossy(&said.out);
     for part in [
         "imported 1 key",
-        "(hash), such as h",
+        "(ReJSON-RL), such as h",
         "(long value), such as l",
         "12 keys",
     ] {

@@ -18,6 +18,7 @@ mod addresses;
 mod alone;
 mod backups;
 mod bad_input;
+mod collections;
 mod config_file;
 mod connections;
 mod ctrler_files;

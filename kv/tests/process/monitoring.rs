@@ -54,7 +54,7 @@ fn operations_are_counted_by_port_kind_and_outcome() {
     assert!(replies[3].starts_with("-MOVED"), "{replies:?}");
     assert!(cluster.ask("setrange b 8388608 x").starts_with("-ERR"));
     Redis::connect(proxy(&up, 1, 1)).pipeline(&["multi", "set b 2", "get b", "exec", "scan 0"]);
-    let transaction = [&["multi"][..], &["ping"; 1025]].concat();
+    let transaction = [&["multi"][..], &["ping"].repeat(65_537)].concat();
     cluster.pipeline(&transaction);
 
     let scrape = Scrape::of(port);

@@ -132,8 +132,8 @@ fn every_program_and_command_has_a_manual_page() {
 #[test]
 fn without_a_cluster_commands_fail_early_and_name_each_controller_once() {
     let _turn = turn();
-    let base = Ports::find().base;
-    let addresses = [base, base + 1].map(|port| format!("127.0.0.1:{port}"));
+    let ports = Ports::find();
+    let addresses = [ports.base, ports.base + 1].map(|port| format!("127.0.0.1:{port}"));
     for args in [
         &["get", "k"][..],
         &["put", "k", "v"],

@@ -75,11 +75,16 @@ fn a_user_has_only_its_prefixes_on_the_redis_ports() {
             "get secret{t}", "set r:{t} 0", "del a:{t} r:other", "mget a:{t} secret{t}",
             "copy secret{t} a:{t} replace", "rename a:{t} r:{t}", "watch secret{t}", "flushall",
             "randomkey", "client list", "client kill id 1", "acl list", "slowlog get", "monitor",
+            "blpop r:{t} 1", "sort_ro r:{t} get *", "script flush", "function delete f", "flushdb",
+            "eval \"return redis.call('get', 'secret{t}')\" 0",
+            "eval \"redis.call('select', 1) redis.call('set', KEYS[1], 0)\" 1 r:{t}",
         ];
         for command in refused {
             let reply = ann.ask(command);
             assert!(reply.starts_with("-NOPERM"), "{command}: {reply}");
         }
+        let elsewhere = ["select 1", "set a:{t} 1", "keys *", "del a:{t}", "select 0"];
+        assert_eq!(ann.pipeline(&elsewhere), ["OK", "OK", "[a:{t}]", "1", "OK"]);
         ann.ask("unwatch");
         let replies = ann.pipeline(&["multi", "set a:{t} 0", "get secret{t}", "exec"]);
         assert!(replies[2].starts_with("-NOPERM") && replies[3].starts_with("-EXECABORT"));

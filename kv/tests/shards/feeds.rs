@@ -180,6 +180,23 @@ fn a_reader_gets_each_change_once_whenever_the_shard_moves() {
 }
 
 #[test]
+fn a_frozen_copy_sends_its_readers_to_the_next_owner() {
+    let mut cluster = Cluster::new(&[3, 3], usize::MAX);
+    let Reader(topic, from) = Reader::of(&mut cluster, "");
+    cluster.enter(1);
+    while cluster.step(1) {}
+    assert_eq!(tell(cluster.owner(), Call::Pull(topic), Some(from)), None);
+}
+
+#[test]
+fn a_reader_that_joins_again_keeps_its_position() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    let reader = Reader::of(&mut cluster, "");
+    run(&mut cluster, "set k unread");
+    assert_eq!(reader.renew(cluster.owner()), Some(Told::At(reader.1)));
+}
+
+#[test]
 fn a_subscription_that_begins_between_the_rounds_of_a_move_arrives() {
     let mut cluster = Cluster::new(&[3, 3], 1);
     run(&mut cluster, "mset a 1 b 2");

@@ -216,3 +216,28 @@ fn a_key_that_came_and_went_looks_different() {
     cluster.redis(None, "del k");
     assert_ne!(cluster.owner().read(&look), before);
 }
+
+#[test]
+fn a_transaction_widens_its_locks_only_to_free_keys() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    let [id, _] = ["own", "taken"].map(|key| begin(cluster.owner(), key));
+    cluster.redis(None, "set free later");
+    let mut widen = |key| {
+        let mut both = claim("own");
+        both.keys.extend(claim(key).keys);
+        step(cluster.owner(), 0, Step::Widen(id, both))
+    };
+    assert_eq!(widen("taken"), Stepped::Stopped(Obstacle::Locked(0)));
+    assert!(
+        matches!(widen("free"), Stepped::Granted(_, look) if look.version > look.found[0].version)
+    );
+    step(
+        cluster.owner(),
+        0,
+        Step::Commit(id, [(0, set("free", "mine"))].into()),
+    );
+    assert_eq!(
+        cluster.redis(None, "mget free own"),
+        Reply::Array(vec![Reply::bulk("mine"), Reply::Null])
+    );
+}

@@ -8,6 +8,7 @@ mod catch_up;
 mod chunks;
 mod client;
 mod cluster;
+mod collections;
 mod feeds;
 mod group;
 mod known_bugs;

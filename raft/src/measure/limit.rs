@@ -51,4 +51,6 @@ limits! {
     Transaction = "transaction",
     /// A connection that watches the commands of others was refused, or did not keep up.
     Monitor = "monitor",
+    /// A script was ended for its work or its memory.
+    Script = "script",
 }

@@ -53,6 +53,10 @@ pub struct Measures {
     pub shards_received: Counter,
     /// Bytes of the commands with the rows of shards that it has fetched.
     pub shard_bytes_received: Counter,
+    /// Commands that have begun to wait for an element.
+    pub blocks: Counter,
+    /// Those of them that wait no more.
+    pub unblocks: Counter,
     /// What took longer than a threshold.
     pub spikes: Spikes,
     limits: [Counter; Limit::ALL.len()],
@@ -69,6 +73,8 @@ impl Measures {
             operations: Operations::default(),
             steps: Operations::default(),
             writes: Histogram::default(),
+            blocks: Counter::default(),
+            unblocks: Counter::default(),
             write_stages: Default::default(),
             read_confirmations: Histogram::default(),
             log_syncs: Histogram::default(),

@@ -1,4 +1,4 @@
-//! Locking without poisoning, and tasks that keep the order of their futures.
+//! Locking without poisoning, tasks that keep the order of their futures, and blocking work.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -21,4 +21,23 @@ pub fn uninterrupted<F: Future>(future: F) -> impl Future<Output = F::Output> {
 #[cfg(madsim)]
 pub fn uninterrupted<F: Future>(future: F) -> impl Future<Output = F::Output> {
     future
+}
+
+/// Runs blocking work on a thread of the blocking pool.
+#[cfg(not(madsim))]
+pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            // Cancelled before it started: the runtime is shutting down and polls nobody again.
+            Err(_) => std::future::pending().await,
+        },
+    }
+}
+
+/// The simulation has one thread, so the work runs inline.
+#[cfg(madsim)]
+pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    work()
 }

@@ -66,6 +66,14 @@ pub fn plan(seed: u64) -> Plan {
     {
         options.transactions = store.pick(&[0, 0, 2, 4]);
         options.feeds = options.transactions > 0 && store.percent(75);
+        // A group that joins while a member is away takes no collections before that is back.
+        let may_stay_away = options.core_only
+            || drawing
+                .events
+                .iter()
+                .any(|event| event.fault.family() == "damage");
+        options.collections = (options.joined == options.groups || !may_stay_away)
+            && store.percent(if options.feeds { 15 } else { 50 });
     }
     drawing.events.sort_by_key(|e| e.at_ms);
     Plan {

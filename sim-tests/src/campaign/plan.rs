@@ -111,6 +111,8 @@ pub struct Options {
     pub transactions: u64,
     /// One client watches their keys, and others publish and subscribe.
     pub feeds: bool,
+    /// Further clients use collections of every kind, scripts, blocking commands and databases.
+    pub collections: bool,
     /// Number of clients of the Redis ports. In old plans there are none.
     pub redis: u64,
     /// One more client of each Redis port sends pipelines that exceed its socket's buffers before
@@ -213,6 +215,7 @@ impl Default for Options {
             visitor: false,
             transactions: 0,
             feeds: false,
+            collections: false,
             redis: 0,
             long_pipelines: false,
             uncommitted_kib: 0,

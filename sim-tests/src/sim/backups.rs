@@ -10,6 +10,8 @@ use kv::backup::manifest::Manifest;
 use kv::backup::part::PartFile;
 use kv::backup::{BackupError, BackupOptions, Progress, Report, Taken};
 use kv::machine::record::{Record, Value};
+use kv_redis::memory::Memory;
+use kv_redis::{KeyspaceMut, Patch};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use world::disk::{Disk, SimDisk, SimDiskOptions};
@@ -24,6 +26,8 @@ pub struct Cut {
     pub at_us: u64,
     /// What it has.
     pub keys: BTreeMap<Bytes, Record>,
+    /// Its collections, with their pages.
+    pub collections: Memory,
 }
 
 /// A directory for one backup.
@@ -65,25 +69,57 @@ impl KvCluster {
         };
         let taken = kv::backup::take(&self.controller(), &shelf.disk, options, &note).await?;
         let at_us = lock(&shelf.moments)[&taken.manifest.id];
-        let keys = records(&shelf.disk, &taken.manifest);
-        let keys = keys.unwrap_or_else(|error| panic!("I33: a finished backup: {error}"));
-        recorder.add_backup(Cut { at_us, keys });
+        let cut = read_cut(&shelf.disk, &taken.manifest, at_us);
+        recorder.add_backup(cut.unwrap_or_else(|error| panic!("I33: a finished backup: {error}")));
         Ok(taken)
     }
 }
 
-fn records(disk: &Disk, manifest: &Manifest) -> Result<BTreeMap<Bytes, Record>, BackupError> {
-    let mut all = BTreeMap::new();
+fn read_cut(disk: &Disk, manifest: &Manifest, at_us: u64) -> Result<Cut, BackupError> {
+    let (mut keys, mut collections, mut pages) =
+        (BTreeMap::new(), Memory::default(), BTreeMap::new());
     for part in &manifest.parts {
         let mut file = PartFile::open(disk, manifest.id, part)?;
         while let Some(records) = file.next_block()? {
             for record in records {
-                let twice = all.insert(record.key.clone(), record);
+                match record.value.clone() {
+                    Value::Page(number, page) => {
+                        pages.insert(number, Some(page));
+                        continue;
+                    }
+                    Value::Head(kind, head) => {
+                        let (paged, pages) = (
+                            kv_redis::collection::paged(&head),
+                            std::mem::take(&mut pages),
+                        );
+                        let Ok(()) = collections.patch(
+                            &record.key,
+                            Patch {
+                                kind,
+                                fresh: true,
+                                grows: true,
+                                head,
+                                pages,
+                            },
+                        );
+                        assert_eq!(
+                            collections.paged(&record.key),
+                            paged,
+                            "I33: the pages of {record:?}"
+                        );
+                    }
+                    Value::String(_) => {}
+                }
+                let twice = keys.insert(record.key.clone(), record);
                 assert!(twice.is_none(), "I33: a backup has a key twice: {twice:?}");
             }
         }
     }
-    Ok(all)
+    Ok(Cut {
+        at_us,
+        keys,
+        collections,
+    })
 }
 
 /// I33, for a history that is linearizable: it stays so if each backup is a read of all keys that
@@ -100,11 +136,7 @@ pub fn judge(history: &History, cuts: &[Cut]) {
         for cut in cuts {
             let value = match cut.keys.get(key) {
                 Some(record) if record.expiry.is_some() => continue,
-                Some(Record {
-                    value: Value::String(value),
-                    ..
-                }) => Some(value.clone()),
-                None => None,
+                found => found.map(|record| record.value.bytes().clone()),
             };
             let read = Operation {
                 client: OPERATOR,

@@ -75,6 +75,10 @@
 //!   reason. Checked by [`super::watchers`], at every event.
 //! - I36: so does a subscriber with the messages of a channel, while its connection lasts. Checked
 //!   by [`super::channels`], at the end.
+//! - I37: scripts and transactions over collections of every kind, and backups, are strictly
+//!   serializable. Checked by [`super::collections`], at the end.
+//! - I38: a job goes to one worker or stays in its queue, and a blocked worker is served once
+//!   faults end. Checked by [`super::jobs`], at the end.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

@@ -3,6 +3,8 @@
 
 use super::backups::{self, Cut};
 use super::channels::Channels;
+use super::collections::Collections;
+use super::jobs::Jobs;
 use super::trace::now_us;
 use super::transactions::Lists;
 use crate::history::{Answer, Call, History, Operation, short};
@@ -25,6 +27,10 @@ pub struct Recorder {
     pub lists: Lists,
     /// That of publishers and subscribers.
     pub channels: Channels,
+    /// That of scripts and transactions over collections.
+    pub collections: Collections,
+    /// That of queues and their workers.
+    pub jobs: Jobs,
 }
 
 /// A client of the store that records what it does in a [`Recorder`].
@@ -158,6 +164,8 @@ impl Recorder {
             }
         }
         self.channels.judge();
+        self.collections.judge(&lock(&self.backups));
+        self.jobs.judge();
         self.lists.judge(&lock(&self.backups));
         backups::judge(&history, &lock(&self.backups));
         drop(history);

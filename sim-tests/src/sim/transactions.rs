@@ -168,7 +168,7 @@ impl Lists {
                 cut.keys
                     .get(&key(n))
                     .map(|record| &record.value)
-                    .map(|Value::String(v)| v)
+                    .map(Value::bytes)
             };
             history.push(Txn {
                 called: cut.at_us,

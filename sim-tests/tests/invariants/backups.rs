@@ -25,7 +25,17 @@ fn is_of(at_us: u64, keys: &[&'static str]) -> bool {
     };
     let keys = keys.iter().map(|key| ((*key).into(), record(key)));
     let keys = keys.collect();
-    std::panic::catch_unwind(|| judge(&history, &[Cut { at_us, keys }])).is_ok()
+    std::panic::catch_unwind(|| {
+        judge(
+            &history,
+            &[Cut {
+                at_us,
+                keys,
+                collections: Default::default(),
+            }],
+        )
+    })
+    .is_ok()
 }
 
 #[test]

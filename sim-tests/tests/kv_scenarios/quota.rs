@@ -2,8 +2,10 @@
 
 use super::disks::{DISK, LONG, VALUE, delete_all, key, put_all, read_all, small_disks};
 use kv_client::WriteError;
+use kv_redis::Reply;
 use sim_tests::sim::nodes::eventually;
-use sim_tests::sim::{KvCluster, KvOptions};
+use sim_tests::sim::redis::{Failure, command};
+use sim_tests::sim::{KvCluster, KvOptions, RedisPort};
 use std::time::Duration;
 use tokio::time::sleep;
 use world::disk::SimDiskOptions;
@@ -104,5 +106,42 @@ async fn a_shard_waits_until_its_share_of_the_quota_is_free() {
     assert_eq!(delete_all(&cluster, 100..300).await, 200);
     eventually("it moves", LONG, || async { keys().await == 100 }).await;
     read_all(&cluster, 0..100, |n| n as u8).await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn at_the_quota_elements_are_popped_and_scripts_delete() {
+    let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
+    let say = |line| crate::redis::say(&cluster, RedisPort::Proxy, line);
+    say("rpush q a b c").await;
+    (1..=3).for_each(|node| resize(&cluster, 1, node, DISK));
+    sleep(NOTICE).await;
+    put_all(&cluster, 0..300, |n| n as u8).await;
+    for node in 1..=3 {
+        let disk = cluster.nodes.disk(cluster.key(1, node));
+        disk.set_options(SimDiskOptions {
+            size: Some(DISK / 2),
+            ..disk.options()
+        });
+    }
+    sleep(NOTICE).await;
+    for line in ["rpush q x", "eval redis.call('rpush','q','x') 1 q"] {
+        let request = command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        let mut client = cluster.redis(RedisPort::Proxy);
+        let answer = cluster
+            .nodes
+            .run(async move { client.ask(b"q", &[request]).await })
+            .await;
+        assert!(
+            matches!(&answer, Err(Failure::Refused(why)) if why.contains("quota")),
+            "{answer:?}"
+        );
+    }
+    assert_eq!(say("rpop q").await, Reply::bulk("c"));
+    assert_eq!(
+        say("eval return(redis.call('rpop','q')) 1 q").await,
+        Reply::bulk("b")
+    );
+    assert_eq!(say("llen q").await, Reply::Integer(1));
     cluster.nodes.finish().await;
 }

@@ -1,6 +1,8 @@
 //! The Redis ports of a cluster whose leaders fail and whose shards move: the order of
 //! pipelines, what counts once, scans and errors.
 
+mod blocking;
+mod collections;
 mod connections;
 mod deadlines;
 mod feeds;
@@ -37,7 +39,7 @@ async fn groups(groups: u64) -> KvCluster {
 
 /// The reply to a command, whose words are separated by spaces. It is sent again while it is
 /// refused.
-async fn say(cluster: &KvCluster, port: RedisPort, line: &str) -> Reply {
+pub(crate) async fn say(cluster: &KvCluster, port: RedisPort, line: &str) -> Reply {
     say_to(cluster, cluster.redis(port), line).await
 }
 

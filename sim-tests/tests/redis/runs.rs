@@ -185,7 +185,22 @@ async fn connections_that_share_a_step_get_their_own_replies() {
 
 #[madsim::test]
 async fn a_write_waits_for_the_slow_group_of_the_one_before_it() {
-    let cluster = groups(2).await;
+    waits_at(groups(2).await, 2).await;
+}
+
+#[madsim::test]
+async fn a_write_waits_also_at_a_server_whose_group_has_never_joined() {
+    let options = KvOptions {
+        groups: 3,
+        ..Default::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.settled().await;
+    waits_at(cluster, 3).await;
+}
+
+/// Sends a pipeline to a server of the group `proxy` while group 1 stands still.
+async fn waits_at(cluster: KvCluster, proxy: u64) {
     let (at, owners) = (cluster.clone(), cluster.config().await.shards);
     let shard = |group| {
         owners
@@ -195,7 +210,7 @@ async fn a_write_waits_for_the_slow_group_of_the_one_before_it() {
     };
     let [job, id] = [1, 2].map(|group| cluster.key_of(shard(group) as u32, 0));
     let clients = async move {
-        let mut redis = at.redis_of(RedisPort::Proxy, &[(2, 1)]);
+        let mut redis = at.redis_of(RedisPort::Proxy, &[(proxy, 1)]);
         let both = [&job, &id].map(|key| command(&[b"INCR", key]));
         redis.pipeline(b"", &both).await;
         at.group(1)

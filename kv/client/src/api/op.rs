@@ -73,6 +73,21 @@ impl Op {
         }
     }
 
+    /// Whether it empties a shard.
+    #[doc(hidden)]
+    pub fn is_flush(&self) -> bool {
+        matches!(self, Op::Redis(kv_redis::Op::Write(write)) if write.is_flush())
+    }
+
+    /// Its request, if it is a command on collections.
+    #[doc(hidden)]
+    pub fn words(&self) -> Option<&kv_redis::Words> {
+        match self {
+            Op::Redis(op) => op.words(),
+            _ => None,
+        }
+    }
+
     /// Its keys.
     pub fn keys(&self) -> Vec<&Bytes> {
         self.key_list().into_vec()
@@ -166,7 +181,7 @@ pub fn check_write(ops: &[Op]) -> Result<(), String> {
             Op::Redis(kv_redis::Op::Read(kv_redis::Read::Sizes)) => {
                 return Err("the sizes of shards cannot be read in a write".into());
             }
-            Op::Redis(kv_redis::Op::Write(kv_redis::Write::Flush)) if ops.len() > 1 => {
+            _ if ops.len() > 1 && op.is_flush() => {
                 return Err("a flush must be the only operation of its write".into());
             }
             _ => {}
@@ -214,7 +229,8 @@ pub enum Outcome {
         /// are short.
         actual: Option<Bytes>,
     },
-    /// The operation would exceed a limit, which the text names. The whole batch changed nothing.
+    /// The operation would exceed a limit, or its key holds no string: the text says which. The
+    /// whole batch changed nothing.
     TooLarge(String),
     /// Another operation of the batch failed, so this one changed nothing.
     Aborted,

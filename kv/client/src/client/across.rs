@@ -1,13 +1,12 @@
 //! Writes and reads of keys in any shards. Each tries its cheap way first, and then takes locks.
 
 use super::Client;
-use super::coordinator::Coordinator;
-use super::looks::{Loaded, Looks, needed};
+use super::compute::{Computed, Job};
+use super::looks::{Looks, needed};
 use crate::api::{Op, Outcome, check_read};
 use crate::error::{ReadError, WriteError};
 use crate::step::{Batch, Obstacle, Step, Stepped};
-use crate::txn::scratch::Scratch;
-use crate::txn::{Claims, SHORT_VALUES, check_claims, claims};
+use crate::txn::{Claim, Claims, SHORT_VALUES, check_claims, claims};
 use crate::{limits, slot};
 use kv_redis::{Read, Reply};
 use std::sync::Arc;
@@ -63,24 +62,22 @@ impl Client {
                 other => return Err(WriteError::Unknown(format!("unexpected answer {other:?}"))),
             }
         }
-        Box::pin(self.write_locked(ops(), shards, deadline)).await
+        let ops = ops();
+        let claims = claims(&ops, shards);
+        Box::pin(self.locked(claims, Arc::new(move |scratch| scratch.run(&ops)), deadline)).await
     }
 
-    async fn write_locked(
+    async fn locked<T: Send + 'static>(
         &self,
-        ops: Vec<Op>,
-        shards: u32,
+        claims: Claims,
+        job: Job<T>,
         deadline: Instant,
-    ) -> Result<Vec<Outcome>, WriteError> {
-        let claims = claims(&ops, shards);
-        let mut coordinator = Coordinator::new(self, &claims, deadline);
-        loop {
-            let (scratch, _memory) = coordinator.acquire().await?;
-            let (outcomes, parts) = scratch.execute(&ops);
-            if coordinator.commit(parts).await? {
-                return Ok(outcomes);
-            }
-        }
+    ) -> Result<T, WriteError> {
+        let computed = self
+            .until(deadline)
+            .compute((claims, Claim::default()), job, false)
+            .await;
+        computed.map_err(|(error, _)| error)
     }
 
     /// For Holdfast's own servers: executes valid writes in their order, as one transaction.
@@ -93,17 +90,13 @@ impl Client {
         let deadline = now() + self.timeout;
         let shards = self.config().await?.shards.len() as u32;
         let claims = claims(writes.iter().flat_map(|write| &write.0), shards);
-        let mut coordinator = Coordinator::new(self, &claims, deadline);
-        loop {
-            let (scratch, _memory) = coordinator.acquire().await?;
-            let Some((each, parts)) = scratch.execute_each(writes) else {
-                coordinator.abandon().await;
-                return Ok(None);
-            };
-            if coordinator.commit(parts).await? {
-                return Ok(Some(each));
-            }
-        }
+        let writes = writes.to_vec();
+        self.locked(
+            claims,
+            Arc::new(move |scratch| scratch.run_each(&writes)),
+            deadline,
+        )
+        .await
     }
 
     /// For Holdfast's own programs: like [`Client::read_within`] for one command, with keys in any
@@ -119,11 +112,12 @@ impl Client {
         let shards = self.config().await?.shards.len() as u32;
         let claims = claims(&[Op::Redis(kv_redis::Op::Read(read.clone()))], shards);
         check_claims(&claims).map_err(ReadError::Invalid)?;
-        let reply = |mut scratch: Scratch| {
-            let reply = read.execute(&mut scratch).map_err(ReadError::Invalid)?;
+        let own = read.clone();
+        let job: Job<_> = Arc::new(move |scratch| {
+            let reply = own.execute(scratch).map_err(ReadError::Invalid)?;
             let size = reply.size() as u64;
             Ok(if size <= limit { Ok(reply) } else { Err(size) })
-        };
+        });
         for _ in 0..READ_TRIES {
             let first = self
                 .until(deadline)
@@ -138,33 +132,28 @@ impl Client {
             }
             let seen = versions(&first);
             // The memory is free again before the second look, which may wait for locks.
-            let loaded = self.until(deadline).load(None, &claims, first).await?;
-            if let Some(reply) = loaded.map(|(scratch, _memory)| reply(scratch))
-                && versions(&self.until(deadline).look_at_all(&claims, 0).await?) == seen
+            let reply = match self.until(deadline).load(None, &claims, first).await? {
+                Some((mut scratch, _memory)) => {
+                    match self.run_job(&mut scratch, &job, false, deadline).await? {
+                        Computed::Done(reply, _) => reply,
+                        Computed::Lacks(_) | Computed::Stale => break,
+                    }
+                }
+                None => continue,
+            };
+            // One look is one moment.
+            if claims.len() == 1
+                || versions(&self.until(deadline).look_at_all(&claims, 0).await?) == seen
             {
                 return reply;
             }
         }
-        match self.read_locked(&claims, deadline).await {
-            Ok((scratch, _memory)) => reply(scratch),
+        match self.locked(claims, job, deadline).await {
+            Ok(reply) => reply,
             Err(WriteError::Invalid(reason)) => Err(ReadError::Invalid(reason)),
             Err(
                 WriteError::Unavailable(why) | WriteError::Unknown(why) | WriteError::Full(why),
             ) => Err(ReadError::Unavailable(why)),
-        }
-    }
-
-    async fn read_locked(&self, claims: &Claims, deadline: Instant) -> Result<Loaded, WriteError> {
-        let mut coordinator = Coordinator::new(self, claims, deadline);
-        loop {
-            let loaded = coordinator.acquire().await?;
-            let unchanged = claims
-                .keys()
-                .map(|shard| (*shard, Arc::default()))
-                .collect();
-            if coordinator.commit(unchanged).await? {
-                return Ok(loaded);
-            }
         }
     }
 }

@@ -42,6 +42,9 @@ pub struct Decoder<T>(fn(&Reply) -> Option<T>);
 impl<T> Decoder<T> {
     /// The result of a read.
     pub fn of_read(self, reply: &Reply) -> Result<T, ReadError> {
+        if let Reply::Error(reason) = reply {
+            return Err(ReadError::Invalid(reason.clone()));
+        }
         let unexpected = || format!("unexpected reply to a read: {reply:?}");
         self.0(reply).ok_or_else(|| ReadError::Unavailable(unexpected()))
     }

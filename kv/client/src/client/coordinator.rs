@@ -1,15 +1,18 @@
 //! Drives one transaction: sends what [`Locking`] says, keeps the record alive, and commits.
 
 use super::Client;
-use super::looks::{Loaded, Looks, unexpected};
+use super::looks::{LEVEL, Loaded, Looks, unexpected};
 use crate::error::{ReadError, WriteError};
 use crate::step::{Obstacle, Step, Stepped};
 use crate::txn::locking::{Locking, Next};
+use crate::txn::scratch::Scratch;
 use crate::txn::{
     Call, Claim, Claims, Notice, Parts, SHORT_VALUES, TxnId, check_claims, check_parts,
 };
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::{Either, join_all, select};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -28,7 +31,7 @@ const RELEASE: Duration = Duration::from_millis(100);
 /// The coordinator of one transaction. If it is dropped, the servers release its locks.
 pub(super) struct Coordinator<'a> {
     client: &'a Client,
-    claims: &'a Claims,
+    claims: Claims,
     deadline: Instant,
     secret: u64,
     locking: Locking,
@@ -37,13 +40,13 @@ pub(super) struct Coordinator<'a> {
 }
 
 impl<'a> Coordinator<'a> {
-    pub(super) fn new(client: &'a Client, claims: &'a Claims, deadline: Instant) -> Self {
+    pub(super) fn new(client: &'a Client, claims: Claims, deadline: Instant) -> Self {
         Coordinator {
             client,
-            claims,
             deadline,
             secret: world::random::random_u64(),
             locking: Locking::new(claims.keys().copied()),
+            claims,
             looks: Looks::new(),
             renewed: Mutex::new(now()),
         }
@@ -51,7 +54,10 @@ impl<'a> Coordinator<'a> {
 
     /// Locks all keys, and returns them. After an error nothing is locked, and nothing has changed.
     pub(super) async fn acquire(&mut self) -> Result<Loaded, WriteError> {
-        check_claims(self.claims).map_err(WriteError::Invalid)?;
+        check_claims(&self.claims).map_err(WriteError::Invalid)?;
+        if self.claims.is_empty() {
+            return Ok((Scratch::new(LEVEL), None));
+        }
         loop {
             let error = match self.attempt().await {
                 Ok(Some(loaded)) => return Ok(loaded),
@@ -82,26 +88,68 @@ impl<'a> Coordinator<'a> {
                 ));
             }
             match self.locking.next() {
-                Next::Begin(home) => self.lock_all(vec![home]).await?,
-                Next::Lock(_, shards) => self.lock_all(shards).await?,
+                Next::Begin(home) => self.lock_all(vec![home], Step::Lock).await?,
+                Next::Lock(_, shards) => self.lock_all(shards, Step::Lock).await?,
                 Next::Wait(shard) => {
                     let turn = client.await_turn(shard, &self.claims[&shard], self.secret, true);
                     self.alive(turn).await?;
                     self.locking.waited();
                 }
                 Next::Abort => return Ok(None),
-                Next::Compute(id) => {
-                    let looks = std::mem::take(&mut self.looks);
-                    return Ok(self
-                        .alive(client.load(Some(id), self.claims, looks))
-                        .await?);
-                }
+                Next::Compute(id) => return Ok(self.load(id).await?),
             }
         }
     }
 
-    async fn lock_all(&mut self, shards: Vec<ShardId>) -> Result<(), WriteError> {
-        let locks = join_all(shards.iter().map(|shard| self.lock_one(*shard)));
+    async fn load(&self, id: TxnId) -> Result<Option<Loaded>, ReadError> {
+        let client = self.client.until(self.deadline);
+        self.alive(client.load(Some(id), &self.claims, self.looks.clone()))
+            .await
+    }
+
+    /// Locks further keys, if they are free. A further shard is claimed like `others`. `None`:
+    /// nothing is locked, and the next attempt asks for all keys in their order.
+    pub(super) async fn widen(
+        &mut self,
+        keys: Vec<(ShardId, Bytes)>,
+        others: &Claim,
+    ) -> Option<Loaded> {
+        let shards = BTreeSet::from_iter(keys.iter().map(|(shard, _)| *shard));
+        for (shard, key) in keys {
+            self.claims
+                .entry(shard)
+                .or_insert_with(|| others.clone())
+                .keys
+                .insert(key, true);
+            self.locking.include(shard);
+        }
+        if self.locking.id().is_some()
+            && check_claims(&self.claims).is_ok()
+            && self
+                .lock_all(shards.into_iter().collect(), Step::Widen)
+                .await
+                .is_ok()
+            && let Next::Compute(id) = self.locking.next()
+            && let Ok(Some(loaded)) = self.load(id).await
+        {
+            world::mark!("txn: it locks keys that it has not named");
+            return Some(loaded);
+        }
+        self.abandon().await;
+        None
+    }
+
+    /// The home of the present attempt.
+    pub(super) fn home(&self) -> ShardId {
+        self.locking.id().map_or(0, |id| id.home)
+    }
+
+    async fn lock_all(
+        &mut self,
+        shards: Vec<ShardId>,
+        lock: fn(TxnId, Claim) -> Step,
+    ) -> Result<(), WriteError> {
+        let locks = join_all(shards.iter().map(|shard| self.lock_one(*shard, lock)));
         let (answers, mut result) = (self.alive(locks).await, Ok(()));
         for (shard, answer) in shards.into_iter().zip(answers) {
             match answer {
@@ -117,14 +165,15 @@ impl<'a> Coordinator<'a> {
         result
     }
 
-    async fn lock_one(&self, shard: ShardId) -> Result<Stepped, WriteError> {
+    async fn lock_one(
+        &self,
+        shard: ShardId,
+        lock: fn(TxnId, Claim) -> Step,
+    ) -> Result<Stepped, WriteError> {
         let claim = &self.claims[&shard];
         let (step, deadline) = match self.locking.id() {
             None => (Step::Begin(self.secret, claim.clone()), self.deadline),
-            Some(id) => (
-                Step::Lock(id, claim.clone()),
-                self.deadline.min(now() + SILENCE),
-            ),
+            Some(id) => (lock(id, claim.clone()), self.deadline.min(now() + SILENCE)),
         };
         match self.client.until(deadline).step(shard, step.into()).await? {
             Stepped::Granted(id, look) if look.found.is_empty() => {
@@ -158,6 +207,9 @@ impl<'a> Coordinator<'a> {
 
     /// Decides the transaction. False: it has had no effect, and what it has read may be wrong.
     pub(super) async fn commit(&mut self, parts: Parts) -> Result<bool, WriteError> {
+        if self.claims.is_empty() {
+            return Ok(true);
+        }
         let id = self.locking.id().expect("the keys are locked");
         let client = self.client.until(self.deadline);
         let changes = parts.values().any(|part| part.subjects().next().is_some());

@@ -1,6 +1,7 @@
 //! Lists keys in bounded rounds over all shards. A round asks one full shard for many keys, or many
 //! nearly empty ones for a few each.
 
+use crate::api::Sieve;
 use crate::client::Client;
 use crate::error::ReadError;
 use crate::slot;
@@ -17,6 +18,7 @@ const MAX_WIDTH: usize = 250;
 pub struct Keys {
     client: Client,
     prefix: Bytes,
+    sieve: Sieve,
     /// The shards that are begun and not finished, each with the place where it continues: a hash
     /// slot in the upper 32 bits, a place within it in the lower ones. At most [`MAX_WIDTH`].
     begun: Vec<(ShardId, u64)>,
@@ -60,6 +62,7 @@ impl Client {
         Keys {
             client: self.clone(),
             prefix: Bytes::copy_from_slice(prefix),
+            sieve: Sieve::default(),
             begun: Vec::new(),
             untouched: first,
             width: 1,
@@ -69,6 +72,14 @@ impl Client {
 }
 
 impl Keys {
+    /// For Holdfast's own programs: those of another database.
+    #[doc(hidden)]
+    pub fn in_database(mut self, database: u8) -> Keys {
+        (self.sieve.database, self.prefix) =
+            (database, kv_redis::database::key(database, &self.prefix));
+        self
+    }
+
     /// Returns the next page, or `None` after the last one. A page has about 1000 keys at most. It
     /// may be empty: one call looks at a bounded number of keys, and none of them may have the
     /// prefix.
@@ -91,7 +102,8 @@ impl Keys {
         }
         let asked = self.begun.len().min(self.width);
         let each = (ROUND / asked) as u32;
-        let step = |&(shard, from): &(ShardId, u64)| self.client.scan(shard, from, each);
+        let step =
+            |&(shard, from): &(ShardId, u64)| self.client.sift(shard, from, each, self.sieve);
         let steps: Vec<_> = self.begun[..asked].iter().map(step).collect();
         let answers = try_join_all(steps).await?;
 

@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{Instant, now, timeout};
 
 /// The feature level whose behaviour a coordinator's commands have.
-const LEVEL: u32 = 3;
+pub(super) const LEVEL: u32 = 3;
 
 /// A look at each shard of a transaction.
 pub(super) type Looks = BTreeMap<ShardId, Look>;

@@ -1,7 +1,7 @@
 //! Reads: routed to the group that serves the shard, and repeated until one is answered.
 
 use crate::answer::{Answer, RouteError};
-use crate::api::{self, Request};
+use crate::api::{self, Request, Sieve};
 use crate::client::Client;
 use crate::error::ReadError;
 use crate::router::{self, Route};
@@ -16,8 +16,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`ReadError::Invalid`] when the key is too long, [`ReadError::Unavailable`] when the timeout
-    /// passes.
+    /// [`ReadError::Invalid`] when the key is too long or holds no string,
+    /// [`ReadError::Unavailable`] when the timeout passes.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
         api::check_key(key).map_err(ReadError::Invalid)?;
         let request = |shard| Request::Get {
@@ -90,16 +90,32 @@ impl Client {
         cursor: u64,
         count: u32,
     ) -> Result<(Vec<Bytes>, Option<u64>), ReadError> {
+        self.sift(shard, cursor, count, Sieve::default()).await
+    }
+
+    /// For Holdfast's own programs: like [`Client::scan`], for the keys that pass a sieve.
+    #[doc(hidden)]
+    pub async fn sift(
+        &self,
+        shard: ShardId,
+        from: u64,
+        count: u32,
+        sieve: Sieve,
+    ) -> Result<(Vec<Bytes>, Option<u64>), ReadError> {
         let shards = self.config().await?.shards.len();
         if shard as usize >= shards {
             return Err(ReadError::Invalid(format!(
                 "there is no shard {shard}: the cluster has {shards}"
             )));
         }
-        let request = |shard| Request::Scan {
-            shard,
-            from: cursor,
-            count,
+        let request = |shard| match sieve == Sieve::default() {
+            true => Request::Scan { shard, from, count },
+            false => Request::Sift {
+                shard,
+                from,
+                count,
+                sieve,
+            },
         };
         match self.ask(|_| shard, request).await? {
             Answer::Keys { keys, next } => Ok((keys, next)),

@@ -1,7 +1,7 @@
 //! Operations on whole shards: their sizes, and deleting all their keys.
 
 use crate::answer::{Answer, RouteError};
-use crate::api::{MAX_BATCH, Op, Outcome, Request, Response, ShardState};
+use crate::api::{MAX_BATCH, Op, Outcome, Request, Response, ShardState, Sieve};
 use crate::client::Client;
 use crate::error::{ReadError, WriteError};
 use crate::router::Route;
@@ -21,28 +21,34 @@ pub struct ShardSize {
     pub keys: u64,
     /// Number of those with a time to live. A group of feature level 2 may count too few.
     pub expiring: u64,
+    /// The database whose keys are counted.
+    #[doc(hidden)]
+    pub database: u8,
 }
 
 impl ShardSize {
-    /// Reads the reply to [`Read::Sizes`].
+    /// Reads the replies to [`Read::Sizes`].
     #[doc(hidden)]
-    pub fn from_reply(reply: &Reply) -> Option<Vec<ShardSize>> {
-        let Reply::Array(numbers) = reply else {
-            return None;
+    pub fn from_replies(replies: &[Reply]) -> Option<Vec<ShardSize>> {
+        let size = |numbers: &[Reply]| {
+            let mut numbers = numbers.iter().rev().map_while(|reply| match reply {
+                Reply::Integer(number) => u64::try_from(*number).ok(),
+                _ => None,
+            });
+            Some(ShardSize {
+                expiring: numbers.next()?,
+                keys: numbers.next()?,
+                shard: numbers.next()?.try_into().ok()?,
+                database: numbers.next().unwrap_or(0).try_into().ok()?,
+            })
         };
-        let size = |three: &[Reply]| match *three {
-            [
-                Reply::Integer(shard),
-                Reply::Integer(keys),
-                Reply::Integer(expiring),
-            ] => Some(ShardSize {
-                shard: shard.try_into().ok()?,
-                keys: keys.try_into().ok()?,
-                expiring: expiring.try_into().ok()?,
-            }),
+        match replies {
+            [Reply::Array(first)] => first.chunks(3).map(size).collect(),
+            [Reply::Array(first), Reply::Array(others)] => {
+                first.chunks(3).chain(others.chunks(4)).map(size).collect()
+            }
             _ => None,
-        };
-        numbers.chunks(3).map(size).collect()
+        }
     }
 }
 
@@ -54,8 +60,19 @@ impl Client {
     ///
     /// [`ReadError::Unavailable`] when one of the shards is not served before the timeout passes.
     pub async fn sizes(&self, shards: &[ShardId]) -> Result<Vec<ShardSize>, ReadError> {
+        let mut sizes = self.sizes_of_databases(shards).await?;
+        sizes.retain(|size| size.database == 0);
+        Ok(sizes)
+    }
+
+    /// For Holdfast's own programs: the same, and the size of each other database that has keys.
+    #[doc(hidden)]
+    pub async fn sizes_of_databases(
+        &self,
+        shards: &[ShardId],
+    ) -> Result<Vec<ShardSize>, ReadError> {
         let deadline = now() + self.timeout;
-        let mut known: BTreeMap<ShardId, ShardSize> = BTreeMap::new();
+        let mut known: BTreeMap<ShardId, Vec<ShardSize>> = BTreeMap::new();
         loop {
             // One missing shard of each owner. A shard that is moving may need a round of its own.
             let config = self.config().await?;
@@ -66,7 +83,11 @@ impl Client {
                 asked.entry(owner.ok_or_else(none)?).or_insert(*shard);
             }
             let Some(first) = asked.values().next() else {
-                return Ok(shards.iter().map(|shard| known[shard]).collect());
+                return Ok(shards
+                    .iter()
+                    .flat_map(|shard| &known[shard])
+                    .copied()
+                    .collect());
             };
             let left = deadline.saturating_duration_since(now());
             if left.is_zero() {
@@ -75,8 +96,12 @@ impl Client {
             }
             let client = self.with_timeout(left);
             let answers = try_join_all(asked.values().map(|shard| client.sizes_beside(*shard)));
-            let sizes = answers.await?.into_iter().flatten();
-            known.extend(sizes.map(|size| (size.shard, size)));
+            for size in answers.await?.into_iter().flatten() {
+                let all = known.entry(size.shard).or_default();
+                // Database 0 comes first in each answer, and two groups may have answered.
+                all.retain(|_| size.database > 0);
+                all.push(size);
+            }
         }
     }
 
@@ -88,7 +113,7 @@ impl Client {
             limit: u64::MAX,
         };
         let sizes = match self.ask_where(|_| shard, request).await? {
-            (Answer::Replies(replies), _) => replies.first().and_then(ShardSize::from_reply),
+            (Answer::Replies(replies), _) => ShardSize::from_replies(&replies),
             // The answer to the older form. If no status follows, the caller asks again.
             (Answer::Keys { .. }, route) => {
                 Some(self.sizes_in_status(&route).await.unwrap_or_default())
@@ -111,40 +136,66 @@ impl Client {
             shard: status.shard,
             keys: status.keys,
             expiring: 0,
+            database: 0,
         });
         Some(sizes.collect())
     }
 
-    /// Deletes all keys of a shard, in one write. A group of feature level 2 deletes them in steps,
-    /// to each of which the timeout applies, and keys that are set meanwhile may stay.
+    /// Deletes all keys of a shard, in one write. At feature level 2, and beside keys of Redis's
+    /// other databases, which stay, it takes steps. The timeout applies to each of them, and keys
+    /// that are set meanwhile may stay.
     ///
     /// # Errors
     ///
     /// See [`WriteError`]. After some steps every error is [`WriteError::Unknown`].
     pub async fn flush_shard(&self, shard: ShardId) -> Result<(), WriteError> {
+        self.flush_database(shard, Some(0)).await
+    }
+
+    /// For Holdfast's own servers: the same for one database, or for all.
+    #[doc(hidden)]
+    pub async fn flush_database(
+        &self,
+        shard: ShardId,
+        database: Option<u8>,
+    ) -> Result<(), WriteError> {
         let deadline = now() + self.timeout;
         if shard as usize >= self.config().await?.shards.len() {
             return Err(WriteError::Invalid(format!("there is no shard {shard}")));
         }
-        let flush = vec![Op::Redis(kv_redis::Op::Write(Write::Flush))];
+        let flush = vec![Op::Redis(kv_redis::Op::Write(
+            database.map_or(Write::Flush, Write::FlushDatabase),
+        ))];
         let writers = &self.inner.writers;
         let outcomes = writers
             .write(shard, flush.into(), deadline, self.timeout)
             .await?;
         // The older form has no operations.
-        if outcomes.is_empty() {
+        if outcomes != [Outcome::Reply(Reply::ok())] {
             let partly = |error| WriteError::Unknown(format!("some keys may be left: {error}"));
-            self.delete_in_steps(shard).await.map_err(partly)?;
+            self.delete_in_steps(shard, database.unwrap_or(0))
+                .await
+                .map_err(partly)?;
         }
         Ok(())
     }
 
-    async fn delete_in_steps(&self, shard: ShardId) -> Result<(), WriteError> {
+    async fn delete_in_steps(&self, shard: ShardId, database: u8) -> Result<(), WriteError> {
         let mut cursor = Some(0);
         while let Some(from) = cursor {
             // A step has at most 1 MiB of keys, but their values may be more than a write can
             // delete.
-            let (keys, next) = self.scan(shard, from, MAX_BATCH as u32).await?;
+            let (keys, next) = self
+                .sift(
+                    shard,
+                    from,
+                    MAX_BATCH as u32,
+                    Sieve {
+                        database,
+                        kind: None,
+                    },
+                )
+                .await?;
             let mut parts: Vec<&[_]> = keys.chunks(MAX_BATCH).collect();
             while let Some(part) = parts.pop() {
                 let deletes = part.iter().map(|key| Op::Delete { key: key.clone() });

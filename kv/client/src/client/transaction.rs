@@ -47,7 +47,9 @@ impl Transaction {
         if let Some(value) = lock(&self.run).written.get(key) {
             return Ok(value.clone());
         }
-        Ok(self.find(key).await?.value)
+        let found = self.find(key).await?;
+        found.kind.expect_string().map_err(ReadError::Invalid)?;
+        Ok(found.value)
     }
 
     /// Returns the version that a key has before this transaction's writes, or `None` when it does
@@ -181,8 +183,8 @@ impl Client {
     ///
     /// The closure runs again when a key that it has read has changed, so it should have no other
     /// effects. A run that is discarded may see values of different moments. The result is that of
-    /// the one run that counts. If that is an error, nothing is written. From the fourth run on,
-    /// the keys are locked while the closure runs.
+    /// the one run that counts. If that is an error, nothing is written. After three runs, or one
+    /// that took a second, the keys are locked while the closure runs.
     ///
     /// ```no_run
     /// # async fn example(client: kv_client::Client) -> Result<(), kv_client::WriteError> {
@@ -230,8 +232,8 @@ impl Client {
             }
         }
         loop {
-            let (held, tx) = (claims.clone(), begin(true));
-            let mut coordinator = Coordinator::new(self, &held, deadline);
+            let tx = begin(true);
+            let mut coordinator = Coordinator::new(self, claims.clone(), deadline);
             let (scratch, _memory) = coordinator.acquire().await?;
             lock(&tx.run).found = scratch
                 .found()

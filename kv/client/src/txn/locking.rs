@@ -68,6 +68,13 @@ impl Locking {
         self.held.insert(shard);
     }
 
+    /// The transaction needs a further shard.
+    pub fn include(&mut self, shard: ShardId) {
+        if !self.held.contains(&shard) {
+            self.missing.insert(shard);
+        }
+    }
+
     /// Another transaction is before this one in a shard.
     pub fn refused(&mut self, shard: ShardId) {
         self.refused = Some(self.refused.map_or(shard, |other| other.min(shard)));

@@ -12,8 +12,9 @@ use crate::{limits, slot};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::{Classes, Note};
+use kv_redis::collection::MAX_PAGE;
 use kv_redis::op::{Condition, SetReply};
-use kv_redis::{Deadline, Now, Read, Write};
+use kv_redis::{Deadline, Kind, Now, Patch, Read, Write};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,10 +28,16 @@ pub const ABSENT: u64 = 1 << 63;
 /// Most bytes of values that come along with the locks of a shard.
 pub const SHORT_VALUES: u64 = 4 << 10;
 
+/// What the deletion of a page counts, in bytes: every member reads it.
+const DELETED_PAGE: usize = 512;
+
+/// The version and the kind of a key, if it holds a collection.
+pub type Presence = Option<(u64, Kind)>;
+
 /// The name of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TxnId {
-    /// Its lowest shard, which has its record.
+    /// The lowest shard with which it began, which has its record.
     pub home: ShardId,
     /// The version of the entry that began it.
     pub version: u64,
@@ -75,7 +82,7 @@ pub struct Look {
 }
 
 /// A key at one moment.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
     /// Its version. If it does not exist: [`ABSENT`] plus the highest that it may have had.
     pub version: u64,
@@ -87,6 +94,8 @@ pub struct Found {
     pub value: Option<Bytes>,
     /// Who hears of it.
     pub audience: Audience,
+    /// What it holds. The value of a collection is its head.
+    pub kind: Kind,
 }
 
 /// Who hears of a key, and of the channels with its name.
@@ -135,6 +144,60 @@ pub enum Change {
     Delete,
     /// It gets this value and this deadline.
     Set(Bytes, Option<Remaining>),
+    /// Its collection changes, and it gets this deadline.
+    Patch(Patch, Option<Remaining>),
+}
+
+impl Change {
+    /// When the key expires afterwards.
+    pub fn expires(&self) -> Option<Remaining> {
+        match self {
+            Change::Delete => None,
+            Change::Set(_, expires) | Change::Patch(_, expires) => *expires,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Change::Delete => 0,
+            Change::Set(value, _) => value.len(),
+            Change::Patch(patch, _) => {
+                let page = |page: &Option<Bytes>| {
+                    page.as_ref().map_or(DELETED_PAGE, |page| 12 + page.len())
+                };
+                patch.head.len() + patch.pages.values().map(page).sum::<usize>()
+            }
+        }
+    }
+
+    fn stores(&self) -> bool {
+        matches!(
+            self,
+            Change::Set(..) | Change::Patch(Patch { grows: true, .. }, _)
+        )
+    }
+
+    fn check(&self) -> Result<(), String> {
+        match self {
+            Change::Delete => Ok(()),
+            Change::Set(value, _) => limits::value(value),
+            Change::Patch(
+                Patch {
+                    kind, head, pages, ..
+                },
+                _,
+            ) => {
+                let fits = pages
+                    .values()
+                    .flatten()
+                    .chain([head])
+                    .all(|page| (1..=MAX_PAGE).contains(&page.len()));
+                (fits && *kind != Kind::String)
+                    .then_some(())
+                    .ok_or_else(|| "not a change of a collection".to_owned())
+            }
+        }
+    }
 }
 
 /// What a transaction does in one shard.
@@ -150,11 +213,16 @@ pub struct Part {
 pub type Parts = BTreeMap<ShardId, Arc<Part>>;
 
 impl Part {
-    fn sets(&self) -> impl Iterator<Item = (&Bytes, Option<Remaining>)> {
-        self.changes.iter().filter_map(|(_, change)| match change {
-            Change::Set(value, expires) => Some((value, *expires)),
-            Change::Delete => None,
-        })
+    fn each(&self) -> impl Iterator<Item = &Change> {
+        self.changes.iter().map(|(_, change)| change)
+    }
+
+    /// The limits of each change.
+    ///
+    /// # Errors
+    /// The reason names the limit.
+    pub fn check(&self) -> Result<(), String> {
+        self.each().try_for_each(Change::check)
     }
 
     fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
@@ -168,19 +236,21 @@ impl Part {
 
     /// Bytes of its keys, values and notes.
     pub fn bytes(&self) -> usize {
-        let values = self.sets().map(|(value, _)| value);
-        let changes = self.keys().chain(values).map(Bytes::len);
+        let changes = self
+            .changes
+            .iter()
+            .map(|(key, change)| key.len() + change.bytes());
         changes.chain(self.notes.iter().map(Note::bytes)).sum()
     }
 
-    /// Whether it sets a key.
+    /// Whether it may make the stored data grow.
     pub fn stores(&self) -> bool {
-        self.sets().next().is_some()
+        self.each().any(Change::stores)
     }
 
     /// Whether a key gets a time of day for its deadline.
     pub fn is_dated(&self) -> bool {
-        let mut deadlines = self.sets().filter_map(|(_, expires)| expires);
+        let mut deadlines = self.each().filter_map(Change::expires);
         deadlines.any(|at| at.unix_ms.is_some())
     }
 }
@@ -225,6 +295,23 @@ pub enum Call {
     Ask(TxnId),
     /// Puts a notice into the log.
     Tell(TxnId, Notice),
+    /// Reads pages of a collection, locked or not.
+    Pages(Fetch),
+    /// Waits, for a while, until a key is not as the caller has last seen it.
+    Await(Bytes, Presence),
+}
+
+/// A page that a coordinator lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetch {
+    /// The key of its collection.
+    pub key: Bytes,
+    /// The version that the key must still have.
+    pub version: u64,
+    /// Its number.
+    pub number: u64,
+    /// The answer may have all of its block of this many numbers: 0 or a power of two.
+    pub width: u64,
 }
 
 /// What operations ask of their shards, in a cluster that has `shards`.
@@ -306,8 +393,7 @@ pub fn check_parts<'a>(parts: impl Iterator<Item = &'a Arc<Part>> + Clone) -> Re
             2 * MAX_KEYS
         ));
     }
-    let mut sets = parts.clone().flat_map(|part| part.sets());
-    sets.try_for_each(|(value, _)| limits::value(value))?;
+    parts.clone().try_for_each(|part| part.check())?;
     check_bytes(parts.map(|part| part.bytes()).sum())
 }
 

@@ -1,17 +1,34 @@
 //! A copy of the keys of a transaction, on which its operations are executed.
+//!
+//! It has the heads of collections, and notes the pages and keys that a run [lacks](Lack). Such a
+//! run counts for nothing: its caller adds what was missing to a clean copy, and runs it again.
 
-use super::{ABSENT, Change, Claim, Found, Look, Part, Parts, Remaining};
-use crate::api::{MAX_FOUND_BYTES, Op, Outcome};
-use crate::execute::{self, Atomic, check_length};
+mod lack;
+
+pub use lack::Lack;
+
+use super::{ABSENT, Change, Claim, Found, Look, MAX_KEYS, Part, Parts, Remaining};
+use crate::api::{MAX_FOUND_BYTES, Op, Outcome, check_key};
+use crate::execute::{self, Atomic, LIGHT_WORK, check_length};
 use crate::step::Batch;
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::ShardId;
 use kv_redis::channels::{Classes, Message, Note};
-use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Stat};
-use std::collections::BTreeMap;
+use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat};
+use lack::Fetched;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Range;
+use std::sync::Arc;
 
+/// Why a command is refused that is beyond the work, or the memory, of a coordinator.
+pub const TOO_MUCH: &str = "the command needs more than about 2 million elements or 64 MiB at \
+                            once: use smaller ranges, or HSCAN, SSCAN or ZSCAN";
+
+/// Most bytes of pages that a transaction replaces or deletes: every member reads them.
+const MAX_REPLACED: usize = 16 << 20;
+
+#[derive(Clone, Default)]
 struct Key {
     shard: ShardId,
     /// The version that a change gives it.
@@ -20,44 +37,82 @@ struct Key {
     /// It has a change that is not in its part yet.
     changed: bool,
     classes: Classes,
+    /// Of a collection.
+    fetched: Option<Arc<Fetched>>,
+    patch: Option<Patch>,
 }
 
 impl Key {
+    /// Bytes of the stored pages that a patch is the first to change.
+    fn replaced_by(&self, next: &Patch) -> usize {
+        let is_stored = |number: &&u64| {
+            !next.fresh
+                && self
+                    .patch
+                    .as_ref()
+                    .is_none_or(|own| !own.fresh && !own.pages.contains_key(number))
+        };
+        let stored = |number| self.fetched.as_ref()?.pages.get(number)?.as_ref();
+        next.pages
+            .keys()
+            .filter(is_stored)
+            .filter_map(stored)
+            .map(Bytes::len)
+            .sum()
+    }
+
     fn hand_in(&mut self, name: &Bytes, part: &mut Part) {
         if std::mem::take(&mut self.changed) {
             let set = |value| Change::Set(value, self.found.expires);
-            let change = self.found.value.clone().map_or(Change::Delete, set);
+            let change = match self.patch.take() {
+                Some(patch) => Change::Patch(patch, self.found.expires),
+                None => self.found.value.clone().map_or(Change::Delete, set),
+            };
             part.changes.push((name.clone(), change));
         }
     }
 }
 
 /// Keys of any shards. Its log time is 0: each key counts from the moment of its own look.
+#[derive(Clone, Default)]
 pub struct Scratch {
+    /// The [work](Keyspace::spend) that it may still do.
+    pub work: u64,
+    lacking_keys: BTreeSet<Bytes>,
+    lacking_pages: BTreeSet<(Bytes, u64)>,
+    /// What lacking keys are guessed from.
+    models: Option<Arc<BTreeMap<Bytes, Found>>>,
     keys: BTreeMap<Bytes, Key>,
     parts: BTreeMap<ShardId, Part>,
     now: Now,
     level: u32,
     /// Bytes of values that were read or made.
-    spent: usize,
+    pub spent: usize,
+    /// Bytes of stored pages that were replaced or deleted.
+    replaced: usize,
 }
 
 impl Scratch {
     /// No keys yet. Commands have the behaviour of this feature level.
     pub fn new(level: u32) -> Scratch {
         Scratch {
-            keys: BTreeMap::new(),
-            parts: BTreeMap::new(),
-            now: Now::default(),
+            work: LIGHT_WORK,
             level,
-            spent: 0,
+            ..Scratch::default()
         }
     }
 
     /// Adds the keys of a shard.
     pub fn add(&mut self, shard: ShardId, claim: &Claim, look: Look) {
         self.now.unix_ms = self.now.unix_ms.max(look.unix_ms);
-        let key = |found| Key {
+        let key = |found: Found| Key {
+            fetched: (found.kind != Kind::String).then(|| {
+                Arc::new(Fetched {
+                    version: found.version,
+                    ..Fetched::default()
+                })
+            }),
+            patch: None,
             shard,
             next_version: look.version,
             found,
@@ -74,60 +129,123 @@ impl Scratch {
         self.keys.iter().map(|(name, key)| (name, &key.found))
     }
 
+    /// Undoes all changes since a clone was made. What was lacked and spent stays.
+    pub fn roll_back(&mut self, to: Scratch) {
+        (self.keys, self.parts) = (to.keys, to.parts);
+    }
+
     /// Executes operations. Returns their outcomes, and their changes: none if one has failed.
     pub fn execute(mut self, ops: &[Op]) -> (Vec<Outcome>, Parts) {
-        let Ok(outcomes) = execute::all(&mut self, ops);
-        let stands = !outcomes.iter().any(Outcome::fails);
-        (outcomes, self.into_parts(stands))
+        (self.run(ops), self.into_parts())
     }
 
-    /// Executes writes one after the other. Watchers get the change that each makes. `None`: one
-    /// has failed.
-    pub fn execute_each(mut self, writes: &[Batch]) -> Option<(Vec<Vec<Outcome>>, Parts)> {
-        let mut all = Vec::with_capacity(writes.len());
-        for Batch(ops) in writes {
-            let Ok(outcomes) = execute::all(&mut self, ops);
-            if outcomes.iter().any(Outcome::fails) {
-                return None;
-            }
-            all.push(outcomes);
-            for name in ops.iter().flat_map(Op::key_list) {
-                let key = self.keys.get_mut(name)?;
-                if key.found.audience.watched {
-                    key.hand_in(name, self.parts.get_mut(&key.shard)?);
-                    let kept = key.found.len as usize;
-                    self.spend(kept).ok()?;
-                }
+    /// Executes the only write of this copy.
+    pub fn run(&mut self, ops: &[Op]) -> Vec<Outcome> {
+        let Ok(outcomes) = execute::all(self, ops);
+        if outcomes.iter().any(Outcome::fails) {
+            self.scout(ops);
+            self.discard();
+        }
+        outcomes
+    }
+
+    /// After a run has lacked a page, finds those that the other operations will lack.
+    fn scout<'a>(&mut self, ops: impl IntoIterator<Item = &'a Op>) {
+        if self.lacks_pages() {
+            for op in ops {
+                let Ok(_) = execute::all(self, std::slice::from_ref(op));
             }
         }
-        Some((all, self.into_parts(true)))
     }
 
-    fn into_parts(mut self, stands: bool) -> Parts {
+    /// Executes writes one after the other. `None`: one has failed, and none has an effect.
+    pub fn run_each(&mut self, writes: &[Batch]) -> Option<Vec<Vec<Outcome>>> {
+        let run = |Batch(ops): &Batch| {
+            let Ok(outcomes) = execute::all(self, ops);
+            self.end_write(ops.iter().flat_map(Op::key_list)).ok()?;
+            (!outcomes.iter().any(Outcome::fails)).then_some(outcomes)
+        };
+        let all: Option<_> = writes.iter().map(run).collect();
+        if all.is_none() {
+            self.scout(writes.iter().flat_map(|write| &write.0));
+            self.discard();
+        }
+        all
+    }
+
+    /// Lets the watchers of these strings have the values that they have now.
+    ///
+    /// # Errors
+    /// The reason names the limit of their bytes.
+    pub fn end_write<'a>(&mut self, names: impl Iterator<Item = &'a Bytes>) -> Result<(), String> {
+        for name in names {
+            if let Some(key) = self.keys.get_mut(name)
+                && key.found.audience.watched
+                && key.patch.is_none()
+            {
+                key.hand_in(name, self.parts.entry(key.shard).or_default());
+                let kept = key.found.len as usize;
+                self.count(kept)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether its changes may make the stored data grow.
+    pub fn stores(&self) -> bool {
+        self.clone().into_parts().values().any(|part| part.stores())
+    }
+
+    /// Drops its changes. It is not run again.
+    pub fn discard(&mut self) {
+        self.keys.values_mut().for_each(|key| key.changed = false);
+        self.parts
+            .values_mut()
+            .for_each(|part| *part = Part::default());
+    }
+
+    /// Its changes.
+    pub fn into_parts(mut self) -> Parts {
         for (name, key) in &mut self.keys {
             key.hand_in(name, self.parts.entry(key.shard).or_default());
         }
-        let kept = |part| if stands { part } else { Part::default() };
         self.parts
             .into_iter()
-            .map(|(shard, part)| (shard, kept(part).into()))
+            .map(|(shard, part)| (shard, part.into()))
             .collect()
     }
 
     fn key(&mut self, key: &Bytes) -> Result<&mut Key, String> {
-        let unnamed = || "the command uses a key that it does not name".to_owned();
-        self.keys.get_mut(key).ok_or_else(unnamed)
+        if !self.keys.contains_key(key) {
+            check_key(key)?;
+            self.count(key.len())?;
+            if self.keys.len() >= MAX_KEYS {
+                return Err(format!("more than {MAX_KEYS} keys in one transaction"));
+            }
+            self.lacking_keys.insert(key.clone());
+            self.keys.entry(key.clone()).or_default().found = self.guess(key);
+        }
+        Ok(self.keys.get_mut(key).expect("it was added"))
     }
 
     /// The value of a key. That of an absent one is empty.
     fn value(&mut self, key: &Bytes) -> Result<Bytes, String> {
-        match &self.key(key)?.found {
-            found if found.len == 0 => Ok(Bytes::new()),
-            found => found.value.clone().ok_or_else(too_many_values),
-        }
+        let found = &self.key(key)?.found;
+        let value = found
+            .value
+            .clone()
+            .or_else(|| (found.len == 0).then(Bytes::new));
+        value.ok_or_else(|| {
+            self.lacking_keys.insert(key.clone());
+            too_many_values()
+        })
     }
 
-    fn spend(&mut self, bytes: usize) -> Result<(), String> {
+    /// Counts bytes of values that were read or made.
+    ///
+    /// # Errors
+    /// The reason names their limit.
+    pub fn count(&mut self, bytes: usize) -> Result<(), String> {
         self.spent += bytes;
         (self.spent <= MAX_FOUND_BYTES)
             .then_some(())
@@ -142,13 +260,14 @@ impl Scratch {
     ) -> Result<(), String> {
         let expires = deadline.map(|at| Remaining::of(at, self.now));
         let key = self.key(key)?;
-        key.changed = true;
+        (key.changed, key.patch) = (true, None);
         key.found = Found {
             version: key.next_version | if value.is_some() { 0 } else { ABSENT },
             len: value.as_ref().map_or(0, |value| value.len() as u64),
             expires,
             value,
             audience: key.found.audience,
+            kind: Kind::String,
         };
         Ok(())
     }
@@ -174,6 +293,7 @@ impl Keyspace for Scratch {
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, String> {
         let (now, found) = (self.now, &self.key(key)?.found);
         Ok(found.exists().then(|| Stat {
+            kind: found.kind,
             len: found.len as usize,
             deadline: found.expires.map(|left| left.after(now)),
             version: found.version,
@@ -181,13 +301,41 @@ impl Keyspace for Scratch {
     }
 
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, String> {
-        self.spend(range.len())?;
+        if self.key(key)?.found.kind == Kind::String {
+            self.count(range.len())?;
+        }
         let value = self.value(key)?;
         // A short reply must not keep a long value in memory.
         Ok(match range.len() < value.len() / 2 {
             true => Bytes::copy_from_slice(&value[range]),
             false => value.slice(range),
         })
+    }
+
+    fn page(&mut self, name: &Bytes, number: u64) -> Result<Option<Bytes>, String> {
+        let Key { patch, fetched, .. } = self.key(name)?;
+        let page = match (patch, fetched) {
+            (Some(patch), _) if patch.fresh || patch.pages.contains_key(&number) => {
+                return Ok(patch.pages.get(&number).cloned().flatten());
+            }
+            (_, Some(fetched)) => fetched.pages.get(&number).cloned(),
+            (_, None) => return Ok(None),
+        };
+        page.ok_or_else(|| {
+            self.lacking_pages.insert((name.clone(), number));
+            "a page is not fetched yet".to_owned()
+        })
+    }
+
+    fn spend(&mut self, work: u64) -> Result<(), String> {
+        self.work = self.work.saturating_sub(work);
+        (self.work > 0)
+            .then_some(())
+            .ok_or_else(|| TOO_MUCH.to_owned())
+    }
+
+    fn roam(&mut self) -> Result<(), String> {
+        Ok(())
     }
 }
 
@@ -201,7 +349,7 @@ impl KeyspaceMut for Scratch {
         let end = offset + bytes.len();
         check_length(end)?;
         let (value, stat) = (self.value(key)?, self.stat(key)?);
-        self.spend(end.saturating_sub(value.len()))?;
+        self.count(end.saturating_sub(value.len()))?;
         // Without a second owner it changes in place.
         self.key(key)?.found.value = None;
         let mut value = BytesMut::from(value);
@@ -215,11 +363,46 @@ impl KeyspaceMut for Scratch {
     }
 
     fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), String> {
-        if self.key(key)?.found.exists() {
-            let value = self.value(key)?;
-            self.replace(key, Some(value), deadline)?;
+        let Some(Stat { kind, .. }) = self.stat(key)? else {
+            return Ok(());
+        };
+        let value = self.value(key)?;
+        if kind == Kind::String {
+            return self.replace(key, Some(value), deadline);
+        }
+        self.key(key)?.found.expires = deadline.map(|at| Remaining::of(at, self.now));
+        self.patch(
+            key,
+            Patch {
+                kind,
+                head: value,
+                ..Patch::default()
+            },
+        )
+    }
+
+    fn patch(&mut self, key: &Bytes, next: Patch) -> Result<(), String> {
+        self.replaced += self.key(key)?.replaced_by(&next);
+        if self.replaced > MAX_REPLACED {
+            return Err(format!(
+                "the command removes more than {MAX_REPLACED} bytes of pages: use smaller ranges"
+            ));
+        }
+        let key = self.key(key)?;
+        (key.changed, key.found.version, key.found.kind) = (true, key.next_version, next.kind);
+        (key.found.len, key.found.value) = (next.head.len() as u64, Some(next.head.clone()));
+        match &mut key.patch {
+            Some(patch) if !next.fresh => {
+                (patch.head, patch.grows) = (next.head, patch.grows || next.grows);
+                patch.pages.extend(next.pages);
+            }
+            patch => *patch = Some(next),
         }
         Ok(())
+    }
+
+    fn give_up(&mut self, reason: &str) -> Result<(), String> {
+        Err(reason.to_owned())
     }
 
     fn delete(&mut self, key: &Bytes) -> Result<bool, String> {
@@ -238,10 +421,19 @@ impl KeyspaceMut for Scratch {
     }
 
     fn publish(&mut self, message: &Message) -> u64 {
-        let key = &self.keys[&message.channel];
+        let Ok(&mut Key {
+            shard,
+            found: Found { audience, .. },
+            ..
+        }) = self.key(&message.channel)
+        else {
+            // Whoever adds it is told the limit.
+            self.lacking_keys.insert(message.channel.clone());
+            return 0;
+        };
         let note = Note::Published(message.clone());
-        self.parts.entry(key.shard).or_default().notes.push(note);
-        key.found.audience.subscribers[usize::from(message.sharded)]
+        self.parts.entry(shard).or_default().notes.push(note);
+        audience.subscribers[usize::from(message.sharded)]
     }
 }
 

@@ -20,7 +20,7 @@ const CONVERSATIONS: &[&[&str]] = &[
         "~hello 3 auth default x", "get absent", "~hello 2", "get absent", "hello -1", "hello 99999999999999999999",
     ],
     &["auth", "auth x", "auth default x", "auth a b", "auth a b c"],
-    &["select 0", "!select 1", "select -1", "select 16", "select x", "select", "select 0 0", "select 00"],
+    &["select 0", "select 1", "select -1", "select 16", "select x", "select", "select 0 0", "select 00"],
     &["quit", "ping"],
     &["quit now"],
     &[

@@ -1,6 +1,7 @@
 //! The same commands for a Redis server and for a second one, or for the commands of this package
 //! over a map. Replies are compared byte by byte, in both versions of the protocol. Half of the
-//! commands are random ones on young keys, the others let keys grow.
+//! commands on strings are random ones on young keys, the others let keys grow. As many again are
+//! on collections.
 //!
 //! ```sh
 //! redis-server --port 16390 --save "" &
@@ -15,6 +16,7 @@
     reason = "this is no part of the simulation"
 )]
 
+mod collections;
 mod commands;
 mod fixed;
 mod growth;
@@ -35,6 +37,10 @@ const BATCH: usize = 200;
 const CONNECTIONS: usize = 16;
 /// Differences of a connection that are printed.
 const SHOWN: usize = 5;
+/// Commands whose replies have no order.
+const UNORDERED: [&str; 7] = [
+    "hgetall", "hkeys", "hvals", "smembers", "sinter", "sunion", "sdiff",
+];
 /// The time of day of the map.
 const CLOCK: Clock = Clock {
     unix_ms: 1_700_000_000_000,
@@ -70,7 +76,7 @@ fn main() {
     for connection in connections {
         different += connection.join().expect("it compares to the end");
     }
-    println!("{count} commands, seed {seed}: {different} differences");
+    println!("twice {count} commands, seed {seed}: {different} differences");
     std::process::exit(i32::from(different > 0));
 }
 
@@ -99,14 +105,21 @@ fn compare(redis: &str, other: Option<&str>, count: usize, seed: u64, protocol: 
             (2 * (steps / growth::LIFE) + 1, commands)
         };
         let tag = format!("{{{seed}.{tag}}}");
-        let commands: Vec<_> = commands.into_iter().map(|c| tagged(c, &tag)).collect();
+        let mut commands: Vec<_> = commands.into_iter().map(|c| tagged(c, &tag)).collect();
+        // In one slot, or anywhere.
+        let tag = if seed % 4 < 2 {
+            format!("{{{seed}}}")
+        } else {
+            seed.to_string()
+        };
+        commands.extend((0..BATCH).map(|_| collections::command(&mut rng, &tag)));
         let theirs = redis.ask(&commands);
         let ours = match &mut other {
             Some(other) => other.ask(&commands),
             None => over_a_map(&mut memory, &commands, protocol),
         };
         for ((command, theirs), ours) in commands.iter().zip(theirs).zip(ours) {
-            if ours != theirs && !(command[0] == "ttl" && is_near(&ours, &theirs)) {
+            if !is_same(&command[0], &ours, &theirs) {
                 different += 1;
                 if different <= SHOWN {
                     let shown: Vec<String> = command.iter().map(|arg| wire::shown(arg)).collect();
@@ -116,6 +129,17 @@ fn compare(redis: &str, other: Option<&str>, count: usize, seed: u64, protocol: 
         }
     }
     different
+}
+
+fn is_same(name: &Bytes, ours: &[u8], theirs: &[u8]) -> bool {
+    fn sorted(reply: &[u8]) -> Vec<&[u8]> {
+        let mut lines: Vec<_> = reply.split(|byte| *byte == b'\n').collect();
+        lines.sort();
+        lines
+    }
+    ours == theirs
+        || name == "ttl" && is_near(ours, theirs)
+        || UNORDERED.iter().any(|any| name == any) && sorted(ours) == sorted(theirs)
 }
 
 /// A command whose keys begin with a tag.
@@ -149,13 +173,13 @@ fn is_near(one: &[u8], other: &[u8]) -> bool {
 fn over_a_map(memory: &mut Memory, commands: &[Vec<Bytes>], protocol: Protocol) -> Vec<Vec<u8>> {
     let replies = commands.iter().map(|command| {
         let mut bytes = BytesMut::new();
-        execute(memory, command).write(protocol, &mut bytes);
+        execute(memory, command, protocol).write(protocol, &mut bytes);
         bytes.to_vec()
     });
     replies.collect()
 }
 
-fn execute(memory: &mut Memory, arguments: &[Bytes]) -> Reply {
+fn execute(memory: &mut Memory, arguments: &[Bytes], protocol: Protocol) -> Reply {
     let name = arguments[0].to_ascii_lowercase();
     let name = std::str::from_utf8(&name).expect("names are text");
     match table::find(name.as_bytes()) {
@@ -168,7 +192,7 @@ fn execute(memory: &mut Memory, arguments: &[Bytes]) -> Reply {
         None => panic!("{name} is not known"),
     }
     match parse::op(name, arguments, CLOCK) {
-        Some(Ok(op)) => match op.execute(memory) {
+        Some(Ok(op)) => match op.for_client(protocol, || 0).execute(memory) {
             Ok(reply) => reply,
             Err(never) => match never {},
         },

@@ -17,7 +17,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .remote(Remote::AllKeys(AllKeys::Flush)),
     command("flushdb", -1, "write", (0, 0, 0), "keyspace write slow dangerous", "1.0.0", "server", "Remove all keys from the current database")
         .tips("request_policy:all_shards response_policy:all_succeeded")
-        .remote(Remote::AllKeys(AllKeys::Flush)),
+        .remote(Remote::AllKeys(AllKeys::FlushDatabase)),
     command("keys", 2, "readonly", (0, 0, 0), "keyspace read slow dangerous", "1.0.0", "generic", "Find all keys matching the given pattern")
         .tips("request_policy:all_shards nondeterministic_output_order")
         .remote(Remote::AllKeys(AllKeys::Keys)),

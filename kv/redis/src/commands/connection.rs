@@ -1,10 +1,10 @@
 //! Commands about the connection itself.
 
 use super::base::action::{Client, Control, Local};
-use super::base::arguments::{not_an_integer, syntax_error, wrong_number};
+use super::base::arguments::{syntax_error, wrong_number};
 use super::base::operation::operations;
 use super::base::row::{Command, command};
-use crate::{Reply, number};
+use crate::Reply;
 use bytes::Bytes;
 
 /// The rows of this family.
@@ -62,8 +62,8 @@ const CLIENT: &[Command] = &[
         .local(Local::Client(Client::SetName)),
     command("client|tracking", -3, "noscript loading stale", (0, 0, 0), "slow connection", "6.0.0", "connection", "Only OFF is accepted")
         .answered(tracking),
-    command("client|unblock", -3, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous connection", "5.0.0", "connection", "Always 0: no command blocks")
-        .answered(unblock),
+    command("client|unblock", -3, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous connection", "5.0.0", "connection", "End the wait of a blocked connection")
+        .local(Local::Client(Client::Unblock)),
 ];
 
 operations! {
@@ -91,18 +91,5 @@ fn tracking(args: &[Bytes]) -> Reply {
         Reply::ok()
     } else {
         Reply::error("client-side caching is not supported")
-    }
-}
-
-/// No command blocks.
-fn unblock(args: &[Bytes]) -> Reply {
-    let is_reason =
-        |how: &Bytes| how.eq_ignore_ascii_case(b"timeout") || how.eq_ignore_ascii_case(b"error");
-    match args {
-        [id, ..] if number::integer(id).is_none() => not_an_integer(),
-        [_, how] if !is_reason(how) => {
-            Reply::error("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
-        }
-        _ => Reply::Integer(0),
     }
 }

@@ -4,10 +4,13 @@ use super::base::arguments::{Call, Options, Parsed, integer, read, syntax, write
 use super::base::op::{Lifetime, Op, Read, Write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
-use super::expiry::store;
+use super::expiry::{self, store};
 use crate::channels::Classes;
-use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, dump};
+use crate::collection::db::{reading, writing};
+use crate::collection::{self, Content};
+use crate::{Keyspace, KeyspaceMut, Kind, MAX_VALUE, Reply, Stat, database, dump};
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 /// The rows of this family.
 #[rustfmt::skip]
@@ -24,6 +27,8 @@ pub(super) const COMMANDS: &[Command] = &[
     command("exists", -2, "readonly fast", (1, -1, 1), "keyspace read fast", "1.0.0", "generic", "Determine if a key exists")
         .using(&["RO"]).tips("request_policy:multi_shard response_policy:agg_sum")
         .parsed(Level(2), |call| read(Read::Exists(call.args.to_vec()))),
+    command("move", 3, "write fast", (1, 1, 1), "keyspace write fast", "1.0.0", "generic", "Move a key to another database")
+        .using(&["RW access update"]).parsed(Level(3), move_key),
     command("rename", 3, "write", (1, 2, 1), "keyspace write slow", "1.0.0", "generic", "Rename a key")
         .using(&["RW access delete", "OW update"])
         .parsed(Level(2), |call| write(Write::Rename { from: call.key(), to: call.args[1].clone(), absent: false })),
@@ -49,7 +54,7 @@ pub(super) const COMMANDS: &[Command] = &[
 
 operations! {
     reads: [],
-    writes: [],
+    writes: [Move, RestoreCollection],
 }
 
 /// `EXISTS`, `TOUCH`.
@@ -90,8 +95,8 @@ impl<'a> ReadOperation<'a> for Type<'a> {
     }
 
     fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let exists = db.stat(self.key)?.is_some();
-        Ok(Reply::Simple(if exists { "string" } else { "none" }.into()))
+        let kind = db.stat(self.key)?.map_or("none", |stat| stat.kind.name());
+        Ok(Reply::Simple(kind.into()))
     }
 }
 
@@ -118,7 +123,7 @@ impl<'a> WriteOperation<'a> for Delete<'a> {
     fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
         let mut deleted = 0;
         for key in self.keys {
-            deleted += usize::from(super::expiry::delete(db, key)?);
+            deleted += usize::from(expiry::delete(db, key)?);
         }
         Ok(Reply::count(deleted))
     }
@@ -162,35 +167,113 @@ impl<'a> WriteOperation<'a> for Rename<'a> {
         if absent && db.stat(to)?.is_some() {
             return Ok(Reply::Integer(0));
         }
-        let value = db.read(from, 0..stat.len)?;
-        db.delete(from)?;
-        db.set(to, value, stat.deadline)?;
+        if let Some(refusal) = transfer(db, (from, stat), to, false)? {
+            return Ok(refusal);
+        }
         db.notify(Classes::GENERIC, "rename_from", from);
         db.notify(Classes::GENERIC, "rename_to", to);
         Ok(done)
     }
 }
 
+/// Gives a key the value and the deadline of another, which it `keeps` or deletes. Returns the
+/// error if that cannot be done.
+fn transfer<K: KeyspaceMut>(
+    db: &mut K,
+    (from, stat): (&Bytes, Stat),
+    to: &Bytes,
+    keeps: bool,
+) -> Result<Option<Reply>, K::Error> {
+    if stat.kind == Kind::String {
+        let value = db.read(from, 0..stat.len)?;
+        db.set(to, value, stat.deadline)?;
+    } else if keeps || !db.relink(from, to)? {
+        let copied = writing(db, |db| {
+            collection::copy(db, from, to, stat).map(|()| Reply::Null)
+        })?;
+        if let Reply::Error(text) = &copied {
+            db.give_up(text.trim_start_matches("ERR "))?;
+            return Ok(Some(copied));
+        }
+        db.set_deadline(to, stat.deadline)?;
+    }
+    if !keeps {
+        db.delete(from)?;
+    }
+    Ok(None)
+}
+
+/// The key with the same name in the database that an argument selects.
+fn elsewhere(key: &Bytes, number: &Bytes) -> Parsed<Bytes> {
+    Ok(database::key(
+        database::parse(number)?,
+        &key.slice_ref(database::name(key)),
+    ))
+}
+
+fn same_key() -> Reply {
+    Reply::error("source and destination objects are the same")
+}
+
+fn move_key(call: Call) -> Parsed<Op> {
+    let (from, to) = (call.key(), elsewhere(&call.args[0], &call.args[1])?);
+    (from != to)
+        .then(|| Move { from, to }.into())
+        .ok_or_else(same_key)
+}
+
+/// `MOVE`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    from: Bytes,
+    to: Bytes,
+}
+
+impl<'a> WriteOperation<'a> for &'a Move {
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [&self.from, &self.to]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(3),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes: 0,
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        let Move { from, to } = self;
+        let (Some(stat), None) = (db.stat(from)?, db.stat(to)?) else {
+            return Ok(Reply::Integer(0));
+        };
+        if let Some(refusal) = transfer(db, (from, stat), to, false)? {
+            return Ok(refusal);
+        }
+        db.notify(Classes::GENERIC, "move_from", from);
+        db.notify(Classes::GENERIC, "move_to", to);
+        Ok(Reply::Integer(1))
+    }
+}
+
 fn copy(Call { args, .. }: Call) -> Parsed<Op> {
     let mut options = Options { rest: &args[2..] };
-    let mut replace = false;
+    let (mut replace, mut to) = (false, args[1].clone());
     while let Some(option) = options.next() {
         match &option[..] {
             b"replace" => replace = true,
-            b"db" if !options.rest.is_empty() => {
-                if integer(options.value()?)? != 0 {
-                    return Err(Reply::error("DB index is out of range"));
-                }
-            }
+            b"db" if !options.rest.is_empty() => to = elsewhere(&args[1], options.value()?)?,
             _ => return syntax(),
         }
     }
-    if args[0] == args[1] {
-        return Err(Reply::error("source and destination objects are the same"));
+    if args[0] == to {
+        return Err(same_key());
     }
     Ok(Op::Write(Write::Copy {
         from: args[0].clone(),
-        to: args[1].clone(),
+        to,
         replace,
     }))
 }
@@ -225,8 +308,9 @@ impl<'a> WriteOperation<'a> for CopyKey<'a> {
         if !replace && db.stat(to)?.is_some() {
             return Ok(Reply::Integer(0));
         }
-        let value = db.read(from, 0..stat.len)?;
-        db.set(to, value, stat.deadline)?;
+        if let Some(refusal) = transfer(db, (from, stat), to, true)? {
+            return Ok(refusal);
+        }
         db.notify(Classes::GENERIC, "copy_to", to);
         Ok(Reply::Integer(1))
     }
@@ -247,9 +331,16 @@ impl<'a> ReadOperation<'a> for Dump<'a> {
     }
 
     fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        Ok(Reply::value(
-            db.get(self.key)?.map(|value| dump::write(&value)),
-        ))
+        match db.stat(self.key)?.map(|stat| stat.kind) {
+            None | Some(Kind::String) => Ok(Reply::value(
+                db.get(self.key)?.map(|value| dump::write(&value)),
+            )),
+            Some(kind) => reading(db, |db| {
+                Ok(Reply::Bulk(dump::write_collection(&Content::read(
+                    db, self.key, kind,
+                )?)))
+            }),
+        }
     }
 }
 
@@ -280,10 +371,17 @@ fn restore(Call { args, .. }: Call) -> Parsed<Op> {
         ms if absolute => Lifetime::Until(ms),
         ms => Lifetime::Limited(ms),
     };
-    let value = dump::read(&args[2], MAX_VALUE).map_err(|error| match error {
-        dump::PayloadError::Checksum => Reply::error("DUMP payload version or checksum are wrong"),
-        dump::PayloadError::Value => Reply::error("Bad data format"),
-    })?;
+    if dump::is_collection(&args[2]) {
+        let (key, payload) = (args[0].clone(), args[2].clone());
+        return Ok(RestoreCollection {
+            key,
+            payload,
+            lifetime,
+            replace,
+        }
+        .into());
+    }
+    let value = dump::read(&args[2], MAX_VALUE).map_err(unreadable)?;
     Ok(Op::Write(Write::Restore {
         key: args[0].clone(),
         value: value.into(),
@@ -292,7 +390,72 @@ fn restore(Call { args, .. }: Call) -> Parsed<Op> {
     }))
 }
 
-/// `RESTORE`.
+fn unreadable(error: dump::PayloadError) -> Reply {
+    match error {
+        dump::PayloadError::Checksum => Reply::error("DUMP payload version or checksum are wrong"),
+        dump::PayloadError::Value => Reply::error("Bad data format"),
+    }
+}
+
+fn busy_key() -> Reply {
+    Reply::Error("BUSYKEY Target key name already exists.".into())
+}
+
+/// `RESTORE` of anything but a string.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreCollection {
+    /// The key.
+    pub key: Bytes,
+    /// What `DUMP` has returned.
+    pub payload: Bytes,
+    /// For how long.
+    pub lifetime: Lifetime,
+    /// Also if the key exists.
+    pub replace: bool,
+}
+
+impl<'a> WriteOperation<'a> for &'a RestoreCollection {
+    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
+        [&self.key]
+    }
+
+    fn properties(self) -> Properties {
+        Properties {
+            level: Level(3),
+            grows: true,
+            returns_value: false,
+            names_time_of_day: self.lifetime.names_time_of_day(),
+            value_bytes: self.payload.len(),
+        }
+    }
+
+    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+        const ROOM: usize = 8 * MAX_VALUE;
+        let key = &self.key;
+        if db.stat(key)?.is_some() && !self.replace {
+            return Ok(busy_key());
+        }
+        db.spend(256 * self.payload.len() as u64)?;
+        let mut content = dump::read_collection(&self.payload, (64 * self.payload.len()).min(ROOM));
+        if matches!(content, Err(dump::PayloadError::Value)) {
+            // It may be compressed very well.
+            db.spend(4 * ROOM as u64)?;
+            content = dump::read_collection(&self.payload, ROOM);
+        }
+        let content = match content {
+            Ok(content) => content,
+            Err(error) => return Ok(unreadable(error)),
+        };
+        let Ok(deadline) = expiry::deadline(db.now(), self.lifetime, None) else {
+            return expiry::delete(db, key).map(|_| Reply::ok());
+        };
+        let reply = writing(db, |db| content.store(db, key).map(|()| Reply::ok()))?;
+        db.notify(Classes::GENERIC, "restore", key);
+        db.set_deadline(key, deadline).map(|()| reply)
+    }
+}
+
+/// `RESTORE` of a string.
 pub(crate) struct Restore<'a> {
     pub(crate) key: &'a Bytes,
     pub(crate) value: &'a Bytes,
@@ -324,9 +487,7 @@ impl<'a> WriteOperation<'a> for Restore<'a> {
         } = self;
         let before = db.stat(key)?;
         if before.is_some() && !replace {
-            return Ok(Reply::Error(
-                "BUSYKEY Target key name already exists.".into(),
-            ));
+            return Ok(busy_key());
         }
         if store(db, key, value.clone(), lifetime, before)? {
             db.notify(Classes::GENERIC, "restore", key);

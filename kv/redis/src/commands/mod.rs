@@ -22,6 +22,21 @@ pub mod strings;
 pub mod substrings;
 pub mod transactions;
 
+mod geo;
+mod hashes;
+mod lists;
+mod members;
+mod scripts;
+mod set_algebra;
+mod sets;
+mod sort;
+mod sorted_ranges;
+mod sorted_sets;
+mod stream_claims;
+mod stream_groups;
+pub(crate) mod stream_reads;
+mod streams;
+
 // The place of a family in this list is its number in logs and on the wire: a new one goes last.
 base::operation::families! {
     Strings: strings,
@@ -39,5 +54,19 @@ base::operation::families! {
     Server: server,
     Cluster: cluster,
     Acl: acl,
-    Pubsub: pubsub,
+    Pubsub: pubsub;
+    // These have rows only.
+    geo,
+    hashes,
+    lists,
+    scripts,
+    set_algebra,
+    sets,
+    sort,
+    sorted_ranges,
+    sorted_sets,
+    stream_claims,
+    stream_groups,
+    stream_reads,
+    streams,
 }

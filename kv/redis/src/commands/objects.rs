@@ -5,7 +5,9 @@ use super::base::arguments::{Call, Parsed, integer, read, syntax};
 use super::base::op::{Op, Read};
 use super::base::operation::{Level, ReadOperation, operations};
 use super::base::row::{Command, command};
-use crate::{Keyspace, Reply, number};
+use crate::collection::db::reading;
+use crate::collection::{Collection, paged};
+use crate::{Keyspace, Kind, Reply, number};
 use bytes::Bytes;
 
 /// The rows of this family.
@@ -73,6 +75,11 @@ impl<'a> ReadOperation<'a> for Encoding<'a> {
         let Self { key } = self;
         Ok(match db.stat(key)? {
             None => Reply::Null,
+            Some(stat) if stat.kind != Kind::String => reading(db, |db| {
+                Ok(Reply::bulk(
+                    Collection::open(db, key, stat.kind)?.encoding(),
+                ))
+            })?,
             Some(stat)
                 if stat.len <= 20 && number::integer(&db.read(key, 0..stat.len)?).is_some() =>
             {
@@ -136,7 +143,13 @@ impl<'a> ReadOperation<'a> for Memory<'a> {
     fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
         let Self { key } = self;
         Ok(match db.stat(key)? {
-            Some(stat) => Reply::count(key.len() + stat.len + KEY_BYTES),
+            Some(stat) => {
+                let pages = match stat.kind {
+                    Kind::String => 0,
+                    _ => paged(&db.read(key, 0..stat.len)?) as usize,
+                };
+                Reply::count(key.len() + stat.len + pages + KEY_BYTES)
+            }
             None => Reply::Null,
         })
     }

@@ -4,7 +4,6 @@ use super::base::action::{InTransaction, Instrument, Local, Query, Remote};
 use super::base::operation::operations;
 use super::base::row::{Command, command};
 use crate::Reply;
-use bytes::Bytes;
 
 /// The rows of this family.
 #[rustfmt::skip]
@@ -16,8 +15,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .container(CONFIG),
     command("debug", -2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "A container for debugging commands")
         .answered(|_| Reply::error("DEBUG command not allowed")),
-    command("function", -2, "", (0, 0, 0), "slow", "7.0.0", "scripting", "A container for function commands")
-        .answered(function),
     command("info", -1, "loading stale", (0, 0, 0), "slow dangerous", "1.0.0", "server", "Get information and statistics about the server")
         .tips("nondeterministic_output request_policy:all_shards response_policy:special")
         .remote(Remote::Info),
@@ -32,8 +29,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .local(Local::Monitor).between_multi_and_exec(InTransaction::Refused),
     command("role", 1, "noscript loading stale fast", (0, 0, 0), "admin fast dangerous", "2.8.12", "server", "Say whether this server leads its group")
         .remote(Remote::Role),
-    command("script", -2, "", (0, 0, 0), "slow", "2.6.0", "scripting", "A container for Lua scripts management commands")
-        .answered(script),
     command("save", 1, "admin noscript no_async_loading no_multi", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "Accepted: every write is on disk")
         .answered(|_| Reply::ok())
         .between_multi_and_exec(InTransaction::Refused),
@@ -125,20 +120,4 @@ const SLOWLOG: &[Command] = &[
 operations! {
     reads: [],
     writes: [],
-}
-
-fn function(args: &[Bytes]) -> Reply {
-    if args[0].eq_ignore_ascii_case(b"list") {
-        Reply::Array(Vec::new())
-    } else {
-        script(args)
-    }
-}
-
-fn script(args: &[Bytes]) -> Reply {
-    if args[0].eq_ignore_ascii_case(b"flush") {
-        Reply::ok()
-    } else {
-        Reply::error("scripts and functions are not supported")
-    }
 }

@@ -121,7 +121,12 @@ impl<'a> ReadOperation<'a> for GetAll<'a> {
     }
 
     fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let values = self.keys.iter().map(|key| db.get(key).map(Reply::value));
+        let values = self.keys.iter().map(|key| match db.stat(key)? {
+            Some(stat) if stat.kind == crate::Kind::String => {
+                db.read(key, 0..stat.len).map(Reply::Bulk)
+            }
+            _ => Ok(Reply::Null),
+        });
         Ok(Reply::Array(values.collect::<Result<_, _>>()?))
     }
 }

@@ -2,7 +2,7 @@
 //! like Redis does not look at the end of an argument: a wrong length would change values unseen.
 
 use super::input::{Input, Line};
-use super::record::{Change, Record, limited, until};
+use super::record::{Change, MAX_PAYLOAD, Record, limited, until};
 use crate::ctl::data::shown_bytes;
 use bytes::Bytes;
 use kv_client::api::{MAX_BATCH_BYTES, MAX_VALUE};
@@ -19,7 +19,7 @@ const MAX_LENGTH_LINE: usize = 32;
 const SHOWN: usize = 40;
 
 const KNOWN: &str = "SET, SETEX, PSETEX, MSET, DEL, UNLINK, EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT, \
-                     PERSIST or SELECT 0";
+                     PERSIST, RESTORE with REPLACE, or SELECT";
 
 /// Reads the arguments of the array that begins with `head`. After an error, the beginning of the
 /// next command is not known.
@@ -51,6 +51,9 @@ pub(super) fn read_array(head: &Line, input: &mut Input) -> Result<Vec<Bytes>, S
             ));
         }
         word.truncate(length);
+        if words.is_empty() && word.eq_ignore_ascii_case(b"restore") {
+            room += MAX_PAYLOAD;
+        }
         words.push(word.into());
     }
     Ok(words)
@@ -94,6 +97,19 @@ pub(super) fn records(line: u64, words: &[Bytes]) -> Result<Vec<Record>, String>
         (b"PEXPIRE", [key, time]) => vec![(key, Change::Expire(lifetime(b"PX", time)?))],
         (b"EXPIREAT", [key, time]) => vec![(key, Change::Expire(lifetime(b"EXAT", time)?))],
         (b"PEXPIREAT", [key, time]) => vec![(key, Change::Expire(lifetime(b"PXAT", time)?))],
+        (b"RESTORE", [key, time, payload, replace, absolute @ ..])
+            if replace.eq_ignore_ascii_case(b"replace")
+                && absolute
+                    .iter()
+                    .all(|word| word.eq_ignore_ascii_case(b"absttl")) =>
+        {
+            let lifetime = match absolute {
+                _ if time == "0" => Lifetime::Unlimited,
+                [] => lifetime(b"PX", time)?,
+                _ => lifetime(b"PXAT", time)?,
+            };
+            vec![(key, Change::of_payload(payload.clone(), lifetime)?)]
+        }
         (b"PERSIST", [key]) => vec![(key, Change::Expire(Lifetime::Unlimited))],
         _ => {
             return Err(format!(

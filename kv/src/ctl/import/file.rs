@@ -2,7 +2,7 @@
 
 use super::input::{Input, Line};
 use super::queue::{Item, Left, Sender, Stop};
-use super::record::Record;
+use super::record::{Record, database};
 use super::{commands, json};
 use crate::ctl::args::{Format, Import};
 use crate::ctl::data::usage;
@@ -60,14 +60,14 @@ impl Source {
         };
         let unreadable = |line, error| stop(line, format!("cannot read the input: {error}"));
         let mut input = Input::new(self.bytes).map_err(|error| unreadable(None, error))?;
-        let mut format = None;
+        let (mut format, mut selected) = (None, 0);
         loop {
             let number = input.line;
             let line = input.read_line(MAX_LINE);
             let Some(line) = line.map_err(|error| unreadable(Some(number), error))? else {
                 break;
             };
-            let parsed = parse(number, &line, &mut format, &mut input);
+            let parsed = parse(number, &line, (&mut format, &mut selected), &mut input);
             match parsed.map_err(|why| stop(Some(number), why))? {
                 _ if number < self.from_line => {}
                 Ok(records) => records.into_iter().map(Item::Record).for_each(&mut *send),
@@ -93,7 +93,7 @@ impl Source {
 fn parse(
     number: u64,
     line: &Line,
-    format: &mut Option<Format>,
+    (format, selected): (&mut Option<Format>, &mut u8),
     input: &mut Input,
 ) -> Result<Result<Vec<Record>, String>, String> {
     if line.is_cut {
@@ -118,10 +118,13 @@ fn parse(
         },
     };
     let records = match commands::selected(&words) {
-        Some(0) => Ok(Vec::new()),
-        // To skip it would mix the keys of two databases.
-        Some(other) => return Err(format!("SELECT {other}: Holdfast has only database 0")),
-        None => commands::records(number, &words),
+        Some(number) => {
+            // To skip it would mix the keys of two databases.
+            *selected = database(number)?;
+            Ok(Vec::new())
+        }
+        None => commands::records(number, &words)
+            .map(|all| all.into_iter().map(|one| one.within(*selected)).collect()),
     };
     // A title above JSON lines is one bad line, and decides nothing.
     if records.is_ok() {

@@ -1,6 +1,6 @@
 //! One line of JSON: a key, its value, and perhaps its deadline.
 
-use super::record::{Change, Record, limited, until};
+use super::record::{Change, Record, database, limited, until};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -23,6 +23,8 @@ struct Fields {
     value_base64: Option<String>,
     expires_at_ms: Option<Value>,
     ttl_ms: Option<Value>,
+    payload_base64: Option<String>,
+    db: Option<i64>,
 }
 
 pub(super) fn parse(number: u64, line: &[u8]) -> Result<Record, String> {
@@ -34,14 +36,28 @@ pub(super) fn parse(number: u64, line: &[u8]) -> Result<Record, String> {
     }
     let fields: Fields = serde_json::from_str(text).map_err(|error| describe(&error))?;
     let key = bytes("key", fields.key, fields.key_hex, fields.key_base64)?;
-    let value = bytes("value", fields.value, fields.value_hex, fields.value_base64)?;
+    let is_payload = fields.payload_base64.is_some();
+    let value = match (
+        fields.payload_base64,
+        fields.value,
+        fields.value_hex,
+        fields.value_base64,
+    ) {
+        (None, plain, hex, base64) => bytes("value", plain, hex, base64)?,
+        (payload, None, None, None) => bytes("payload", None, None, payload)?,
+        _ => return Err("expected either a value or payload_base64".into()),
+    };
     let lifetime = match (fields.expires_at_ms, fields.ttl_ms) {
         (None, None) => Lifetime::Unlimited,
         (Some(at), None) => time("expires_at_ms", &at, until)?,
         (None, Some(ms)) => time("ttl_ms", &ms, limited)?,
         (Some(_), Some(_)) => return Err("expected either expires_at_ms or ttl_ms".into()),
     };
-    Record::new(number, key, Change::Set(value, lifetime))
+    let change = match is_payload {
+        true => Change::of_payload(value, lifetime)?,
+        false => Change::Set(value, lifetime),
+    };
+    Ok(Record::new(number, key, change)?.within(database(fields.db.unwrap_or(0))?))
 }
 
 fn describe(error: &serde_json::Error) -> String {

@@ -6,12 +6,13 @@ mod login;
 mod node;
 
 use super::queue::{Item, Left, Sender, Stop};
-use super::record::{Change, Record, check_length};
+use super::record::{Change, Record, check_length, database};
 use super::runs;
 use crate::ctl::Failure;
 use crate::ctl::args::{RedisSource, Url};
 use bytes::Bytes;
 use kv_client::api::check_key;
+use kv_redis::Kind;
 use kv_redis::op::Lifetime;
 use login::Login;
 use node::Node;
@@ -23,6 +24,8 @@ use world::clock::unix_ms;
 const SCAN_KEYS: usize = 1000;
 /// Bytes of values that one pipeline asks for. A longer value is read alone.
 const READ_BYTES: usize = 1 << 20;
+/// Collections that one pipeline asks for. Their sizes are not known.
+const COLLECTIONS: usize = 16;
 /// If the source's clock differs by more, its deadlines are taken as lifetimes.
 const MAX_SKEW_MS: i64 = 1000;
 
@@ -71,6 +74,7 @@ impl Source {
         for left in other_databases(node, self.login.database())? {
             queue.send(Item::Left(left));
         }
+        let number = database(self.login.database()).map_err(|why| node.refusal(&why))?;
         let has_dates = node.major_version() >= 7 && has_our_time(node)?;
         let mut cursor = 0_u64;
         loop {
@@ -78,10 +82,10 @@ impl Source {
             scan.arg(cursor).arg("COUNT").arg(SCAN_KEYS);
             let keys: Vec<Vec<u8>>;
             (cursor, keys) = node.ask(scan.arg("MATCH").arg(&self.pattern))?;
-            let strings = strings(node, keys, queue)?;
-            for run in runs(strings, SCAN_KEYS, READ_BYTES, |(_, length)| *length) {
-                let keys = run.into_iter().map(|(key, _)| key).collect();
-                values(node, keys, has_dates, queue)?;
+            for run in runs(sizes(node, keys, queue)?, SCAN_KEYS, READ_BYTES, |key| {
+                key.2
+            }) {
+                values(node, run, (number, has_dates), queue)?;
             }
             if cursor == 0 {
                 return Ok(());
@@ -118,51 +122,55 @@ fn leave_out(queue: &Sender, key: Bytes, kind: &str) {
     queue.send(Item::Left(Left::Key { key, kind }));
 }
 
-/// The keys that Holdfast can hold, with the lengths of their values. Reports the others.
-fn strings(
-    node: &mut Node<'_>,
-    keys: Vec<Vec<u8>>,
-    queue: &Sender,
-) -> Result<Vec<(Bytes, usize)>, Stop> {
+/// A key, whether it holds a string, and about how many bytes.
+type Found = (Bytes, bool, usize);
+
+/// The keys that Holdfast can hold. Reports the others.
+fn sizes(node: &mut Node<'_>, keys: Vec<Vec<u8>>, queue: &Sender) -> Result<Vec<Found>, Stop> {
     let mut questions = pipe();
     for key in &keys {
         questions.cmd("TYPE").arg(key).cmd("STRLEN").arg(key);
     }
     let answers = node.ask_all(&mut questions)?;
-    let mut strings = Vec::new();
+    let mut found = Vec::new();
     for (key, answers) in keys.into_iter().map(Bytes::from).zip(answers.chunks(2)) {
         match answers {
             [Value::SimpleString(kind), _] if kind == "none" => {}
-            [Value::SimpleString(kind), _] if kind != "string" => leave_out(queue, key, kind),
+            [Value::SimpleString(kind), _] if Kind::named(kind.as_bytes()).is_none() => {
+                leave_out(queue, key, kind)
+            }
             _ if check_key(&key).is_err() => leave_out(queue, key, "long key"),
+            [Value::SimpleString(kind), _] if kind != "string" => {
+                found.push((key, false, READ_BYTES / COLLECTIONS))
+            }
             [_, Value::Int(length)] if check_length(*length as usize).is_err() => {
                 leave_out(queue, key, "long value");
             }
-            [_, Value::Int(length)] => strings.push((key, *length as usize)),
+            [_, Value::Int(length)] => found.push((key, true, *length as usize)),
             _ => leave_out(queue, key, "changed its type"),
         }
     }
-    Ok(strings)
+    Ok(found)
 }
 
 /// Reads values and deadlines. `has_dates`: as times of day, otherwise as lifetimes.
 fn values(
     node: &mut Node<'_>,
-    keys: Vec<Bytes>,
-    has_dates: bool,
+    keys: Vec<Found>,
+    (database, has_dates): (u8, bool),
     queue: &Sender,
 ) -> Result<(), Stop> {
     let mut questions = pipe();
     let deadline = if has_dates { "PEXPIRETIME" } else { "PTTL" };
-    for key in &keys {
+    for (key, is_string, _) in &keys {
         questions
-            .cmd("GET")
+            .cmd(if *is_string { "GET" } else { "DUMP" })
             .arg(&key[..])
             .cmd(deadline)
             .arg(&key[..]);
     }
     let mut answers = node.ask_all(&mut questions)?.into_iter();
-    for key in keys {
+    for (key, is_string, _) in keys {
         let (value, lifetime) = match (answers.next(), answers.next()) {
             // It is gone by now.
             (Some(Value::Nil), _) | (_, Some(Value::Int(-2))) => continue,
@@ -176,9 +184,16 @@ fn values(
                 continue;
             }
         };
-        match Record::new(0, key.clone(), Change::Set(value.into(), lifetime)) {
-            Ok(record) => queue.send(Item::Record(record)),
-            Err(_) => leave_out(queue, key, "long value"),
+        let (change, flaw) = match is_string {
+            true => (Ok(Change::Set(value.into(), lifetime)), "long value"),
+            false => (
+                Change::of_payload(value.into(), lifetime),
+                "unknown encoding",
+            ),
+        };
+        match change.and_then(|change| Record::new(0, key.clone(), change)) {
+            Ok(record) => queue.send(Item::Record(record.within(database))),
+            Err(_) => leave_out(queue, key, flaw),
         }
     }
     Ok(())

@@ -68,8 +68,12 @@ impl<'a> Report<'a> {
         let now = unix_ms();
         for record in written {
             match record.change {
-                Change::Set(_, Lifetime::Until(at)) if at <= now => self.expired += 1,
-                Change::Set(..) => self.written += 1,
+                Change::Set(_, Lifetime::Until(at)) | Change::Restore(_, Lifetime::Until(at))
+                    if at <= now =>
+                {
+                    self.expired += 1
+                }
+                Change::Set(..) | Change::Restore(..) => self.written += 1,
                 Change::Expire(_) | Change::Delete => self.changed += 1,
             }
         }
@@ -85,6 +89,7 @@ impl<'a> Report<'a> {
                 if self.left.len() >= MAX_KINDS && !self.left.contains_key(&kind) {
                     kind = "other".into();
                 }
+                let key = kv_redis::database::name(&key);
                 let example = || (0, shown_bytes(&key[..key.len().min(SHOWN_KEY)]));
                 self.left.entry(kind).or_insert_with(example).0 += 1;
             }

@@ -1,17 +1,22 @@
 //! Writes one round: all shards side by side, and the batches of each one after the other.
 
-use super::record::{Change, Record};
+use super::record::{Change, Record, content};
 use super::runs;
 use crate::ctl::login::lacks_right;
 use futures_util::{StreamExt, stream};
-use kv_client::api::{MAX_BATCH, Outcome};
+use kv_client::api::{MAX_BATCH, Op, Outcome};
+use kv_client::execute::is_heavy;
 use kv_client::{Client, WriteError, slot};
 use kv_redis::Reply;
+use kv_redis::parse::Clock;
+use kv_redis::table::{self, Action};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
 
 /// Bytes of keys and values in one batch. A longer value is written alone.
 const BATCH_BYTES: usize = 1 << 20;
+/// Bytes of one part of a large collection: little work for a group.
+const PART_BYTES: usize = 4 << 10;
 /// Shards with a batch under way. The others wait.
 const SHARDS: usize = 128;
 
@@ -107,7 +112,7 @@ async fn lane(
     while first_error.get().is_none()
         && let Some(mut batch) = batches.pop_front()
     {
-        let error = match client.batch(batch.iter().map(Record::op).collect()).await {
+        let error = match send(client, &batch).await {
             // The values that it replaces are too long together.
             Ok(outcomes) if outcomes.iter().any(Outcome::fails) && batch.len() > 1 => {
                 halve(batch, &mut batches);
@@ -145,6 +150,63 @@ async fn lane(
     lane
 }
 
+/// Writes a batch. A collection that is too large for one write is built in parts.
+async fn send(client: &Client, batch: &[Record]) -> Result<Vec<Outcome>, WriteError> {
+    let whole = || client.batch(batch.iter().map(Record::op).collect());
+    let [
+        record @ Record {
+            change: Change::Restore(payload, lifetime),
+            ..
+        },
+    ] = batch
+    else {
+        return whole().await;
+    };
+    if payload.len() <= BATCH_BYTES
+        && let outcomes = whole().await?
+        && !is_heavy(&outcomes)
+    {
+        return Ok(outcomes);
+    }
+    let plain = |change| {
+        Record {
+            change,
+            ..record.clone()
+        }
+        .op()
+    };
+    let mut ops = Vec::new();
+    for request in content(payload)
+        .map_err(WriteError::Invalid)?
+        .commands(&record.key)
+    {
+        let Ok(Action::Parse(parser)) = table::resolve(&request).map(|row| row.action) else {
+            return Err(WriteError::Invalid(
+                "an entry of a stream has no fields".into(),
+            ));
+        };
+        ops.extend(parser.parse(&request, Clock { unix_ms: 0 }).map(Op::Redis));
+    }
+    ops.push(plain(Change::Expire(*lifetime)));
+    let deleted = client.batch(vec![plain(Change::Delete)]).await?;
+    let partly =
+        |why: String| WriteError::Unknown(format!("a collection is written in part: {why}"));
+    for part in runs(ops, MAX_BATCH / 4, PART_BYTES, Op::bytes) {
+        let outcomes = client
+            .write_across(part)
+            .await
+            .map_err(|error| partly(error.to_string()))?;
+        if let Some(why) = outcomes
+            .into_iter()
+            .filter(|outcome| *outcome != Outcome::Aborted)
+            .find_map(refusal)
+        {
+            return Err(partly(why));
+        }
+    }
+    Ok(deleted)
+}
+
 /// Puts a batch back at the front, as two.
 fn halve(mut batch: Vec<Record>, batches: &mut VecDeque<Vec<Record>>) {
     batches.push_front(batch.split_off(batch.len() / 2));
@@ -162,7 +224,7 @@ fn refusal(outcome: Outcome) -> Option<String> {
 
 /// Frees the memory of a value that is not needed any more.
 fn without_value(mut record: Record) -> Record {
-    if let Change::Set(value, _) = &mut record.change {
+    if let Change::Set(value, _) | Change::Restore(value, _) = &mut record.change {
         *value = bytes::Bytes::new();
     }
     record

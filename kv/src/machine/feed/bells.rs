@@ -30,7 +30,13 @@ impl Bells {
         }
     }
 
-    pub(super) fn ring(&self, topic: &Topic) {
+    pub(in crate::machine) fn ring_all(&self) {
+        lock(&self.0)
+            .values()
+            .for_each(|(notify, _)| notify.notify_waiters());
+    }
+
+    pub(in crate::machine) fn ring(&self, topic: &Topic) {
         if let Some((notify, _)) = lock(&self.0).get(topic) {
             notify.notify_waiters();
         }

@@ -16,6 +16,8 @@ pub struct Report<'a> {
     pub(in crate::machine) hearers: Hearers<'a>,
     pub(in crate::machine) transaction: Option<TransactionId>,
     pub(in crate::machine) entries: Vec<Addressed>,
+    /// The collections that have changed, for commands that block.
+    pub(in crate::machine) collections: Vec<Bytes>,
 }
 
 /// Who has subscribed in a shard.
@@ -86,7 +88,7 @@ impl<'a> Report<'a> {
 
     pub(in crate::machine) fn happened(&mut self, class: Classes, event: &str, key: &[u8]) {
         for message in self.hearers.classes().messages(class, event, key) {
-            self.published(&message, key);
+            self.published(&message, kv_redis::database::name(key));
         }
     }
 

@@ -206,6 +206,9 @@ impl Feed {
     /// The subscriptions that take the changes of a key. Each step shortens what is looked up, so
     /// other prefixes cost little.
     pub(super) fn watchers(&self, key: &[u8]) -> Vec<u64> {
+        if kv_redis::database::of(key) > 0 {
+            return Vec::new();
+        }
         let (mut found, mut rest) = (Vec::from_iter(self.keys.get(key).copied()), key);
         let before = |rest: &[u8]| {
             self.prefixes

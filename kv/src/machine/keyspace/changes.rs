@@ -2,14 +2,13 @@
 
 use super::touched::{Touched, Value, client_key};
 use super::{Budget, Failure, Target, join};
-use crate::machine::feed::{Hearers, Report};
-use crate::machine::state::Counters;
-use crate::machine::value::{self, Head, PIECE_BYTES, Stored, pieces, span};
-use crate::machine::{absence, keys};
+use crate::machine::absence;
+use crate::machine::feed::Hearers;
+use crate::machine::value::{self, PIECE_BYTES, Stored, pieces, span};
 use bytes::{Bytes, BytesMut};
 use kv_redis::channels::{Classes, Message, Note};
-use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Stat};
-use raft::store::{Rows, StoreError};
+use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Patch, Stat};
+use raft::store::Rows;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,14 +16,14 @@ use std::ops::Range;
 /// The keys of a copy of a shard during a write. The write sees its own changes. Nothing is stored
 /// before [`Changes::store`], so a write that fails has no effect.
 pub struct Changes<'a> {
-    rows: &'a mut Rows,
-    target: Target,
+    pub(super) rows: &'a mut Rows,
+    pub(super) target: Target,
     budget: Budget,
-    touched: SmallVec<[Touched; 1]>,
+    pub(super) touched: SmallVec<[Touched; 1]>,
     /// Where each key but the first is in `touched`. Most writes have one, and allocate nothing.
     positions: BTreeMap<Bytes, usize>,
     hearers: Hearers<'a>,
-    notes: Vec<Note>,
+    pub(super) notes: Vec<Note>,
 }
 
 impl<'a> Changes<'a> {
@@ -45,6 +44,11 @@ impl<'a> Changes<'a> {
     pub(in crate::machine) fn heard_by(mut self, hearers: Hearers<'a>) -> Changes<'a> {
         self.hearers = hearers;
         self
+    }
+
+    /// The work of its log entry so far, that of earlier writes included.
+    pub(in crate::machine) fn work(&mut self) -> &mut u64 {
+        &mut self.budget.work
     }
 
     fn touch(&mut self, key: &Bytes) -> Result<&mut Touched, Failure> {
@@ -121,146 +125,6 @@ impl<'a> Changes<'a> {
             _ => Ok(found == version),
         }
     }
-
-    /// Stores and reports all changes, and updates the size of the shard. Returns whether a key now
-    /// expires earlier than before.
-    ///
-    /// # Errors
-    /// The disk failed, or its data are damaged.
-    pub fn store(
-        mut self,
-        counters: &mut Counters,
-        report: &mut Report<'_>,
-    ) -> Result<bool, StoreError> {
-        let mut expires = false;
-        for touched in std::mem::take(&mut self.touched) {
-            if touched.changed {
-                count(counters, client_key(&touched.data), &touched);
-                let before = touched.before.as_ref().and_then(Head::expires);
-                let now = touched.now.as_ref().and_then(|now| now.deadline);
-                let left = |of: Option<Deadline>| of.map_or(u64::MAX, |at| at.log_ms);
-                expires |= left(now) < left(before);
-                if self.target.level >= 3 {
-                    self.store_existence(&touched, counters)?;
-                }
-                if report.is_heard() {
-                    touched.report(&self.target, report);
-                }
-                self.store_key(touched)?;
-            }
-        }
-        self.notes.iter().for_each(|note| report.note(note));
-        Ok(expires)
-    }
-
-    /// Records that a key was created or deleted, for those who watch it while it is absent.
-    fn store_existence(
-        &mut self,
-        touched: &Touched,
-        counters: &mut Counters,
-    ) -> Result<(), StoreError> {
-        let mut version = touched.before.as_ref().map_or(0, |before| before.change);
-        if touched.created {
-            version = self.target.change;
-            // A transaction has the version of its lock, which other changes may have passed.
-            counters.more.created = version.max(counters.more.created);
-        }
-        if touched.now.is_some() {
-            return Ok(());
-        }
-        let copy = (self.target.shard, self.target.incarnation);
-        let bucket = absence::bucket(client_key(&touched.data));
-        absence::deleted(self.rows, copy, bucket, version)
-    }
-
-    fn store_key(&mut self, touched: Touched) -> Result<(), StoreError> {
-        let Touched {
-            data,
-            row,
-            before,
-            now,
-            ..
-        } = touched;
-        let key = client_key(&data);
-        let deadline = now.as_ref().and_then(|now| now.deadline);
-        self.store_deadline(&data, before.as_ref().and_then(Head::expires), deadline)?;
-        let old = before.as_ref().map_or(0, |before| before.value.pieces());
-        let head = self.rows.known(&data, row);
-        let Some(mut now) = now else {
-            head.remove();
-            return self.drop_pieces(key, 0..old);
-        };
-        let whole = now.len <= PIECE_BYTES;
-        let value = match now.pieces.first_mut() {
-            Some((_, piece)) if whole => Stored::Whole(std::mem::take(piece)),
-            None if whole => Stored::Whole(Bytes::new()),
-            _ => Stored::Pieces(now.len),
-        };
-        let change = self.target.change;
-        let row = Head {
-            change,
-            deadline: deadline.map(|at| at.log_ms),
-            unix_ms: deadline.and_then(|at| at.unix_ms),
-            value,
-        };
-        head.set(row.to_row());
-        if whole {
-            return self.drop_pieces(key, 0..old);
-        }
-        for (number, piece) in now.pieces {
-            // Copied, because the slice would keep the whole request in memory.
-            let piece = Bytes::copy_from_slice(&piece);
-            let row = &self.target.piece(key, number);
-            match number < old {
-                true => self.rows.entry(row)?.set(piece),
-                false => self.rows.known(row, None).set(piece),
-            }
-        }
-        self.drop_pieces(key, pieces(now.len)..old)
-    }
-
-    /// Replaces the rows in the indices of deadlines.
-    fn store_deadline(
-        &mut self,
-        data: &[u8],
-        before: Option<Deadline>,
-        now: Option<Deadline>,
-    ) -> Result<(), StoreError> {
-        if before == now {
-            return Ok(());
-        }
-        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {
-            if !self.rows.delete(&row)? {
-                return Err(self.rows.damaged("the row of a key's deadline is missing"));
-            }
-        }
-        for row in now.into_iter().flat_map(|at| keys::indices(at, data)) {
-            self.rows.known(&row, None).set(Bytes::new());
-        }
-        Ok(())
-    }
-
-    fn drop_pieces(&mut self, key: &[u8], numbers: Range<u32>) -> Result<(), StoreError> {
-        for number in numbers {
-            if !self.rows.delete(&self.target.piece(key, number))? {
-                let missing = format_args!("piece {number} of a value is missing");
-                return Err(self.rows.damaged(missing));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Updates the size of a shard for one changed key. An expired key counts until its rows are
-/// deleted.
-fn count(counters: &mut Counters, key: &[u8], touched: &Touched) {
-    if let Some(before) = &touched.before {
-        let bytes = key.len() + before.value.len();
-        counters.remove(bytes as u64, before.deadline.is_some());
-    }
-    if let Some(now) = &touched.now {
-        counters.add((key.len() + now.len) as u64, now.deadline.is_some());
-    }
 }
 
 impl Keyspace for Changes<'_> {
@@ -280,6 +144,7 @@ impl Keyspace for Changes<'_> {
         let before = touched.before.as_ref().map_or(0, |before| before.change);
         let version = if touched.changed { change } else { before };
         Ok(touched.now.as_ref().map(|now| Stat {
+            kind: now.kind,
             len: now.len,
             deadline: now.deadline,
             version,
@@ -297,6 +162,27 @@ impl Keyspace for Changes<'_> {
             Ok(at) => Ok(now.pieces[at].1.clone()),
             Err(_) => target.stored_piece(rows, key, number, now.kept),
         })?)
+    }
+
+    fn page(&mut self, key: &Bytes, number: u64) -> Result<Option<Bytes>, Failure> {
+        let position = self.position(key)?;
+        let Some(now) = &self.touched[position].now else {
+            return Ok(None);
+        };
+        match now.pages.get(&number) {
+            Some(changed) => Ok(changed.clone()),
+            None => Ok(self
+                .rows
+                .get(&self.target.pages().row(now.collection, number))?),
+        }
+    }
+
+    fn spend(&mut self, work: u64) -> Result<(), Failure> {
+        self.budget.work(work)
+    }
+
+    fn roam(&mut self) -> Result<(), Failure> {
+        Err(Failure::heavy())
     }
 }
 
@@ -360,6 +246,30 @@ impl KeyspaceMut for Changes<'_> {
             }
         }
         self.budget.bytes(found)
+    }
+
+    fn patch(&mut self, key: &Bytes, patch: Patch) -> Result<(), Failure> {
+        if patch.head.len() > PIECE_BYTES {
+            return Err(Failure::TooLarge(
+                "the head of the collection is too long".into(),
+            ));
+        }
+        let before = self.touch(key)?.now.as_mut();
+        let mut value = Value::new(patch.head, before.as_ref().and_then(|of| of.deadline));
+        if let Some(before) = before.filter(|_| !patch.fresh) {
+            (value.collection, value.pages) =
+                (before.collection, std::mem::take(&mut before.pages));
+        }
+        value.kind = patch.kind;
+        value.pages.extend(patch.pages);
+        self.replace(key, Some(value)).map(drop)
+    }
+
+    fn relink(&mut self, from: &Bytes, to: &Bytes) -> Result<bool, Failure> {
+        let source = self.touch(from)?;
+        source.changed = true;
+        let value = source.now.take();
+        self.replace(to, value).map(|_| true)
     }
 
     fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), Failure> {

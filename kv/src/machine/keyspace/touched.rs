@@ -6,10 +6,11 @@ use crate::machine::keys;
 use crate::machine::value::{Head, PIECE_BYTES, Stored, pieces, span};
 use bytes::Bytes;
 use kv_client::feed::Event;
-use kv_redis::Deadline;
 use kv_redis::channels::Classes;
+use kv_redis::{Deadline, Kind};
 use raft::store::Key;
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 
 /// A value that a write may have changed.
 #[derive(Default)]
@@ -21,6 +22,12 @@ pub(super) struct Value {
     pub(super) kept: usize,
     /// Pieces that differ from the stored ones, in the order of their numbers.
     pub(super) pieces: SmallVec<[(u32, Bytes); 1]>,
+    /// Of a collection, all that is its head.
+    pub(super) kind: Kind,
+    /// The number under which its stored pages are, or 0.
+    pub(super) collection: u64,
+    /// Pages that differ from those.
+    pub(super) pages: BTreeMap<u64, Option<Bytes>>,
 }
 
 impl Value {
@@ -33,8 +40,8 @@ impl Value {
         Value {
             len,
             deadline,
-            kept: 0,
             pieces,
+            ..Value::default()
         }
     }
 
@@ -45,7 +52,12 @@ impl Value {
                 len: *len,
                 deadline: head.expires(),
                 kept: *len,
-                pieces: SmallVec::new(),
+                ..Value::default()
+            },
+            Stored::Collection(kind, collection, own) => Value {
+                kind: *kind,
+                collection: *collection,
+                ..Value::new(own.clone(), head.expires())
             },
         }
     }
@@ -89,7 +101,8 @@ impl Touched {
         match &self.now {
             Some(now) => report.changed(key, |key| {
                 let first = now.pieces.first().map(|(_, piece)| piece.clone());
-                let value = (now.len <= PIECE_BYTES).then(|| first.unwrap_or_default());
+                let value = (now.len <= PIECE_BYTES && now.kind == Kind::String)
+                    .then(|| first.unwrap_or_default());
                 Event::Put {
                     key,
                     value,

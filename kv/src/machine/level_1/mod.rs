@@ -152,6 +152,9 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
     match query {
         Query::Get { .. } | Query::Read { .. } => Some(Answer::Timed(None, Response::Busy)),
         Query::Scan { .. }
+        | Query::Sift(..)
+        | Query::Pages(..)
+        | Query::Presence(..)
         | Query::Sizes { .. }
         | Query::Gets { .. }
         | Query::Look { .. }

@@ -27,8 +27,10 @@ impl ShardRow {
     /// made by each copy itself.
     pub(super) fn prefix_of(&self, shard: ShardId, row: &[u8]) -> Option<[u8; COPY_LEN]> {
         match *row.first()? {
-            DATA | PIECES => Some(keys::copy(shard, self.generation())),
-            SESSIONS | DELETIONS | TRANSACTIONS | keys::FEED => {
+            DATA | PIECES | keys::PAGES | keys::GRAVES => {
+                Some(keys::copy(shard, self.generation()))
+            }
+            SESSIONS | DELETIONS | TRANSACTIONS | keys::FEED | keys::LEDGER => {
                 Some(keys::copy(shard, self.incarnation))
             }
             _ => None,

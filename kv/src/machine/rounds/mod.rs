@@ -25,6 +25,7 @@ mod salvage;
 mod send;
 
 pub use journal::LEAST_JOURNAL_LIMIT;
+pub(super) use receive::replace;
 pub use salvage::LOST_CHANGES;
 
 use super::state::Cursor;

@@ -170,7 +170,7 @@ fn check(shard: ShardId, here: &ShardRow, delta: &Delta) -> Result<(), String> {
 }
 
 /// Sets or deletes a row of a copy, with its rows in the indices and its share in the counters.
-pub(super) fn replace(
+pub(in crate::machine) fn replace(
     rows: &mut Rows,
     key: &[u8],
     value: Option<Bytes>,

@@ -1,11 +1,13 @@
 //! What is left of a shard whose last rounds were lost with the majority of its new owner.
 //!
 //! The rows of such a copy are of different moments. A key in one row is one that existed. The rows
-//! of a long value, a session, a transaction or a feed may not fit together, so those are dropped.
+//! of a long value, a large collection, a session, a transaction or a feed may not fit together,
+//! so those are dropped.
 
 use super::receive::{each_row, replace};
 use crate::machine::command::Ack;
-use crate::machine::keys::{self, COPY_LEN, DATA, PIECES, SESSIONS, TRANSACTIONS};
+use crate::machine::keys::{self, COPY_LEN, DATA, SESSIONS, TRANSACTIONS};
+use crate::machine::ledger::Ledger;
 use crate::machine::moves::refused;
 use crate::machine::{KvMachine, absence, feed, value};
 use ctrler_client::config::{ConfigNum, ShardId};
@@ -29,9 +31,10 @@ impl KvMachine {
             return refused("not arriving in this configuration");
         };
         let (generation, incarnation) = (here.row.generation(), here.row.incarnation);
-        let mut changes = LOST_CHANGES;
+        let (mut changes, ledger) = (LOST_CHANGES, Ledger(shard, incarnation));
+        ledger.clear(rows)?;
         for (number, first, end) in [
-            (generation, DATA, PIECES + 1),
+            (generation, DATA, SESSIONS),
             (incarnation, SESSIONS, TRANSACTIONS + 1),
         ] {
             let key = |kind| [&keys::copy(shard, number)[..], &[kind]].concat();
@@ -39,8 +42,15 @@ impl KvMachine {
                 if key[COPY_LEN] == DATA {
                     let head = value::head(rows, row)?;
                     changes = changes.max(head.change.saturating_add(LOST_CHANGES));
-                    if head.value.pieces() == 0 {
-                        return Ok(());
+                    if head.value.pieces() == 0 && head.value.paged().is_none() {
+                        if head.value.kind() != kv_redis::Kind::String {
+                            ledger.open(rows)?;
+                        }
+                        return ledger.count(
+                            rows,
+                            &key[keys::DATA_PREFIX_LEN..],
+                            [None, Some(head.deadline.is_some())],
+                        );
                     }
                 }
                 replace(rows, key, None, &mut here.counters)

@@ -131,8 +131,23 @@ impl KvMachine {
         Ok(answer)
     }
 
-    /// Locks all keys of a claim, or none. Here the shard judges its limits.
+    /// Locks the first keys of a transaction in a shard.
     pub(super) fn lock_keys(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        (shard, id): (ShardId, TxnId),
+        claim: &Claim,
+    ) -> Result<Stepped, StoreError> {
+        if id.home > shard || self.target_of(shard, id).is_some() {
+            return Ok(Stepped::Invalid("a lock out of its order".to_owned()));
+        }
+        self.take_locks(rows, at, (shard, id), claim)
+    }
+
+    /// Locks all keys of a claim, or none, in the place of those that the transaction holds in the
+    /// shard. Here the shard judges its limits.
+    pub(super) fn take_locks(
         &mut self,
         rows: &mut Rows,
         at: LogPosition,
@@ -142,10 +157,13 @@ impl KvMachine {
         if let Err(reason) = self.check_claim(shard, claim) {
             return Ok(Stepped::Invalid(reason));
         }
-        if id.home > shard || self.target_of(shard, id).is_some() {
-            return Ok(Stepped::Invalid("a lock out of its order".to_owned()));
-        }
-        if self.is_locked(shard, claim.keys.keys()) {
+        let holder = |key| self.txns.get(&shard)?.keys.get(key);
+        if claim
+            .keys
+            .keys()
+            .filter_map(holder)
+            .any(|holder| *holder != id)
+        {
             return Ok(Stepped::Stopped(Obstacle::Locked(shard)));
         }
         if self.is_crowded(claim.keys.keys().map(|key| key.len() + LOCK_BYTES).sum()) {
@@ -161,6 +179,12 @@ impl KvMachine {
         };
         let (version, since) = (target.change, (target.now.log_ms, target.now.unix_ms));
         let lock = Lock { id, version, since };
+        if self.target_of(shard, id).is_some() {
+            let held = self.with_table(shard, |table| table.unlock(rows, id))?;
+            self.wakeup
+                .line()
+                .unlock(held.iter().filter(|key| !claim.keys.contains_key(*key)));
+        }
         self.with_table(shard, |table| {
             claim
                 .keys
@@ -182,10 +206,7 @@ impl KvMachine {
             world::mark!("txn: a commit finds no open record");
             return Ok(Stepped::Over);
         }
-        if !parts
-            .keys()
-            .all(|shard| (home..self.total_shards()).contains(shard))
-        {
+        if !parts.keys().all(|shard| *shard < self.total_shards()) {
             return Ok(Stepped::Invalid(
                 "a change in a shard that cannot be locked".to_owned(),
             ));

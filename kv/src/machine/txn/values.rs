@@ -4,19 +4,24 @@ use crate::machine::KvMachine;
 use crate::machine::feed::Hearers;
 use crate::machine::keyspace::{Changes, Failure, Target, View};
 use crate::machine::query::Answer;
+use crate::machine::write::Allowance;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_FOUND_BYTES, MAX_VALUE, Op, Outcome, Response};
-use kv_client::execute::failed;
+use kv_client::execute::{LIGHT_WORK, failed, is_heavy};
 use kv_client::feed::TransactionId;
 use kv_client::step::Stepped;
-use kv_client::txn::scratch::{Scratch, too_many_values};
+use kv_client::txn::scratch::{Lack, Scratch, too_many_values};
 use kv_client::txn::{
     ABSENT, Change, Claim, Claims, Found, Look, Part, Parts, Remaining, TxnId, check_keys,
 };
+use kv_redis::collection::ROW_WORK;
 use kv_redis::{Keyspace, KeyspaceMut};
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
+
+/// The work of running a write again because it has lacked a page.
+const RERUN_WORK: u64 = 256 << 10;
 
 /// Looks at keys, with up to `room` bytes of their values. Changes will get `version`.
 fn look(
@@ -44,6 +49,7 @@ fn look(
             len,
             value,
             audience: hearers.of(key),
+            kind: stat.map(|stat| stat.kind).unwrap_or_default(),
         });
     }
     let unix_ms = now.unix_ms;
@@ -157,11 +163,13 @@ impl KvMachine {
             report.transaction = Some(id);
             for (key, change) in part.changes.iter().filter(|(key, _)| holds(key)) {
                 let mut changes = Changes::new(rows, target);
+                let deadline = change.expires().map(|left| left.after(target.now));
                 let changed = match change {
                     Change::Delete => changes.delete(key).map(drop),
-                    Change::Set(value, left) => {
-                        changes.set(key, value.clone(), left.map(|left| left.after(target.now)))
-                    }
+                    Change::Set(value, _) => changes.set(key, value.clone(), deadline),
+                    Change::Patch(patch, _) => changes
+                        .patch(key, patch.clone())
+                        .and_then(|()| changes.set_deadline(key, deadline)),
                 };
                 if let Err(failure) = changed {
                     drop(changes);
@@ -182,8 +190,9 @@ impl KvMachine {
         at: LogPosition,
         claims: &Claims,
         ops: &[Op],
+        allowance: &mut Allowance,
     ) -> Result<Vec<Outcome>, StoreError> {
-        let (outcomes, parts) = match self.compute(rows, at, claims, ops) {
+        let (outcomes, parts) = match self.compute(rows, at, claims, ops, allowance) {
             Ok(computed) => computed,
             Err(failure) => return Ok(failed(ops.len(), 0, Outcome::TooLarge(failure.limit()?))),
         };
@@ -206,6 +215,7 @@ impl KvMachine {
         at: LogPosition,
         claims: &Claims,
         ops: &[Op],
+        allowance: &mut Allowance,
     ) -> Result<(Vec<Outcome>, Parts), Failure> {
         check_keys(claims.values().flat_map(|claim| claim.keys.keys()))
             .map_err(Failure::TooLarge)?;
@@ -215,6 +225,34 @@ impl KvMachine {
                 self.look_to_change(rows, self.target_at(*shard, at), claim, left, &mut left)?;
             scratch.add(*shard, claim, look);
         }
-        Ok(scratch.execute(ops))
+        loop {
+            let mut run = scratch.clone();
+            run.work = LIGHT_WORK.saturating_sub(allowance.work).max(1);
+            let outcomes = run.run(ops);
+            allowance.work = LIGHT_WORK - run.work;
+            let lacking = match run.lack() {
+                Some(Lack::Pages(pages)) if run.work > ROW_WORK * pages.len() as u64 => pages,
+                None => {
+                    let (outcomes, parts) = (allowance.judge(outcomes), run.into_parts());
+                    return match is_heavy(&outcomes)
+                        || parts.values().any(|part| part.check().is_err())
+                    {
+                        true => Err(Failure::heavy()),
+                        false => Ok((outcomes, parts)),
+                    };
+                }
+                Some(_) => return Err(Failure::heavy()),
+            };
+            // Commands on strings count no work of their own, and run again too.
+            allowance.work += RERUN_WORK + 256 * (scratch.found().count() + 4 * run.spent) as u64;
+            for (shard, asked) in lacking {
+                let page =
+                    View::of(rows, self.target_at(shard, at)).page(&asked.key, asked.number)?;
+                scratch.supply(
+                    &asked,
+                    Vec::from_iter(page.map(|page| (asked.number, page))),
+                );
+            }
+        }
     }
 }

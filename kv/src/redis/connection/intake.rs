@@ -27,7 +27,9 @@ impl Served<'_> {
     /// Reads once, if there is a use for it. Returns whether something has changed.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let (open, held) = (matches!(self.intake, Intake::Open), self.held());
-        self.reads_ahead = self.may_read_ahead() && self.is_stalled();
+        // The end of the stream may lie behind the requests that follow a blocked one.
+        let hides_end = self.session.is_blocked() && !self.inbox.is_dry();
+        self.reads_ahead = self.may_read_ahead() && (self.is_stalled() || hides_end);
         let filled = match self.intake {
             Intake::Closed if self.inbox.is_closed() => None,
             Intake::Closed => Some(self.inbox.discard(self.socket, cx)?),
@@ -47,6 +49,9 @@ impl Served<'_> {
                 Some(self.inbox.fill(self.socket, self.memory, held, cx)?)
             }
         };
+        if self.inbox.is_closed() {
+            self.session.hang_up();
+        }
         let (starved, full) = (
             matches!(filled, Some(Filled::Starved)),
             matches!(filled, Some(Filled::Full)),

@@ -16,6 +16,8 @@ use world::net::BoxFuture;
 
 /// Writes go together while they have at most this many bytes.
 const RUN_BYTES: usize = 1 << 20;
+/// And while at most so many of them return elements, which may be long.
+const RUN_POPS: usize = 16;
 
 /// What a command has yet to do.
 pub(super) enum Work {
@@ -71,12 +73,16 @@ impl Pending {
         }
     }
 
-    /// Begins as many writes as one step takes, if nothing runs. Returns whether it has.
-    fn start_writes(&mut self, session: &Session) -> bool {
-        if !self.running.is_empty() || self.writes.is_empty() {
+    /// Begins as many writes as one step takes, if nothing runs and no long replies wait. Returns
+    /// whether it has.
+    fn start_writes(&mut self, session: &Session, done: &VecDeque<Done>) -> bool {
+        if !self.running.is_empty()
+            || self.writes.is_empty()
+            || done.iter().map(Done::size).sum::<usize>() > RUN_BYTES
+        {
             return false;
         }
-        let (mut writes, mut ops, mut bytes) = (0, 0, 0);
+        let (mut writes, mut ops, mut bytes, mut pops) = (0, 0, 0, 0);
         let fits = |slot: &&Slot| {
             let Slot::Write(write) = slot else {
                 return true;
@@ -84,7 +90,15 @@ impl Pending {
             writes += 1;
             ops += write.ops.len();
             bytes += write.ops.iter().map(Op::bytes).sum::<usize>();
-            writes == 1 || writes <= MAX_RUN && ops <= MAX_BATCH && bytes <= RUN_BYTES
+            pops += usize::from(
+                write
+                    .ops
+                    .iter()
+                    .filter_map(Op::words)
+                    .any(kv_redis::Words::returns_elements),
+            );
+            writes == 1
+                || pops <= RUN_POPS && writes <= MAX_RUN && ops <= MAX_BATCH && bytes <= RUN_BYTES
         };
         let count = self.writes.iter().take_while(fits).count();
         let mut slots = self.writes.drain(..count).peekable();
@@ -117,7 +131,7 @@ impl Pending {
             match self.running.poll_next_unpin(cx) {
                 Poll::Ready(Some(Either::Left(one))) => done.push_back(one),
                 Poll::Ready(Some(Either::Right(many))) => done.extend(many),
-                _ if self.start_writes(session) => {}
+                _ if self.start_writes(session, done) => {}
                 _ => break,
             }
         }

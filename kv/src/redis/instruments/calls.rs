@@ -81,10 +81,13 @@ impl Calls {
             began,
         };
         if instruments.monitors.any() && !is_rejected(&call.request, reply) {
+            let database = lock(&self.client.shown).database;
             let all = call.queued.iter().chain([&call.request]);
             for Request { command, words } in all.filter(|one| !one.command.has("admin")) {
                 let words: Vec<Bytes> = redacted(command, words).cloned().collect();
-                instruments.monitors.show(self.client.peer(), &words);
+                instruments
+                    .monitors
+                    .show(database, self.client.peer(), &words);
             }
         }
         match reply {

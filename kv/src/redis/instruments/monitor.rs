@@ -61,8 +61,8 @@ impl Monitors {
     }
 
     /// Shows a command of the client at `peer` to all of them.
-    pub(super) fn show(&self, peer: &str, words: &[Bytes]) {
-        let line: Arc<str> = line(unix_ms(), peer, words).into();
+    pub(super) fn show(&self, database: u8, peer: &str, words: &[Bytes]) {
+        let line: Arc<str> = line(unix_ms(), database, peer, words).into();
         for feed in lock(&self.feeds).values() {
             feed.push(&line);
         }
@@ -110,8 +110,12 @@ impl Feed {
 }
 
 /// A line as Redis writes it: each word in quotes, and all but printable ASCII escaped.
-fn line(unix_ms: i64, peer: &str, words: &[Bytes]) -> String {
-    let mut line = format!("{}.{:03}000 [0 {peer}]", unix_ms / 1000, unix_ms % 1000);
+fn line(unix_ms: i64, database: u8, peer: &str, words: &[Bytes]) -> String {
+    let mut line = format!(
+        "{}.{:03}000 [{database} {peer}]",
+        unix_ms / 1000,
+        unix_ms % 1000
+    );
     let fits = words.iter().map(Bytes::len).sum::<usize>() <= LINE.1;
     let longest = if fits {
         LINE.1
@@ -147,14 +151,14 @@ mod tests {
     fn a_value_cannot_forge_a_line() {
         let words = [&b"set"[..], b"a\"\\", b"\r\n+1\xff\x07"].map(Bytes::from_static);
         let expected = r#"12.034000 [0 a:1] "set" "a\"\\" "\r\n+1\xff\a""#;
-        assert_eq!(line(12_034, "a:1", &words), expected);
+        assert_eq!(line(12_034, 0, "a:1", &words), expected);
     }
 
     #[test]
     fn a_line_is_bounded() {
         let long = vec![Bytes::from(vec![0; 1 << 20]); 3];
-        assert!(line(0, "a:1", &long).len() < 5 * LINE.1);
+        assert!(line(0, 0, "a:1", &long).len() < 5 * LINE.1);
         let many = vec![Bytes::from(vec![0; 200]); 10_000];
-        assert!(line(0, "a:1", &many).len() < 5 * LINE.1);
+        assert!(line(0, 0, "a:1", &many).len() < 5 * LINE.1);
     }
 }

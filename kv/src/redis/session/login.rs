@@ -21,8 +21,15 @@ pub(super) struct Login {
     ticket: Option<u128>,
 }
 
+/// What a connection with this login may do now.
+pub(super) fn rights_of(guard: &Guard, login: Option<&Login>) -> Result<Rights, Denied> {
+    guard.rights(login.map_or(Caller::Anonymous, |login| {
+        Caller::User(&login.name, login.ticket)
+    }))
+}
+
 /// The reply to a request for which the user lacks a right.
-pub(super) fn noperm(why: String) -> Reply {
+pub(in crate::redis) fn noperm(why: String) -> Reply {
     let why = why.strip_prefix(DENIED).unwrap_or(&why);
     Reply::Error(format!("NOPERM {why}"))
 }
@@ -30,7 +37,15 @@ pub(super) fn noperm(why: String) -> Reply {
 /// What a command needs besides the rights on its keys, which are checked when they are known.
 fn needs(command: &Command) -> Option<Right> {
     match command.action {
-        Action::Remote(Remote::AllKeys(AllKeys::Flush)) => Some(Right::Write),
+        Action::Remote(Remote::AllKeys(AllKeys::Flush | AllKeys::FlushDatabase)) => {
+            Some(Right::Write)
+        }
+        // Other users run this code.
+        Action::Remote(Remote::Library(asked))
+            if command.has("write") || asked == table::Library::ScriptFlush =>
+        {
+            Some(Right::Write)
+        }
         Action::Remote(Remote::AllKeys(AllKeys::Random)) => Some(Right::Read),
         // Clients send these by themselves, and they show nothing of other users.
         Action::Answer(_)
@@ -45,7 +60,8 @@ fn is_harmless(command: &Command) -> bool {
     let is_about_keys = matches!(
         command.action,
         Action::Parse(_)
-            | Action::Remote(Remote::AllKeys(_) | Remote::Pubsub(_))
+            | Action::Script(..)
+            | Action::Remote(Remote::AllKeys(_) | Remote::Library(_) | Remote::Pubsub(_))
             | Action::Remote(Remote::Cluster(
                 Cluster::GetKeysInSlot | Cluster::CountKeysInSlot
             ))
@@ -80,10 +96,7 @@ impl Session {
 
     /// What this connection may do now.
     pub(super) fn present_rights(&self) -> Result<Rights, Denied> {
-        self.guard().rights(match &self.login {
-            Some(login) => Caller::User(&login.name, login.ticket),
-            None => Caller::Anonymous,
-        })
+        rights_of(self.guard(), self.login.as_ref())
     }
 
     /// Whether this connection has the right `admin` now.

@@ -1,5 +1,6 @@
 //! What a connection remembers, and what each request does with it.
 
+mod blocked;
 mod login;
 mod piped;
 mod settings;
@@ -14,16 +15,19 @@ use super::clients::Client;
 use super::errors::wrong_number;
 use super::instruments::{Calls, Feed};
 use super::port::Port;
+use super::scripts::{Caller, Task};
 use super::store::{Doubts, Get, Kind, Store, Unread, are_spread, is_slotless};
 use super::timeouts::{Place, Timeouts};
 use super::{all_keys, cluster, info, keys};
 use crate::access;
 use bytes::Bytes;
 use ctrler::access::Rights;
+use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, Control, InTransaction, Remote};
-use kv_redis::{Protocol, Read, Reply};
-use login::{Login, noperm};
+use kv_redis::{Protocol, Read, Reply, Words};
+use login::Login;
+pub(super) use login::noperm;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use subscriber::Subscriber;
@@ -31,6 +35,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use transaction::{Transaction, Watch};
 use world::clock::{Instant, now, timeout, unix_ms};
 use world::net::BoxFuture;
+use world::random::random_u64;
 use world::sync::lock;
 
 /// Bytes of a reply that is read without memory being reserved for it.
@@ -45,6 +50,8 @@ pub(super) struct Session {
     /// Those of the latest request.
     rights: Rights,
     protocol: Protocol,
+    /// The one that SELECT has chosen.
+    database: u8,
     /// CLIENT REPLY OFF was sent: the client wants no replies.
     mute: bool,
     /// So many of the next replies are not sent (CLIENT REPLY SKIP).
@@ -86,6 +93,7 @@ impl Session {
             login: None,
             rights: Rights::none(),
             protocol: Protocol::V2,
+            database: 0,
             mute: false,
             skip: 0,
             read_only: false,
@@ -111,9 +119,7 @@ impl Session {
 
     /// Bytes that the connection keeps between requests.
     pub(super) fn held(&self) -> usize {
-        let queued = self.transaction.as_ref().map_or(0, |t| t.bytes);
-        // Commands beyond the limit are counted, and not kept.
-        queued.min(kv_client::api::MAX_BATCH_BYTES) + self.watched.bytes()
+        self.transaction.as_ref().map_or(0, Transaction::held) + self.watched.bytes()
     }
 
     /// Whether MULTI was sent, and neither EXEC nor DISCARD.
@@ -170,7 +176,8 @@ impl Session {
             }
         };
         if done.counted {
-            self.calls.end(shown.reply(), done.ready.unwrap_or(at));
+            self.calls
+                .end(shown.reply(), done.ready.unwrap_or(at) - done.waited);
         }
         if let Some(reply) = shown.reply() {
             self.calls.count_errors(reply);
@@ -183,8 +190,12 @@ impl Session {
 
     /// Repeats a read whose reply is long. `Err`: it has become longer.
     pub(super) async fn repeat(&self, long: &LongRead) -> Result<Reply, usize> {
-        let (read, store) = (long.read.clone(), self.store());
-        match keys::read(&store, read, long.read_only, long.bytes).await {
+        let (read, mut store) = (long.read.clone(), self.store());
+        // Finding the length of a collection has taken as long as reading it will.
+        if long.room() > long.bytes {
+            store = store.anew(std::time::Duration::ZERO);
+        }
+        match keys::read(&store, read, long.read_only, long.room()).await {
             Ok(reply) | Err(Unread::Error(reply)) => {
                 self.calls.count_long(&long.read, &reply);
                 Ok(reply)
@@ -259,10 +270,18 @@ impl Session {
     /// Does what the row of a request says.
     fn dispatch(&mut self, command: &'static Command, arguments: &[Bytes]) -> Begun {
         let reply = match command.action {
-            Action::Parse(parser) => match parser.parse(arguments, Clock { unix_ms: unix_ms() }) {
-                Ok(op) => return self.run(op),
-                Err(reply) => reply,
-            },
+            Action::Parse(parser) => {
+                match self.parse(parser, &command.in_database(self.database, arguments)) {
+                    Ok(op) => return self.run(op),
+                    Err(reply) => reply,
+                }
+            }
+            Action::Script(script, only_reads) => {
+                match Task::script(script, only_reads, self.database, command.args(arguments)) {
+                    Ok(task) => return self.compute_one(task),
+                    Err(reply) => reply,
+                }
+            }
             Action::Answer(answer) => answer(command.args(arguments)),
             Action::Local(local) => match self.configure(local, command.args(arguments)) {
                 Some(begun) => return begun,
@@ -277,6 +296,43 @@ impl Session {
         self.now(reply)
     }
 
+    fn parse(&self, parser: table::Parser, request: &[Bytes]) -> Result<kv_redis::Op, Reply> {
+        let op = parser.parse(request, Clock { unix_ms: unix_ms() })?;
+        Ok(op.for_client(self.protocol, random_u64))
+    }
+
+    /// Carries out tasks as one transaction that this server coordinates.
+    fn compute(&self, tasks: Vec<Task>) -> impl Future<Output = super::store::Outcomes> + use<> {
+        let (port, rights) = (self.port.clone(), self.rights.clone());
+        let store = port
+            .relay
+            .within(&self.timeouts, self.doubts.clone(), rights.clone());
+        async move {
+            let caller = Caller {
+                store,
+                rights,
+                port: port.kind,
+            };
+            let outcomes = port.scripts.perform(caller, tasks).await?;
+            if outcomes
+                .iter()
+                .any(|one| matches!(one, kv_client::api::Outcome::TooLarge(_)))
+            {
+                port.instruments
+                    .measures()
+                    .hit(raft::measure::Limit::Script);
+            }
+            Ok(outcomes)
+        }
+    }
+
+    fn compute_one(&self, task: Task) -> Begun {
+        let outcomes = self.compute(vec![task]);
+        self.later(Phase::Alone, async {
+            outcomes.await.map_or_else(|error| error, keys::only_reply)
+        })
+    }
+
     fn control(&mut self, control: Control, args: &[Bytes]) -> Begun {
         let reply = match control {
             Control::Exec => return self.exec(),
@@ -287,7 +343,7 @@ impl Session {
                 Reply::error("MULTI calls can not be nested")
             }
             Control::Multi => {
-                self.transaction = Some(Transaction::default());
+                self.transaction = Some(Transaction::new(self.database));
                 Reply::ok()
             }
             Control::Discard if self.transaction.is_none() => Reply::error("DISCARD without MULTI"),
@@ -301,15 +357,16 @@ impl Session {
     }
 
     fn ask_others(&mut self, remote: Remote, args: Vec<Bytes>) -> Begun {
-        let (port, store) = (self.port.clone(), self.store());
+        let (port, store, database) = (self.port.clone(), self.store(), self.database);
         let reply: BoxFuture<Reply> = match remote {
             Remote::AllKeys(asked) => {
-                Box::pin(async move { all_keys::answer(&store, asked, &args).await })
+                Box::pin(async move { all_keys::answer(&store, database, asked, &args).await })
             }
             Remote::Cluster(asked) => {
                 Box::pin(async move { cluster::answer(&port, &store, asked, &args).await })
             }
             Remote::Info => Box::pin(async move { info::info(&port, &args).await }),
+            Remote::Library(asked) => return self.compute_one(Task::Library(asked, args)),
             Remote::Pubsub(asked) => return self.pubsub(asked, args),
             Remote::Role => Box::pin(async move { cluster::role(&port).await }),
         };
@@ -374,6 +431,11 @@ impl Session {
         }
         if let Some(begun) = self.behind_leavers(&op) {
             return begun;
+        }
+        if let Some(blocking) = Blocking::of(&op) {
+            return self.block(blocking);
+        } else if op.words().is_some_and(Words::roams) {
+            return self.compute_one(Task::Op(kv_client::Op::Redis(op)));
         }
         match op {
             kv_redis::Op::Read(read) => {

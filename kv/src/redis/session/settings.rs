@@ -8,7 +8,7 @@ use crate::redis::store::Kind;
 use crate::redis::{acl, commands, info};
 use bytes::Bytes;
 use kv_redis::table::{Client, Command, Instrument, Local};
-use kv_redis::{Protocol, Reply, glob, number};
+use kv_redis::{Protocol, Reply, database, glob, number};
 use raft::measure::Limit;
 use world::clock::unix_ms;
 use world::sync::lock;
@@ -28,14 +28,9 @@ impl Session {
                 let users = self.guard().users().unwrap_or_default();
                 acl::answer(asked, args, &users, self.user())
             }
-            Local::Select => match number::integer(&args[0]) {
-                None => not_an_integer(),
-                Some(0) => Reply::ok(),
-                _ if self.port.kind == Kind::Cluster => {
-                    Reply::error("SELECT is not allowed in cluster mode")
-                }
-                _ => Reply::error("DB index is out of range"),
-            },
+            Local::Select => {
+                database::parse(&args[0]).map_or_else(|error| error, |number| self.select(number))
+            }
             Local::ReadOnly | Local::ReadWrite => {
                 self.read_only = local == Local::ReadOnly;
                 Reply::ok()
@@ -103,6 +98,7 @@ impl Session {
         self.watched.clear();
         self.set_login(None);
         self.read_only = false;
+        self.select(0);
         self.stop_monitoring();
         self.subscriber = None;
         lock(&self.client.shown).filters = [0; 3];
@@ -110,6 +106,11 @@ impl Session {
         self.set_protocol(Protocol::V2);
         lock(&self.client.shown).name = Bytes::new();
         Reply::Simple("RESET".into())
+    }
+
+    fn select(&mut self, database: u8) -> Reply {
+        (self.database, lock(&self.client.shown).database) = (database, database);
+        Reply::ok()
     }
 
     fn monitor(&mut self) -> Reply {
@@ -241,6 +242,7 @@ impl Session {
                 }
                 Reply::ok()
             }
+            Client::Unblock => self.port.clients.unblock(rest),
             Client::Info => Reply::Text(self.client.line(Some(args))),
             Client::List => {
                 let listed = self.port.clients.list(rest, (self.client.id, args));

@@ -5,7 +5,7 @@ use super::transaction::Change;
 use crate::redis::store::{Get, Unread};
 use kv_redis::{Read, Reply};
 use tokio::sync::OwnedSemaphorePermit;
-use world::clock::Instant;
+use world::clock::{Duration, Instant};
 use world::net::BoxFuture;
 
 /// Which commands may be under way at once. The reply to each is as if the one before was done.
@@ -51,8 +51,20 @@ pub(in crate::redis) struct Done {
     pub(super) counted: bool,
     /// When a command that was under way had its reply.
     pub(in crate::redis) ready: Option<Instant>,
+    /// How long it was blocked.
+    pub(super) waited: Duration,
     /// Held until the reply is written: it may carry a long value.
     pub(super) permit: Option<OwnedSemaphorePermit>,
+}
+
+impl LongRead {
+    /// Bytes that its next reply may have. A collection that grows all the time needs some slack.
+    pub(super) fn room(&self) -> usize {
+        match self.read {
+            Read::Words(_) | Read::Dump(_) => self.bytes + self.bytes / 32,
+            _ => self.bytes,
+        }
+    }
 }
 
 /// What is sent for a command.
@@ -77,7 +89,7 @@ impl Shown {
     pub(in crate::redis) fn size(&self) -> usize {
         match self {
             Shown::Reply(reply) => reply.size(),
-            Shown::Long(read) => read.bytes,
+            Shown::Long(read) => read.room(),
             Shown::Pushes(lists) => lists.iter().flatten().map(Reply::size).sum(),
         }
     }
@@ -103,6 +115,7 @@ impl Done {
             change: None,
             counted: false,
             ready: None,
+            waited: Duration::ZERO,
             permit: None,
         }
     }

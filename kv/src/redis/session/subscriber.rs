@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
 use kv_client::api::check_key;
-use kv_redis::channels::{Filter, KEYEVENT, KEYSPACE, Kind};
+use kv_redis::channels::{Filter, KEYEVENT, Kind, subject};
 use kv_redis::table::{Action, Command, Control, Pubsub, Remote};
 use kv_redis::{Protocol, Reply};
 use std::collections::BTreeSet;
@@ -82,7 +82,7 @@ fn check_filter(rights: &Rights, kind: Kind, name: &[u8]) -> Result<(), Reply> {
         ))),
         _ if kind == Kind::Pattern || name.starts_with(KEYEVENT) => Ok(()),
         _ => {
-            let subject = name.strip_prefix(KEYSPACE).unwrap_or(name);
+            let subject = subject(name);
             rights.check(Right::Read, subject).map_err(noperm)
         }
     }

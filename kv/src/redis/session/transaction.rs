@@ -6,20 +6,21 @@ use super::{Begun, Done, Phase, Piped, Session};
 use crate::access;
 use crate::redis::instruments::Request;
 use crate::redis::keys;
+use crate::redis::scripts::Task;
 use crate::redis::store::{Store, Unread, are_spread};
 use bytes::Bytes;
 use ctrler_client::users::Right;
 use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome};
-use kv_redis::Reply;
 use kv_redis::channels::Filter;
-use kv_redis::parse::Clock;
-use kv_redis::table::{self, Action, Command, InTransaction};
+use kv_redis::table::{self, Action, Command, InTransaction, Remote};
+use kv_redis::{Reply, Words, database};
 use raft::measure::Limit;
 use std::collections::BTreeMap;
-use world::clock::unix_ms;
 
 /// Keys that a connection may watch.
 const MAX_WATCHED: usize = 1024;
+/// Commands of a transaction. More than those of one write run under locks.
+const MAX_QUEUED: usize = 64 << 10;
 
 /// What the next transaction of a connection depends on.
 #[derive(Default)]
@@ -65,9 +66,23 @@ pub(super) struct Transaction {
     /// One of them was refused: EXEC refuses all.
     pub(super) broken: bool,
     pub(super) bytes: usize,
+    /// That of the next command.
+    database: u8,
 }
 
 impl Transaction {
+    pub(super) fn new(database: u8) -> Transaction {
+        Transaction {
+            database,
+            ..Transaction::default()
+        }
+    }
+
+    /// Bytes of its words. Commands beyond the limit are counted, and not kept.
+    pub(super) fn held(&self) -> usize {
+        self.bytes.min(MAX_BATCH_BYTES)
+    }
+
     /// Number of commands that are queued.
     pub(super) fn commands(&self) -> usize {
         self.steps.len()
@@ -76,6 +91,7 @@ impl Transaction {
 
 enum Step {
     Op(kv_redis::Op),
+    Task(Task),
     Local(Local),
     /// Its reply follows from its arguments, which may be wrong.
     Reply(Reply),
@@ -84,20 +100,33 @@ enum Step {
 impl Session {
     /// A command between MULTI and EXEC.
     pub(super) fn enqueue(&mut self, command: &'static Command, arguments: &[Bytes]) -> Reply {
-        let clock = Clock { unix_ms: unix_ms() };
+        let selected = self
+            .transaction
+            .as_ref()
+            .map_or(0, |queued| queued.database);
         // A copy: the request's buffer is not kept.
         let copies: Vec<Bytes> = arguments
             .iter()
             .map(|a| Bytes::copy_from_slice(a))
             .collect();
         let step = match (command.in_transaction, command.action) {
+            (_, Action::Remote(Remote::Library(asked))) => Ok(Step::Task(Task::Library(
+                asked,
+                command.args(&copies).to_vec(),
+            ))),
+            (_, Action::Script(script, only_reads)) => {
+                Ok(
+                    Task::script(script, only_reads, selected, command.args(&copies))
+                        .map_or_else(Step::Reply, Step::Task),
+                )
+            }
             (InTransaction::Refused | InTransaction::AtOnce, _)
             | (_, Action::Remote(_) | Action::Control(_) | Action::Container) => {
                 Err(Reply::error("Command not allowed inside a transaction"))
             }
             // Redis queues a command with wrong arguments, and fails it in EXEC.
-            (InTransaction::Queued, Action::Parse(parser)) => Ok(parser
-                .parse(&copies, clock)
+            (InTransaction::Queued, Action::Parse(parser)) => Ok(self
+                .parse(parser, &command.in_database(selected, &copies))
                 .map_or_else(Step::Reply, Step::Op)),
             (InTransaction::Queued, Action::Answer(answer)) => {
                 Ok(Step::Reply(answer(command.args(&copies))))
@@ -106,7 +135,7 @@ impl Session {
                 Ok(Step::Local((local, command, copies.clone())))
             }
         };
-        let step = step.and_then(|step| self.check_step(&step).map(|()| step));
+        let step = step.and_then(|step| self.check_step(command, &step).map(|()| step));
         let Some(transaction) = &mut self.transaction else {
             return Reply::error("EXEC without MULTI");
         };
@@ -114,17 +143,25 @@ impl Session {
             .iter()
             .map(|a| a.len() + size_of::<Bytes>())
             .sum::<usize>();
+        let most = if self.port.relay.sends_steps() {
+            MAX_QUEUED
+        } else {
+            MAX_BATCH
+        };
         let step = step.and_then(|step| {
-            if transaction.steps.len() >= MAX_BATCH || transaction.bytes > MAX_BATCH_BYTES {
+            if transaction.steps.len() >= most || transaction.bytes > MAX_BATCH_BYTES {
                 self.port.instruments.measures().hit(Limit::Transaction);
                 return Err(Reply::error(format_args!(
-                    "a transaction may have {MAX_BATCH} commands and {MAX_BATCH_BYTES} bytes"
+                    "a transaction may have {most} commands and {MAX_BATCH_BYTES} bytes"
                 )));
             }
             Ok(step)
         });
         match step {
             Ok(step) => {
+                if let Step::Local((table::Local::Select, ..)) = step {
+                    transaction.database = database::parse(&copies[1]).unwrap_or(selected);
+                }
                 transaction.steps.push(step);
                 transaction.requests.push(Request {
                     command,
@@ -140,10 +177,10 @@ impl Session {
     }
 
     /// Checks the rights for a command of a transaction.
-    fn check_step(&self, step: &Step) -> Result<(), Reply> {
+    fn check_step(&self, command: &Command, step: &Step) -> Result<(), Reply> {
         match step {
             Step::Op(op) => access::check_redis(&self.rights, op).map_err(noperm),
-            Step::Local((_, command, _)) => self.check_command(command),
+            Step::Local(_) | Step::Task(_) => self.check_command(command),
             Step::Reply(_) => Ok(()),
         }
     }
@@ -164,8 +201,10 @@ impl Session {
             ));
         }
         // Rights may have been revoked since the commands were queued.
-        let mut steps = transaction.steps.iter();
-        if let Err(refusal) = steps.try_for_each(|step| self.check_step(step)) {
+        let mut steps = transaction.steps.iter().zip(&transaction.requests);
+        if let Err(refusal) =
+            steps.try_for_each(|(step, request)| self.check_step(request.command, step))
+        {
             return self.now(refusal);
         }
         self.calls.executes(transaction.requests);
@@ -176,11 +215,15 @@ impl Session {
             .collect();
         let expectations = ops.len();
         let mut replies = Vec::with_capacity(transaction.steps.len());
-        let mut local = Vec::new();
+        let (mut local, mut tasks) = (Vec::new(), Vec::new());
         for (place, step) in transaction.steps.into_iter().enumerate() {
             replies.push(match step {
                 Step::Op(op) => {
                     ops.push(Op::Redis(op));
+                    None
+                }
+                Step::Task(task) => {
+                    tasks.extend(ops.drain(..).map(Task::Op).chain([task]));
                     None
                 }
                 Step::Local(command) => {
@@ -190,36 +233,24 @@ impl Session {
                 Step::Reply(reply) => Some(reply),
             });
         }
-        let returns_value = ops.iter().any(|op| match op {
-            Op::Redis(kv_redis::Op::Write(write)) => write.returns_value(),
-            Op::Redis(kv_redis::Op::Read(_)) => true,
-            _ => false,
-        });
         let queued = Queued {
             replies,
             expectations,
         };
-        let is_spread = are_spread(ops.iter().flat_map(Op::key_list));
-        if !returns_value && !is_spread && local.is_empty() && !ops.is_empty() {
-            let queued = Some(Box::new(queued));
-            return Begun::Write(Piped { ops, queued });
-        }
-        if let Err(refusal) = self.port.store.check_slots(&ops) {
-            return self.now(refusal);
-        }
-        let store = self.store_for(&ops);
-        let command = async move {
-            if ops.is_empty() {
-                return queued.reply(Vec::new());
-            }
-            match store.write(ops).await {
-                Ok(outcomes) => queued.reply(outcomes),
-                Err(error) => error,
-            }
-        };
-        let begun = match returns_value {
-            true => self.later_with_value(command),
-            false => self.later(Phase::Alone, command),
+        let is_long = ops.len() > MAX_BATCH && self.port.relay.sends_steps();
+        let begun = if tasks.is_empty()
+            && !is_long
+            && !ops.iter().filter_map(Op::words).any(Words::roams)
+        {
+            self.write_queued(ops, queued, local.is_empty())
+        } else {
+            tasks.extend(ops.into_iter().map(Task::Op));
+            let outcomes = self.compute(tasks);
+            self.later(Phase::Alone, async {
+                outcomes
+                    .await
+                    .map_or_else(|error| error, |all| queued.reply(all))
+            })
         };
         match begun {
             Begun::Later(_, done) if !local.is_empty() => {
@@ -238,6 +269,37 @@ impl Session {
         }
     }
 
+    /// Begins a transaction that is one write. `may_share`: an entry with its neighbours.
+    fn write_queued(&self, ops: Vec<Op>, queued: Queued, may_share: bool) -> Begun {
+        let returns_value = ops.iter().any(|op| match op {
+            Op::Redis(kv_redis::Op::Write(write)) => write.returns_value(),
+            Op::Redis(kv_redis::Op::Read(_)) => true,
+            _ => false,
+        });
+        let is_spread = are_spread(ops.iter().flat_map(Op::key_list));
+        if !returns_value && !is_spread && may_share && !ops.is_empty() {
+            let queued = Some(Box::new(queued));
+            return Begun::Write(Piped { ops, queued });
+        }
+        if let Err(refusal) = self.port.store.check_slots(&ops) {
+            return self.now(refusal);
+        }
+        let store = self.store_for(&ops);
+        let command = async move {
+            if ops.is_empty() {
+                return queued.reply(Vec::new());
+            }
+            match store.write(ops).await {
+                Ok(outcomes) => queued.reply(outcomes),
+                Err(error) => error,
+            }
+        };
+        match returns_value {
+            true => self.later_with_value(command),
+            false => self.later(Phase::Alone, command),
+        }
+    }
+
     pub(super) fn watch(&mut self, keys: &[Bytes]) -> Begun {
         if self.transaction.is_some() {
             return self.now(Reply::error("WATCH inside MULTI is not allowed"));
@@ -247,6 +309,10 @@ impl Session {
             self.watched.refused = true;
             return self.now(noperm(why));
         }
+        let keys: Vec<Bytes> = keys
+            .iter()
+            .map(|key| database::key(self.database, &Bytes::copy_from_slice(key)))
+            .collect();
         let added = keys
             .iter()
             .filter(|key| !self.watched.versions.contains_key(*key));
@@ -256,7 +322,6 @@ impl Session {
             let text = format!("a connection may watch {MAX_WATCHED} keys");
             return self.now(Reply::error(text));
         }
-        let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
         let (store, read_only) = (self.store(), self.read_only);
         let command = async move {
             let reply = match keys::watch(&store, &keys, read_only).await {

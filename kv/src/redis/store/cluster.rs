@@ -8,7 +8,8 @@ use crate::redis::topology::Topology;
 use crate::server::service::KvService;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::{Op, Outcome, Request, Response};
+use kv_client::api::{Op, Outcome, Request, Response, Sieve};
+use kv_client::execute::is_heavy;
 use kv_client::step::{Step, Stepped};
 use kv_redis::{Read, Reply};
 use std::pin::Pin;
@@ -41,7 +42,12 @@ enum Next {
 }
 
 impl OwnGroup<'_> {
-    pub(super) async fn write(self, ops: Vec<Op>, repeats: bool) -> Result<Vec<Outcome>, Refusal> {
+    /// The outcomes, or the operations if they are left to a coordinator.
+    pub(super) async fn write(
+        self,
+        ops: Vec<Op>,
+        repeats: bool,
+    ) -> Result<Result<Vec<Outcome>, Vec<Op>>, Refusal> {
         let (shard, allowed) = (self.shard, &self.allowed);
         let grows = ops.iter().any(Op::stores);
         let command = Command::Execute { shard, ops };
@@ -52,7 +58,12 @@ impl OwnGroup<'_> {
                 .execute(&command, (grows, repeats), allowed.left())
                 .await
             {
-                Response::Written(outcomes) => return Ok(outcomes),
+                Response::Written(outcomes) => {
+                    return Ok(match command {
+                        Command::Execute { ops, .. } if is_heavy(&outcomes) => Err(ops),
+                        _ => Ok(outcomes),
+                    });
+                }
                 other => self.next(other, started).await,
             };
             match next {
@@ -103,9 +114,21 @@ impl OwnGroup<'_> {
         self,
         from: u64,
         count: u32,
+        sieve: Sieve,
     ) -> Result<(Vec<Bytes>, Option<u64>), Refusal> {
         let shard = self.shard;
-        match self.ask(Request::Scan { shard, from, count }, true).await? {
+        match self
+            .ask(
+                Request::Sift {
+                    shard,
+                    from,
+                    count,
+                    sieve,
+                },
+                true,
+            )
+            .await?
+        {
             Response::Keys { keys, next } => Ok((keys, next)),
             other => Err(other.into()),
         }

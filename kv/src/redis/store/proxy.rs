@@ -6,7 +6,7 @@ use super::refusal::Refusal;
 use crate::redis::timeouts::{Allowed, CommandTime, Place};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
-use kv_client::api::{Op, Outcome, check_write};
+use kv_client::api::{Op, Outcome, Sieve, check_write};
 use kv_client::feed::{Errand, Told};
 use kv_client::older::TOO_NEW;
 use kv_client::step::Lane;
@@ -135,8 +135,9 @@ impl AnyGroup<'_> {
         shard: ShardId,
         from: u64,
         count: u32,
+        sieve: Sieve,
     ) -> Result<(Vec<Bytes>, Option<u64>), Refusal> {
-        let scan = |client: Client| async move { client.scan(shard, from, count).await };
+        let scan = |client: Client| async move { client.sift(shard, from, count, sieve).await };
         self.carry(shard, scan).await
     }
 
@@ -150,7 +151,7 @@ impl AnyGroup<'_> {
     }
 
     /// A call about any shards. It is refused at once if the time of one of their groups is over.
-    async fn carry_across<T, E: Into<WriteError>, F: Future<Output = Result<T, E>>>(
+    pub(super) async fn carry_across<T, E: Into<WriteError>, F: Future<Output = Result<T, E>>>(
         self,
         shards: &[ShardId],
         call: impl FnOnce(Client) -> F,
@@ -180,7 +181,7 @@ impl AnyGroup<'_> {
 
     pub(super) async fn sizes(self, shards: &[ShardId]) -> Result<Vec<ShardSize>, Refusal> {
         let (client, allowed) = self.client_for(Place::AllGroups)?;
-        client.sizes(shards).await.map_err(|error| {
+        client.sizes_of_databases(shards).await.map_err(|error| {
             allowed.failed();
             Refusal::unavailable(error)
         })

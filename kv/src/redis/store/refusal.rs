@@ -101,3 +101,8 @@ pub(in crate::redis) fn in_part(error: &Reply) -> Reply {
         "UNKNOWN the command may have changed some of its keys: {reason}"
     ))
 }
+
+/// The reply of the cluster port to keys of several slots.
+pub(in crate::redis) fn cross_slot() -> Reply {
+    Refusal::CrossSlot.reply(Kind::Cluster)
+}

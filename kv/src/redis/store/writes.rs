@@ -95,7 +95,7 @@ impl Store {
         let mut done = Vec::with_capacity(rest.len());
         // On the proxy port even one write may share its step with other connections.
         let alone = usize::from(self.port.kind == Kind::Cluster);
-        while rest.len() > alone && self.port.service.wakeup.level() >= 3 {
+        while rest.len() > alone && (self.sends_steps() || self.port.service.wakeup.level() >= 3) {
             let home = shard_of(&rest[0], shards).unwrap_or_default();
             let step = Arc::new(Step::Run(rest));
             let ran = self.run(home, &step).await;
@@ -129,8 +129,8 @@ impl Store {
                 break;
             }
         }
-        // One by one, because a write that meets a lock lets others pass.
-        if self.sends_steps() {
+        // One by one, because a write that meets a lock or is heavy lets others pass.
+        if self.sends_steps() || self.port.service.wakeup.level() >= 3 {
             for Batch(ops) in rest {
                 done.push(self.write(ops).await);
             }

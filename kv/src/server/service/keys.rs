@@ -153,6 +153,11 @@ impl KvService {
             }
             // The answer of an older build. The caller sends the older form, if there is one.
             Err(Unfit::TooNew { needs, level }) => {
+                if let Some(response) =
+                    Box::pin(self.without_locks(&command, deadline, watch)).await
+                {
+                    return response.into();
+                }
                 let group = self.group;
                 let reason =
                     format!("it needs feature level {needs}, and group {group} has {level}");

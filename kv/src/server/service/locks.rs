@@ -82,6 +82,31 @@ impl KvService {
         served
     }
 
+    /// What a group below level 3 answers to a step or a notice, if not that it is too new. A shard
+    /// does not come here while it has locks, so its old owner must get them. One that has come has
+    /// nothing left to finish.
+    pub(super) async fn without_locks(
+        &self,
+        command: &Command,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Option<Response> {
+        let (Command::Step { shard, .. } | Command::Notice { shard, .. }) = *command else {
+            return None;
+        };
+        let read = self
+            .read(Query::Presence(shard, Bytes::new()), deadline, watch)
+            .await;
+        match (Served::of_read(read).into_response(), command) {
+            _ if self.wakeup.level() >= 3 => Some(Response::Busy),
+            (Response::Stepped(_), Command::Notice { .. }) => {
+                Some(Response::Stepped(Stepped::Done))
+            }
+            (Response::Stepped(_), _) => None,
+            (refusal, _) => Some(refusal),
+        }
+    }
+
     /// Answers a scan or a count when the locks that are older than it are gone.
     pub(super) async fn read_all(
         &self,
@@ -139,6 +164,11 @@ impl KvService {
                 let intent = if locks { Intent::Lock } else { Intent::Use };
                 self.wait((shard, ticket), keys, intent, deadline).await
             }
+            Call::Pages(asked) => Served::of_read(
+                self.read(Query::Pages(shard, asked.into()), deadline, watch)
+                    .await,
+            ),
+            Call::Await(key, seen) => self.await_change(shard, key, seen, deadline, watch).await,
             Call::Ask(id) => Served::of_read(self.read(Query::Record(id), deadline, watch).await),
             // No full disk refuses the rest of a transaction.
             Call::Tell(id, notice) => {

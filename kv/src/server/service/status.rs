@@ -33,7 +33,7 @@ impl KvService {
     pub(crate) async fn sizes(&self) -> Option<Vec<ShardSize>> {
         match inspect(&self.replica, Query::Sizes { shard: None }).await? {
             Response::Replies(replies) if !self.replica.is_catching_up() => {
-                ShardSize::from_reply(replies.first()?)
+                ShardSize::from_replies(&replies)
             }
             _ => None,
         }

@@ -15,24 +15,7 @@ pub(super) fn join(root: &Path, name: &str) -> PathBuf {
     }
 }
 
-/// Runs blocking work on a thread of the blocking pool.
-#[cfg(not(madsim))]
-pub(super) async fn job<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            // Cancelled before it started: the runtime is shutting down and polls nobody again.
-            Err(_) => std::future::pending().await,
-        },
-    }
-}
-
-/// The simulation has one thread, so work on real files runs inline.
-#[cfg(madsim)]
-pub(super) async fn job<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    work()
-}
+pub(super) use crate::sync::aside as job;
 
 /// Creates the root directory and its parents, and makes all new names durable.
 pub(super) fn create_root(root: &Path) -> io::Result<()> {

@@ -16,8 +16,8 @@
 //! A stream does not say how long a transaction or a pipeline will be, so connections hold memory
 //! while they wait for more, and could wait for each other. The *turn* prevents that. One
 //! connection has it at a time, first come, first served. That one waits for nothing: it may hold
-//! its longest request or reply whatever the pool has, and half of the budget as backlog. It gives
-//! the turn up as soon as the shared parts cover what it holds.
+//! its longest request or reply whatever the pool has, and half of the budget as backlog or for
+//! a still longer reply. It gives the turn up as soon as the shared parts cover what it holds.
 
 use super::Limits;
 use super::budget::{Count, Share};
@@ -71,6 +71,8 @@ pub struct Memory {
     /// Bytes that it has of the backlogs' shared part.
     shared: usize,
     turn: Turn,
+    /// Bytes of the turn that a reply has.
+    reply: usize,
     /// Whether it was told to wait since it last settled: for the pool, and for the turn.
     waits: (bool, bool),
 }
@@ -88,19 +90,20 @@ impl Memory {
             backlogs,
             shared: 0,
             turn: Turn::No,
+            reply: 0,
             waits: (false, false),
         }
     }
 
     /// Whether the connection may hold `bytes` of requests and replies at once.
     pub fn try_hold(&mut self, bytes: usize) -> bool {
-        self.share.try_grant(bytes) || (self.has_turn() && bytes <= self.share.most())
+        self.share.try_grant(bytes) || (self.has_turn() && bytes <= self.share.most() + self.reply)
     }
 
     /// Waits until a connection that holds `held` bytes may hold `more`. False when that would be
     /// more than one connection ever gets.
     pub fn poll_hold(&mut self, held: usize, more: usize, cx: &mut Context<'_>) -> Poll<bool> {
-        if held + more > self.share.most() {
+        if held + more > self.share.most() + self.reply {
             return Poll::Ready(false);
         }
         // A grant may have been asked for when less was needed.
@@ -118,6 +121,23 @@ impl Memory {
         Poll::Ready(true)
     }
 
+    /// The same for a reply, which may also have what the turn has beside a `backlog`.
+    pub fn poll_reply(
+        &mut self,
+        (held, backlog): (usize, usize),
+        more: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<bool> {
+        if held + more > self.share.most() {
+            if more + backlog > self.shared + self.backlogs.with_turn {
+                return Poll::Ready(false);
+            }
+            std::task::ready!(self.poll_turn(cx));
+            self.reply = more;
+        }
+        self.poll_hold(held, more, cx)
+    }
+
     /// Waits until the connection may have a backlog of `bytes`. False when it never may.
     pub fn poll_backlog(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<bool> {
         if self.share_backlog(bytes) {
@@ -128,7 +148,7 @@ impl Memory {
         if turn.is_pending() && !waited {
             self.backlogs.pressure.note(Limited::Pipeline);
         }
-        turn.map(|()| bytes <= self.shared + self.backlogs.with_turn)
+        turn.map(|()| bytes + self.reply <= self.shared + self.backlogs.with_turn)
     }
 
     /// Gives back what a connection does not need that holds `held` bytes and a backlog of
@@ -139,6 +159,9 @@ impl Memory {
             self.share.stop_waiting();
         }
         self.share.trim(held);
+        if held <= self.share.most() {
+            self.reply = 0;
+        }
         if self.shared > backlog {
             let spare = self.shared - backlog;
             self.backlogs.free.fetch_add(spare, Ordering::Relaxed);
@@ -147,7 +170,9 @@ impl Memory {
         let over = match self.turn {
             Turn::No => false,
             Turn::Awaited { .. } => !for_turn,
-            Turn::Held { .. } => self.share_backlog(backlog) && self.share.try_grant(held),
+            Turn::Held { .. } => {
+                self.reply == 0 && self.share_backlog(backlog) && self.share.try_grant(held)
+            }
         };
         if over {
             self.turn = Turn::No;

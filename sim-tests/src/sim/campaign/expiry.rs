@@ -49,8 +49,13 @@ pub(super) async fn deletes(
             let Ok(living) = scanner.scan(1000).await else {
                 continue;
             };
+            let others = match options.collections {
+                true => crate::sim::jobs::living(scanner).await,
+                false => Some(Vec::new()),
+            };
+            let Some(others) = others else { continue };
             let is_here = |key: &&Bytes| slot::shard(key, options.shards) == shard;
-            let here = living.iter().filter(is_here).count() as u64;
+            let here = living.iter().chain(&others).filter(is_here).count() as u64;
             let after = owner(machines, shard).await;
             if !living.contains(&key[..]) && after.keys <= here {
                 return after.applied - before.applied;

@@ -205,6 +205,9 @@ async fn converge(
         task.abort();
     }
     liveness::quiet(&machines, &plan.options, &recorder).await;
+    if plan.options.collections {
+        recorder.end_collections(&machines.cluster).await;
+    }
     if plan.options.transactions > 0 {
         recorder.lists.clone().last(machines.cluster.clone()).await;
         if let Some((node, watcher)) = stopped.watcher {

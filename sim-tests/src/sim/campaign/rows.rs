@@ -3,7 +3,7 @@
 //!
 //! A replica updates its digest row by row and stores it beside the rows, so a flush or a
 //! generation switch that loses rows leaves the digest right. Here every row is read and hashed
-//! again. Rows that belong to others (the pieces of long values, and stored replies) must have an
+//! again. Rows that belong to others (pieces, pages, and stored replies) must have an
 //! owner: an orphan would stay forever and move with its shard. The index of deadlines and the
 //! counters of a shard must agree with its keys.
 
@@ -12,11 +12,13 @@ use crate::sim::ledger;
 use crate::sim::nodes::Key;
 use ctrler_client::config::{GroupId, ShardId};
 use kv::machine::keys::{
-    COPY_LEN, DATA, DATES, DEADLINES, PIECES, SESSIONS, copy, counters, indices, shard, shard_of,
+    COPY_LEN, DATA, DATES, DEADLINES, GRAVES, LEDGER, PAGES, PIECES, SESSIONS, copy, counters,
+    indices, shard, shard_of,
 };
 use kv::machine::state::{Counters, Row, ShardRow};
-use kv::machine::value::Head;
+use kv::machine::value::{Head, Stored};
 use kv_client::api::ShardState;
+use kv_redis::{collection, database};
 use raft::store::{Opened, Stamp, Store, StoreError, StoreOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use world::disk::SimDiskOptions;
@@ -40,6 +42,10 @@ pub struct Belonging {
     deadlines: BTreeSet<Vec<u8>>,
     /// Copy and key -> number of pieces of its value.
     pieces: BTreeMap<Vec<u8>, u32>,
+    /// Copy and collection -> bytes of its pages: what its head says, and what they add up to.
+    pages: BTreeMap<Vec<u8>, (Option<u64>, u64)>,
+    /// Shard and database -> keys that were met, and that the ledger has not counted yet.
+    databases: BTreeMap<(ShardId, u8), i64>,
     /// Copy and session -> the highest sequence number that the client acknowledged.
     acked: BTreeMap<Vec<u8>, u64>,
     /// Stored replies. They come before their sessions in key order, so they are judged at the end.
@@ -79,6 +85,21 @@ impl Belonging {
             (DATA, [_, _, _, _, _, _, name @ ..]) => {
                 let head = Head::from_row(value)?;
                 self.pieces.insert(named(name), head.value.pieces());
+                *self
+                    .databases
+                    .entry((*shard, database::of(name)))
+                    .or_default() += 1;
+                if let Stored::Collection(_, number @ 1.., own) = &head.value
+                    && self
+                        .pages
+                        .insert(
+                            named(&number.to_be_bytes()),
+                            (Some(collection::paged(own)), 0),
+                        )
+                        .is_some()
+                {
+                    return Err(format!("two keys have the pages of collection {number}"));
+                }
                 let (_, sum) = self.sizes.entry(counters(*shard).into()).or_default();
                 let bytes = name.len() + head.value.len();
                 sum.add(bytes as u64, head.deadline.is_some());
@@ -94,6 +115,23 @@ impl Belonging {
                 if number >= count {
                     return Err(format!("piece {number} of a value of {count} pieces"));
                 }
+            }
+            (PAGES, [number @ .., _, _, _, _, _, _, _, _]) => {
+                self.pages.entry(named(number)).or_default().1 += value.len() as u64;
+                self.sizes
+                    .entry(counters(*shard).into())
+                    .or_default()
+                    .1
+                    .bytes += value.len() as u64;
+            }
+            (GRAVES, number) => {
+                if let Some((Some(_), _)) = self.pages.remove(&named(number)) {
+                    return Err("the grave of a collection that a key has".to_owned());
+                }
+            }
+            (LEDGER, [database @ 1..=u8::MAX]) => {
+                let (keys, _) = <(u64, u64)>::from_row(value).map_err(|e| e.to_string())?;
+                *self.databases.entry((*shard, *database)).or_default() -= keys as i64;
             }
             (SESSIONS, [b'S', session @ ..]) => {
                 // The first fields: variant, last sequence number, highest acknowledged number.
@@ -119,6 +157,18 @@ impl Belonging {
         if let Some((stored, sum)) = self.sizes.values().find(|(stored, sum)| stored != sum) {
             return Err(format!(
                 "{stored:?} for a shard whose keys add up to {sum:?}"
+            ));
+        }
+        if let Some((said, sum)) = self.pages.values().find(|(said, sum)| *said != Some(*sum)) {
+            return Err(format!("pages of {sum} bytes, whose head says {said:?}"));
+        }
+        if let Some(wrong) = self
+            .databases
+            .iter()
+            .find(|((_, database), keys)| *database > 0 && **keys != 0)
+        {
+            return Err(format!(
+                "a shard, a database and the keys that its ledger lacks: {wrong:?}"
             ));
         }
         for (session, seq) in &self.replies {

@@ -74,6 +74,9 @@ impl Traffic {
         let untouched = cluster.nodes.client_node().spawn(untouched);
         let _ = reached.await;
         let mut redis = redis::start(cluster, plan, recorder, &clients.stop);
+        if options.collections {
+            redis.extend(recorder.start_collections(cluster, 500, &clients.stop));
+        }
         let watcher = options.feeds.then(|| {
             redis.extend(recorder.channels.start(cluster, &clients.stop));
             let node = cluster.nodes.client_node();

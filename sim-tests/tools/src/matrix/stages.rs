@@ -73,9 +73,10 @@ fn integration(package: &'static str) -> Vec<Target> {
 /// One stage for each test that a mutant names.
 pub(super) fn named(mutant: &Mutant) -> Vec<Stage> {
     let names = mutant.tests.iter().filter_map(|test| test.split_once('/'));
-    let stage = |(package, name): (&'static str, &'static str)| match name.strip_prefix("lib::") {
-        Some(name) => Stage::new("named", vec![real(package, LIB)], &[name]),
-        None => Stage {
+    let stage = |(package, name): (&'static str, &'static str)| match name.split_once("::") {
+        Some(("lib", name)) => Stage::new("named", vec![real(package, LIB)], &[name]),
+        Some((own @ "process", name)) => Stage::new("named", vec![real(package, own)], &[name]),
+        _ => Stage {
             seeds: 1..=if package == "sim-tests" {
                 NAMED_SEEDS
             } else {

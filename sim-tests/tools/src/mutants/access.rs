@@ -130,7 +130,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a revoked user writes",
         edits: &[edit(
             "kv::exec",
-            "steps.try_for_each(|step| self.check_step(step))",
+            "steps.try_for_each(|(step, request)| self.check_step(request.command, step))",
             "steps.try_for_each(|_| Ok::<(), Reply>(()))",
         )],
         tests: &["kv/process::users::a_user_has_only_its_prefixes_on_the_redis"],

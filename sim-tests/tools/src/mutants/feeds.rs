@@ -29,7 +29,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "here.row.accepts()",
             "here.row.accepts() || here.row.frozen",
         )],
-        tests: &["kv/shards::feeds::a_reader_gets"],
+        tests: &["kv/shards::feeds::a_frozen_copy"],
     },
     Mutant {
         id: "F04",
@@ -141,7 +141,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "(Some(from), _) => (from.since, from.ordinal),",
             "(Some(from), found) => (from.since, found.map_or(0, |(_, of)| of.queue.end())),",
         )],
-        tests: &["sim-tests/kv_scenarios::transactions::they_are"],
+        tests: &["kv/shards::feeds::a_reader_that_joins"],
     },
     Mutant {
         id: "F14",
@@ -205,9 +205,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "writes that share a transaction are one event",
         seen: "a watcher misses steps of a pipeline",
         edits: &[edit(
-            "kv-client::execute_each",
-            "if key.found.audience.watched {",
-            "if false {",
+            "kv-client::end_write",
+            "key.found.audience.watched",
+            "false",
         )],
         tests: &["sim-tests/redis::runs::pipelined"],
     },

@@ -10,12 +10,14 @@
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
 //!   leadership), U (upgrades), A (backups), G (users and TLS), P (runs of the state), J (moves
-//!   in rounds), D (quota, dropped families, cold reads), T (transactions), F (feeds) and X: bugs
-//!   that this code base had, and shortcuts that would lose data or availability in this design.
-//!   Instead of a reference they name the consequence or the broken rule.
+//!   in rounds), D (quota, dropped families, cold reads), T (transactions), F (feeds), Y
+//!   (collections and scripts) and X: bugs that this code base had, and shortcuts that would lose
+//!   data or availability in this design. Instead of a reference they name the consequence or the
+//!   broken rule.
 
 mod access;
 mod backups;
+mod collections;
 mod controller;
 mod election;
 mod fed;
@@ -122,6 +124,7 @@ const FAMILIES: &[&[Mutant]] = &[
     access::MUTANTS,
     transactions::MUTANTS,
     feeds::MUTANTS,
+    collections::MUTANTS,
 ];
 
 /// All known bugs, in the order of the table.

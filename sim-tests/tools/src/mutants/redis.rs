@@ -284,8 +284,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a client that sends a whole pipeline before it reads is stuck",
         edits: &[edit(
             "kv::read",
-            "self.may_read_ahead() && self.is_stalled()",
-            "self.may_read_ahead() && self.is_stalled() && self.outbox.is_empty()",
+            "self.is_stalled() || hides_end",
+            "self.is_stalled() && self.outbox.is_empty() || hides_end",
         )],
         tests: &["sim-tests/redis::connections::a_pipeline_that_is_sent_whole"],
     },

@@ -155,8 +155,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "its locks and records are lost",
         edits: &[edit(
             "kv::pull",
-            "if self.txns.contains_key(&shard) {",
-            "if false {",
+            "self.txns.contains_key(&shard) || ", "",
         )],
         tests: &["kv/shards::locks::a_shard_with"],
     },

@@ -71,8 +71,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "persisted types are versioned",
         edits: &[edit(
             "kv::from_row",
-            "        if (*version, *kind) != (VERSION, STRING) {",
-            "        if (*version, *kind) < (VERSION, STRING) {",
+            "(VERSION, Some(kind))",
+            "(VERSION.., Some(kind))",
         )],
         tests: &["kv/machine::golden::a_row_of_a_key"],
     },

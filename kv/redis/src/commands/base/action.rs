@@ -21,8 +21,46 @@ pub enum Action {
     Remote(Remote),
     /// It begins, guards or ends a transaction, or ends the connection.
     Control(Control),
+    /// It runs Lua. True: that may only read.
+    Script(Script, bool),
     /// Only its subcommands do something.
     Container,
+}
+
+/// What the first argument of a command that runs Lua is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Script {
+    /// `EVAL`: the script.
+    Source,
+    /// `EVALSHA`: its SHA-1.
+    Digest,
+    /// `FCALL`: the name of a function.
+    Function,
+}
+
+/// Subcommands of `SCRIPT` and `FUNCTION`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Library {
+    /// `FUNCTION DELETE`.
+    FunctionDelete,
+    /// `FUNCTION DUMP`.
+    FunctionDump,
+    /// `FUNCTION FLUSH`.
+    FunctionFlush,
+    /// `FUNCTION LIST`.
+    FunctionList,
+    /// `FUNCTION LOAD`.
+    FunctionLoad,
+    /// `FUNCTION RESTORE`.
+    FunctionRestore,
+    /// `FUNCTION STATS`.
+    FunctionStats,
+    /// `SCRIPT EXISTS`.
+    ScriptExists,
+    /// `SCRIPT FLUSH`.
+    ScriptFlush,
+    /// `SCRIPT LOAD`.
+    ScriptLoad,
 }
 
 /// Makes operations of the requests for one command.
@@ -163,6 +201,8 @@ pub enum Client {
     SetInfo,
     /// `SETNAME`.
     SetName,
+    /// `UNBLOCK`.
+    Unblock,
 }
 
 /// What `COMMAND` is asked.
@@ -193,6 +233,8 @@ pub enum Remote {
     Cluster(Cluster),
     /// `INFO`.
     Info,
+    /// A command about loaded code.
+    Library(Library),
     /// A command about subscribers.
     Pubsub(Pubsub),
     /// `ROLE`.
@@ -217,8 +259,10 @@ pub enum Pubsub {
 /// Commands on all keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AllKeys {
-    /// `FLUSHALL`, `FLUSHDB`.
+    /// `FLUSHALL`.
     Flush,
+    /// `FLUSHDB`.
+    FlushDatabase,
     /// `KEYS`.
     Keys,
     /// `RANDOMKEY`.
@@ -290,6 +334,7 @@ impl Action {
             )
             | Action::Control(Discard | Exec | Multi | Quit | Watch)
             | Action::Parse(_)
+            | Action::Script(..)
             | Action::Answer(_)
             | Action::Remote(_)
             | Action::Container => false,

@@ -2,6 +2,9 @@
 
 pub(crate) mod action;
 pub(crate) mod arguments;
+pub(crate) mod context;
+pub(crate) mod movable;
 pub mod op;
 pub(crate) mod operation;
 pub(crate) mod row;
+pub(crate) mod words;

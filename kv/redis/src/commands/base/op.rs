@@ -5,6 +5,7 @@
 //! are declared by their family, and travel in the variant `Family`.
 
 use super::super::{FamilyRead, FamilyWrite};
+use super::words::Words;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -206,6 +207,10 @@ pub enum Write {
     Flush,
     /// An operation that its family declares.
     Family(FamilyWrite),
+    /// A command on collections.
+    Words(Words),
+    /// [`Write::Flush`], if all keys of the shard are of this database. Otherwise the reply is 0.
+    FlushDatabase(u8),
 }
 
 /// A part of a value, in bytes or in bits, ends included; negative numbers count from its end.
@@ -289,10 +294,13 @@ pub enum Read {
     /// `WATCH`: the same, but an absent key may have a version too, which is negative.
     Watch(Vec<Bytes>),
     /// `DBSIZE`: three numbers for each shard that the group serves: the shard, its keys, and those
-    /// of them that have a deadline. It names no key, and is the only command of its read.
+    /// of them that have a deadline. It names no key, and is the only command of its read. A second
+    /// reply has the databases besides 0 that have keys, each before its three numbers.
     Sizes,
     /// An operation that its family declares.
     Family(FamilyRead),
+    /// A command on collections.
+    Words(Words),
 }
 
 /// A command on keys.

@@ -122,9 +122,10 @@ macro_rules! operations {
 
 /// Registers the families: their rows for the table, and their operations for `Op`.
 macro_rules! families {
-    ($($variant:ident: $module:ident,)*) => {
+    ($($variant:ident: $module:ident),*; $($plain:ident,)*) => {
         /// The rows of each family.
-        pub(crate) const FAMILIES: &[&[base::row::Command]] = &[$($module::COMMANDS),*];
+        pub(crate) const FAMILIES: &[&[base::row::Command]] =
+            &[$($module::COMMANDS,)* $($plain::COMMANDS,)*];
 
         base::operation::choice!(
             "A read that a family declares.",

@@ -1,11 +1,15 @@
 //! A row of the table of commands, and how a family writes one.
 
-use super::action::{Action, Control, InTransaction, Local, Parser, Remote};
+use super::action::{Action, Control, InTransaction, Local, Parser, Remote, Script};
 use super::arguments::{Call, Parsed};
+use super::context::Cx;
+use super::movable::Movable;
 use super::op::Op;
 use super::operation::Level;
-use crate::{Reply, level};
+use super::words::{self, Executor};
+use crate::{Reply, database, level};
 use bytes::Bytes;
+use std::borrow::Cow;
 
 /// A command, or a subcommand.
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +26,9 @@ pub struct Command {
     /// What it does with its keys, as flags separated by spaces: one entry for all keys, or one for
     /// the first key and one for the others.
     pub uses: &'static [&'static str],
+    /// Further keys, whose places depend on the request, with their flags.
+    pub movable: Option<(&'static str, Movable)>,
+    pub(super) executor: Option<Executor>,
     /// Hints for clients of a cluster, separated by spaces.
     pub tips: &'static str,
     /// Categories of access control, separated by spaces.
@@ -104,6 +111,8 @@ pub(crate) const fn command(
         flags,
         keys,
         uses: &[],
+        movable: None,
+        executor: None,
         tips: "",
         categories,
         since,
@@ -139,6 +148,25 @@ impl Row {
         Row(Command { without, ..self.0 })
     }
 
+    /// See [`Command::movable`].
+    pub(crate) const fn movable(self, flags: &'static str, keys: Movable) -> Row {
+        Row(Command {
+            movable: Some((flags, keys)),
+            ..self.0
+        })
+    }
+
+    /// A request travels as its [words](words::Words), and this function carries it out.
+    pub(crate) const fn executed(mut self, run: fn(&Cx) -> Parsed<Reply>) -> Command {
+        self.0.executor = Some(Executor::new(&self.0, run));
+        self.parsed(Level(3), words::parse)
+    }
+
+    /// The server runs Lua.
+    pub(crate) const fn script(self, script: Script, only_reads: bool) -> Command {
+        self.finish(Action::Script(script, only_reads), InTransaction::Queued)
+    }
+
     /// See [`Command::tips`].
     pub(crate) const fn tips(self, tips: &'static str) -> Row {
         Row(Command { tips, ..self.0 })
@@ -169,7 +197,11 @@ impl Row {
 
     /// The server asks others.
     pub(crate) const fn remote(self, remote: Remote) -> Command {
-        self.finish(Action::Remote(remote), InTransaction::Refused)
+        let in_transaction = match remote {
+            Remote::Library(_) => InTransaction::Queued,
+            _ => InTransaction::Refused,
+        };
+        self.finish(Action::Remote(remote), in_transaction)
     }
 
     /// The server acts at once, also in a transaction.
@@ -285,7 +317,37 @@ impl Command {
             let places = (spec.first..=last).step_by(spec.step as usize);
             keys.extend(places.filter_map(|place| Some((request.get(place as usize)?, flags))));
         }
+        if let Some((flags, movable)) = self.movable {
+            keys.extend(
+                request[movable.places(request)]
+                    .iter()
+                    .map(|key| (key, flags)),
+            );
+        }
         keys
+    }
+
+    /// The places of the keys in a request with a number of arguments that it takes.
+    pub(crate) fn places(&self, request: &[Bytes]) -> impl Iterator<Item = usize> + use<> {
+        let (first, last, step) = self.keys;
+        let last = if last < 0 {
+            request.len() as i32 + last
+        } else {
+            last
+        };
+        let fixed = (first.max(1) as usize..=last as usize).step_by(step.max(1) as usize);
+        fixed.chain(self.movable.map_or(0..0, |(_, keys)| keys.places(request)))
+    }
+
+    /// Such a request with its keys in a database. Channels are of none.
+    pub fn in_database<'a>(&self, number: u8, request: &'a [Bytes]) -> Cow<'a, [Bytes]> {
+        let mut moved = Cow::Borrowed(request);
+        if number > 0 && self.group != "pubsub" {
+            for place in self.places(request) {
+                moved.to_mut()[place] = database::key(number, &request[place]);
+            }
+        }
+        moved
     }
 
     /// Whether it has a flag.

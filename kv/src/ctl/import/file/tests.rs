@@ -132,7 +132,7 @@ fn what_cannot_be_skipped_ends_the_reading() {
             b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$99999999999\r\n",
             "too long",
         ),
-        (b"SELECT 1\nSET a b", "only database 0"),
+        (b"SELECT 16\nSET a b", "0 to 15"),
         (b"[\n{\"key\":\"a\",\"value\":\"b\"}\n]", "jq -c"),
         (b"\x1f\x8b\x08", "zcat"),
         (b"REDIS0010", "--redis"),

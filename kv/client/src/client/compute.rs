@@ -1,0 +1,183 @@
+//! Computes on a copy of any keys, and fetches what that turns out to need.
+
+use super::Client;
+use super::coordinator::Coordinator;
+use super::looks::{LEVEL, unexpected};
+use crate::error::{ReadError, WriteError};
+use crate::slot;
+use crate::step::Stepped;
+use crate::txn::scratch::{Lack, Scratch, TOO_MUCH};
+use crate::txn::{Call, Claim, Claims};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use world::clock::{Instant, now, timeout};
+use world::sync::aside;
+
+/// The work of a heavy computation: a few seconds, on a thread of its own.
+const HEAVY_WORK: u64 = 3 << 30;
+/// Bytes of pages from which a computation is heavy, and the most that it may have.
+const FETCHED: (usize, usize) = (1 << 20, 128 << 20);
+/// Heavy computations of one client. Others wait, so their memory has a limit.
+pub(super) const HEAVY_AT_ONCE: usize = 2;
+/// Threads on which one client computes.
+pub(super) const THREADS: usize = 8;
+/// Requests for pages that one computation has under way.
+const FETCHES: usize = 64;
+
+/// After so many runs that have found further keys, a job seems to go from key to key.
+const FEW_SEARCHES: u32 = 4;
+
+/// A function of keys. It runs any number of times, and only the last counts.
+pub(super) type Job<T> = Arc<dyn Fn(&mut Scratch) -> T + Send + Sync>;
+
+/// What has come of a job on one look at its keys.
+pub(super) enum Computed<T> {
+    /// Its result, and the copy with its changes.
+    Done(T, Scratch),
+    /// It needs these keys too.
+    Lacks(BTreeSet<Bytes>),
+    /// A key has changed since the look.
+    Stale,
+}
+
+impl Client {
+    async fn on_a_thread<T: Send + 'static>(
+        &self,
+        run: impl FnOnce() -> T + Send + 'static,
+        deadline: Instant,
+    ) -> Result<T, ReadError> {
+        let ran = async {
+            let thread = self.inner.threads.clone().acquire_owned().await;
+            aside(move || {
+                let _thread = thread;
+                run()
+            })
+            .await
+        };
+        let late = |_| ReadError::Unavailable("its computation did not end in time".into());
+        timeout(self.until(deadline).timeout, ran)
+            .await
+            .map_err(late)
+    }
+
+    /// Runs a job until it has had all its pages. `blocks`: even a light run may take long.
+    pub(super) async fn run_job<T: Send + 'static>(
+        &self,
+        clean: &mut Scratch,
+        job: &Job<T>,
+        blocks: bool,
+        deadline: Instant,
+    ) -> Result<Computed<T>, ReadError> {
+        let (mut fetched, mut heavy) = (0, None);
+        loop {
+            if heavy.is_none() && clean.work == HEAVY_WORK {
+                let turn = timeout(self.until(deadline).timeout, self.inner.heavy.acquire()).await;
+                heavy = Some(turn.map_err(|_| {
+                    ReadError::Unavailable("other long commands took all the time".into())
+                })?);
+            }
+            let (mut scratch, job) = (clean.clone(), job.clone());
+            let run = move || (job(&mut scratch), scratch);
+            let (result, scratch) = match blocks || heavy.is_some() {
+                true => self.on_a_thread(run, deadline).await?,
+                false => run(),
+            };
+            let (keys, pages) = match scratch.lack() {
+                Some(Lack::Keys(keys)) => (Some(keys), scratch.lacking_pages()),
+                Some(Lack::Pages(pages)) => (None, pages),
+                Some(Lack::Work) if heavy.is_none() => (None, Vec::new()),
+                Some(Lack::Work) => return Err(ReadError::Invalid(TOO_MUCH.into())),
+                None => return Ok(Computed::Done(result, scratch)),
+            };
+            if heavy.is_none() && (scratch.work == 0 || fetched + 1024 * pages.len() > FETCHED.0) {
+                clean.work = HEAVY_WORK;
+                continue;
+            }
+            drop((result, scratch));
+            for pages in pages.chunks(FETCHES) {
+                world::mark!("txn: a coordinator fetches pages");
+                let client = self.until(deadline);
+                let calls = pages
+                    .iter()
+                    .map(|(shard, fetch)| client.call(*shard, Call::Pages(fetch.clone())));
+                for (answer, (_, fetch)) in join_all(calls).await.into_iter().zip(pages) {
+                    match answer? {
+                        Stepped::Pages(pages) => fetched += clean.supply(fetch, pages),
+                        Stepped::Over => return Ok(Computed::Stale),
+                        other => return Err(unexpected(&other)),
+                    }
+                }
+                if fetched > FETCHED.1 {
+                    return Err(ReadError::Invalid(TOO_MUCH.into()));
+                }
+            }
+            if let Some(keys) = keys {
+                return Ok(Computed::Lacks(keys));
+            }
+        }
+    }
+
+    /// For Holdfast's own servers: runs a job under the locks of all keys that it uses, and commits
+    /// its changes. It begins with `claims`. Any further shard is claimed like `others`.
+    ///
+    /// # Errors
+    /// Those of a write, each with the shard whose session decides an unknown outcome.
+    #[doc(hidden)]
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        (claims, others): (Claims, Claim),
+        job: Job<T>,
+        blocks: bool,
+    ) -> Result<T, (WriteError, ShardId)> {
+        let deadline = now() + self.timeout;
+        let mut coordinator = Coordinator::new(self, claims, deadline);
+        let (mut home, mut searches) = (0, 0);
+        let attempts = async {
+            let shards = self.config().await?.shards.len() as u32;
+            let (mut widened, mut earlier) = (None, Scratch::new(LEVEL));
+            loop {
+                let (mut clean, memory) = match widened.take() {
+                    Some(loaded) => loaded,
+                    None => coordinator.acquire().await?,
+                };
+                clean.inherit(earlier);
+                if searches >= FEW_SEARCHES {
+                    clean.guess_keys();
+                }
+                match coordinator
+                    .alive(self.run_job(&mut clean, &job, blocks, deadline))
+                    .await
+                {
+                    Ok(Computed::Done(result, scratch)) => {
+                        home = coordinator.home();
+                        if coordinator.commit(scratch.into_parts()).await? {
+                            return Ok(result);
+                        }
+                    }
+                    Ok(Computed::Lacks(keys)) => {
+                        drop(memory);
+                        searches += 1;
+                        let keys = keys.into_iter().map(|key| (slot::shard(&key, shards), key));
+                        widened = coordinator.widen(keys.collect(), &others).await;
+                    }
+                    stale => {
+                        let error = stale.err();
+                        coordinator.abandon().await;
+                        error.map_or(Ok(()), Err)?;
+                    }
+                }
+                earlier = clean;
+            }
+        };
+        attempts.await.map_err(|error| match error {
+            WriteError::Unavailable(_) if searches > 4 * FEW_SEARCHES => {
+                let why = format!("its time was over after {searches} runs, and each found further keys: declare them");
+                (WriteError::Unavailable(why), home)
+            }
+            error => (error, home),
+        })
+    }
+}

@@ -1,0 +1,256 @@
+//! All of a collection in memory: what `DUMP` and `RESTORE` carry.
+
+use super::Collection;
+use super::db::{Db, Run};
+use super::sorted::Scored;
+use super::stream::{ALL, Entry, Group, Pending, Stream, Totals, id_text};
+use super::table::Pair;
+use crate::{Kind, double};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most elements, and about the most bytes, of one of [`Content::commands`].
+const COMMAND: (usize, usize) = (256, 256 << 10);
+
+/// The elements of a collection.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Content {
+    /// Fields and their values.
+    Hash(Vec<Pair>),
+    /// Elements from the left.
+    List(Vec<Bytes>),
+    /// Members.
+    Set(Vec<Bytes>),
+    /// Members and their scores.
+    SortedSet(Vec<Scored>),
+    /// Entries and groups.
+    Stream(History),
+}
+
+/// The content of a stream.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct History {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) totals: Totals,
+    pub(crate) groups: Vec<Readers>,
+}
+
+/// A group with all that belongs to it.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Readers {
+    pub(crate) group: Group,
+    pub(crate) consumers: Vec<(Bytes, u64)>,
+    pub(crate) pending: Vec<Pending>,
+}
+
+fn are_distinct<'a>(names: impl ExactSizeIterator<Item = &'a Bytes>) -> bool {
+    names.len() > 0 && names.len() == BTreeSet::from_iter(names).len()
+}
+
+impl Content {
+    pub(crate) fn read(db: &dyn Db, key: &Bytes, kind: Kind) -> Run<Content> {
+        let found = Collection::open(db, key, kind)?;
+        Ok(match kind {
+            Kind::Hash => Content::Hash(found.main.pairs()?),
+            Kind::List => Content::List(found.main.items(0..found.len(), false)?),
+            Kind::Set => Content::Set(found.main.names()?),
+            Kind::SortedSet => Content::SortedSet(found.ranked(0..found.len(), false)?),
+            Kind::Stream | Kind::String => Content::Stream(History::read(&Stream::open(db, key)?)?),
+        })
+    }
+
+    /// What holds it.
+    pub fn kind(&self) -> Kind {
+        match self {
+            Content::Hash(_) => Kind::Hash,
+            Content::List(_) => Kind::List,
+            Content::Set(_) => Kind::Set,
+            Content::SortedSet(_) => Kind::SortedSet,
+            Content::Stream(_) => Kind::Stream,
+        }
+    }
+
+    /// Whether commands could have made it.
+    pub(crate) fn is_sound(&self) -> bool {
+        match self {
+            Content::Hash(pairs) => are_distinct(pairs.iter().map(|pair| &pair.0)),
+            Content::List(elements) => !elements.is_empty(),
+            Content::Set(members) => are_distinct(members.iter()),
+            Content::SortedSet(all) => {
+                are_distinct(all.iter().map(|one| &one.0)) && !all.iter().any(|one| one.1.is_nan())
+            }
+            Content::Stream(History {
+                entries, totals, ..
+            }) => {
+                entries.is_sorted_by(|one, next| one.0 < next.0)
+                    && entries.last().is_none_or(|entry| entry.0 <= totals.last)
+            }
+        }
+    }
+
+    /// Replaces whatever a key holds.
+    pub(crate) fn store(&self, db: &dyn Db, key: &Bytes) -> Run<()> {
+        let mut new = Collection::new(db, key, self.kind());
+        match self {
+            Content::Hash(pairs) => new.main.set_all(pairs.iter().cloned())?,
+            Content::List(elements) => new.main.splice(0..0, elements)?,
+            Content::Set(members) => new
+                .main
+                .set_all(members.iter().map(|member| (member, "")))?,
+            Content::SortedSet(all) => new.set_scores(all)?,
+            Content::Stream(history) => return history.store(new),
+        }
+        new.save()
+    }
+
+    /// Short commands that build it under a key that does not exist.
+    pub fn commands(self, key: &Bytes) -> Vec<Vec<Bytes>> {
+        let scored = |(member, score)| [double::text(score).into(), member];
+        let (name, width, words): (_, _, Vec<Bytes>) = match self {
+            Content::Hash(pairs) => (
+                "HSET",
+                2,
+                pairs.into_iter().flat_map(<[_; 2]>::from).collect(),
+            ),
+            Content::List(elements) => ("RPUSH", 1, elements),
+            Content::Set(members) => ("SADD", 1, members),
+            Content::SortedSet(all) => ("ZADD", 2, all.into_iter().flat_map(scored).collect()),
+            Content::Stream(history) => return history.commands(key),
+        };
+        let (mut commands, mut bytes) = (Vec::<Vec<Bytes>>::new(), 0);
+        for element in words.chunks(width) {
+            let own: usize = element.iter().map(Bytes::len).sum();
+            bytes += own;
+            match commands.last_mut() {
+                Some(last) if last.len() < COMMAND.0 * width && bytes <= COMMAND.1 => {
+                    last.extend_from_slice(element)
+                }
+                _ => {
+                    commands.push([&[name.into(), key.clone()], element].concat());
+                    bytes = own;
+                }
+            }
+        }
+        commands
+    }
+}
+
+impl History {
+    fn read(stream: &Stream<'_>) -> Run<History> {
+        let readers = |group: Group| {
+            Ok(Readers {
+                consumers: stream.consumers(&group.name)?,
+                pending: stream.pending_list(&group.name, None, ALL, u64::MAX)?,
+                group,
+            })
+        };
+        Ok(History {
+            entries: stream.entries(ALL, u64::MAX, false)?,
+            totals: stream.totals,
+            groups: stream
+                .groups()?
+                .into_iter()
+                .map(readers)
+                .collect::<Run<_>>()?,
+        })
+    }
+
+    fn store(&self, stored: Collection<'_>) -> Run<()> {
+        let totals = self.totals;
+        let mut stream = Stream { stored, totals };
+        for (id, words) in &self.entries {
+            stream.append(*id, words)?;
+        }
+        for Readers {
+            group,
+            consumers,
+            pending,
+        } in &self.groups
+        {
+            stream.put_group(group)?;
+            for (consumer, seen_ms) in consumers {
+                stream.put_consumer(&group.name, consumer, *seen_ms)?;
+            }
+            pending
+                .iter()
+                .try_for_each(|one| stream.put_pending(&group.name, one))?;
+        }
+        stream.save()
+    }
+
+    /// Only an entry that exists can be claimed, so deleted ones that are pending exist for a time.
+    fn commands(self, key: &Bytes) -> Vec<Vec<Bytes>> {
+        let mut all = Vec::new();
+        let mut push = |name: &'static str, args: &[Bytes]| {
+            let name = name.split(' ').map(Bytes::from);
+            all.push(
+                name.chain([key.clone()])
+                    .chain(args.iter().cloned())
+                    .collect(),
+            );
+        };
+        let number = |number: u64| Bytes::from((number as i64).to_string());
+        let mut entries = BTreeMap::from_iter(self.entries);
+        let first = entries.keys().next().copied();
+        let pending = self.groups.iter().flat_map(|readers| &readers.pending);
+        let gone: BTreeSet<_> = pending
+            .map(|one| one.id)
+            .filter(|id| !entries.contains_key(id))
+            .collect();
+        entries.extend(gone.iter().map(|id| (*id, vec![Bytes::new(); 2])));
+        if entries.is_empty() {
+            push("XADD", &["0-1", "", ""].map(Bytes::from));
+        }
+        for (id, words) in entries {
+            push("XADD", &[vec![id_text(id)], words].concat());
+        }
+        for Readers {
+            group,
+            consumers,
+            pending,
+        } in self.groups
+        {
+            let (name, read) = (group.name, number(group.read.unwrap_or(u64::MAX)));
+            push(
+                "XGROUP CREATE",
+                &[
+                    name.clone(),
+                    id_text(group.last),
+                    "ENTRIESREAD".into(),
+                    read,
+                ],
+            );
+            for (consumer, _) in consumers {
+                push("XGROUP CREATECONSUMER", &[name.clone(), consumer]);
+            }
+            for one in pending {
+                let mut args = vec![name.clone(), one.consumer, "0".into(), id_text(one.id)];
+                args.extend(["TIME".into(), number(one.delivered_ms), "FORCE".into()]);
+                args.extend(["RETRYCOUNT".into(), number(one.deliveries), "JUSTID".into()]);
+                push("XCLAIM", &args);
+            }
+        }
+        match first {
+            Some(first) => push("XTRIM", &["MINID".into(), id_text(first)]),
+            None => push("XTRIM", &["MAXLEN".into(), "0".into()]),
+        }
+        gone.into_iter().for_each(|id| push("XDEL", &[id_text(id)]));
+        let Totals {
+            last,
+            deleted,
+            added,
+        } = self.totals;
+        let [added, deleted] = [number(added), id_text(deleted)];
+        push(
+            "XSETID",
+            &[
+                id_text(last),
+                "ENTRIESADDED".into(),
+                added,
+                "MAXDELETEDID".into(),
+                deleted,
+            ],
+        );
+        all
+    }
+}

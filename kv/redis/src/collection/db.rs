@@ -1,0 +1,134 @@
+//! Any keyspace behind one type: the commands of collections are compiled once, and end with `?`
+//! both at an error for the client and at a failure of the keyspace.
+
+use crate::channels::Classes;
+use crate::{Keyspace, KeyspaceMut, Now, Patch, Reply, Stat};
+use bytes::Bytes;
+use std::cell::{Cell, RefCell};
+
+/// The error is the command's reply, unless the keyspace has failed.
+pub(crate) type Run<T> = Result<T, Reply>;
+
+/// The methods of [`Keyspace`] and [`KeyspaceMut`] that collections need.
+pub(crate) trait Db {
+    fn now(&self) -> Now;
+    fn stat(&self, key: &Bytes) -> Run<Option<Stat>>;
+    fn read(&self, key: &Bytes, len: usize) -> Run<Bytes>;
+    fn page(&self, key: &Bytes, number: u64) -> Run<Option<Bytes>>;
+    fn spend(&self, work: u64) -> Run<()>;
+    fn roam(&self) -> Run<()>;
+    fn patch(&self, key: &Bytes, patch: Patch) -> Run<()>;
+    fn delete(&self, key: &Bytes) -> Run<bool>;
+    fn notify(&self, class: Classes, event: &'static str, key: &Bytes);
+}
+
+/// Does something for each element of a command. After a failure of the keyspace it goes on, so a
+/// coordinator learns in one run which pages all of them lack.
+pub(crate) fn for_each<T>(
+    all: impl IntoIterator<Item = T>,
+    mut visit: impl FnMut(T) -> Run<()>,
+) -> Run<()> {
+    let mut result = Ok(());
+    for one in all {
+        match visit(one) {
+            failed @ Err(Reply::Null) => result = failed,
+            other => other?,
+        }
+    }
+    result
+}
+
+/// Runs something that changes nothing.
+pub(crate) fn reading<K: Keyspace>(
+    keys: &mut K,
+    run: impl FnOnce(&dyn Db) -> Run<Reply>,
+) -> Result<Reply, K::Error> {
+    Erased::run(keys, None, run)
+}
+
+/// Runs something that may change keys.
+pub(crate) fn writing<K: KeyspaceMut>(
+    keys: &mut K,
+    run: impl FnOnce(&dyn Db) -> Run<Reply>,
+) -> Result<Reply, K::Error> {
+    Erased::run(keys, Some(|keys| keys), run)
+}
+
+type Mutable<K> = fn(&mut K) -> &mut dyn KeyspaceMut<Error = <K as Keyspace>::Error>;
+
+struct Erased<'a, K: Keyspace> {
+    keys: RefCell<&'a mut K>,
+    mutable: Option<Mutable<K>>,
+    failure: Cell<Option<K::Error>>,
+}
+
+impl<K: Keyspace> Erased<'_, K> {
+    fn run(
+        keys: &mut K,
+        mutable: Option<Mutable<K>>,
+        run: impl FnOnce(&dyn Db) -> Run<Reply>,
+    ) -> Result<Reply, K::Error> {
+        let (keys, failure) = (RefCell::new(keys), Cell::new(None));
+        let erased = Erased {
+            keys,
+            mutable,
+            failure,
+        };
+        let (Ok(reply) | Err(reply)) = run(&erased);
+        erased.failure.take().map_or(Ok(reply), Err)
+    }
+
+    fn with<T>(&self, call: impl FnOnce(&mut K) -> Result<T, K::Error>) -> Run<T> {
+        call(&mut self.keys.borrow_mut()).map_err(|failure| {
+            self.failure.set(self.failure.take().or(Some(failure)));
+            Reply::Null
+        })
+    }
+
+    fn mutable(&self) -> Run<Mutable<K>> {
+        self.mutable
+            .ok_or_else(|| Reply::error("a write was sent as a read"))
+    }
+}
+
+impl<K: Keyspace> Db for Erased<'_, K> {
+    fn now(&self) -> Now {
+        self.keys.borrow().now()
+    }
+
+    fn stat(&self, key: &Bytes) -> Run<Option<Stat>> {
+        self.with(|keys| keys.stat(key))
+    }
+
+    fn read(&self, key: &Bytes, len: usize) -> Run<Bytes> {
+        self.with(|keys| keys.read(key, 0..len))
+    }
+
+    fn page(&self, key: &Bytes, number: u64) -> Run<Option<Bytes>> {
+        self.with(|keys| keys.page(key, number))
+    }
+
+    fn spend(&self, work: u64) -> Run<()> {
+        self.with(|keys| keys.spend(work))
+    }
+
+    fn roam(&self) -> Run<()> {
+        self.with(K::roam)
+    }
+
+    fn patch(&self, key: &Bytes, patch: Patch) -> Run<()> {
+        let mutable = self.mutable()?;
+        self.with(|keys| mutable(keys).patch(key, patch))
+    }
+
+    fn delete(&self, key: &Bytes) -> Run<bool> {
+        let mutable = self.mutable()?;
+        self.with(|keys| mutable(keys).delete(key))
+    }
+
+    fn notify(&self, class: Classes, event: &'static str, key: &Bytes) {
+        if let Some(mutable) = self.mutable {
+            mutable(&mut self.keys.borrow_mut()).notify(class, event, key);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! A sorted set: a [table](super::table) of members with their scores, and an index whose items are
+//! a score and a member.
+
+use super::Collection;
+use super::codec::Reader;
+use super::db::{Run, for_each};
+use super::table::Slot;
+use bytes::Bytes;
+use std::ops::Range;
+
+/// A member and its score.
+pub(crate) type Scored = (Bytes, f64);
+
+const SIGN: u64 = 1 << 63;
+
+/// Bytes that have the order of the scores. The sum makes 0 of -0.
+fn ordered(score: f64) -> [u8; 8] {
+    let bits = (score + 0.0).to_bits();
+    (if bits < SIGN { bits | SIGN } else { !bits }).to_be_bytes()
+}
+
+/// The score with which a value of the table, or an item of the index, begins.
+pub(crate) fn score_in(bytes: &[u8]) -> Run<f64> {
+    let bits = u64::from_be_bytes(Reader(bytes).array()?);
+    Ok(f64::from_bits(if bits < SIGN {
+        !bits
+    } else {
+        bits - SIGN
+    }))
+}
+
+fn item(member: &[u8], score: f64) -> Vec<u8> {
+    [&ordered(score), member].concat()
+}
+
+pub(crate) fn scored(item: Bytes) -> Run<Scored> {
+    score_in(&item).map(|score| (item.slice(8..), score))
+}
+
+impl Slot {
+    pub(crate) fn score(&self) -> Run<Option<f64>> {
+        self.value.as_deref().map(score_in).transpose()
+    }
+}
+
+impl Collection<'_> {
+    pub(crate) fn score(&self, member: &[u8]) -> Run<Option<f64>> {
+        self.main.slot(member)?.score()
+    }
+
+    /// Number of the members before one with this score, which need not exist.
+    pub(crate) fn rank(&self, member: &[u8], score: f64) -> Run<u64> {
+        self.index.rank(&item(member, score))
+    }
+
+    /// Number of the members with at most this score.
+    pub(crate) fn rank_behind(&self, score: f64) -> Run<u64> {
+        self.index.rank_behind(&ordered(score))
+    }
+
+    /// The members with these ranks, from the last if `reverse`.
+    pub(crate) fn ranked(&self, ranks: Range<u64>, reverse: bool) -> Run<Vec<Scored>> {
+        self.index
+            .items(ranks, reverse)?
+            .into_iter()
+            .map(scored)
+            .collect()
+    }
+
+    pub(crate) fn set_score(&mut self, slot: Slot, member: &[u8], score: f64) -> Run<()> {
+        if let Some(old) = slot.score()? {
+            self.unrank(member, old)?;
+        }
+        self.main.fill(slot, member, &ordered(score))?;
+        self.index
+            .insert(self.rank(member, score)?, &item(member, score))
+    }
+
+    /// Fills an empty set with different members.
+    pub(crate) fn set_scores(&mut self, all: &[Scored]) -> Run<()> {
+        self.main
+            .set_all(all.iter().map(|(member, score)| (member, ordered(*score))))?;
+        let mut items: Vec<_> = all
+            .iter()
+            .map(|(member, score)| item(member, *score))
+            .collect();
+        items.sort_unstable();
+        self.index.splice(0..0, items)
+    }
+
+    fn unrank(&mut self, member: &[u8], score: f64) -> Run<()> {
+        let rank = self.rank(member, score)?;
+        self.index.remove(rank..rank + 1)
+    }
+
+    /// Returns whether it was a member.
+    pub(crate) fn remove_member(&mut self, member: &[u8]) -> Run<bool> {
+        match self.main.unset(member)? {
+            Some(score) => self.unrank(member, score_in(&score)?).map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    /// Removes and returns what [`Collection::ranked`] does.
+    pub(crate) fn remove_ranked(&mut self, ranks: Range<u64>, reverse: bool) -> Run<Vec<Scored>> {
+        let removed = self.ranked(ranks.clone(), reverse)?;
+        for_each(&removed, |(member, _)| self.main.unset(member).map(drop))?;
+        self.index.remove(ranks).map(|()| removed)
+    }
+}

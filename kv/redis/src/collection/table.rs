@@ -1,0 +1,131 @@
+//! Names with values in a tree: the fields of a hash, the members of a set or a sorted set.
+//!
+//! An item is a hash of its name, the name behind its length, and the value. A small tree has them
+//! in the order of insertion, any other in that of the hashes, which are the cursors of a scan.
+
+use super::codec::{Reader, put_bytes};
+use super::db::Run;
+use super::tree::Tree;
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Bytes of the hash. Clients that keep a cursor in a double lose none of it.
+pub(super) const HASH: usize = 6;
+
+/// A name and its value.
+pub(crate) type Pair = (Bytes, Bytes);
+
+fn item(name: &[u8], value: &[u8]) -> Vec<u8> {
+    let mut item = Vec::with_capacity(HASH + 4 + name.len() + value.len());
+    item.extend_from_slice(&xxh3_64(name).to_be_bytes()[..HASH]);
+    put_bytes(&mut item, name);
+    item.extend_from_slice(value);
+    item
+}
+
+pub(crate) fn pair(item: Bytes) -> Run<Pair> {
+    let mut reader = Reader(&item);
+    reader.array::<HASH>()?;
+    Ok((item.slice_ref(reader.bytes()?), item.slice_ref(reader.0)))
+}
+
+/// Where a name is, or belongs.
+pub(crate) struct Slot {
+    at: u64,
+    pub(crate) value: Option<Bytes>,
+}
+
+impl Tree<'_> {
+    pub(crate) fn slot(&self, name: &[u8]) -> Run<Slot> {
+        self.spend(4 * name.len())?;
+        let named = item(name, &[]);
+        let found = |(at, item): (u64, Bytes)| Slot {
+            at,
+            value: Some(item.slice(named.len()..)),
+        };
+        let vacant = |at| Slot { at, value: None };
+        if self.is_small() {
+            return Ok(self.search_root(&named)?.map_or(vacant(self.len()), found));
+        }
+        let mut at = self.rank(&named[..HASH])?;
+        while let Some(item) = self.get_if(at, &named[..HASH])? {
+            if item.starts_with(&named) {
+                return Ok(found((at, item)));
+            }
+            at += 1;
+        }
+        Ok(vacant(at))
+    }
+
+    pub(crate) fn value(&self, name: &[u8]) -> Run<Option<Bytes>> {
+        Ok(self.slot(name)?.value)
+    }
+
+    /// Sets a name whose slot was found since the last change. Returns whether it is new.
+    pub(crate) fn fill(&mut self, slot: Slot, name: &[u8], value: &[u8]) -> Run<bool> {
+        if slot.value.as_deref() != Some(value) {
+            let old = slot.at..slot.at + u64::from(slot.value.is_some());
+            self.splice(old, [item(name, value)])?;
+        }
+        Ok(slot.value.is_none())
+    }
+
+    /// Returns whether the name is new.
+    pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) -> Run<bool> {
+        self.fill(self.slot(name)?, name, value)
+    }
+
+    /// Removes a name, and returns its value.
+    pub(crate) fn unset(&mut self, name: &[u8]) -> Run<Option<Bytes>> {
+        let Slot { at, value } = self.slot(name)?;
+        self.remove(at..at + u64::from(value.is_some()))?;
+        Ok(value)
+    }
+
+    /// Fills an empty tree with different names.
+    pub(crate) fn set_all(
+        &mut self,
+        pairs: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+    ) -> Run<()> {
+        let pairs = pairs.into_iter();
+        self.splice(
+            0..0,
+            pairs.map(|(name, value)| item(name.as_ref(), value.as_ref())),
+        )
+    }
+
+    pub(crate) fn pairs(&self) -> Run<Vec<Pair>> {
+        self.items(0..self.len(), false)?
+            .into_iter()
+            .map(pair)
+            .collect()
+    }
+
+    pub(crate) fn names(&self) -> Run<Vec<Bytes>> {
+        let items = self.items(0..self.len(), false)?.into_iter();
+        items.map(|item| Ok(pair(item)?.0)).collect()
+    }
+
+    /// About `count` pairs from a cursor on, and the next cursor: 0 after the last.
+    pub(crate) fn scan(&self, cursor: u64, count: u64) -> Run<(Vec<Pair>, u64)> {
+        if self.is_small() {
+            return Ok((self.pairs()?, 0));
+        }
+        let start = self.rank(&cursor.to_be_bytes()[8 - HASH..])?;
+        let (mut pairs, mut last, mut next) = (Vec::new(), 0, 0);
+        self.each(start..self.len(), false, &mut |item| {
+            let hash = item
+                .iter()
+                .take(HASH)
+                .fold(0, |hash, byte| hash << 8 | u64::from(*byte));
+            if pairs.len() as u64 >= count && hash != last {
+                next = hash;
+                return Ok(false);
+            }
+            last = hash;
+            pairs.push(pair(item)?);
+            Ok(true)
+        })?;
+        Ok((pairs, next))
+    }
+}

@@ -1,0 +1,277 @@
+//! Sorted sets whose scores are [places](crate::geohash).
+
+use super::base::arguments::{Options, integer, syntax};
+use super::base::context::{Cx, Run, array, each, fail, float, float_or};
+use super::base::movable::Movable;
+use super::base::row::{Command, command};
+use super::sorted_ranges;
+use super::sorted_sets::Adding;
+use crate::Kind::SortedSet;
+use crate::collection::Collection;
+use crate::collection::sorted::scored;
+use crate::collection::tree::ITEM_WORK;
+use crate::geohash::{self, LIMITS, Point, Shape};
+use crate::{Reply, double};
+use bytes::Bytes;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("geoadd", -5, "write denyoom", (1, 1, 1), "write geo slow", "3.2.0", "geo", "Set the places of members")
+        .using(&["RW update"]).executed(add),
+    command("geodist", -4, "readonly", (1, 1, 1), "read geo slow", "3.2.0", "geo", "Return the distance between two members")
+        .using(&["RO access"]).executed(distance),
+    command("geohash", -2, "readonly", (1, 1, 1), "read geo slow", "3.2.0", "geo", "Return the places of members as geohashes")
+        .using(&["RO access"]).executed(|cx| places(cx, Reply::Null, |at| Reply::bulk(geohash::text(at)))),
+    command("geopos", -2, "readonly", (1, 1, 1), "read geo slow", "3.2.0", "geo", "Return the places of members")
+        .using(&["RO access"]).executed(|cx| places(cx, Reply::NullArray, coordinates)),
+    command("georadius", -6, "write denyoom movablekeys", (1, 1, 1), "write geo slow", "3.2.0", "geo", "Find or store the members around a place")
+        .using(&["RO access"]).movable("OW update", Movable::Stored(6)).executed(|cx| search(cx, Form::Point)),
+    command("georadius_ro", -6, "readonly", (1, 1, 1), "read geo slow", "3.2.10", "geo", "GEORADIUS that stores nothing")
+        .using(&["RO access"]).executed(|cx| search(cx, Form::Point)),
+    command("georadiusbymember", -5, "write denyoom movablekeys", (1, 1, 1), "write geo slow", "3.2.0", "geo", "Find or store the members around a member")
+        .using(&["RO access"]).movable("OW update", Movable::Stored(5)).executed(|cx| search(cx, Form::Member)),
+    command("georadiusbymember_ro", -5, "readonly", (1, 1, 1), "read geo slow", "3.2.10", "geo", "GEORADIUSBYMEMBER that stores nothing")
+        .using(&["RO access"]).executed(|cx| search(cx, Form::Member)),
+    command("geosearch", -7, "readonly", (1, 1, 1), "read geo slow", "6.2.0", "geo", "Find the members in a circle or a box")
+        .using(&["RO access"]).executed(|cx| search(cx, Form::Search)),
+    command("geosearchstore", -8, "write denyoom", (1, 2, 1), "write geo slow", "6.2.0", "geo", "Store what GEOSEARCH finds")
+        .using(&["OW update", "RO access"]).executed(|cx| search(cx, Form::Store)),
+];
+
+fn point(east: &[u8], north: &[u8]) -> Run<Point> {
+    let (east, north) = (float(east)?, float(north)?);
+    match east.abs() <= LIMITS[0] && north.abs() <= LIMITS[1] {
+        true => Ok([east, north]),
+        false => fail(format!(
+            "invalid longitude,latitude pair {east:.6},{north:.6}"
+        )),
+    }
+}
+
+/// Metres of a unit.
+fn unit(name: &[u8]) -> Run<f64> {
+    match &name.to_ascii_lowercase()[..] {
+        b"m" => Ok(1.0),
+        b"km" => Ok(1000.0),
+        b"ft" => Ok(0.3048),
+        b"mi" => Ok(1609.34),
+        _ => fail("unsupported unit provided. please use M, KM, FT, MI"),
+    }
+}
+
+fn coordinates(point: Point) -> Reply {
+    array(point.map(|degrees| Reply::Double(double::fixed(degrees, 17))))
+}
+
+fn length(length: f64) -> Reply {
+    Reply::bulk(format!("{length:.4}"))
+}
+
+fn place(set: &Collection<'_>, member: &[u8]) -> Run<Option<Point>> {
+    Ok(set.score(member)?.map(geohash::point))
+}
+
+fn add(cx: &Cx) -> Run<Reply> {
+    let (adding, rest) = Adding::parse(&cx.args[1..], false);
+    let ((all @ [_, ..], []), false) = (rest.as_chunks(), adding.absent && adding.present) else {
+        return syntax();
+    };
+    let members = all
+        .iter()
+        .map(|[east, north, member]| Ok((member, geohash::score(point(east, north)?))));
+    adding.apply(cx, members.collect::<Run<_>>()?)
+}
+
+fn places(cx: &Cx, absent: Reply, show: fn(Point) -> Reply) -> Run<Reply> {
+    let set = cx.open(SortedSet)?;
+    each(&cx.args[1..], |member| {
+        Ok(place(&set, member)?.map_or(absent.clone(), show))
+    })
+}
+
+fn distance(cx: &Cx) -> Run<Reply> {
+    let unit = match &cx.args[3..] {
+        [] => 1.0,
+        [name] => unit(name)?,
+        _ => return syntax(),
+    };
+    let set = cx.open(SortedSet)?;
+    let both = place(&set, &cx.args[1])?.zip(place(&set, &cx.args[2])?);
+    Ok(both.map_or(Reply::Null, |(one, other)| {
+        length(geohash::distance(one, other) / unit)
+    }))
+}
+
+/// The commands that search, by their first arguments.
+#[derive(Clone, Copy, PartialEq)]
+enum Form {
+    Point,
+    Member,
+    Search,
+    Store,
+}
+
+#[derive(Default)]
+struct Search {
+    centre: Option<Point>,
+    /// With the metres of its unit.
+    shape: Option<(Shape, f64)>,
+    /// Distance, score, coordinates.
+    with: [bool; 3],
+    descending: Option<bool>,
+    count: Option<usize>,
+    any: bool,
+    stores_distance: bool,
+}
+
+/// A member, its score and its distance.
+type Found = (Bytes, f64, f64);
+
+fn centre(set: &Collection<'_>, options: &mut Options<'_>, is_member: bool) -> Run<Point> {
+    if !is_member {
+        return point(options.value()?, options.value()?);
+    }
+    match place(set, options.value()?)? {
+        None if set.exists() => fail("could not decode requested zset member"),
+        found => Ok(found.unwrap_or_default()),
+    }
+}
+
+fn circle(options: &mut Options<'_>) -> Run<(Shape, f64)> {
+    let radius = float_or(options.value()?, "need numeric radius")?;
+    if radius < 0.0 {
+        return fail("radius cannot be negative");
+    }
+    unit(options.value()?).map(|unit| (Shape::Circle(radius * unit), unit))
+}
+
+fn rectangle(options: &mut Options<'_>) -> Run<(Shape, f64)> {
+    let width = float_or(options.value()?, "need numeric width")?;
+    let height = float_or(options.value()?, "need numeric height")?;
+    if width < 0.0 || height < 0.0 {
+        return fail("height or width cannot be negative");
+    }
+    unit(options.value()?).map(|unit| (Shape::Box(width * unit, height * unit), unit))
+}
+
+impl Search {
+    fn parse(cx: &Cx, form: Form, set: &Collection<'_>, rest: &[Bytes]) -> Run<Search> {
+        let (options, mut search) = (&mut Options { rest }, Search::default());
+        if matches!(form, Form::Point | Form::Member) {
+            search.centre = Some(centre(set, options, form == Form::Member)?);
+            search.shape = Some(circle(options)?);
+        }
+        while let Some(option) = options.next() {
+            match (&option[..], options.rest.len()) {
+                (b"withdist", _) => search.with[0] = true,
+                (b"withhash", _) => search.with[1] = true,
+                (b"withcoord", _) => search.with[2] = true,
+                (b"any", _) => search.any = true,
+                (b"asc" | b"desc", _) => search.descending = Some(option == b"desc"),
+                (b"count", _) => match integer(options.value()?)? {
+                    count @ 1.. => search.count = Some(count as usize),
+                    _ => return fail("COUNT must be > 0"),
+                },
+                (b"storedist", _) if form == Form::Store => search.stores_distance = true,
+                (b"store" | b"storedist", _) if cx.words.row().movable.is_some() => {
+                    search.stores_distance = options.value().map(|_| option == b"storedist")?;
+                }
+                (b"frommember" | b"fromlonlat", _) if search.centre.is_none() => {
+                    search.centre = Some(centre(set, options, option == b"frommember")?);
+                }
+                (b"byradius", 2..) if search.shape.is_none() => {
+                    search.shape = Some(circle(options)?)
+                }
+                (b"bybox", 3..) if search.shape.is_none() => {
+                    search.shape = Some(rectangle(options)?)
+                }
+                _ => return syntax(),
+            }
+        }
+        Ok(search)
+    }
+
+    fn find(&self, cx: &Cx, set: &Collection<'_>) -> Run<Vec<Found>> {
+        let lacks = |which| {
+            Reply::error(format!(
+                "exactly one of {which} can be specified for {}",
+                cx.name()
+            ))
+        };
+        let centre = self
+            .centre
+            .ok_or_else(|| lacks("FROMMEMBER or FROMLONLAT"))?;
+        let (shape, unit) = self.shape.ok_or_else(|| lacks("BYRADIUS and BYBOX"))?;
+        if self.any && self.count.is_none() {
+            return fail("the ANY argument requires COUNT argument");
+        }
+        let (mut found, count) = (Vec::<Found>::new(), self.count.unwrap_or(usize::MAX));
+        for scores in shape.cover(centre) {
+            let ranks = set.rank(&[], scores.start)?..set.rank(&[], scores.end)?;
+            set.index.each(ranks, false, &mut |item| {
+                if self.any && found.len() == count {
+                    return Ok(false);
+                }
+                let (member, score) = scored(item)?;
+                let metres = shape.reach(centre, geohash::point(score));
+                found.extend(metres.map(|metres| (member, score, metres / unit)));
+                cx.db.spend(2 * ITEM_WORK).map(|()| true)
+            })?;
+        }
+        match self.descending {
+            Some(true) => found.sort_by(|a, b| b.2.total_cmp(&a.2)),
+            None if self.any || self.count.is_none() => {}
+            _ => found.sort_by(|a, b| a.2.total_cmp(&b.2)),
+        }
+        found.truncate(count);
+        Ok(found)
+    }
+
+    fn shown(&self, (member, score, distance): Found) -> Reply {
+        if self.with == [false; 3] {
+            return Reply::Bulk(member);
+        }
+        let parts = [
+            Some(Reply::Bulk(member)),
+            self.with[0].then(|| length(distance)),
+            self.with[1].then_some(Reply::Integer(score as i64)),
+            self.with[2].then(|| coordinates(geohash::point(score))),
+        ];
+        array(parts.into_iter().flatten())
+    }
+}
+
+fn search(cx: &Cx, form: Form) -> Run<Reply> {
+    let (target, args, name, event) = match form {
+        Form::Store => (cx.args.first(), &cx.args[1..], "GEOSEARCHSTORE", cx.name()),
+        _ => (
+            cx.words.movable().first(),
+            cx.args,
+            "STORE option in GEORADIUS",
+            "georadiusstore",
+        ),
+    };
+    let set = Collection::open(cx.db, &args[0], SortedSet)?;
+    let search = Search::parse(cx, form, &set, &args[1..])?;
+    if target.is_some() && search.with.contains(&true) {
+        return fail(format!(
+            "{name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+        ));
+    }
+    let found = search.find(cx, &set)?.into_iter();
+    let Some(target) = target else {
+        return Ok(array(found.map(|one| search.shown(one))));
+    };
+    let kept = found.map(|(member, score, distance)| {
+        (
+            member,
+            if search.stores_distance {
+                distance
+            } else {
+                score
+            },
+        )
+    });
+    sorted_ranges::store(cx, target, &kept.collect::<Vec<_>>(), event)
+}

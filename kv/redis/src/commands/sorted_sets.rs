@@ -1,0 +1,211 @@
+//! Single members of sorted sets, and pops.
+
+use super::base::arguments::{Options, syntax};
+use super::base::context::{Cx, Run, array, each, fail, float, how_many, int, score, tally};
+use super::base::movable::Movable;
+use super::base::row::{Command, command};
+use super::members;
+use crate::Kind::SortedSet;
+use crate::collection::Collection;
+use crate::limits::window;
+use crate::{Reply, database};
+use bytes::Bytes;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("bzmpop", -5, "write blocking movablekeys", (0, 0, 0), "write sortedset slow blocking", "7.0.0", "sorted-set", "ZMPOP that waits for a member")
+        .movable("RW access delete", Movable::Counted(2)).executed(|cx| pop_many(cx, 1)),
+    command("bzpopmax", -3, "write noscript blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the highest member of one of some sorted sets, or wait for one")
+        .using(&["RW access delete"]).executed(|cx| pop_any(cx, true)),
+    command("bzpopmin", -3, "write noscript blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the lowest member of one of some sorted sets, or wait for one")
+        .using(&["RW access delete"]).executed(|cx| pop_any(cx, false)),
+    command("zadd", -4, "write denyoom fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Set the scores of members")
+        .using(&["RW update"]).executed(|cx| add(cx, false)),
+    command("zcard", 2, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Count the members")
+        .using(&["RO"]).executed(|cx| Ok(int(cx.open(SortedSet)?.len()))),
+    command("zincrby", 4, "write denyoom fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Add to the score of a member")
+        .using(&["RW access update"]).executed(|cx| add(cx, true)),
+    command("zmpop", -4, "write movablekeys", (0, 0, 0), "write sortedset slow", "7.0.0", "sorted-set", "Take members from the first sorted set that has any")
+        .movable("RW access delete", Movable::Counted(1)).executed(|cx| pop_many(cx, 0)),
+    command("zmscore", -3, "readonly fast", (1, 1, 1), "read sortedset fast", "6.2.0", "sorted-set", "Return the scores of some members")
+        .using(&["RO access"]).executed(scores),
+    command("zpopmax", -2, "write fast", (1, 1, 1), "write sortedset fast", "5.0.0", "sorted-set", "Take the highest members")
+        .using(&["RW access delete"]).executed(|cx| pop(cx, true)),
+    command("zpopmin", -2, "write fast", (1, 1, 1), "write sortedset fast", "5.0.0", "sorted-set", "Take the lowest members")
+        .using(&["RW access delete"]).executed(|cx| pop(cx, false)),
+    command("zrandmember", -2, "readonly", (1, 1, 1), "read sortedset slow", "6.2.0", "sorted-set", "Draw members")
+        .using(&["RO access"]).tips("nondeterministic_output")
+        .executed(|cx| members::random(cx, SortedSet, Some("withscores"))),
+    command("zrank", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members below one")
+        .using(&["RO access"]).executed(|cx| rank(cx, false)),
+    command("zrem", -3, "write fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Remove members")
+        .using(&["RW delete"]).executed(remove),
+    command("zrevrank", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members above one")
+        .using(&["RO access"]).executed(|cx| rank(cx, true)),
+    command("zscan", -3, "readonly", (1, 1, 1), "read sortedset slow", "2.8.0", "sorted-set", "Return the members in steps")
+        .using(&["RO access"]).tips("nondeterministic_output").executed(|cx| members::scan(cx, SortedSet)),
+    command("zscore", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Return the score of a member")
+        .using(&["RO access"]).executed(|cx| score_of(&cx.open(SortedSet)?, &cx.args[1])),
+];
+
+/// The options of `ZADD`.
+#[derive(Default)]
+pub(super) struct Adding {
+    pub(super) absent: bool,
+    pub(super) present: bool,
+    greater: bool,
+    less: bool,
+    counts_changes: bool,
+    increments: bool,
+}
+
+impl Adding {
+    /// Returns the arguments behind them too. `GEOADD` has none that are `about_scores`.
+    pub(super) fn parse(mut rest: &[Bytes], about_scores: bool) -> (Adding, &[Bytes]) {
+        let mut adding = Adding::default();
+        loop {
+            match (Options { rest }).next().as_deref() {
+                Some(b"nx") => adding.absent = true,
+                Some(b"xx") => adding.present = true,
+                Some(b"ch") => adding.counts_changes = true,
+                Some(b"gt") if about_scores => adding.greater = true,
+                Some(b"lt") if about_scores => adding.less = true,
+                Some(b"incr") if about_scores => adding.increments = true,
+                _ => return (adding, rest),
+            }
+            rest = &rest[1..];
+        }
+    }
+
+    pub(super) fn apply(&self, cx: &Cx, members: Vec<(&Bytes, f64)>) -> Run<Reply> {
+        let (mut set, mut added, mut last) = (cx.open(SortedSet)?, 0u64, None);
+        let changed = tally(members, |(member, given)| {
+            let slot = set.main.slot(member)?;
+            let old = slot.score()?;
+            let new = old
+                .filter(|_| self.increments)
+                .map_or(given, |old| old + given);
+            match old {
+                None if self.present => return Ok(false),
+                None => added += 1,
+                Some(_) if self.absent => return Ok(false),
+                Some(_) if new.is_nan() => return fail("resulting score is not a number (NaN)"),
+                Some(old) if self.greater && new <= old || self.less && new >= old => {
+                    return Ok(false);
+                }
+                Some(_) => {}
+            }
+            last = Some(new);
+            if old != last {
+                set.set_score(slot, member, new)?;
+            }
+            Ok(old != last)
+        })?;
+        set.save_changed(changed, if self.increments { "zincr" } else { "zadd" })?;
+        Ok(match self.increments {
+            true => last.map_or(Reply::Null, score),
+            false => int(if self.counts_changes { changed } else { added }),
+        })
+    }
+}
+
+fn add(cx: &Cx, increments: bool) -> Run<Reply> {
+    let (mut adding, rest) = Adding::parse(&cx.args[1..], true);
+    adding.increments |= increments;
+    let (pairs @ [_, ..], []) = rest.as_chunks() else {
+        return syntax();
+    };
+    if adding.absent && adding.present {
+        return fail("XX and NX options at the same time are not compatible");
+    } else if [adding.absent, adding.greater, adding.less]
+        .into_iter()
+        .filter(|is| *is)
+        .count()
+        > 1
+    {
+        return fail("GT, LT, and/or NX options at the same time are not compatible");
+    } else if adding.increments && pairs.len() > 1 {
+        return fail("INCR option supports a single increment-element pair");
+    }
+    let members = pairs
+        .iter()
+        .map(|[score, member]| Ok((member, float(score)?)));
+    adding.apply(cx, members.collect::<Run<_>>()?)
+}
+
+fn remove(cx: &Cx) -> Run<Reply> {
+    let mut set = cx.open(SortedSet)?;
+    let removed = tally(&cx.args[1..], |member| set.remove_member(member))?;
+    set.save_changed(removed, "zrem")
+}
+
+fn score_of(set: &Collection<'_>, member: &[u8]) -> Run<Reply> {
+    Ok(set.score(member)?.map_or(Reply::Null, score))
+}
+
+fn scores(cx: &Cx) -> Run<Reply> {
+    let set = cx.open(SortedSet)?;
+    each(&cx.args[1..], |member| score_of(&set, member))
+}
+
+fn rank(cx: &Cx, reverse: bool) -> Run<Reply> {
+    let (set, member) = (cx.open(SortedSet)?, &cx.args[1]);
+    let Some(score) = set.score(member)? else {
+        return Ok(Reply::Null);
+    };
+    let rank = set.rank(member, score)?;
+    Ok(int(if reverse {
+        set.len().saturating_sub(rank + 1)
+    } else {
+        rank
+    }))
+}
+
+fn take(
+    mut set: Collection<'_>,
+    highest: bool,
+    count: u64,
+) -> Run<impl Iterator<Item = [Reply; 2]>> {
+    let taken = set.remove_ranked(window(0..set.len(), 0, count, highest), highest)?;
+    set.save_changed(
+        taken.len() as u64,
+        if highest { "zpopmax" } else { "zpopmin" },
+    )?;
+    Ok(taken
+        .into_iter()
+        .map(|(member, own)| [Reply::Bulk(member), score(own)]))
+}
+
+fn pop(cx: &Cx, highest: bool) -> Run<Reply> {
+    match &cx.args[1..] {
+        [] => Ok(array(take(cx.open(SortedSet)?, highest, 1)?.flatten())),
+        [count] => {
+            let count = how_many(count)?;
+            Ok(cx.pairs(take(cx.open(SortedSet)?, highest, count)?))
+        }
+        _ => syntax(),
+    }
+}
+
+fn pop_any(cx: &Cx, highest: bool) -> Run<Reply> {
+    let Some((key, set)) = cx.first_of(cx.before_timeout()?, SortedSet)? else {
+        return Ok(Reply::NullArray);
+    };
+    Ok(array(
+        [database::shown(key)]
+            .into_iter()
+            .chain(take(set, highest, 1)?.flatten()),
+    ))
+}
+
+fn pop_many(cx: &Cx, from: usize) -> Run<Reply> {
+    let (keys, highest, count) = cx.multiple_pop(from, ["min", "max"])?;
+    let Some((key, set)) = cx.first_of(keys, SortedSet)? else {
+        return Ok(Reply::NullArray);
+    };
+    Ok(array([
+        database::shown(key),
+        array(take(set, highest, count)?.map(array)),
+    ]))
+}

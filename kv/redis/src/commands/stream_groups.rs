@@ -1,0 +1,314 @@
+//! `XGROUP` and `XINFO`.
+
+use super::base::action::Local;
+use super::base::arguments::{Options, integer};
+use super::base::context::{Cx, Run, array, each, fail, int, is};
+use super::base::row::{Command, command};
+use super::streams::{NODE, all_shown, bound, open, parse_id, shown, shown_id};
+use crate::collection::stream::{ALL, Group, Pending, Stream};
+use crate::{Reply, database};
+use bytes::Bytes;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("xgroup", -2, "", (0, 0, 0), "slow", "5.0.0", "stream", "Change the groups of a stream")
+        .container(XGROUP),
+    command("xinfo", -2, "", (0, 0, 0), "slow", "5.0.0", "stream", "Describe a stream")
+        .container(XINFO),
+];
+
+#[rustfmt::skip]
+const XGROUP: &[Command] = &[
+    command("xgroup|create", -5, "write denyoom", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Add a group")
+        .using(&["RW insert"]).executed(|cx| place(cx, true)),
+    command("xgroup|createconsumer", 5, "write denyoom", (2, 2, 1), "write stream slow", "6.2.0", "stream", "Add a consumer to a group")
+        .using(&["RW insert"]).executed(add_consumer),
+    command("xgroup|delconsumer", 5, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Remove a consumer with its pending entries")
+        .using(&["RW delete"]).executed(remove_consumer),
+    command("xgroup|destroy", 4, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Remove a group")
+        .using(&["RW delete"]).executed(destroy),
+    command("xgroup|help", 2, "loading stale", (0, 0, 0), "stream slow", "5.0.0", "stream", "List the subcommands")
+        .local(Local::Help),
+    command("xgroup|setid", -5, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Set the id behind which a group reads")
+        .using(&["RW update"]).executed(|cx| place(cx, false)),
+];
+
+#[rustfmt::skip]
+const XINFO: &[Command] = &[
+    command("xinfo|consumers", 4, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the consumers of a group")
+        .using(&["RO access"]).tips("nondeterministic_output").executed(consumers),
+    command("xinfo|groups", 3, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the groups")
+        .using(&["RO access"]).executed(groups),
+    command("xinfo|help", 2, "loading stale", (0, 0, 0), "stream slow", "5.0.0", "stream", "List the subcommands")
+        .local(Local::Help),
+    command("xinfo|stream", -3, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the stream")
+        .using(&["RO access"]).executed(describe),
+];
+
+const NEEDS_KEY: &str = "The XGROUP subcommand requires the key to exist. Note that for CREATE you \
+                         may want to use the MKSTREAM option to create an empty stream \
+                         automatically.";
+const NO_KEY: &str = "no such key";
+
+/// The beginning of a name, for an error.
+pub(super) fn text(name: &[u8]) -> String {
+    let name = database::name(name);
+    String::from_utf8_lossy(&name[..name.len().min(256)]).into_owned()
+}
+
+pub(super) fn no_key_or_group(key: &[u8], group: &[u8], more: &str) -> Reply {
+    Reply::Error(format!(
+        "NOGROUP No such key '{}' or consumer group '{}'{more}",
+        text(key),
+        text(group)
+    ))
+}
+
+fn wrong_options<T>(cx: &Cx) -> Run<T> {
+    let (name, word) = cx.name().split_once('|').unwrap_or_default();
+    fail(format!(
+        "unknown subcommand or wrong number of arguments for '{word}'. Try {} HELP.",
+        name.to_uppercase()
+    ))
+}
+
+fn existing<'a>(cx: &Cx<'a>, error: &str) -> Run<Stream<'a>> {
+    Some(open(cx)?)
+        .filter(|stream| stream.stored.exists())
+        .ok_or_else(|| Reply::error(error))
+}
+
+/// The same, if it has the group in the second argument.
+fn with_group<'a>(cx: &Cx<'a>, error: &str) -> Run<Stream<'a>> {
+    let stream = existing(cx, error)?;
+    if stream.group(&cx.args[1])?.is_none() {
+        let (key, group) = (text(&cx.args[0]), text(&cx.args[1]));
+        return Err(Reply::Error(format!(
+            "NOGROUP No such consumer group '{group}' for key name '{key}'"
+        )));
+    }
+    Ok(stream)
+}
+
+/// Notes that a consumer was seen now. It may be new.
+pub(super) fn see_consumer(
+    cx: &Cx,
+    stream: &mut Stream<'_>,
+    group: &Bytes,
+    consumer: &Bytes,
+) -> Run<()> {
+    if !stream.has_consumer(group, consumer)? {
+        stream.stored.notify("xgroup-createconsumer");
+    }
+    stream.put_consumer(group, consumer, cx.unix_ms())
+}
+
+/// `CREATE` and `SETID`.
+fn place(cx: &Cx, creates: bool) -> Run<Reply> {
+    let (mut options, mut makes_stream, mut read) = (
+        Options {
+            rest: &cx.args[3..],
+        },
+        false,
+        None,
+    );
+    while let Some(option) = options.next() {
+        match &option[..] {
+            b"mkstream" if creates => makes_stream = true,
+            b"entriesread" if !options.rest.is_empty() => match integer(options.value()?)? {
+                ..-1 => return fail("value for ENTRIESREAD must be positive or -1"),
+                given => read = given.try_into().ok(),
+            },
+            _ => return wrong_options(cx),
+        }
+    }
+    let mut stream = match creates {
+        true if makes_stream => open(cx)?,
+        true => existing(cx, NEEDS_KEY)?,
+        false => with_group(cx, NEEDS_KEY)?,
+    };
+    let last = match &cx.args[2][..] {
+        b"$" => stream.totals.last,
+        end @ (b"-" | b"+") if !creates => bound(end, false)?,
+        _ => parse_id(&cx.args[2])?,
+    };
+    let name = cx.args[1].clone();
+    if creates && stream.group(&name)?.is_some() {
+        return Err(Reply::Error(
+            "BUSYGROUP Consumer Group name already exists".into(),
+        ));
+    }
+    stream.put_group(&Group { name, last, read })?;
+    stream
+        .save_as(if creates {
+            "xgroup-create"
+        } else {
+            "xgroup-setid"
+        })
+        .map(|()| Reply::ok())
+}
+
+fn destroy(cx: &Cx) -> Run<Reply> {
+    let mut stream = existing(cx, NEEDS_KEY)?;
+    let exists = stream.group(&cx.args[1])?.is_some();
+    if exists {
+        stream.remove_group(&cx.args[1])?;
+        stream.save_as("xgroup-destroy")?;
+    }
+    Ok(int(exists))
+}
+
+fn add_consumer(cx: &Cx) -> Run<Reply> {
+    let mut stream = with_group(cx, NEEDS_KEY)?;
+    let is_new = !stream.has_consumer(&cx.args[1], &cx.args[2])?;
+    if is_new {
+        see_consumer(cx, &mut stream, &cx.args[1], &cx.args[2])?;
+        stream.save()?;
+    }
+    Ok(int(is_new))
+}
+
+fn remove_consumer(cx: &Cx) -> Run<Reply> {
+    let mut stream = with_group(cx, NEEDS_KEY)?;
+    if !stream.has_consumer(&cx.args[1], &cx.args[2])? {
+        return Ok(Reply::Integer(0));
+    }
+    let pending = stream.remove_consumer(&cx.args[1], &cx.args[2])?;
+    stream
+        .save_as("xgroup-delconsumer")
+        .map(|()| Reply::count(pending))
+}
+
+fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
+    Reply::Map(
+        fields
+            .into_iter()
+            .map(|(name, value)| (Reply::bulk(name), value))
+            .collect(),
+    )
+}
+
+fn consumers(cx: &Cx) -> Run<Reply> {
+    let (stream, group) = (with_group(cx, NO_KEY)?, &cx.args[1]);
+    each(stream.consumers(group)?, |(name, seen_ms)| {
+        let pending = int(stream.pending_count(group, Some(&name))?);
+        let idle = int(cx.unix_ms().saturating_sub(seen_ms));
+        Ok(map([
+            ("name", Reply::Bulk(name)),
+            ("pending", pending),
+            ("idle", idle),
+        ]))
+    })
+}
+
+/// How far a group has read.
+fn progress(stream: &Stream<'_>, group: &Group) -> Run<[(&'static str, Reply); 3]> {
+    let (first, added) = (stream.first()?, stream.totals.added);
+    let read = group
+        .read
+        .filter(|_| added > 0 && !stream.has_gap(first, group.last));
+    let lag = read
+        .or(stream.added_until(first, group.last))
+        .map(|read| added.wrapping_sub(read));
+    Ok([
+        ("last-delivered-id", shown_id(group.last)),
+        ("entries-read", group.read.map_or(Reply::Null, int)),
+        ("lag", lag.map_or(Reply::Null, int)),
+    ])
+}
+
+fn groups(cx: &Cx) -> Run<Reply> {
+    let stream = existing(cx, NO_KEY)?;
+    each(stream.groups()?, |group| {
+        let sizes = [
+            ("name", Reply::Bulk(group.name.clone())),
+            (
+                "consumers",
+                Reply::count(stream.consumers(&group.name)?.len()),
+            ),
+            ("pending", int(stream.pending_count(&group.name, None)?)),
+        ];
+        Ok(map(sizes.into_iter().chain(progress(&stream, &group)?)))
+    })
+}
+
+/// A group with up to `count` of its pending entries, and as many of each consumer.
+fn in_full(stream: &Stream<'_>, group: &Group, count: u64) -> Run<Reply> {
+    let pending = |consumer: Option<&Bytes>| -> Run<_> {
+        let shown = |one: Pending| {
+            let owner = consumer.is_none().then_some(Reply::Bulk(one.consumer));
+            array(
+                [shown_id(one.id)]
+                    .into_iter()
+                    .chain(owner)
+                    .chain([one.delivered_ms, one.deliveries].map(int)),
+            )
+        };
+        let list = stream.pending_list(&group.name, consumer, ALL, count)?;
+        Ok([
+            (
+                "pel-count",
+                int(stream.pending_count(&group.name, consumer)?),
+            ),
+            ("pending", array(list.into_iter().map(shown))),
+        ])
+    };
+    let consumers = each(stream.consumers(&group.name)?, |(name, seen_ms)| {
+        let own = [
+            ("name", Reply::Bulk(name.clone())),
+            ("seen-time", int(seen_ms)),
+        ];
+        Ok(map(own.into_iter().chain(pending(Some(&name))?)))
+    })?;
+    let name = [("name", Reply::Bulk(group.name.clone()))].into_iter();
+    Ok(map(name
+        .chain(progress(stream, group)?)
+        .chain(pending(None)?)
+        .chain([("consumers", consumers)])))
+}
+
+fn describe(cx: &Cx) -> Run<Reply> {
+    let stream = existing(cx, NO_KEY)?;
+    let count = match &cx.args[1..] {
+        [] => None,
+        [full] if is(full, "full") => Some(10),
+        [full, option, count] if is(full, "full") && is(option, "count") => {
+            Some(match integer(count)? {
+                0 => u64::MAX,
+                count => count.try_into().unwrap_or(10),
+            })
+        }
+        _ => return wrong_options(cx),
+    };
+    let (nodes, groups) = (stream.len().div_ceil(NODE), stream.groups()?);
+    let mut fields = vec![
+        ("length", int(stream.len())),
+        ("radix-tree-keys", int(nodes)),
+        ("radix-tree-nodes", int(nodes + 1)),
+        ("last-generated-id", shown_id(stream.totals.last)),
+        ("max-deleted-entry-id", shown_id(stream.totals.deleted)),
+        ("entries-added", int(stream.totals.added)),
+        ("recorded-first-entry-id", shown_id(stream.first()?)),
+    ];
+    let end = |reverse| {
+        stream
+            .entries(ALL, 1, reverse)
+            .map(|mut one| one.pop().map_or(Reply::Null, shown))
+    };
+    match count {
+        None => fields.extend([
+            ("groups", Reply::count(groups.len())),
+            ("first-entry", end(false)?),
+            ("last-entry", end(true)?),
+        ]),
+        Some(count) => fields.extend([
+            ("entries", all_shown(stream.entries(ALL, count, false)?)),
+            (
+                "groups",
+                each(&groups, |group| in_full(&stream, group, count))?,
+            ),
+        ]),
+    }
+    Ok(map(fields))
+}

@@ -1,0 +1,222 @@
+//! `XREAD` and `XREADGROUP`, as one try: see [`crate::blocking`].
+
+use super::base::arguments::{Options, integer, syntax};
+use super::base::context::{Cx, Run, array, fail, int, integer_or, tally};
+use super::base::movable::Movable;
+use super::base::row::{Command, command};
+use super::base::words::{Attempt, Words};
+use super::stream_groups::{no_key_or_group, see_consumer};
+use super::streams::{all_shown, parse_id, shown, shown_id};
+use crate::collection::stream::{Entry, Group, Id, Pending, Stream};
+use crate::{Kind, Reply, database};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// The rows of this family.
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Command] = &[
+    command("xread", -4, "readonly blocking movablekeys", (0, 0, 0), "read stream slow blocking", "5.0.0", "stream", "Return the entries behind an id of each stream, or wait for one")
+        .movable("RO access", Movable::Streams(1)).executed(read),
+    command("xreadgroup", -7, "write blocking movablekeys", (0, 0, 0), "write stream slow blocking", "5.0.0", "stream", "XREAD for a consumer of a group")
+        .movable("RO access", Movable::Streams(4)).executed(read),
+];
+
+/// The arguments of both.
+#[derive(Default)]
+pub(crate) struct Reading<'a> {
+    pub(crate) block: Option<Duration>,
+    /// With the consumer.
+    pub(crate) group: Option<(&'a Bytes, &'a Bytes)>,
+    count: u64,
+    without_acks: bool,
+    ids: &'a [Bytes],
+}
+
+impl Reading<'_> {
+    pub(crate) fn parse(words: &Words) -> Run<Reading<'_>> {
+        let (name, mut options) = (words.row().name, Options { rest: words.args() });
+        let mut reading = Reading {
+            count: u64::MAX,
+            ..Reading::default()
+        };
+        loop {
+            let option = options.next().unwrap_or_default();
+            match (&option[..], options.rest.len()) {
+                (b"block", _) => match integer_or(
+                    options.value()?,
+                    "timeout is not an integer or out of range",
+                )? {
+                    ms @ 0.. => reading.block = Some(Duration::from_millis(ms as u64)),
+                    _ => return fail("timeout is negative"),
+                },
+                (b"count", _) => match integer(options.value()?)? {
+                    count @ 1.. => reading.count = count as u64,
+                    _ => reading.count = u64::MAX,
+                },
+                (b"group", 2..) | (b"noack", _) if name == "xread" => {
+                    let option = option.escape_ascii().to_string().to_uppercase();
+                    return fail(format!(
+                        "The {option} option is only supported by XREADGROUP. You called XREAD instead."
+                    ));
+                }
+                (b"group", 2..) => reading.group = Some((options.value()?, options.value()?)),
+                (b"noack", _) => reading.without_acks = true,
+                (b"streams", 1..) => break,
+                _ => return syntax(),
+            }
+        }
+        if options.rest.len() % 2 == 1 {
+            return fail(
+                "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
+            );
+        } else if name != "xread" && reading.group.is_none() {
+            return fail("Missing GROUP option for XREADGROUP");
+        }
+        reading.ids = &options.rest[options.rest.len() / 2..];
+        Ok(reading)
+    }
+
+    /// The id behind which a stream is read. `None`: the last one that its group has delivered.
+    fn start(&self, cx: &Cx, key: &Bytes, id: &Bytes) -> Run<Option<Id>> {
+        if cx.attempt() == Attempt::Again && cx.kind(key)? != Some(Kind::Stream) {
+            let gone = || Reply::Error("UNBLOCKED the stream key no longer exists".into());
+            return self.group.map_or(Ok(None), |_| Err(gone()));
+        }
+        let stream = Stream::open(cx.db, key)?;
+        match (self.group, &id[..]) {
+            (Some((group, _)), _) if stream.group(group)?.is_none() => Err(match cx.attempt() {
+                Attempt::Again => Reply::Error(
+                    "NOGROUP the consumer group this client was blocked on no longer exists".into(),
+                ),
+                _ => no_key_or_group(key, group, " in XREADGROUP with GROUP option"),
+            }),
+            (None, b"$") => Ok(Some(stream.totals.last)),
+            (Some(_), b">") => Ok(None),
+            (Some(_), b"$") => fail(
+                "The $ ID is meaningless in the context of XREADGROUP: you want to read the \
+                 history of this consumer by specifying a proper ID, or use the > ID to get new \
+                 messages. The $ ID would just return an empty result set.",
+            ),
+            (None, b">") => fail(
+                "The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
+                 <consumer> option.",
+            ),
+            _ => parse_id(id).map(Some),
+        }
+    }
+
+    fn behind(&self, stream: &Stream<'_>, last: Id) -> Run<Vec<Entry>> {
+        last.checked_add(1).map_or(Ok(Vec::new()), |first| {
+            stream.entries(first..=Id::MAX, self.count, false)
+        })
+    }
+
+    /// The entries of one stream, if it has a place in the reply.
+    fn read(&self, cx: &Cx, key: &Bytes, start: Option<Id>) -> Run<Option<Reply>> {
+        let any = |entries: Vec<Entry>| (!entries.is_empty()).then(|| all_shown(entries));
+        let Some((name, consumer)) = self.group else {
+            return start.map_or(Ok(None), |last| {
+                self.behind(&Stream::open(cx.db, key)?, last).map(any)
+            });
+        };
+        let mut stream = Stream::open(cx.db, key)?;
+        let reply = match (start, stream.group(name)?) {
+            (None, Some(group)) => any(self.deliver(cx, &mut stream, group, consumer)?),
+            _ => Some(self.redeliver(cx, &mut stream, (name, consumer), start.unwrap_or(0))?),
+        };
+        // A try that finds nothing changes nothing, or waiters would wake each other forever.
+        if reply.is_some() {
+            see_consumer(cx, &mut stream, name, consumer)?;
+            stream.save()?;
+        }
+        Ok(reply)
+    }
+
+    fn deliver(
+        &self,
+        cx: &Cx,
+        stream: &mut Stream<'_>,
+        mut group: Group,
+        consumer: &Bytes,
+    ) -> Run<Vec<Entry>> {
+        let (entries, first) = (self.behind(stream, group.last)?, stream.first()?);
+        for &(id, _) in &entries {
+            group.last = id;
+            group.read = match group.read {
+                Some(read) if !stream.has_gap(first, id) => Some(read.saturating_add(1)),
+                _ => stream.added_until(first, id),
+            };
+            if !self.without_acks {
+                let (delivered_ms, consumer) = (cx.unix_ms(), consumer.clone());
+                stream.put_pending(
+                    &group.name,
+                    &Pending {
+                        id,
+                        delivered_ms,
+                        deliveries: 1,
+                        consumer,
+                    },
+                )?;
+            }
+        }
+        stream.put_group(&group).map(|()| entries)
+    }
+
+    /// The pending entries of a consumer behind an id.
+    fn redeliver(
+        &self,
+        cx: &Cx,
+        stream: &mut Stream<'_>,
+        (group, consumer): (&Bytes, &Bytes),
+        last: Id,
+    ) -> Run<Reply> {
+        let (ids, mut replies) = (last.saturating_add(1)..=Id::MAX, Vec::new());
+        for mut pending in stream.pending_list(group, Some(consumer), ids, self.count)? {
+            let entry = stream.entry(pending.id)?;
+            if entry.is_some() {
+                (pending.delivered_ms, pending.deliveries) =
+                    (cx.unix_ms(), pending.deliveries.wrapping_add(1));
+                stream.put_pending(group, &pending)?;
+            }
+            replies
+                .push(entry.map_or_else(|| array([shown_id(pending.id), Reply::NullArray]), shown));
+        }
+        Ok(Reply::Array(replies))
+    }
+}
+
+fn read(cx: &Cx) -> Run<Reply> {
+    let (reading, keys) = (Reading::parse(cx.words)?, cx.words.movable());
+    let starts = keys
+        .iter()
+        .zip(reading.ids)
+        .map(|(key, id)| reading.start(cx, key, id));
+    let (starts, mut found) = (starts.collect::<Run<Vec<_>>>()?, Vec::new());
+    if cx.attempt() == Attempt::Probe {
+        let Some((group, _)) = reading.group else {
+            return Ok(array(starts.into_iter().flatten().map(shown_id)));
+        };
+        let has_any = |(key, start): (_, Option<Id>)| {
+            let stream = Stream::open(cx.db, key)?;
+            let last = stream.group(group)?.map_or(0, |group| group.last);
+            Ok(start.is_some() || stream.positions(last..=last)?.end < stream.len())
+        };
+        return tally(keys.iter().zip(starts), has_any).map(int);
+    }
+    for (key, start) in keys.iter().zip(starts) {
+        found.extend(
+            reading
+                .read(cx, key, start)?
+                .map(|entries| (database::shown(key), entries)),
+        );
+    }
+    Ok(match found.is_empty() {
+        true => Reply::NullArray,
+        false if cx.is_v3() => Reply::Map(found),
+        false => array(
+            found
+                .into_iter()
+                .map(|(key, entries)| array([key, entries])),
+        ),
+    })
+}

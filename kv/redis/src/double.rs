@@ -1,0 +1,73 @@
+//! Scores and other doubles as text, in the forms of C's `strtod` and `printf`.
+
+/// Reads a decimal number or an infinity. `None`: it is none, or out of a double's range.
+pub fn parse(text: &[u8]) -> Option<f64> {
+    let number = parse_clamped(text)?;
+    let mut digits = text.iter().take_while(|byte| !b"eE".contains(byte));
+    let is_clamped = (number == 0.0 || number.is_infinite())
+        && digits.any(|digit| (b'1'..=b'9').contains(digit));
+    (!is_clamped).then_some(number)
+}
+
+/// The same, but a number out of range becomes an infinity or zero.
+pub(crate) fn parse_clamped(text: &[u8]) -> Option<f64> {
+    let number: f64 = str::from_utf8(text).ok()?.parse().ok()?;
+    (!number.is_nan()).then_some(number)
+}
+
+/// As Redis 7.0 prints a score: `%.17g`.
+pub fn text(number: f64) -> String {
+    general(number, 17)
+}
+
+/// `%.*g` with this many significant digits, from 1 on.
+pub fn general(number: f64, digits: usize) -> String {
+    if !number.is_finite() {
+        return number.to_string().to_lowercase();
+    }
+    if number.fract() == 0.0 && (1.0..1e14).contains(&number.abs()) && digits >= 14 {
+        return (number as i64).to_string();
+    }
+    let scientific = format!("{number:.*e}", digits - 1);
+    let (mantissa, exponent) = scientific.split_once('e').expect("it has an exponent");
+    let exponent: i32 = exponent.parse().expect("a number");
+    match (-4..digits as i32).contains(&exponent) {
+        true => fixed(number, (digits as i32 - 1 - exponent) as usize),
+        false => format!("{}e{exponent:+03}", trimmed(mantissa)),
+    }
+}
+
+/// `%.*f` without zeros at the end.
+pub(crate) fn fixed(number: f64, decimals: usize) -> String {
+    trimmed(&format!("{number:.decimals$}")).to_owned()
+}
+
+fn trimmed(text: &str) -> &str {
+    match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.'),
+        false => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scores_are_printed_as_printf_does() {
+        for (given, shown) in [
+            ("0.1", "0.10000000000000001"),
+            ("-3.0", "-3"),
+            ("0", "0"),
+            ("1e16", "10000000000000000"),
+            ("1e17", "1e+17"),
+            ("1e-5", "1.0000000000000001e-05"),
+            ("+Infinity", "inf"),
+        ] {
+            assert_eq!(parse(given.as_bytes()).map(text).as_deref(), Some(shown));
+        }
+        for wrong in ["", " 1", "nan", "1e400", "1e-400", "1x"] {
+            assert_eq!(parse(wrong.as_bytes()), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Collections in payloads. The plain types are written, and those of Redis 4.0 to 7.2 are read.
+
+use super::rdb::{Input, put_length, put_string};
+use super::streams;
+use crate::collection::Content;
+use crate::double;
+use bytes::Bytes;
+
+const LIST: u8 = 1;
+const SET: u8 = 2;
+const HASH: u8 = 4;
+const ZSET: u8 = 5;
+const SET_INTSET: u8 = 11;
+const ZSET_ZIPLIST: u8 = 12;
+const HASH_ZIPLIST: u8 = 13;
+const LIST_ZIPLISTS: u8 = 14;
+const STREAM_1: u8 = 15;
+const HASH_LISTPACK: u8 = 16;
+const ZSET_LISTPACK: u8 = 17;
+const LIST_LISTPACKS: u8 = 18;
+const STREAM_2: u8 = 19;
+const SET_LISTPACK: u8 = 20;
+const STREAM_3: u8 = 21;
+
+/// The type and the value.
+pub(super) fn write(content: &Content) -> Vec<u8> {
+    fn plain<T>(kind: u8, all: &[T], put: fn(&mut Vec<u8>, &T)) -> Vec<u8> {
+        let mut out = vec![kind];
+        put_length(&mut out, all.len() as u64);
+        all.iter().for_each(|one| put(&mut out, one));
+        out
+    }
+    match content {
+        Content::List(all) => plain(LIST, all, |out, element| put_string(out, element)),
+        Content::Set(all) => plain(SET, all, |out, member| put_string(out, member)),
+        Content::Hash(all) => plain(HASH, all, |out, (field, value)| {
+            put_string(out, field);
+            put_string(out, value);
+        }),
+        Content::SortedSet(all) => plain(ZSET, all, |out, (member, score)| {
+            put_string(out, member);
+            out.extend(score.to_le_bytes());
+        }),
+        Content::Stream(history) => streams::write(vec![STREAM_2], history),
+    }
+}
+
+pub(super) fn read(kind: u8, input: &mut Input<'_>) -> Option<Content> {
+    fn pairs<T>(words: Vec<Bytes>, value: fn(&Bytes) -> Option<T>) -> Option<Vec<(Bytes, T)>> {
+        words
+            .chunks(2)
+            .map(|pair| Some((pair[0].clone(), value(pair.get(1)?)?)))
+            .collect()
+    }
+    let hash = |words| pairs(words, |value| Some(value.clone())).map(Content::Hash);
+    let zset = |words| pairs(words, |score| double::parse(score)).map(Content::SortedSet);
+    let scored = |input: &mut Input| Some((input.string()?, f64::from_le_bytes(input.array()?)));
+    let node = |input: &mut Input| match input.length()? {
+        1 => Some(vec![input.string()?]),
+        2 => input.listpack(),
+        _ => None,
+    };
+    Some(match kind {
+        LIST => Content::List(input.list(Input::string)?),
+        LIST_ZIPLISTS => Content::List(input.list(Input::ziplist)?.concat()),
+        LIST_LISTPACKS => Content::List(input.list(node)?.concat()),
+        SET => Content::Set(input.list(Input::string)?),
+        SET_INTSET => Content::Set(input.intset()?),
+        SET_LISTPACK => Content::Set(input.listpack()?),
+        HASH => Content::Hash(input.list(|input| Some((input.string()?, input.string()?)))?),
+        HASH_ZIPLIST => hash(input.ziplist()?)?,
+        HASH_LISTPACK => hash(input.listpack()?)?,
+        ZSET => Content::SortedSet(input.list(scored)?),
+        ZSET_ZIPLIST => zset(input.ziplist()?)?,
+        ZSET_LISTPACK => zset(input.listpack()?)?,
+        STREAM_1 => Content::Stream(streams::read(input, 1)?),
+        STREAM_2 => Content::Stream(streams::read(input, 2)?),
+        STREAM_3 => Content::Stream(streams::read(input, 3)?),
+        _ => return None,
+    })
+}

@@ -1,0 +1,177 @@
+//! `DUMP` and `RESTORE`: a value as Redis writes it into its own files (RDB), with a version and a
+//! checksum behind.
+//!
+//! ```text
+//!  ┌──────┬────────┬───────┬─────────────┬──────────────┐
+//!  │ 0    │ length │ bytes │ version u16 │ checksum u64 │   numbers behind the value are little-endian
+//!  └──────┴────────┴───────┴─────────────┴──────────────┘
+//! ```
+
+mod collections;
+mod packed;
+mod rdb;
+mod streams;
+
+use crate::collection::Content;
+use bytes::Bytes;
+use rdb::{Input, put_string};
+
+/// The version that is written, that of Redis 7.0. Any version is read: Redis and Valkey raise it
+/// for new types, and each type is the same in all of them.
+const VERSION: u16 = 10;
+/// The type of a string.
+const STRING: u8 = 0;
+/// What stands before a library of functions.
+const LIBRARY: u8 = 245;
+/// Polynomial of the checksum (CRC-64 of Jones), its bits reversed.
+const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
+
+/// A value as a payload. It is neither compressed nor written as a number, which Redis does where
+/// it is shorter.
+pub fn write(value: &[u8]) -> Bytes {
+    let mut out = vec![STRING];
+    put_string(&mut out, value);
+    sealed(out)
+}
+
+/// A collection as a payload.
+pub fn write_collection(content: &Content) -> Bytes {
+    sealed(collections::write(content))
+}
+
+/// The sources of libraries as `FUNCTION DUMP` returns them.
+pub fn write_libraries(sources: impl Iterator<Item = Bytes>) -> Bytes {
+    let mut out = Vec::new();
+    for source in sources {
+        out.push(LIBRARY);
+        put_string(&mut out, &source);
+    }
+    sealed(out)
+}
+
+/// The reverse of [`write_libraries`].
+///
+/// # Errors
+/// It is no such payload, or has more than `limit` bytes.
+pub fn read_libraries(payload: &[u8], limit: usize) -> Result<Vec<Bytes>, PayloadError> {
+    parsed(payload, limit, |input| {
+        std::iter::from_fn(|| Some((input.byte()? == LIBRARY).then(|| input.string()).flatten()))
+            .collect()
+    })
+}
+
+fn sealed(mut out: Vec<u8>) -> Bytes {
+    out.extend_from_slice(&VERSION.to_le_bytes());
+    let sum = checksum(&out);
+    out.extend_from_slice(&sum.to_le_bytes());
+    out.into()
+}
+
+/// Why a payload is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PayloadError {
+    /// Its end is not what it should be.
+    Checksum,
+    /// It is sound, and its value cannot be read.
+    Value,
+}
+
+/// The value of a payload.
+///
+/// # Errors
+/// It is no payload, no string, or longer than `limit` bytes.
+pub fn read(payload: &[u8], limit: usize) -> Result<Vec<u8>, PayloadError> {
+    parsed(payload, limit, |input| {
+        (input.byte()? == STRING)
+            .then(|| input.string())?
+            .map(Vec::from)
+    })
+}
+
+/// Whether a payload claims to have anything but a string.
+pub fn is_collection(payload: &[u8]) -> bool {
+    payload.first().is_some_and(|kind| *kind != STRING)
+}
+
+/// The collection in a payload.
+///
+/// # Errors
+/// It is no payload, has no collection of a known form, or more than `limit` bytes.
+pub fn read_collection(payload: &[u8], limit: usize) -> Result<Content, PayloadError> {
+    parsed(payload, limit, |input| {
+        collections::read(input.byte()?, input).filter(Content::is_sound)
+    })
+}
+
+fn parsed<T>(
+    payload: &[u8],
+    room: usize,
+    parse: fn(&mut Input<'_>) -> Option<T>,
+) -> Result<T, PayloadError> {
+    let end = payload
+        .len()
+        .checked_sub(10)
+        .ok_or(PayloadError::Checksum)?;
+    let (body, footer) = payload.split_at(end);
+    let sum = u64::from_le_bytes(footer[2..].try_into().map_err(|_| PayloadError::Checksum)?);
+    // Redis takes a sum of 0 for "not computed".
+    if sum != 0 && sum != checksum(&payload[..end + 2]) {
+        return Err(PayloadError::Checksum);
+    }
+    let mut input = Input { rest: body, room };
+    let value = parse(&mut input);
+    value
+        .filter(|_| input.rest.is_empty())
+        .ok_or(PayloadError::Value)
+}
+
+fn checksum(bytes: &[u8]) -> u64 {
+    const TABLE: [u64; 256] = table();
+    let step = |sum: u64, byte: &u8| TABLE[usize::from(sum as u8 ^ byte)] ^ sum >> 8;
+    bytes.iter().fold(0, step)
+}
+
+const fn table() -> [u64; 256] {
+    let mut table = [0; 256];
+    let mut byte = 0;
+    while byte < 256 {
+        let mut sum = byte as u64;
+        let mut bit = 0;
+        while bit < 8 {
+            sum = if sum & 1 == 1 {
+                sum >> 1 ^ POLYNOMIAL
+            } else {
+                sum >> 1
+            };
+            bit += 1;
+        }
+        table[byte] = sum;
+        byte += 1;
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The check value in the comments of Redis's own implementation.
+    #[test]
+    fn the_checksum_is_that_of_redis() {
+        assert_eq!(checksum(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
+    }
+
+    #[test]
+    fn payloads_are_read_back() {
+        for len in [0, 1, 63, 64, 16_383, 16_384, 100_000] {
+            let value = vec![b'v'; len];
+            let payload = write(&value);
+            assert_eq!(read(&payload, 100_000), Ok(value));
+            let mut damaged = payload.to_vec();
+            damaged[len / 2] ^= 1;
+            assert_eq!(read(&damaged, 100_000), Err(PayloadError::Checksum));
+        }
+        assert_eq!(read(&write(&[1; 100]), 99), Err(PayloadError::Value));
+        assert_eq!(read(b"", 9), Err(PayloadError::Checksum));
+    }
+}

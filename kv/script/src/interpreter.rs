@@ -1,0 +1,275 @@
+//! One interpreter for each thread, with the code that it has compiled. All functions here block.
+
+use crate::code::FLAGS;
+use crate::{Code, Registered, bit, cjson, cmsgpack, digest, limits, packing, pattern, replies};
+use bytes::Bytes;
+use kv_redis::{Protocol, Reply};
+use mlua::chunk::ChunkMode;
+use mlua::{Error, Function, IntoLua, Lua, LuaOptions, LuaString, StdLib, Table, Value};
+use std::cell::Cell;
+use std::sync::Arc;
+use world::rng::Rng;
+
+/// An interpreter that has more bytes after a run is not used again.
+const KEPT_BYTES: usize = 8 << 20;
+
+/// What a script's commands reach.
+pub trait Host {
+    /// Carries out a command.
+    ///
+    /// # Errors
+    /// The script is stopped for this reason.
+    fn call(&mut self, request: &[Bytes], protocol: Protocol) -> Result<Reply, String>;
+
+    /// Whether the script's user may send it: 1, 0 or an error.
+    fn permits(&self, request: &[Bytes]) -> Reply;
+}
+
+/// A call of a script or a function.
+#[derive(Debug)]
+pub struct Invocation {
+    /// The script, or the library.
+    pub code: Arc<Code>,
+    /// The function, in lower case.
+    pub function: Option<String>,
+    /// Its keys, as the client calls them.
+    pub keys: Vec<Bytes>,
+    /// Its other arguments.
+    pub args: Vec<Bytes>,
+    /// Decides what `math.random` returns.
+    pub seed: u64,
+}
+
+struct Interpreter {
+    environment: Table,
+    runner: Function,
+    /// By their digests.
+    compiled: Table,
+    lua: Lua,
+}
+
+/// What the runner returns: whether it has succeeded, the result or the error, and the line.
+type Ran = (bool, Value, Option<u64>);
+
+/// Runs a script or a function. An error of the script is a reply, and its writes stand.
+///
+/// # Errors
+/// The reason names a limit. The caller discards the script's writes.
+pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Reply, String> {
+    let Invocation {
+        code,
+        function,
+        keys,
+        args,
+        seed,
+    } = invocation;
+    let ran = with_chunk(code, |Interpreter { lua, runner, .. }, chunk| {
+        let [keys, args] =
+            [keys, args].map(|all| lua.create_sequence_from(all.iter().map(LuaString::wrap)));
+        let (is_done, result, line): Ran = lua.scope(|scope| {
+            let call = scope.create_function_mut(
+                |lua, (words, count, version, only_checks): (Table, usize, u8, bool)| {
+                    let protocol = if version == 3 {
+                        Protocol::V3
+                    } else {
+                        Protocol::V2
+                    };
+                    let reply = match replies::request(lua, &words, count)? {
+                        Ok(request) if only_checks => host.permits(&request),
+                        Ok(request) => host
+                            .call(&request, protocol)
+                            .map_err(|why| limits::stop(lua, why))?,
+                        Err(error) => error,
+                    };
+                    replies::to_lua(lua, reply, protocol)
+                },
+            )?;
+            runner.call((
+                chunk,
+                function.as_deref(),
+                keys?,
+                args?,
+                (seed >> 12) as f64,
+                call,
+            ))
+        })?;
+        if is_done {
+            return replies::from_lua(lua, &result);
+        }
+        let name = function.as_ref().unwrap_or(&code.digest);
+        let place = line.map(|line| format!(" script: {name}, on {}:{line}.", code.chunk()));
+        Ok(Reply::Error(text(&result) + &place.unwrap_or_default()))
+    });
+    ran.map(|(Ok(reply) | Err(reply))| reply)
+}
+
+/// Compiles a script.
+///
+/// # Errors
+/// The reply that says what is wrong with it.
+pub fn check(code: &Code) -> Result<(), Reply> {
+    with_chunk(code, |_, _| Ok(())).map_err(Reply::error)?
+}
+
+/// The functions of a library, by their names.
+///
+/// # Errors
+/// The reply that says what is wrong with it.
+pub fn functions(code: &Code) -> Result<Vec<Registered>, Reply> {
+    let all = with_chunk(code, |Interpreter { runner, .. }, chunk| {
+        let (mut all, ran) = (
+            Vec::new(),
+            runner.call::<Ran>((chunk, "", false, false, 0))?,
+        );
+        let Value::Table(registry) = ran.1 else {
+            return Ok(Err(Reply::error(format!(
+                "Error registering functions: {}",
+                text(&ran.1)
+            ))));
+        };
+        registry.for_each(|_: Value, own: Table| {
+            let description: Option<LuaString> = own.raw_get("description").unwrap_or(None);
+            all.push(Registered {
+                name: own.raw_get("name")?,
+                description: description.as_ref().map(replies::bytes),
+                flags: FLAGS
+                    .into_iter()
+                    .filter(|flag| own.raw_get(*flag).unwrap_or(false))
+                    .collect(),
+            });
+            Ok(())
+        })?;
+        all.sort();
+        Ok(Some(all)
+            .filter(|all| !all.is_empty())
+            .ok_or_else(|| Reply::error("No functions registered")))
+    });
+    all.map_err(Reply::error)??
+}
+
+fn text(error: &Value) -> String {
+    error
+        .as_string()
+        .map(LuaString::to_string_lossy)
+        .unwrap_or_default()
+}
+
+/// The outer error names a limit, the inner one says why the code does not compile.
+fn with_chunk<T>(
+    code: &Code,
+    work: impl FnOnce(&Interpreter, Function) -> mlua::Result<T>,
+) -> Result<Result<T, Reply>, String> {
+    thread_local!(static IDLE: Cell<Option<Interpreter>> = const { Cell::new(None) });
+    let own = IDLE
+        .take()
+        .map_or_else(Interpreter::new, Ok)
+        .map_err(|error| error.to_string())?;
+    limits::begin(&own.lua);
+    let result = match own.compile(code).and_then(|chunk| work(&own, chunk)) {
+        Err(Error::SyntaxError { message, .. }) => {
+            let what = if code.name.is_some() {
+                "function"
+            } else {
+                "script (new function)"
+            };
+            Ok(Err(Reply::error(format!(
+                "Error compiling {what}: {message}"
+            ))))
+        }
+        other => other.map(Ok).map_err(|error| cause(&own.lua, &error)),
+    };
+    let stopped = limits::stopped(&own.lua);
+    if own.lua.used_memory() <= KEPT_BYTES {
+        IDLE.set(Some(own));
+    }
+    stopped.map_or(result, Err)
+}
+
+/// The words of an error of Rust code. A lack of memory stops the script.
+fn cause(lua: &Lua, error: &Error) -> String {
+    match error {
+        Error::CallbackError { cause: inner, .. } => cause(lua, inner),
+        Error::MemoryError(_) => limits::out_of_memory(lua).to_string(),
+        Error::RuntimeError(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// An error as a script may see it. One that stops the script is raised again.
+fn survive(lua: &Lua, error: Value) -> mlua::Result<Value> {
+    let error = match error {
+        Value::Error(error) => cause(lua, &error).into_lua(lua)?,
+        Value::String(text) if text == "not enough memory" => {
+            return Err(limits::out_of_memory(lua));
+        }
+        other => other,
+    };
+    limits::stopped(lua).map_or(Ok(error), |reason| Err(Error::runtime(reason)))
+}
+
+/// The line of the user's code that runs.
+fn line(lua: &Lua, (): ()) -> mlua::Result<Option<usize>> {
+    let own = |frame: &mlua::debug::Debug| {
+        frame
+            .source()
+            .source?
+            .starts_with("@user_")
+            .then(|| frame.current_line())?
+    };
+    Ok((0..16).find_map(|level| lua.inspect_stack(level, own)?))
+}
+
+impl Interpreter {
+    fn new() -> mlua::Result<Interpreter> {
+        let lua = Lua::new_with(
+            StdLib::TABLE | StdLib::STRING | StdLib::MATH,
+            LuaOptions::new(),
+        )?;
+        let draw =
+            |seed: f64| (Rng::new(seed.to_bits()).next_u64() >> 11) as f64 / (1u64 << 53) as f64;
+        let native = lua.create_table_from([
+            ("survive", lua.create_function(survive)?),
+            ("line", lua.create_function(line)?),
+            ("draw", lua.create_function(move |_, seed| Ok(draw(seed)))?),
+            (
+                "digest",
+                lua.create_function(|_, text: LuaString| Ok(digest(&text.as_bytes())))?,
+            ),
+        ])?;
+        let libraries = lua.create_table_from([
+            ("bit", bit::library(&lua)?),
+            ("cjson", cjson::library(&lua)?),
+            ("cmsgpack", cmsgpack::library(&lua)?),
+            ("struct", packing::library(&lua)?),
+        ])?;
+        let flags = lua.create_table_from(FLAGS.map(|flag| (flag, true)))?;
+        let strings = lua.load(include_str!("strings.lua")).set_name("=string");
+        strings.call::<()>(lua.create_function(pattern::find)?)?;
+        let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
+        let (environment, runner) = sandbox.call((native, libraries, flags, limits::VALUES))?;
+        limits::install(&lua)?;
+        Ok(Interpreter {
+            environment,
+            runner,
+            compiled: lua.create_table()?,
+            lua,
+        })
+    }
+
+    fn compile(&self, code: &Code) -> mlua::Result<Function> {
+        if let Some(known) = self.compiled.raw_get(&*code.digest)? {
+            return Ok(known);
+        }
+        // The parser of Lua 5.1 does not keep the name from the collector.
+        self.compiled.raw_set(code.chunk(), true)?;
+        let chunk = self
+            .lua
+            .load(code.body())
+            .set_name(code.chunk())
+            .set_mode(ChunkMode::Text);
+        let chunk = chunk
+            .set_environment(self.environment.clone())
+            .into_function()?;
+        self.compiled.raw_set(&*code.digest, &chunk).map(|()| chunk)
+    }
+}

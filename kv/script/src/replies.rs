@@ -1,0 +1,162 @@
+//! Between values of Lua, and requests and replies. No metamethod runs here.
+
+use crate::limits::{DEPTH, check_size};
+use bytes::Bytes;
+use kv_redis::{Protocol, Reply, double};
+use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
+
+pub(crate) fn bytes(text: &LuaString) -> Bytes {
+    Bytes::copy_from_slice(&text.as_bytes())
+}
+
+pub(crate) fn number(value: &Value) -> Option<f64> {
+    value
+        .as_number()
+        .or_else(|| value.as_integer().map(|whole| whole as f64))
+}
+
+/// The arguments of `redis.call`, or its error.
+pub(crate) fn request(
+    lua: &Lua,
+    words: &Table,
+    count: usize,
+) -> Result<std::result::Result<Vec<Bytes>, Reply>> {
+    let (mut request, mut size) = (Vec::with_capacity(count), 0);
+    for place in 1..=count {
+        let value: Value = words.raw_get(place)?;
+        let word = value
+            .as_string()
+            .map(bytes)
+            .or_else(|| Some(double::text(number(&value)?).into()));
+        let Some(word) = word else {
+            return Ok(Err(Reply::error(
+                "Lua redis lib command arguments must be strings or integers",
+            )));
+        };
+        size += word.len();
+        check_size(lua, size)?;
+        request.push(word);
+    }
+    let none = || Reply::error("Please specify at least one argument for this redis lib call");
+    Ok((count > 0).then_some(request).ok_or_else(none))
+}
+
+/// A reply for a script that has chosen this protocol.
+struct Seen(Reply, Protocol);
+
+impl IntoLua for Seen {
+    fn into_lua(self, lua: &Lua) -> Result<Value> {
+        to_lua(lua, self.0, self.1)
+    }
+}
+
+pub(crate) fn to_lua(lua: &Lua, reply: Reply, protocol: Protocol) -> Result<Value> {
+    fn tagged(lua: &Lua, tag: &str, value: impl IntoLua) -> Result<Value> {
+        lua.create_table_from([(tag, value)]).map(Value::Table)
+    }
+    let (is_v3, seen) = (protocol == Protocol::V3, |reply| Seen(reply, protocol));
+    match reply {
+        Reply::Simple(text) => tagged(lua, "ok", text),
+        Reply::Error(text) => tagged(lua, "err", text),
+        Reply::Null | Reply::NullArray if is_v3 => Ok(Value::Nil),
+        Reply::Boolean(is) if is_v3 => Ok(Value::Boolean(is)),
+        Reply::Double(text) if is_v3 => tagged(lua, "double", double::parse(text.as_bytes())),
+        Reply::Map(all) if is_v3 => tagged(
+            lua,
+            "map",
+            lua.create_table_from(all.into_iter().map(|(a, b)| (seen(a), seen(b))))?,
+        ),
+        Reply::Set(all) if is_v3 => tagged(
+            lua,
+            "set",
+            lua.create_table_from(all.into_iter().map(|one| (seen(one), true)))?,
+        ),
+        Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
+        Reply::Boolean(is) => u8::from(is).into_lua(lua),
+        Reply::Integer(number)
+        | Reply::Moment {
+            remaining_ms: number,
+            ..
+        } => Ok(Value::Number(number as f64)),
+        Reply::Bulk(bytes) => lua.create_string(bytes).map(Value::String),
+        Reply::Double(text) | Reply::Text(text) => text.into_lua(lua),
+        Reply::Map(all) => to_lua(
+            lua,
+            Reply::Array(all.into_iter().flat_map(<[_; 2]>::from).collect()),
+            protocol,
+        ),
+        Reply::Array(all) | Reply::Set(all) => lua
+            .create_sequence_from(all.into_iter().map(seen))
+            .map(Value::Table),
+    }
+}
+
+/// What a script has returned.
+pub(crate) fn from_lua(lua: &Lua, value: &Value) -> Result<Reply> {
+    Returned { lua, size: 0 }.value(value, 0)
+}
+
+/// A table may stand in a result many times, so its size is counted.
+struct Returned<'a> {
+    lua: &'a Lua,
+    size: usize,
+}
+
+impl Returned<'_> {
+    fn value(&mut self, value: &Value, depth: usize) -> Result<Reply> {
+        let reply = match value {
+            Value::String(text) => Reply::Bulk(bytes(text)),
+            Value::Boolean(true) => Reply::Integer(1),
+            Value::Table(_) if depth >= DEPTH => Reply::error("reached lua stack limit"),
+            Value::Table(table) => self.table(table, depth + 1)?,
+            other => number(other).map_or(Reply::Null, |number| Reply::Integer(number as i64)),
+        };
+        self.size += match reply {
+            Reply::Array(_) | Reply::Map(_) | Reply::Set(_) => size_of::<Reply>(),
+            _ => size_of::<Reply>() + reply.size(),
+        };
+        check_size(self.lua, self.size).map(|()| reply)
+    }
+
+    fn table(&mut self, table: &Table, depth: usize) -> Result<Reply> {
+        for tag in [
+            "err",
+            "ok",
+            "double",
+            "big_number",
+            "verbatim_string",
+            "map",
+            "set",
+        ] {
+            let value: Value = table.raw_get(tag)?;
+            return Ok(match (tag, &value, number(&value)) {
+                ("err", Value::String(text), _) => Reply::Error(text.to_string_lossy()),
+                ("ok", Value::String(text), _) => {
+                    Reply::Simple(text.to_string_lossy().replace(['\r', '\n'], " "))
+                }
+                ("double", _, Some(number)) => Reply::Double(double::text(number)),
+                ("big_number", Value::String(digits), _) => Reply::Bulk(bytes(digits)),
+                ("verbatim_string", Value::Table(inner), _) => {
+                    Reply::Text(inner.raw_get("string").unwrap_or_default())
+                }
+                ("map", Value::Table(inner), _) => Reply::Map(self.pairs(inner, depth)?),
+                ("set", Value::Table(inner), _) => Reply::Set(
+                    self.pairs(inner, depth)?
+                        .into_iter()
+                        .map(|pair| pair.0)
+                        .collect(),
+                ),
+                _ => continue,
+            });
+        }
+        let values = table
+            .sequence_values()
+            .map(|value| self.value(&value?, depth));
+        values.collect::<Result<_>>().map(Reply::Array)
+    }
+
+    fn pairs(&mut self, table: &Table, depth: usize) -> Result<Vec<(Reply, Reply)>> {
+        let mut both = |(key, value)| Ok((self.value(&key, depth)?, self.value(&value, depth)?));
+        table.pairs().map(|pair| pair.and_then(&mut both)).collect()
+    }
+}

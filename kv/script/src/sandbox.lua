@@ -1,0 +1,238 @@
+-- What scripts see. They get read-only views of these tables, never the tables themselves.
+-- Returns the environment of scripts, and the function that runs one.
+
+local native, libraries, FLAGS, MAX_VALUES = ...
+
+-- Of the present run.
+local host, protocol, registry, seed, json
+
+local views = {}
+
+local function refuse()
+  error("Attempt to modify a readonly table", 2)
+end
+
+-- What a script gets in the place of a view's metatable.
+local sealed = setmetatable({}, { __newindex = refuse, __metatable = false })
+views[sealed] = true
+
+local function readonly(content)
+  local view = setmetatable({}, { __index = content, __newindex = refuse, __metatable = sealed })
+  views[view] = true
+  return view
+end
+
+-- For functions that write past a metatable.
+local function respecting_views(write)
+  return function(target, ...)
+    if views[target] then refuse() end
+    return write(target, ...)
+  end
+end
+
+local function message(problem)
+  if type(problem) == "table" and type(rawget(problem, "err")) == "string" then
+    return problem.err
+  end
+  return problem
+end
+
+local function caught(ok, ...)
+  if ok then return true, ... end
+  return false, message(native.survive((...)))
+end
+
+local function handled(handler, ok, ...)
+  if ok then return true, ... end
+  return false, (select(2, caught(pcall(handler, native.survive((...))))))
+end
+
+local globals = {
+  _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable,
+  ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, rawget = rawget,
+  select = select, tonumber = tonumber, tostring = tostring, type = type,
+  rawset = respecting_views(rawset), setmetatable = respecting_views(setmetatable),
+}
+
+function globals.pcall(...)
+  return caught(pcall(...))
+end
+
+-- Lua would call the handler where no instructions are counted.
+function globals.xpcall(body, handler)
+  return handled(handler, pcall(body))
+end
+
+function globals.unpack(list, ...)
+  local first, last = ...
+  if not (math.abs(first or 1) < 2 ^ 30 and math.abs(last or 1) < 2 ^ 30) then
+    if (first or 1) > (last or #list) then return end
+    error("too many results to unpack", 2)
+  end
+  return unpack(list, ...)
+end
+
+-- The name is a constant: the parser does not keep it from the collector.
+function globals.loadstring(text)
+  if string.byte(text) == 27 then return nil, "binary chunks cannot be loaded" end
+  local chunk, problem = loadstring(text, "=loadstring")
+  return chunk and setfenv(chunk, globals._G), problem
+end
+
+function globals.collectgarbage(option)
+  return collectgarbage(option == "count" and option or "collect")
+end
+
+table.insert = respecting_views(table.insert)
+
+function math.randomseed(number)
+  seed = math.floor(number)
+end
+
+function math.random(low, high)
+  seed = seed + 1
+  local fraction = native.draw(seed)
+  if not low then return fraction end
+  if not high then low, high = 1, low end
+  low, high = math.floor(low), math.floor(high)
+  if low > high then error("bad argument to 'random' (interval is empty)", 2) end
+  return low + math.floor(fraction * (high - low + 1))
+end
+
+for _, library in pairs(libraries) do
+  for name, call in pairs(library) do
+    library[name] = function(...)
+      if select("#", ...) > MAX_VALUES then error("too many arguments", 2) end
+      return call(...)
+    end
+  end
+end
+
+local cjson = libraries.cjson
+local encode, decode = cjson.encode, cjson.decode
+cjson.null = decode("null")
+
+function cjson.encode(value)
+  return encode(value, json.encode_max_depth, json.encode_number_precision, json.encode_invalid_numbers)
+end
+
+function cjson.decode(text)
+  return decode(text, json.decode_max_depth)
+end
+
+for _, setting in ipairs {
+  "decode_max_depth", "encode_invalid_numbers", "encode_keep_buffer", "encode_max_depth",
+  "encode_number_precision",
+} do
+  cjson[setting] = function(value) json[setting] = value end
+end
+
+local redis = {
+  LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
+  REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
+  REDIS_VERSION = "7.0.15", REDIS_VERSION_NUM = 0x07000f,
+}
+
+local function fail(text)
+  error({ err = "ERR " .. text })
+end
+
+local function ask(only_checks, ...)
+  if registry then fail("a library cannot call commands while it is loaded") end
+  return host({ ... }, select("#", ...), protocol, only_checks)
+end
+
+local function raising(reply)
+  if type(reply) == "table" and reply.err then error(reply) end
+  return reply
+end
+
+function redis.pcall(...) return ask(false, ...) end
+function redis.call(...) return raising(ask(false, ...)) end
+function redis.acl_check_cmd(...) return raising(ask(true, ...)) == 1 end
+function redis.replicate_commands() return true end
+
+-- What users write stays out of the server's log.
+function redis.log() end
+
+function redis.set_repl(flags)
+  if flags ~= redis.REPL_ALL then fail("Invalid replication flags: every write is replicated") end
+end
+
+function redis.setresp(version)
+  if version ~= 2 and version ~= 3 then fail("RESP version must be 2 or 3.") end
+  protocol = version
+end
+
+function redis.sha1hex(...)
+  if select("#", ...) ~= 1 then fail("wrong number of arguments") end
+  return native.digest(... or "")
+end
+
+function redis.status_reply(text)
+  if type(text) ~= "string" then return { err = "ERR wrong number or type of arguments" } end
+  return { ok = text }
+end
+
+function redis.error_reply(text)
+  if type(text) ~= "string" then return redis.status_reply(text) end
+  text = text:gsub("^%-", "")
+  return { err = (text:find(" ") and text or "ERR " .. text):gsub("[\r\n]+$", "") }
+end
+
+function redis.register_function(given, callback)
+  if not registry then
+    fail("redis.register_function can only be called on FUNCTION LOAD command")
+  elseif type(given) ~= "table" then
+    given = { function_name = given, callback = callback }
+  end
+  local own = { name = given.function_name, callback = given.callback, description = given.description }
+  if type(own.name) ~= "string" or not own.name:find("^[%w_]+$") then
+    fail("Function names can only contain letters, numbers, or underscores(_) and must be at least one character long")
+  elseif type(own.callback) ~= "function" then
+    fail("callback argument given to redis.register_function must be a function")
+  elseif type(own.description or "") ~= "string" then
+    fail("description argument given to redis.register_function must be a string")
+  elseif registry[own.name:lower()] then
+    fail("Function already exists in the library")
+  end
+  for _, flag in ipairs(given.flags or {}) do
+    if not FLAGS[flag] then fail("unknown flag given") end
+    own[flag] = true
+  end
+  registry[own.name:lower()] = own
+end
+
+libraries.math, libraries.redis, libraries.string, libraries.table = math, redis, string, table
+for name, library in pairs(libraries) do
+  globals[name] = readonly(library)
+end
+globals._G = readonly(setmetatable(globals, {
+  __index = function(_, name)
+    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+  end,
+}))
+
+-- `wanted`: nil for a script; for a library the name of a function, or "" for the table of all.
+-- Returns true and the result, or false, the error and its line.
+return globals._G, function(chunk, wanted, keys, args, first_seed, call)
+  host, protocol, registry, seed, json = call, 2, wanted and {}, first_seed, {}
+  globals.KEYS, globals.ARGV = not wanted and keys or nil, not wanted and args or nil
+  local line
+  local ok, result = xpcall(function()
+    local result, functions = chunk(), registry
+    registry = nil
+    if not wanted then return result end
+    if wanted == "" then return functions end
+    return functions[wanted].callback(keys, args)
+  end, function(problem)
+    line = native.line()
+    return problem
+  end)
+  globals.KEYS, globals.ARGV = nil, nil
+  if ok then return true, result end
+  result = native.survive(result)
+  if message(result) ~= result then return false, result.err, line end
+  local is_text = type(result) == "string" or type(result) == "number"
+  return false, "ERR " .. (is_text and result or "unknown error"), line
+end

@@ -1,0 +1,218 @@
+use super::*;
+use bytes::Bytes;
+use kv_redis::{Protocol, Reply};
+
+/// Answers a command with its words.
+struct Echo;
+
+impl Host for Echo {
+    fn call(&mut self, request: &[Bytes], _: Protocol) -> Result<Reply, String> {
+        match &request[0][..] {
+            b"stop" => Err("stopped by the host".into()),
+            b"fail" => Ok(Reply::Error("WRONGTYPE no".into())),
+            _ => Ok(Reply::Array(
+                request.iter().cloned().map(Reply::Bulk).collect(),
+            )),
+        }
+    }
+
+    fn permits(&self, _: &[Bytes]) -> Reply {
+        Reply::Integer(1)
+    }
+}
+
+fn shown(reply: &Reply) -> String {
+    match reply {
+        Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into(),
+        Reply::Integer(number) => number.to_string(),
+        Reply::Array(all) => all.iter().map(shown).collect::<Vec<_>>().join(" "),
+        Reply::Error(text) => format!("-{text}"),
+        other => format!("{other:?}"),
+    }
+}
+
+fn call(code: Code, function: Option<&str>) -> Result<String, String> {
+    let (keys, args) = (vec!["k".into()], vec!["a".into()]);
+    let invocation = Invocation {
+        code: code.into(),
+        function: function.map(Into::into),
+        keys,
+        args,
+        seed: 1,
+    };
+    run(&invocation, &mut Echo).map(|reply| shown(&reply))
+}
+
+fn eval(source: &str) -> Result<String, String> {
+    call(Code::script(source.as_bytes()).unwrap(), None)
+}
+
+#[test]
+fn values_are_converted_as_in_redis() {
+    for (expression, expected) in [
+        (
+            "{KEYS[1], ARGV[1], 3.9, true, false, nil, 1}",
+            "k a 3 1 Null",
+        ),
+        (
+            "redis.call('x', 0.1, 2^53)",
+            "x 0.10000000000000001 9007199254740992",
+        ),
+        ("loadstring('return KEYS[1]')()", "k"),
+        ("redis.pcall('fail').err", "WRONGTYPE no"),
+        ("{pcall(redis.call, 'fail')}", "Null WRONGTYPE no"),
+        ("#redis.call(string.rep('x', 7900):byte(1, -1))", "7900"),
+        (
+            "cjson.encode({1, 'a/', {}, {k = 0.1}})",
+            r#"[1,"a\/",{},{"k":0.1}]"#,
+        ),
+        ("cjson.decode(cjson.encode('\\255\\0')) == '\\255\\0'", "1"),
+        (
+            r#"cjson.decode([[ {"a": [1, "\ud83d\ude00"]} ]]).a"#,
+            "1 \u{1f600}",
+        ),
+        ("cjson.decode('[null]')[1] == cjson.null", "1"),
+        (
+            "{cmsgpack.pack({-200, 'a'}):byte(1, -1)}",
+            "146 209 255 56 161 97",
+        ),
+        (
+            "cmsgpack.unpack(cmsgpack.pack({k = {-200, 2^40}})).k",
+            "-200 1099511627776",
+        ),
+        (
+            "{struct.unpack('>hBc0s', struct.pack('>hBc0s', -2, 2, 'ab', 'c'))}",
+            "-2 ab c 8",
+        ),
+        ("{bit.tohex(bit.bnot(0), -2), bit.rshift(-1, 28)}", "FF 15"),
+    ] {
+        assert_eq!(
+            eval(&format!("return {expression}")).as_deref(),
+            Ok(expected)
+        );
+    }
+    let failed = eval("\nredis.call('fail')").unwrap();
+    assert!(
+        failed.starts_with("-WRONGTYPE no script: ") && failed.ends_with("@user_script:2."),
+        "{failed}"
+    );
+}
+
+#[test]
+fn a_script_reaches_nothing_and_leaves_nothing() {
+    for source in [
+        "return os",
+        "return io",
+        "return dofile",
+        "loadstring('return getfenv')()",
+        "loadstring(string.dump(function() end))()",
+        "rawset(getmetatable(_G), 'x', 1)",
+        "return debug",
+        "return getfenv",
+        "return newproxy",
+        "x = 1",
+        "rawset(_G, 'x', 1)",
+        "redis.call = nil",
+        "table.insert(math, 1)",
+        "setmetatable(_G, {})",
+        "getmetatable('').__index.len = nil",
+        "\x1bLuaQ",
+        "string.find(string.rep('a', 1e6), string.rep('a?', 1e6))",
+        "unpack({}, -2^31, 2^31 - 1)",
+        "cjson.decode(string.rep('[', 1e6))",
+        "cmsgpack.unpack(string.rep('\\145', 1e6))",
+        "local function f() return 1 + f() end f()",
+    ] {
+        let reply = eval(source);
+        assert!(
+            reply.as_ref().is_ok_and(|text| text.starts_with("-ERR")),
+            "{source}: {reply:?}"
+        );
+    }
+    assert_eq!(
+        eval("return math.random(1e9)"),
+        eval("return math.random(1e9)")
+    );
+}
+
+#[test]
+fn no_script_catches_its_limit() {
+    let endless = "function() while true do end end";
+    for (source, reason) in [
+        (
+            &*format!("while true do pcall(xpcall, {endless}, {endless}) end"),
+            "instructions",
+        ),
+        (
+            "pcall(function() local s = 'x' while true do s = s .. s end end)",
+            "64 MiB",
+        ),
+        (
+            "local t = {string.rep('x', 1e6)} for i = 1, 40 do t = {t, t} end return t",
+            "64 MiB",
+        ),
+        (
+            "pcall(string.gsub, ('a'):rep(99), ('.-'):rep(20) .. 'b', '')",
+            "instructions",
+        ),
+        ("pcall(redis.pcall, 'stop') return 1", "by the host"),
+    ] {
+        let stopped = eval(source);
+        assert!(
+            stopped.as_ref().is_err_and(|why| why.contains(reason)),
+            "{source}: {stopped:?}"
+        );
+        assert_eq!(eval("return 1").as_deref(), Ok("1"));
+    }
+}
+
+#[test]
+fn a_function_begins_with_a_new_library() {
+    let source = b"#!lua name=lib\nlocal n = 0
+        redis.register_function('Next', function(keys) n = n + 1 return {keys[1], n} end)";
+    let library = || Code::library(source).unwrap();
+    assert_eq!(functions(&library()).unwrap()[0].name, "Next");
+    for _ in 0..2 {
+        assert_eq!(call(library(), Some("next")).as_deref(), Ok("k 1"));
+    }
+    assert!(functions(&Code::library(b"#!lua name=lib\nredis.call('x')").unwrap()).is_err());
+}
+
+#[test]
+fn patterns_match_as_in_lua() {
+    const SOURCE: &str = r#"
+        local items = {'a', 'b', '.', '%d', '%A', '%s', '[ab]', '[^a-b]', '[%d-]', '[]]', '*', '+',
+            '-', '?', '((a)b?)', ')', '(.)', '(a*)', '()', '%1', '%b()', '%f[%w]', '^', '$', '%.', '['}
+        local seed, lines = 1, {}
+        local function draw(n) seed = seed * 16807 % 2147483647 return seed % n + 1 end
+        local function some(of, most)
+            local text = ''
+            for _ = 2, draw(most) do text = text .. of[draw(#of)] end
+            return text
+        end
+        local function all(text, pattern)
+            local found = ''
+            for a, b in text:gmatch(pattern) do found = found .. a .. ',' .. (b or '') .. ';' end
+            return found
+        end
+        for _ = 1, 1500 do
+            local text = some({'a', 'a', 'b', '1', ' ', '(', ')', '^'}, 9)
+            local pattern = '.-' .. some(items, 6)
+            if draw(4) > 1 and pattern:find('[(%%]') then pattern = pattern:sub(3) end
+            local with = ({'x', '<%0%1%%>', {a = 1}, string.upper})[draw(4)]
+            for _, got in ipairs {
+                {pcall(string.find, text, pattern, draw(9) - 4)}, {pcall(all, text, pattern)},
+                {pcall(string.match, text, pattern)}, {pcall(string.gsub, text, pattern, with, 5)},
+            } do
+                lines[#lines + 1] = text .. '~' .. pattern .. '~' ..
+                    (got[1] and table.concat(got, '|', 2) or 'error')
+            end
+        end
+        return table.concat(lines, '\n')"#;
+    let theirs: String = mlua::Lua::new().load(SOURCE).eval().unwrap();
+    let ours = eval(SOURCE).unwrap();
+    ours.lines()
+        .zip(theirs.lines())
+        .for_each(|(ours, theirs)| assert_eq!(ours, theirs));
+    assert_eq!(ours.lines().count(), 6000);
+}

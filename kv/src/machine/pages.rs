@@ -1,0 +1,185 @@
+//! The pages of [collections](kv_redis::collection) as rows, from level 3 on.
+//!
+//! They stand under a number that the shard never gives twice, not under their key: a rename
+//! rewrites one row, and a key that is made again does not see old pages. A collection that is
+//! deleted leaves a *grave*. Its pages go in bounded steps, with the keys that have expired.
+
+use super::KvMachine;
+use super::keys::{self, GRAVES, PAGES};
+use super::state::{Counters, Row};
+use super::target::Target;
+use super::value::{self, Head};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::api::Response;
+use kv_client::step::Stepped;
+use kv_client::txn::Fetch;
+use kv_redis::Kind;
+use raft::store::{Key, Rows, StoreError};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+/// Most rows, and about the most bytes, that one step deletes or one range reads.
+const STEP: (usize, usize) = (2048, 1 << 20);
+/// Most graves of one step.
+const GRAVES_AT_ONCE: usize = 256;
+
+/// The pages of the generation with this shard and number.
+#[derive(Clone, Copy)]
+pub(super) struct Pages(pub(super) ShardId, pub(super) u64);
+
+impl Target {
+    pub(super) fn pages(&self) -> Pages {
+        Pages(self.shard, self.generation)
+    }
+}
+
+impl Pages {
+    pub(super) fn row(self, collection: u64, page: u64) -> Key {
+        keys::numbered(self.0, self.1, PAGES, &[collection, page])
+    }
+
+    /// The first pages with these numbers: at most `limits` of rows, and about of bytes.
+    pub(super) fn range(
+        self,
+        rows: &Rows,
+        collection: u64,
+        numbers: RangeInclusive<u64>,
+        limits: (usize, usize),
+    ) -> Result<Vec<(u64, Bytes)>, StoreError> {
+        let end = [&self.row(collection, *numbers.end())[..], &[0]].concat();
+        let found = rows.range(
+            &self.row(collection, *numbers.start()),
+            &end,
+            limits.0,
+            limits.1,
+        )?;
+        Ok(found
+            .into_iter()
+            .map(|(row, page)| (keys::last_number(&row), page))
+            .collect())
+    }
+
+    pub(super) fn store(
+        self,
+        rows: &mut Rows,
+        collection: u64,
+        pages: BTreeMap<u64, Option<Bytes>>,
+        counters: &mut Counters,
+    ) -> Result<(), StoreError> {
+        for (number, page) in pages {
+            let row = self.row(collection, number);
+            let entry = rows.entry(&row)?;
+            counters.bytes += page.as_ref().map_or(0, Bytes::len) as u64;
+            counters.bytes -= entry.get().map_or(0, <[u8]>::len) as u64;
+            match page {
+                Some(page) => entry.set(page),
+                None => drop(entry.remove()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that the pages of a collection from this one on are to be deleted.
+    pub(super) fn dig(self, rows: &mut Rows, collection: u64, from: u64) -> Result<(), StoreError> {
+        rows.put(
+            &keys::numbered(self.0, self.1, GRAVES, &[collection]),
+            &from.to_row(),
+        )
+    }
+
+    pub(super) fn graves(
+        self,
+        rows: &Rows,
+        count: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+        let [from, to] = [GRAVES, GRAVES + 1].map(|kind| keys::numbered(self.0, self.1, kind, &[]));
+        rows.range(&from, &to, count, usize::MAX)
+    }
+
+    /// Deletes some pages of the oldest graves.
+    pub(super) fn reap(self, rows: &mut Rows, counters: &mut Counters) -> Result<(), StoreError> {
+        let mut left = STEP;
+        for (grave, from) in self.graves(rows, GRAVES_AT_ONCE)? {
+            world::mark!("expiry: pages of a deleted collection are deleted");
+            let (collection, mut from) = (keys::last_number(&grave), u64::from_row(&from)?);
+            loop {
+                if left.0 == 0 || left.1 == 0 {
+                    return self.dig(rows, collection, from);
+                }
+                let pages = self.range(rows, collection, from..=u64::MAX, left)?;
+                if pages.is_empty() {
+                    break;
+                }
+                for (number, page) in pages {
+                    (from, left) = (number, (left.0 - 1, left.1.saturating_sub(page.len())));
+                    counters.bytes -= page.len() as u64;
+                    rows.known(&self.row(collection, number), Some(page))
+                        .remove();
+                }
+            }
+            rows.delete(&grave)?;
+        }
+        Ok(())
+    }
+
+    fn head(self, rows: &Rows, key: &[u8]) -> Result<Option<Head>, StoreError> {
+        let row = rows.get(&keys::data(self.0, self.1, key))?;
+        row.map(|row| value::head(rows, &row)).transpose()
+    }
+
+    fn fetch(self, rows: &Rows, asked: &Fetch) -> Result<Stepped, StoreError> {
+        let head = self.head(rows, &asked.key)?;
+        let Some(head) = head.filter(|head| head.change == asked.version) else {
+            return Ok(Stepped::Over);
+        };
+        let (collection, number) = (head.value.paged().unwrap_or(0), asked.number);
+        let Some(page) = rows.get(&self.row(collection, number))? else {
+            return Ok(Stepped::Pages(Vec::new()));
+        };
+        let mask = asked
+            .width
+            .min(1 << (STEP.1 / page.len().max(1)).ilog2())
+            .saturating_sub(1);
+        if mask == 0 {
+            return Ok(Stepped::Pages(vec![(number, page)]));
+        }
+        let before = self.range(rows, collection, number & !mask..=number, STEP)?;
+        let behind = self.range(rows, collection, number..=number | mask, STEP)?;
+        Ok(Stepped::Pages([before, behind].concat()))
+    }
+}
+
+impl KvMachine {
+    /// The answer to [`kv_client::txn::Call::Pages`].
+    pub(super) fn fetch_pages(
+        &self,
+        rows: &Rows,
+        shard: ShardId,
+        asked: &Fetch,
+    ) -> Result<Response, StoreError> {
+        match self.served_for_read(shard) {
+            Ok(here) => Pages(shard, here.row.generation())
+                .fetch(rows, asked)
+                .map(Response::Stepped),
+            Err(refusal) => Ok(refusal),
+        }
+    }
+
+    /// What [`kv_client::txn::Call::Await`] waits for. It is a hint, and may be of an older state.
+    pub(super) fn presence(
+        &self,
+        rows: &Rows,
+        shard: ShardId,
+        key: &[u8],
+    ) -> Result<Response, StoreError> {
+        if let Some(refusal) = self.refusal(shard) {
+            return Ok(refusal);
+        }
+        let head = Pages(shard, self.shards[&shard].row.generation()).head(rows, key)?;
+        let seen = head.map(|head| (head.change, head.value.kind()));
+        Ok(Response::Stepped(Stepped::Seen(
+            seen.filter(|(_, kind)| *kind != Kind::String),
+        )))
+    }
+}

@@ -1,0 +1,86 @@
+//! Workers that wait: in their order, without log entries, and across failovers and moves.
+
+use super::*;
+use std::sync::Mutex;
+use tokio::task::JoinHandle;
+
+/// Sends lines to a proxy of group 2, and gives up after `patience_ms`.
+async fn worker(cluster: &KvCluster, lines: &str, patience_ms: u64) -> JoinHandle<Option<Reply>> {
+    let words = |line: &str| command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    let commands: Vec<Bytes> = lines.split(';').map(words).collect();
+    let task = cluster.nodes.client_node().spawn(async move {
+        let mut connection = Connection::open(&redis_address(RedisPort::Proxy, 2, 1))
+            .await
+            .ok()?;
+        connection
+            .exchange(&commands, Duration::from_millis(patience_ms))
+            .await
+            .remove(0)
+            .ok()
+    });
+    sleep(Duration::from_millis(500)).await;
+    task
+}
+
+/// A cluster, and a shard and a key of group 1.
+async fn queue() -> (KvCluster, ShardId, String) {
+    let cluster = groups(2).await;
+    let shard = a_shard(&cluster).await;
+    let key = String::from_utf8(cluster.key_of(shard, 0)).expect("text");
+    (cluster, shard, key)
+}
+
+fn job(key: &str, job: &str) -> Option<Reply> {
+    Some(Reply::Array(vec![Reply::bulk(key), Reply::bulk(job)]))
+}
+
+#[madsim::test]
+async fn they_are_served_in_their_order_after_a_failover_and_a_move() {
+    let ((cluster, shard, key), mut workers) = (queue().await, Vec::new());
+    for _ in 0..3 {
+        workers.push(worker(&cluster, &format!("blpop {key} 0"), 60_000).await);
+    }
+    another_leader(&cluster, 1).await;
+    for (n, worker) in workers.into_iter().enumerate() {
+        sleep(Duration::from_secs(2)).await;
+        say(&cluster, RedisPort::Proxy, &format!("rpush {key} {n}")).await;
+        let served = tokio::time::timeout(Duration::from_secs(1), worker).await;
+        assert_eq!(
+            served.expect("it is woken").unwrap(),
+            job(&key, &n.to_string())
+        );
+        cluster.move_shard(shard, 2 - n as u64 % 2).await;
+        cluster.settled().await;
+    }
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn those_that_wait_or_have_left_write_nothing() {
+    let ((cluster, _, key), writes) = (queue().await, Arc::new(Mutex::new(0)));
+    say(&cluster, RedisPort::Proxy, "xgroup create s g $ mkstream").await;
+    sleep(Duration::from_secs(1)).await;
+    let counted = writes.clone();
+    sim_tests::sim::trace::check(move |_, event| {
+        *counted.lock().unwrap() += u64::from(matches!(event, world::Event::Serve { .. }));
+    });
+    for lines in [
+        format!("blpop {key} other 0"),
+        format!("blpop {key} 0;ping"),
+    ] {
+        assert_eq!(worker(&cluster, &lines, 1000).await.await.unwrap(), None);
+    }
+    let reader = worker(
+        &cluster,
+        "xreadgroup group g c block 12000 streams s >",
+        60_000,
+    )
+    .await;
+    assert_eq!(reader.await.unwrap(), Some(Reply::NullArray));
+    assert_eq!(*writes.lock().unwrap(), 0);
+    let last = worker(&cluster, &format!("blpop {key} 5"), 60_000).await;
+    say(&cluster, RedisPort::Proxy, &format!("rpush {key} x")).await;
+    assert_eq!(last.await.unwrap(), job(&key, "x"));
+    assert!(*writes.lock().unwrap() > 0);
+    cluster.nodes.finish().await;
+}
