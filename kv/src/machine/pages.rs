@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::Response;
 use kv_client::step::Stepped;
-use kv_client::txn::Fetch;
+use kv_client::txn::{Fetch, MAX_FETCH};
 use kv_redis::Kind;
 use raft::store::{Key, Rows, StoreError};
 use std::collections::BTreeMap;
@@ -133,20 +133,27 @@ impl Pages {
         let Some(head) = head.filter(|head| head.change == asked.version) else {
             return Ok(Stepped::Over);
         };
-        let (collection, number) = (head.value.paged().unwrap_or(0), asked.number);
-        let Some(page) = rows.get(&self.row(collection, number))? else {
-            return Ok(Stepped::Pages(Vec::new()));
+        let (collection, mut pages) = (head.value.paged().unwrap_or(0), Vec::new());
+        for &number in &asked.numbers {
+            pages.extend(
+                rows.get(&self.row(collection, number))?
+                    .map(|page| (number, page)),
+            );
+        }
+        let [(number, ref page), ..] = pages[..] else {
+            return Ok(Stepped::Pages(pages));
         };
         let mask = asked
             .width
             .min(1 << (STEP.1 / page.len().max(1)).ilog2())
             .saturating_sub(1);
         if mask == 0 {
-            return Ok(Stepped::Pages(vec![(number, page)]));
+            return Ok(Stepped::Pages(pages));
         }
         let before = self.range(rows, collection, number & !mask..=number, STEP)?;
         let behind = self.range(rows, collection, number..=number | mask, STEP)?;
-        Ok(Stepped::Pages([before, behind].concat()))
+        let all = BTreeMap::from_iter([pages, before, behind].into_iter().flatten());
+        Ok(Stepped::Pages(all.into_iter().collect()))
     }
 }
 
@@ -158,6 +165,11 @@ impl KvMachine {
         shard: ShardId,
         asked: &Fetch,
     ) -> Result<Response, StoreError> {
+        if asked.numbers.len() > MAX_FETCH {
+            return Ok(Response::Invalid(format!(
+                "more than {MAX_FETCH} pages in one request"
+            )));
+        }
         match self.served_for_read(shard) {
             Ok(here) => Pages(shard, here.row.generation())
                 .fetch(rows, asked)

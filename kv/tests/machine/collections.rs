@@ -190,21 +190,23 @@ fn a_renamed_one_keeps_its_pages_and_gives_them_for_one_version() {
     let Stepped::Seen(Some((version, _))) = ask(&one, Query::Presence(0, "k".into())) else {
         panic!("it is gone");
     };
-    let page = || {
+    let pages = |count| {
         Query::Pages(
             0,
             Fetch {
                 key: "k".into(),
                 version,
-                number: 0,
+                numbers: vec![0; count],
                 width: 1,
             }
             .into(),
         )
     };
-    assert!(matches!(ask(&one, page()), Stepped::Pages(pages) if pages.len() == 1));
+    assert!(matches!(ask(&one, pages(1)), Stepped::Pages(pages) if pages.len() == 1));
+    let too_many = decode(&one.query(&pages(kv_client::txn::MAX_FETCH + 1)));
+    assert!(matches!(too_many, Some(Response::Invalid(_))));
     one.redis("rpop k");
-    assert_eq!(ask(&one, page()), Stepped::Over);
+    assert_eq!(ask(&one, pages(1)), Stepped::Over);
 }
 
 /// Else the earliest deadline of the group would always be that of a busy queue.

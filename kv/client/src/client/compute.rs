@@ -7,7 +7,7 @@ use crate::error::{ReadError, WriteError};
 use crate::slot;
 use crate::step::Stepped;
 use crate::txn::scratch::{Lack, Scratch, TOO_MUCH};
-use crate::txn::{Call, Claim, Claims};
+use crate::txn::{Call, Claim, Claims, MAX_FETCH};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -24,8 +24,9 @@ const FETCHED: (usize, usize) = (1 << 20, 128 << 20);
 pub(super) const HEAVY_AT_ONCE: usize = 2;
 /// Threads on which one client computes.
 pub(super) const THREADS: usize = 8;
-/// Requests for pages that one computation has under way.
-const FETCHES: usize = 64;
+/// Requests that one computation has under way, and the pages that they name. Other keys of a group
+/// wait while it reads them.
+const FETCHES: (usize, usize) = (64, 4 * MAX_FETCH);
 
 /// After so many runs that have found further keys, a job seems to go from key to key.
 const FEW_SEARCHES: u32 = 4;
@@ -92,12 +93,14 @@ impl Client {
                 Some(Lack::Work) => return Err(ReadError::Invalid(TOO_MUCH.into())),
                 None => return Ok(Computed::Done(result, scratch)),
             };
-            if heavy.is_none() && (scratch.work == 0 || fetched + 1024 * pages.len() > FETCHED.0) {
+            let expected = fetched + 1024 * scratch.count_lacking_pages();
+            if heavy.is_none() && (scratch.work == 0 || expected > FETCHED.0) {
                 clean.work = HEAVY_WORK;
                 continue;
             }
             drop((result, scratch));
-            for pages in pages.chunks(FETCHES) {
+            let longest = pages.iter().map(|(_, fetch)| fetch.numbers.len()).max();
+            for pages in pages.chunks(FETCHES.0.min(FETCHES.1 / longest.unwrap_or(1))) {
                 world::mark!("txn: a coordinator fetches pages");
                 let client = self.until(deadline);
                 let calls = pages

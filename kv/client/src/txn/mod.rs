@@ -301,16 +301,19 @@ pub enum Call {
     Await(Bytes, Presence),
 }
 
-/// A page that a coordinator lacks.
+/// Most pages that one [`Fetch`] names.
+pub const MAX_FETCH: usize = 128;
+
+/// Pages that a coordinator lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {
-    /// The key of its collection.
+    /// The key of their collection.
     pub key: Bytes,
     /// The version that the key must still have.
     pub version: u64,
-    /// Its number.
-    pub number: u64,
-    /// The answer may have all of its block of this many numbers: 0 or a power of two.
+    /// Their numbers.
+    pub numbers: Vec<u64>,
+    /// The first page may come with all of its block of this many numbers, a power of two.
     pub width: u64,
 }
 

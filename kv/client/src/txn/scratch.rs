@@ -4,6 +4,8 @@
 //! run counts for nothing: its caller adds what was missing to a clean copy, and runs it again.
 
 mod lack;
+#[cfg(test)]
+mod tests;
 
 pub use lack::Lack;
 
@@ -79,7 +81,7 @@ pub struct Scratch {
     /// The [work](Keyspace::spend) that it may still do.
     pub work: u64,
     lacking_keys: BTreeSet<Bytes>,
-    lacking_pages: BTreeSet<(Bytes, u64)>,
+    lacking_pages: BTreeMap<Bytes, BTreeSet<u64>>,
     /// What lacking keys are guessed from.
     models: Option<Arc<BTreeMap<Bytes, Found>>>,
     keys: BTreeMap<Bytes, Key>,
@@ -322,7 +324,10 @@ impl Keyspace for Scratch {
             (_, None) => return Ok(None),
         };
         page.ok_or_else(|| {
-            self.lacking_pages.insert((name.clone(), number));
+            self.lacking_pages
+                .entry(name.clone())
+                .or_default()
+                .insert(number);
             "a page is not fetched yet".to_owned()
         })
     }

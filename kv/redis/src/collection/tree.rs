@@ -1,11 +1,13 @@
 //! A sequence of items as a B+ tree with counts. An item is found by its position, or in a sorted
 //! sequence by its bytes, in the logarithm of their number. [`Tree::splice`] is the only change.
 
+mod walk;
+
 use super::MAX_PAGE;
 use super::codec::malformed;
-use super::db::Run;
+use super::db::{Run, for_each};
 use super::node::{Cell, KEPT, SHORT, cells, offset, put_cell};
-use super::pages::Pages;
+use super::pages::{Pages, ROW_WORK};
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -25,8 +27,6 @@ pub(crate) const ITEM_WORK: u64 = 512;
 type Counted<'c> = (&'c [u8], u64);
 /// Numbers of pages that can be used again.
 type Freed = smallvec::SmallVec<[u64; 2]>;
-/// Takes an item, and says whether it wants the next.
-type Visit<'v> = &'v mut dyn FnMut(Bytes) -> Run<bool>;
 
 /// Like `starts_with`. Mostly one byte decides, which needs no call.
 fn begins(all: &[u8], part: &[u8]) -> bool {
@@ -91,12 +91,14 @@ impl<'a> Tree<'a> {
             return Ok(leaf.slice_ref(cell.text));
         }
         let mut item = cell.text.to_vec();
-        for number in cell.page..cell.page + cell.count {
+        self.pages.db.spend(ROW_WORK * (cell.count - 1))?;
+        for_each(cell.page..cell.page + cell.count, |number| {
             let page = self.pages.read(number)?;
             // Also a limit of memory: a reply may have the same item many times.
             self.pages.db.spend(32 * page.len() as u64)?;
             item.extend_from_slice(&page);
-        }
+            Ok(())
+        })?;
         Ok(item.into())
     }
 
@@ -145,62 +147,6 @@ impl<'a> Tree<'a> {
             }
         }
         Ok(None)
-    }
-
-    /// The items in a range, from its end if `reverse`.
-    pub(crate) fn items(&self, range: Range<u64>, reverse: bool) -> Run<Vec<Bytes>> {
-        let mut items = Vec::new();
-        self.each(range, reverse, &mut |item| {
-            items.push(item);
-            Ok(true)
-        })?;
-        Ok(items)
-    }
-
-    /// Visits the items in a range, from its end if `reverse`.
-    pub(crate) fn each(&self, range: Range<u64>, reverse: bool, visit: Visit<'_>) -> Run<()> {
-        if !range.is_empty() {
-            self.walk(&self.root()?, self.height, range, reverse, visit)?;
-        }
-        Ok(())
-    }
-
-    fn walk(
-        &self,
-        node: &Bytes,
-        height: u64,
-        range: Range<u64>,
-        reverse: bool,
-        visit: Visit<'_>,
-    ) -> Run<bool> {
-        let (mut within, mut start) = (Vec::new(), 0);
-        for cell in cells(node) {
-            if start >= range.end {
-                break;
-            } else if start + cell.items(height) > range.start {
-                within.push((cell, range.start.saturating_sub(start)..range.end - start));
-            }
-            start += cell.items(height);
-        }
-        if reverse {
-            within.reverse();
-        }
-        for (cell, range) in within {
-            let goes_on = match height {
-                0 => visit(self.item(node, cell)?)?,
-                _ => self.walk(
-                    &self.pages.read(cell.page)?,
-                    height - 1,
-                    range,
-                    reverse,
-                    visit,
-                )?,
-            };
-            if !goes_on {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// In a sorted tree, the number of items that are less than `probe`.

@@ -231,7 +231,11 @@ impl KvMachine {
             let outcomes = run.run(ops);
             allowance.work = LIGHT_WORK - run.work;
             let lacking = match run.lack() {
-                Some(Lack::Pages(pages)) if run.work > ROW_WORK * pages.len() as u64 => pages,
+                Some(Lack::Pages(pages))
+                    if run.work > ROW_WORK * run.count_lacking_pages() as u64 =>
+                {
+                    pages
+                }
                 None => {
                     let (outcomes, parts) = (allowance.judge(outcomes), run.into_parts());
                     return match is_heavy(&outcomes)
@@ -246,12 +250,11 @@ impl KvMachine {
             // Commands on strings count no work of their own, and run again too.
             allowance.work += RERUN_WORK + 256 * (scratch.found().count() + 4 * run.spent) as u64;
             for (shard, asked) in lacking {
-                let page =
-                    View::of(rows, self.target_at(shard, at)).page(&asked.key, asked.number)?;
-                scratch.supply(
-                    &asked,
-                    Vec::from_iter(page.map(|page| (asked.number, page))),
-                );
+                let (mut view, mut pages) = (View::of(rows, self.target_at(shard, at)), Vec::new());
+                for &number in &asked.numbers {
+                    pages.extend(view.page(&asked.key, number)?.map(|page| (number, page)));
+                }
+                scratch.supply(&asked, pages);
             }
         }
     }

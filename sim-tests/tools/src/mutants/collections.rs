@@ -255,4 +255,24 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/redis::blocking::they_are_served"],
     },
+    Mutant {
+        id: "Y24",
+        star: false,
+        what: "a walk ends at the first page that it lacks",
+        seen: "a long read costs the square of its length",
+        edits: &[edit("kv-redis::skip", "Ok(self.ahead > 0)", "Ok(false)")],
+        tests: &["kv-client/lib::txn::scratch::tests::a_long_read"],
+    },
+    Mutant {
+        id: "Y25",
+        star: false,
+        what: "a coordinator reads no pages ahead",
+        seen: "a script that loops over a collection costs the square of its turns",
+        edits: &[edit(
+            "kv-client::lacking_pages",
+            "fetched.width(&numbers)",
+            "fetched.width(&numbers).min(1)",
+        )],
+        tests: &["kv-client/lib::txn::scratch::tests::a_loop_of_reads"],
+    },
 ];

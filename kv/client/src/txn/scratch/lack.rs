@@ -1,11 +1,16 @@
 //! What a run on a copy has not had, and how the next one gets it.
 
 use super::{Key, Scratch};
-use crate::txn::{ABSENT, Fetch, Found, MAX_KEYS};
+use crate::txn::{ABSENT, Fetch, Found, MAX_FETCH, MAX_KEYS};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The widest block that is read ahead has 2 to this power of pages.
+const WIDEST: u32 = 11;
+/// Bytes of a key from which nothing is read ahead: the rest of the limit is for what is needed.
+const AHEAD_UNTIL: usize = 64 << 20;
 
 /// What a run has not had.
 #[derive(Debug, PartialEq)]
@@ -22,14 +27,22 @@ pub enum Lack {
 #[derive(Clone, Default)]
 pub(super) struct Fetched {
     pub(super) version: u64,
-    pub(super) requests: u32,
+    /// The numbers that its requests have covered.
+    pub(super) covered: u64,
+    pub(super) bytes: usize,
     pub(super) pages: BTreeMap<u64, Option<Bytes>>,
 }
 
 impl Fetched {
-    /// A path through a tree is fetched page by page. The more follows, the more is read ahead.
-    fn width(&self) -> u64 {
-        1 << (self.requests.saturating_sub(8) / 5).min(11)
+    /// The width of the blocks in which to fetch these rising numbers. They cover up to a quarter
+    /// of what was fetched before. So a job that finds its pages bit by bit still takes few runs.
+    fn width(&self, numbers: &[u64]) -> u64 {
+        let fits = |width: &u64| {
+            let blocks = numbers.chunk_by(|a, b| a / width == b / width).count();
+            blocks as u64 * width <= self.covered / 4 && self.bytes < AHEAD_UNTIL
+        };
+        let widths = (1..=WIDEST).map(|power| 1 << power);
+        widths.take_while(fits).last().unwrap_or(1)
     }
 }
 
@@ -39,36 +52,49 @@ impl Scratch {
         if !self.lacking_keys.is_empty() {
             return Some(Lack::Keys(self.lacking_keys.clone()));
         }
-        match self.lacks_pages() {
-            true => Some(Lack::Pages(self.lacking_pages())),
-            false => (self.work == 0).then_some(Lack::Work),
+        match self.work {
+            0 => Some(Lack::Work),
+            _ => self
+                .lacks_pages()
+                .then(|| Lack::Pages(self.lacking_pages())),
         }
     }
 
     /// The requests for the pages that the last run has lacked, each with its shard.
     pub fn lacking_pages(&self) -> Vec<(ShardId, Fetch)> {
-        let fetch = |(key, number): &(Bytes, u64)| {
-            let Key { shard, fetched, .. } = self.keys.get(key)?;
-            let (version, width) = fetched.as_ref().map(|of| (of.version, of.width()))?;
-            Some((
-                *shard,
-                Fetch {
-                    key: key.clone(),
-                    version,
-                    number: *number,
-                    width,
-                },
-            ))
-        };
-        let mut pages: Vec<_> = self.lacking_pages.iter().filter_map(fetch).collect();
-        // Many pages of one key are those of single elements: nothing is read ahead for them.
-        for of_one in pages
-            .chunk_by_mut(|a, b| a.1.key == b.1.key)
-            .filter(|all| all.len() > 1)
-        {
-            of_one.iter_mut().for_each(|(_, fetch)| fetch.width = 0);
+        let mut requests = Vec::new();
+        for (key, numbers) in &self.lacking_pages {
+            let Some(Key {
+                shard,
+                fetched: Some(fetched),
+                ..
+            }) = self.keys.get(key)
+            else {
+                continue;
+            };
+            let numbers = Vec::from_iter(numbers.iter().copied());
+            let width = fetched.width(&numbers);
+            let blocks = numbers.chunk_by(|a, b| width == 1 || a / width == b / width);
+            for (part, numbers) in blocks.flat_map(|block| block.chunks(MAX_FETCH).enumerate()) {
+                let width = if part == 0 { width } else { 1 };
+                let (key, version, numbers) = (key.clone(), fetched.version, numbers.to_vec());
+                requests.push((
+                    *shard,
+                    Fetch {
+                        key,
+                        version,
+                        numbers,
+                        width,
+                    },
+                ));
+            }
         }
-        pages
+        requests
+    }
+
+    /// Number of the pages that the run has lacked so far.
+    pub fn count_lacking_pages(&self) -> usize {
+        self.lacking_pages.values().map(BTreeSet::len).sum()
     }
 
     /// Whether the run has lacked a page so far.
@@ -86,12 +112,15 @@ impl Scratch {
             return 0;
         };
         let (fetched, mut bytes) = (Arc::make_mut(fetched), 0);
-        fetched.requests += u32::from(asked.width > 0);
+        fetched.covered += asked.width.max(asked.numbers.len() as u64);
         for (number, page) in pages {
             let len = page.len();
             bytes += fetched.pages.insert(number, Some(page)).map_or(len, |_| 0);
         }
-        fetched.pages.entry(asked.number).or_default();
+        for number in &asked.numbers {
+            fetched.pages.entry(*number).or_default();
+        }
+        fetched.bytes += bytes;
         bytes
     }
 
