@@ -449,7 +449,10 @@ impl<'a> Served<'a> {
     /// Repeats a read now that there is memory for its reply.
     async fn repeat(&mut self, mut read: Box<LongRead>) {
         let repeated = {
-            let mut repeating = pin!(self.session.repeat(&read));
+            let mut repeating = pin!(async {
+                let reply = self.session.repeat(&read).await?;
+                Ok(outbox::encode(reply, read.bytes, self.session.protocol()).await)
+            });
             let poll = |cx: &mut Context<'_>| {
                 self.pending.drive(&self.session, &mut self.done, cx);
                 repeating.as_mut().poll(cx)
@@ -457,7 +460,7 @@ impl<'a> Served<'a> {
             poll_fn(poll).await
         };
         match repeated {
-            Ok(reply) => self.put(&reply),
+            Ok(encoded) => self.outbox.append(encoded),
             Err(bytes) => {
                 read.bytes = bytes;
                 self.long = Some((Shown::Long(read), None));

@@ -8,11 +8,29 @@ use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
 use world::clock::{Instant, now};
 use world::net::Stream;
+use world::sync::aside;
 
 /// Bytes of replies that wait to be sent, beyond which no further one is added.
 const MAX_OUT: usize = 256 << 10;
 /// Bytes that must pass while replies wait for a client, for the connection to count as moving.
 const LEAST_MOVED: usize = 64 << 10;
+/// A reply with more elements takes milliseconds to encode and to free.
+const MANY: usize = 10_000;
+
+/// Encodes a reply of at most about `size` bytes, and lets no other connection wait for that.
+pub(super) async fn encode(reply: Reply, size: usize, protocol: Protocol) -> BytesMut {
+    let is_slow = !matches!(reply, Reply::Bulk(_)) && size > MANY * Reply::Null.size();
+    let encode = move || {
+        let mut encoded = BytesMut::with_capacity(reply.size());
+        reply.write(protocol, &mut encoded);
+        encoded
+    };
+    if is_slow {
+        aside(encode).await
+    } else {
+        encode()
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Outbox {
@@ -52,6 +70,11 @@ impl Outbox {
     pub(super) fn put(&mut self, reply: &Reply, protocol: Protocol) {
         self.out.reserve(reply.size());
         reply.write(protocol, &mut self.out);
+        self.held = self.held.max(self.out.capacity());
+    }
+
+    pub(super) fn append(&mut self, encoded: BytesMut) {
+        self.out.unsplit(encoded);
         self.held = self.held.max(self.out.capacity());
     }
 
