@@ -198,11 +198,11 @@ impl Layer {
     }
 }
 
-/// The first 24 bytes of a key as big-endian numbers, filled up with zeros. They decide nearly
+/// The first 32 bytes of a key as big-endian numbers, filled up with zeros. They decide nearly
 /// every comparison of a sort, which then stays within the processor's cache.
-fn start(key: &[u8]) -> [u64; 3] {
-    let mut start = [[0; 8]; 3];
-    let len = key.len().min(24);
+fn start(key: &[u8]) -> [u64; 4] {
+    let mut start = [[0; 8]; 4];
+    let len = key.len().min(32);
     start.as_flattened_mut()[..len].copy_from_slice(&key[..len]);
     start.map(u64::from_be_bytes)
 }

@@ -14,7 +14,7 @@ fn plain((key, value): Change<'_>) -> (&[u8], Option<&[u8]>) {
 fn keys_are_ordered_bytewise() {
     let mut keys = BTreeSet::new();
     for filler in [0, 7] {
-        for len in [0, 1, 7, 8, 9, 23, 24, 25, 39, 40, 41] {
+        for len in [0, 1, 7, 8, 9, 23, 24, 25, 31, 32, 33, 39, 40, 41] {
             keys.extend([0, 1, 7, 8, 255].map(|last| [vec![filler; len], vec![last]].concat()));
             keys.insert(vec![filler; len]);
         }
