@@ -1,15 +1,20 @@
 //! Commands on keys, whatever they hold.
 
-use super::base::arguments::{Call, Options, Parsed, integer, read, syntax, write};
-use super::base::op::{Lifetime, Op, Read, Write};
+mod payloads;
+
+pub use payloads::RestoreCollection;
+pub(crate) use payloads::{Dump, Restore};
+
+use super::base::arguments::{Call, Options, Parsed, read, syntax, write};
+use super::base::op::{Op, Read, Write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
-use super::expiry::{self, store};
+use super::expiry;
 use crate::channels::Classes;
-use crate::collection::db::{reading, writing};
-use crate::collection::{self, Content};
-use crate::{Keyspace, KeyspaceMut, Kind, MAX_VALUE, Reply, Stat, database, dump};
+use crate::collection::{self, db::writing};
+use crate::{Keyspace, KeyspaceMut, Kind, Reply, Stat, database};
 use bytes::Bytes;
+use payloads::restore;
 use serde::{Deserialize, Serialize};
 
 /// The rows of this family.
@@ -313,186 +318,6 @@ impl<'a> WriteOperation<'a> for CopyKey<'a> {
         }
         db.notify(Classes::GENERIC, "copy_to", to);
         Ok(Reply::Integer(1))
-    }
-}
-
-/// `DUMP`.
-pub(crate) struct Dump<'a> {
-    pub(crate) key: &'a Bytes,
-}
-
-impl<'a> ReadOperation<'a> for Dump<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        match db.stat(self.key)?.map(|stat| stat.kind) {
-            None | Some(Kind::String) => Ok(Reply::value(
-                db.get(self.key)?.map(|value| dump::write(&value)),
-            )),
-            Some(kind) => reading(db, |db| {
-                Ok(Reply::Bulk(dump::write_collection(&Content::read(
-                    db, self.key, kind,
-                )?)))
-            }),
-        }
-    }
-}
-
-fn restore(Call { args, .. }: Call) -> Parsed<Op> {
-    let mut options = Options { rest: &args[3..] };
-    let (mut replace, mut absolute) = (false, false);
-    while let Some(option) = options.next() {
-        match &option[..] {
-            b"replace" => replace = true,
-            b"absttl" => absolute = true,
-            // Neither is kept: keys are never evicted.
-            b"idletime" if !options.rest.is_empty() => {
-                if integer(options.value()?)? < 0 {
-                    return Err(Reply::error("Invalid IDLETIME value, must be >= 0"));
-                }
-            }
-            b"freq" if !options.rest.is_empty() => {
-                if !(0..=255).contains(&integer(options.value()?)?) {
-                    return Err(Reply::error("Invalid FREQ value, must be >= 0 and <= 255"));
-                }
-            }
-            _ => return syntax(),
-        }
-    }
-    let lifetime = match integer(&args[1])? {
-        ..0 => return Err(Reply::error("Invalid TTL value, must be >= 0")),
-        0 => Lifetime::Unlimited,
-        ms if absolute => Lifetime::Until(ms),
-        ms => Lifetime::Limited(ms),
-    };
-    if dump::is_collection(&args[2]) {
-        let (key, payload) = (args[0].clone(), args[2].clone());
-        return Ok(RestoreCollection {
-            key,
-            payload,
-            lifetime,
-            replace,
-        }
-        .into());
-    }
-    let value = dump::read(&args[2], MAX_VALUE).map_err(unreadable)?;
-    Ok(Op::Write(Write::Restore {
-        key: args[0].clone(),
-        value: value.into(),
-        lifetime,
-        replace,
-    }))
-}
-
-fn unreadable(error: dump::PayloadError) -> Reply {
-    match error {
-        dump::PayloadError::Checksum => Reply::error("DUMP payload version or checksum are wrong"),
-        dump::PayloadError::Value => Reply::error("Bad data format"),
-    }
-}
-
-fn busy_key() -> Reply {
-    Reply::Error("BUSYKEY Target key name already exists.".into())
-}
-
-/// `RESTORE` of anything but a string.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RestoreCollection {
-    /// The key.
-    pub key: Bytes,
-    /// What `DUMP` has returned.
-    pub payload: Bytes,
-    /// For how long.
-    pub lifetime: Lifetime,
-    /// Also if the key exists.
-    pub replace: bool,
-}
-
-impl<'a> WriteOperation<'a> for &'a RestoreCollection {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [&self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(3),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: self.lifetime.names_time_of_day(),
-            value_bytes: self.payload.len(),
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        const ROOM: usize = 8 * MAX_VALUE;
-        let key = &self.key;
-        if db.stat(key)?.is_some() && !self.replace {
-            return Ok(busy_key());
-        }
-        db.spend(256 * self.payload.len() as u64)?;
-        let mut content = dump::read_collection(&self.payload, (64 * self.payload.len()).min(ROOM));
-        if matches!(content, Err(dump::PayloadError::Value)) {
-            // It may be compressed very well.
-            db.spend(4 * ROOM as u64)?;
-            content = dump::read_collection(&self.payload, ROOM);
-        }
-        let content = match content {
-            Ok(content) => content,
-            Err(error) => return Ok(unreadable(error)),
-        };
-        let Ok(deadline) = expiry::deadline(db.now(), self.lifetime, None) else {
-            return expiry::delete(db, key).map(|_| Reply::ok());
-        };
-        let reply = writing(db, |db| content.store(db, key).map(|()| Reply::ok()))?;
-        db.notify(Classes::GENERIC, "restore", key);
-        db.set_deadline(key, deadline).map(|()| reply)
-    }
-}
-
-/// `RESTORE` of a string.
-pub(crate) struct Restore<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) value: &'a Bytes,
-    pub(crate) lifetime: Lifetime,
-    pub(crate) replace: bool,
-}
-
-impl<'a> WriteOperation<'a> for Restore<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: self.lifetime.level(),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: self.lifetime.names_time_of_day(),
-            value_bytes: self.value.len(),
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self {
-            key,
-            value,
-            lifetime,
-            replace,
-        } = self;
-        let before = db.stat(key)?;
-        if before.is_some() && !replace {
-            return Ok(busy_key());
-        }
-        if store(db, key, value.clone(), lifetime, before)? {
-            db.notify(Classes::GENERIC, "restore", key);
-        }
-        Ok(Reply::ok())
     }
 }
 
