@@ -185,7 +185,9 @@ async fn send(client: &Client, batch: &[Record]) -> Result<Vec<Outcome>, WriteEr
                 "an entry of a stream has no fields".into(),
             ));
         };
-        ops.extend(parser.parse(&request, Clock { unix_ms: 0 }).map(Op::Redis));
+        let refused = |why| WriteError::Invalid(format!("an element is refused: {why:?}"));
+        let op = parser.parse(&request, Clock { unix_ms: 0 });
+        ops.push(Op::Redis(op.map_err(refused)?));
     }
     ops.push(plain(Change::Expire(*lifetime)));
     let deleted = client.batch(vec![plain(Change::Delete)]).await?;
