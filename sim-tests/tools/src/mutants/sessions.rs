@@ -4,7 +4,7 @@ use super::mutant::{Mutant, edit};
 
 const REPEAT: &str = "return Ok(instead);";
 const AGAIN: &str = "if matches!(instead, Reply::Stored(_)) {
-                let outcomes = self.run(rows, at, shard, ops)?;
+                let outcomes = self.run(rows, at, shard, ops, &mut Allowance::default())?;
                 return Ok(Response::Written(outcomes).into());
             }
             return Ok(instead);";
