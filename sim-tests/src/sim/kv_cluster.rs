@@ -98,7 +98,9 @@ impl KvOptions {
         Arc::new(move |disk, shutdown| {
             let mut replica = replica.clone();
             let installed = lock(&setup.builds).get(&(group, place)).copied();
-            replica.level = installed.unwrap_or(replica.level);
+            if let Some(level) = installed {
+                (replica.level, replica.protocol) = (level, world::net::PROTOCOL);
+            }
             let own = setup.address(group, place);
             replica.peers.insert(replica.node, own);
             let listen = format!("0.0.0.0:{}", setup.port(group, place));

@@ -206,6 +206,10 @@ async fn converge(
     }
     liveness::quiet(&machines, &plan.options, &recorder).await;
     if plan.options.collections {
+        if plan.options.old_member {
+            upgrade::install_on_old_members(&machines).await;
+            liveness::quiet(&machines, &plan.options, &recorder).await;
+        }
         recorder.end_collections(&machines.cluster).await;
     }
     if plan.options.transactions > 0 {

@@ -24,6 +24,18 @@ pub(super) async fn install_everywhere(machines: &Machines) {
     }
 }
 
+/// Starts the members of the oldest protocol with this build. That protocol carries no clocks, so
+/// as leaders they refuse what needs the time of day. A real cluster with one stays below level 3.
+pub(super) async fn install_on_old_members(machines: &Machines) {
+    for key in machines.all() {
+        if let (group, place @ 1) = machines.site(key) {
+            machines.hold(key, Down::Process).await;
+            machines.cluster.install(group, place, LEVEL);
+            machines.release(key);
+        }
+    }
+}
+
 /// Waits until the cluster and its groups are at the level of this build.
 ///
 /// # Panics
