@@ -13,12 +13,13 @@ use sim_tests::campaign::record::Record;
 use sim_tests::campaign::{draw, marks};
 use sim_tests::report;
 use sim_tests::report::minimise::{Limits, less_load, minimise};
-use sim_tests::sim::campaign;
+use sim_tests::sim::{campaign, trace};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tracing_subscriber::fmt::format::Writer;
 use world::sync::lock;
 
 /// Real time for finding a smaller plan that fails.
@@ -103,9 +104,21 @@ fn run_all(plans: Vec<Plan>) -> Vec<Record> {
     std::mem::take(&mut *lock(&records)).into_values().collect()
 }
 
+/// Prints what the servers log, as far as `RUST_LOG` asks for it, with the time of the simulation.
+fn print_logs() {
+    let Some(filter) = said("RUST_LOG") else {
+        return;
+    };
+    let clock: fn(&mut Writer<'_>) -> std::fmt::Result =
+        |line| write!(line, "{:.6}", trace::now_us() as f64 / 1e6);
+    let logger = tracing_subscriber::fmt().with_env_filter(filter);
+    logger.with_ansi(false).with_timer(clock).init();
+}
+
 /// One run: the plan of the seed, or the one in `HOLDFAST_PLAN`.
 #[test]
 fn campaign() {
+    print_logs();
     let plan = match said("HOLDFAST_PLAN") {
         Some(path) => read(Path::new(&path)),
         None => draw::plan(seed()),
