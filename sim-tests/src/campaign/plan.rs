@@ -47,7 +47,7 @@ pub struct Options {
     /// message.
     pub append_bytes: usize,
     /// Most bytes of a chunk of a snapshot or of a moving shard, with small limits; 0: it follows
-    /// the length of the values.
+    /// the length of the values. With feeds, at least 2 KiB.
     pub chunk_bytes: usize,
     /// The first member of each group speaks only the oldest protocol, as during an upgrade.
     pub old_member: bool,

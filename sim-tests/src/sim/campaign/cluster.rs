@@ -50,6 +50,8 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         };
         replica.store.chunk_bytes = match options.chunk_bytes {
             0 => (options.padding / 4).max(filler_share).max(least),
+            // A megabyte of changes takes many chunks even so.
+            bytes if options.feeds => bytes.max(least),
             bytes => bytes,
         };
     }
