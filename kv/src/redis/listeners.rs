@@ -104,7 +104,8 @@ impl RedisPorts {
         let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::server));
         let topology = Topology::new(service.clone(), asking, limits);
         let (running, hub) = (self.running, Arc::<Hub>::default());
-        let shared = (hub.clone(), Waits::new(waiting), Arc::default());
+        let waits = Waits::new(waiting, client.clone());
+        let shared = (hub.clone(), waits, Arc::default());
         let mut reading = Box::pin(hub.run(client.clone()));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {

@@ -23,6 +23,8 @@ const UNSEEN: Presence = Some((0, Kind::String));
 pub(super) struct Waits {
     /// One of its own: the requests that are held must not fill the connections of commands.
     client: Client,
+    /// The one that the commands use.
+    commands: Client,
     tickets: AtomicU64,
     keys: Mutex<BTreeMap<Bytes, Awaited>>,
 }
@@ -70,10 +72,11 @@ pub(super) struct Place<'a> {
 }
 
 impl Waits {
-    pub(super) fn new(client: Client) -> Arc<Waits> {
+    pub(super) fn new(client: Client, commands: Client) -> Arc<Waits> {
         let client = client.with_timeout(4 * kv_client::feed::HOLD);
         Arc::new(Waits {
             client,
+            commands,
             tickets: AtomicU64::default(),
             keys: Mutex::default(),
         })
@@ -117,6 +120,9 @@ impl Waits {
 
     /// Ends with the first answer for which nobody waits.
     async fn follow_key(self: Arc<Self>, key: Bytes) {
+        // The command has just reached the key. This client may have been idle for long, and would
+        // wait out a whole hold at a former leader that has fallen silent.
+        self.client.route_like(&self.commands, &key);
         let mut seen = UNSEEN;
         loop {
             let asked = async {

@@ -56,6 +56,24 @@ async fn they_are_served_in_their_order_after_a_failover_and_a_move() {
 }
 
 #[madsim::test]
+async fn a_new_wait_does_not_begin_at_a_silent_former_leader() {
+    let (cluster, _, key) = queue().await;
+    let early = worker(&cluster, &format!("blpop {key} 1"), 60_000).await;
+    assert_eq!(early.await.unwrap(), Some(Reply::NullArray));
+    // The request at the group outlasts its waiter.
+    sleep(kv_client::feed::HOLD).await;
+    let former = cluster.key(1, cluster.leader(1).await);
+    cluster.nodes.pause(former);
+    let asked = worker(&cluster, &format!("llen {key}"), 60_000).await;
+    assert_eq!(asked.await.unwrap(), Some(Reply::Integer(0)));
+    let late = worker(&cluster, &format!("blpop {key} 2"), 60_000).await;
+    worker(&cluster, &format!("rpush {key} x"), 60_000).await;
+    assert_eq!(late.await.unwrap(), job(&key, "x"));
+    cluster.nodes.resume(former);
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
 async fn those_that_wait_or_have_left_write_nothing() {
     let ((cluster, _, key), writes) = (queue().await, Arc::new(Mutex::new(0)));
     say(&cluster, RedisPort::Proxy, "xgroup create s g $ mkstream").await;

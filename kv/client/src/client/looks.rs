@@ -56,6 +56,12 @@ impl Client {
         }
     }
 
+    /// For Holdfast's own servers: the next request about `key` goes where `other` would send it.
+    #[doc(hidden)]
+    pub fn route_like(&self, other: &Client, key: &[u8]) {
+        self.inner.router.learn_from(&other.inner.router, key);
+    }
+
     /// See [`Call::Look`]. `None`: the holder has lost its locks.
     pub(super) async fn look(
         &self,

@@ -11,7 +11,7 @@ const AVOID: Duration = Duration::from_millis(500);
 const FORWARD: Duration = Duration::from_secs(10);
 
 /// What the client knows of a group's servers.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Group {
     /// The addresses with which the group joined, by the newest configuration.
     pub joined: Vec<String>,

@@ -275,4 +275,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["kv-client/lib::txn::scratch::tests::a_loop_of_reads"],
     },
+    Mutant {
+        id: "Y26",
+        star: false,
+        what: "a wait begins where the last one ended",
+        seen: "a worker waits beside a job, at a former leader that is silent",
+        edits: &[edit(
+            "kv::follow_key",
+            "self.client.route_like(&self.commands, &key);",
+            "",
+        )],
+        tests: &["sim-tests/redis::blocking::a_new_wait"],
+    },
 ];
