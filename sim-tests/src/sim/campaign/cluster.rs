@@ -26,6 +26,21 @@ pub(super) fn options(plan: &Plan) -> KvOptions {
     }
 }
 
+/// The shortest chunk (bytes) with which the rows of feeds and collections take only hundreds.
+fn shortest_chunk(options: &Options) -> usize {
+    if options.feeds {
+        // A feed has the whole list for each append to it, so it grows with the square of the
+        // appends: to 8 MB, when the lists are too long to be reported.
+        let client_seconds = options.transactions * options.load_ms / 1000;
+        (client_seconds.pow(2) as usize / 4).clamp(2 << 10, 16 << 10)
+    } else if options.collections {
+        // A page has a kilobyte.
+        2 << 10
+    } else {
+        512
+    }
+}
+
 /// Sets a server's limits.
 fn adjust(options: &Options, replica: &mut raft::replica::Options) {
     let disk = options.disk_kib << 10;
@@ -41,13 +56,7 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         replica.log.recover_bytes = options.recover_kib << 10;
         // The client that fills disks fills half of each.
         let filler_share = if fills_disks { disk as usize / 256 } else { 0 };
-        // With feeds a shard also has each change once for each subscription, and a page has
-        // a kilobyte.
-        let least = if options.feeds || options.collections {
-            2048
-        } else {
-            512
-        };
+        let least = shortest_chunk(options);
         replica.store.chunk_bytes = match options.chunk_bytes {
             0 => (options.padding / 4).max(filler_share).max(least),
             // A megabyte of changes takes many chunks even so.
