@@ -1,6 +1,7 @@
 //! Workers that wait: in their order, without log entries, and across failovers and moves.
 
 use super::*;
+use sim_tests::sim::campaign::network::{self, Vanish};
 use std::sync::Mutex;
 use tokio::task::JoinHandle;
 
@@ -62,14 +63,16 @@ async fn a_new_wait_does_not_begin_at_a_silent_former_leader() {
     assert_eq!(early.await.unwrap(), Some(Reply::NullArray));
     // The request at the group outlasts its waiter.
     sleep(kv_client::feed::HOLD).await;
-    let former = cluster.key(1, cluster.leader(1).await);
-    cluster.nodes.pause(former);
+    // It still answers pings, or the link would give it up.
+    network::install();
+    network::black_hole(0, Some(((1, cluster.leader(1).await), Vanish::Heard)));
+    sleep(Duration::from_secs(5)).await;
     let asked = worker(&cluster, &format!("llen {key}"), 60_000).await;
     assert_eq!(asked.await.unwrap(), Some(Reply::Integer(0)));
     let late = worker(&cluster, &format!("blpop {key} 2"), 60_000).await;
     worker(&cluster, &format!("rpush {key} x"), 60_000).await;
     assert_eq!(late.await.unwrap(), job(&key, "x"));
-    cluster.nodes.resume(former);
+    network::heal(&cluster.nodes);
     cluster.nodes.finish().await;
 }
 
