@@ -11,6 +11,7 @@ const COPIED: &[&str] = &[
     "Cargo.toml",
     "Cargo.lock",
     ".cargo",
+    "README.md",
     "raft",
     "ctrler",
     "kv",

@@ -50,6 +50,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
             Query::PendingWork => Answer::PendingWork(self.pending_work()),",
             ),
             edit(
+                "kv::refusal",
+                "| Query::Converted",
+                "| Query::Seen { .. } | Query::Converted",
+            ),
+            edit(
                 "kv::serve",
                 "            Request::Write { shard, seq, ops } => match check_write(&ops) {
                 Ok(()) => {",
