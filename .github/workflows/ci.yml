@@ -9,7 +9,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [lint, test, release]
+        part: [lint, test, release, extra]
     steps:
       - uses: actions/checkout@v4
       - run: rustup update --no-self-update stable

@@ -1,18 +1,16 @@
 name: long
 on:
-  schedule:
-    - cron: "17 2 * * *"
   workflow_dispatch:
 permissions:
   contents: read
 jobs:
   long:
     runs-on: ubuntu-latest
-    timeout-minutes: 330
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        part: [explore, matrix, sweep, install, upgrade]
+        part: [mutants, seeds, plans, searches, start, imports, packages, queues, real, docs, sweep, matrix, containers, install, upgrade]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -1,6 +1,6 @@
 //! What changes and requests cost the state machine of a controller, with 16 384 shards and 10, 100
 //! and 1 000 groups of three: `cargo bench -p ctrler --bench scale`. `kv/docs/scale.md` has the
-//! results.
+//! estimates for large clusters.
 //!
 //! The rows are in memory, and there is no log and no network. Times are processor time of the
 //! thread, as Linux counts it, so other work on the machine changes them little.

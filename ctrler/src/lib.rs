@@ -35,6 +35,7 @@
 
 pub mod access;
 pub mod change;
+#[cfg(feature = "command")]
 pub mod command;
 pub mod history;
 pub mod machine;

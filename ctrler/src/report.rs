@@ -14,7 +14,9 @@ pub use reporter::Reporter;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 use world::codec::{decode_versioned, encode_versioned};
+use world::net::Link;
 
 /// The channel of a server's port that takes [`Request`]s.
 pub const CHANNEL: u8 = 6;
@@ -32,6 +34,8 @@ pub enum Request {
         /// The samples that ended at most this long ago are wanted.
         history_ms: u32,
     },
+    /// Asks for the [`Quota`] of its group.
+    Quota,
 }
 
 /// The answer to a [`Request`].
@@ -44,6 +48,31 @@ pub enum Response {
     Clock(i64),
     /// To Report.
     Report(Box<Report>),
+    /// To Quota. `None`: its group has none.
+    Quota(Option<Quota>),
+}
+
+/// The bytes of rows that a group may have, and has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quota {
+    /// Those that it has, with those of shards that are to arrive.
+    pub used: u64,
+    /// Those beyond which it refuses writes.
+    pub limit: u64,
+    /// The member whose disk sets the limit.
+    pub node: u64,
+}
+
+impl Quota {
+    /// The share that is taken.
+    pub fn percent(&self) -> u64 {
+        (u128::from(self.used) * 100 / u128::from(self.limit.max(1))) as u64
+    }
+
+    /// Whether an operator should hear of it.
+    pub fn is_near(&self) -> bool {
+        self.percent() >= 80
+    }
 }
 
 /// What only a server itself knows.
@@ -75,6 +104,9 @@ pub struct Report {
     pub arrivals: Vec<Arriving>,
     /// The oldest lock of a transaction in its group.
     pub lock: Option<OldLock>,
+    /// That of its group. It has a request of its own: released builds read no longer report.
+    #[serde(skip)]
+    pub quota: Option<Quota>,
 }
 
 /// A lock of a transaction. The order is that of age.
@@ -155,6 +187,18 @@ impl Response {
 }
 
 impl Report {
+    /// Asks a server for a report, with its quota.
+    pub async fn ask(link: &Link, request: &Request, deadline: Duration) -> Option<Report> {
+        let call = async |request: &Request| link.call(CHANNEL, request.to_bytes(), deadline).await;
+        let (report, quota) = tokio::join!(call(request), call(&Request::Quota));
+        let quota = match quota.ok().and_then(|reply| Response::from_bytes(&reply)) {
+            Some(Response::Quota(quota)) => quota,
+            _ => None,
+        };
+        let report = Report::from_reply(&report.ok()?)?;
+        Some(Report { quota, ..report })
+    }
+
     /// The report in the body of a reply, if it is one.
     pub fn from_reply(bytes: &[u8]) -> Option<Report> {
         match Response::from_bytes(bytes)? {

@@ -24,6 +24,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::info;
+use world::Boxed;
 use world::codec::{decode, encode};
 use world::disk::Disk;
 use world::net::{BoxFuture, Hello, Server, Service};
@@ -45,28 +46,39 @@ pub struct ServerOptions {
 
 /// Runs a controller until `shutdown` resolves, or until it fails. The simulation runs this
 /// function too.
-pub async fn run(
+pub fn run(
     options: ServerOptions,
     disk: Disk,
     shutdown: impl Future<Output = ()> + Send + 'static,
-) -> Result<(), Fatal> {
-    run_watched(options, disk, shutdown, Watch::default()).await
+) -> Boxed<'static, Result<(), Fatal>> {
+    run_watched(options, disk, shutdown, Watch::default())
 }
 
 /// Like [`run`], and shows the controller in `watch` while its replica runs.
-pub async fn run_watched(
+pub fn run_watched(
     options: ServerOptions,
     disk: Disk,
     shutdown: impl Future<Output = ()> + Send + 'static,
     watch: Watch<Controller>,
-) -> Result<(), Fatal> {
-    let mut shutdown = Box::pin(shutdown);
-    loop {
-        match start(options.clone(), disk.clone(), &mut shutdown, &watch).await {
-            Err(end) if end.is_restart() => info!("{end}"),
-            ended => return ended,
+) -> Boxed<'static, Result<(), Fatal>> {
+    run_with_restarts(options, disk, Box::pin(shutdown), watch)
+}
+
+/// Not generic and boxed, so the controller is compiled here and not again by each caller.
+fn run_with_restarts(
+    options: ServerOptions,
+    disk: Disk,
+    mut shutdown: Boxed<'static, ()>,
+    watch: Watch<Controller>,
+) -> Boxed<'static, Result<(), Fatal>> {
+    Box::pin(async move {
+        loop {
+            match start(options.clone(), disk.clone(), &mut shutdown, &watch).await {
+                Err(end) if end.is_restart() => info!("{end}"),
+                ended => return ended,
+            }
         }
-    }
+    })
 }
 
 async fn start(
@@ -121,7 +133,7 @@ async fn start(
         reads,
         watch: Stopwatch::default(),
     };
-    let mut serving = Box::pin(server.serve(Arc::new(Guarded { guard, inner })));
+    let mut serving = server.serve(Arc::new(Guarded { guard, inner }));
     let mut bootstrap = Box::pin(bootstrap::run(replica.clone(), options.shards, reads));
     let mut bootstrapped = false;
     let ended = loop {

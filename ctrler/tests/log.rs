@@ -160,7 +160,7 @@ fn two_replicas_agree_on_every_reply_and_row() {
 /// adds its digests here, and none is ever changed.
 #[test]
 fn a_log_has_the_same_effect_in_every_build() {
-    assert_eq!(LEVEL, 3, "a new level adds its own digests here");
+    assert_eq!(LEVEL, 4, "a new level adds its own digests here");
     let digests = |level| {
         let (mut state, mut answers) = (StateMachine::not_bootstrapped(), Rows::in_memory());
         for (place, command) in log(1, level).iter().enumerate() {
@@ -172,6 +172,7 @@ fn a_log_has_the_same_effect_in_every_build() {
     assert_eq!(digests(1), (0x8ea5069adaa6a4b7, 0xc981fa7d5af55cca));
     assert_eq!(digests(2), (0x89007007558a760b, 0xf526effe312b9f36));
     assert_eq!(digests(3), (0x6368246db4e3c6b7, 0xf526effe312b9f36));
+    assert_eq!(digests(4), (0x6728a5c40e1d90ff, 0xf526effe312b9f36));
 }
 
 /// Controllers of different builds apply the same entry. So a build that knows a command of a

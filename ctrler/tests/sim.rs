@@ -1,5 +1,11 @@
-//! The asynchronous tests of the controllers, run again in the simulation.
+//! The tests of the controllers. Those that are asynchronous run in the simulation.
 
+mod changes;
 mod client;
 mod common;
+mod history;
+mod levels;
+mod log;
+mod rebalance;
+mod report;
 mod server;

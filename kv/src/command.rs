@@ -1,14 +1,15 @@
 //! The program `kv`: its flags, its start and its health checks. `kvctl up` runs it too, in child
 //! processes.
 
-use crate::http::{self, Seen, Subject};
-use crate::machine::level_1::LEVEL_1;
-use crate::redis::{self, RedisOptions};
+use crate::http;
+use crate::redis::RedisOptions;
 use crate::server::{self, ServerOptions};
+use crate::subject::{Seen, Subject};
 use clap::Parser;
 use ctrler::server::Watch;
 use ctrler_client::{Client, level};
 use kv_client::api::{CHANNEL, KvStatus, Request, Response};
+use kv_machine::level_1::LEVEL_1;
 use raft::replica::Options;
 use startup::{Addresses, Peers};
 use std::ffi::OsString;
@@ -72,7 +73,7 @@ pub struct Args {
     pub redis_announce: Option<String>,
     /// How long a command on a Redis port waits for other servers before it gets an error; keep it
     /// a fifth below the clients' own timeout [default: 4s]
-    #[arg(long, env = "KV_REDIS_TIMEOUT", value_name = "TIME", value_parser = redis::parse_timeout)]
+    #[arg(long, env = "KV_REDIS_TIMEOUT", value_name = "TIME", value_parser = startup::parse_redis_timeout)]
     pub redis_timeout: Option<Duration>,
     /// Memory that this server may use, from 128M; sizes its caches and queues [default: the
     /// container's limit, or the machine's memory]
@@ -164,8 +165,8 @@ async fn start(args: Args) -> Result<(), String> {
     let connections = args
         .connection_memory
         .map(|mib| mib.saturating_mul(1 << 20));
-    let mut replica =
-        Options::new(args.group, id, peers.0).fit(startup::memory(args.memory), connections)?;
+    let memory = startup::memory(args.memory);
+    let mut replica = Options::new(args.group, id, peers.0).fit(memory, connections)?;
     replica.limits = startup::limits(replica.limits, args.max_clients)?;
     replica.store.open_files += startup::spare_files(&replica.limits);
     args.monitoring.tune(&mut replica);
@@ -180,6 +181,7 @@ async fn start(args: Args) -> Result<(), String> {
             announce: args.redis_announce,
             timeout: args.redis_timeout,
             idle_timeout: args.idle_timeout,
+            memory: Some(memory),
         },
     };
     let watch = Watch::default();

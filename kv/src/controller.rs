@@ -1,6 +1,7 @@
 //! The program `ctrler`: a controller with the HTTP port that this package adds.
 
-use crate::http::{self, Seen, Subject};
+use crate::http;
+use crate::subject::{Seen, Subject};
 use clap::Parser;
 use ctrler::server::{self, ServerOptions, Watch};
 use std::ffi::OsString;

@@ -73,7 +73,7 @@
 //! If B does not answer, A asks the controllers for B's record: B may have left the cluster and
 //! been shut down since. When the last group leaves, its shards are `Held`: kept, and not served. A
 //! group enters configuration *n*+1 when all its migrations for configuration *n* are complete.
-//! [`machine`] has the diagram of the states, [`mover`] the tasks.
+//! [`machine`] has the states, [`mover`] the tasks.
 //!
 //! # Redis
 //!
@@ -138,9 +138,12 @@
 //!
 //! # Where to read on
 //!
+//! This package has the programs and their HTTP port. The other modules are re-exported from
+//! [`kv_machine`], [`kv_node`], [`kv_admin`] and [`kv_ctl`].
+//!
 //! | Module | Start with |
 //! |---|---|
-//! | [`machine`] | the states of a shard; [`machine::keys`] for the layout of the rows |
+//! | [`machine`] | its floors; [`machine::keys`] for the layout of the rows |
 //! | [`mover`] | [`mover::plan`], the decisions as pure functions |
 //! | [`server`] | [`server::run`], which starts everything |
 //! | [`backup`] | the cut over all groups, the files of a backup, and restores |
@@ -152,21 +155,17 @@
 //! The client is the crate [`kv_client`]; [`client`], [`api`] and [`slot`] are its deprecated
 //! forms. The manual is in `kv/docs`, and `interfaces.md` there says what is stable.
 
-mod access;
-pub mod backup;
 pub mod command;
 pub mod controller;
-pub mod ctl;
-pub mod diagnosis;
 pub mod http;
-pub mod machine;
 mod metrics;
-pub mod mover;
 mod page;
-pub mod redis;
-pub mod server;
-mod survey;
-pub mod upgrade;
+mod subject;
+
+pub use kv_admin::{backup, diagnosis, upgrade};
+pub use kv_ctl as ctl;
+pub use kv_machine as machine;
+pub use kv_node::{mover, redis, server};
 
 // What programs for release df87bec use. Nothing else in this crate does.
 #[deprecated(since = "0.3.0", note = "use `kv_client::api`")]

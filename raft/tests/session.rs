@@ -268,7 +268,7 @@ fn a_full_table_drops_closed_then_longest_idle_then_none() {
         t.write(1001, ids[7], 1, 0),
         Refused(Refusal::SessionExpired)
     );
-    assert_eq!(t.table.dropped(), []);
+    assert_eq!(t.table.dropped(), [0u64; 0]);
     assert_eq!(t.open(1001), Err(Refusal::Busy));
 
     // Then the longest idle one, and among equals the one with the lowest id.

@@ -1,5 +1,5 @@
-//! The tests of the log, the store and identities in the simulation, where a seed repeats them:
-//! `cargo sim -- log_`.
+//! The tests of the log, the store, sessions and identities in the simulation, where a seed repeats
+//! them: `cargo sim -- log_`.
 
 mod identity;
 mod log_damage;
@@ -9,6 +9,8 @@ mod log_read;
 mod log_room;
 mod log_support;
 mod log_walk;
+mod session;
+mod session_walk;
 mod store;
 mod store_common;
 mod store_family;

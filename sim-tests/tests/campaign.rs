@@ -1,5 +1,7 @@
 //! The campaign: whole clusters under everything that can go wrong, drawn by the seed.
 //!
+//! The runner makes a test of [`campaign`] for each of its seeds and for each kept plan.
+//!
 //! `HOLDFAST_PLAN=FILE` runs a kept plan instead of the drawn one. These write files, whether the
 //! run passes or not: `HOLDFAST_RECORD=FILE` the whole run as JSON, `HOLDFAST_SUMMARY=FILE` its
 //! figures, `HOLDFAST_PAGE=FILE` its timeline.
@@ -8,25 +10,18 @@
 //! `HOLDFAST_MINIMISE=SECONDS`, and leaves the smallest plan that still fails and its timeline.
 //! With `HOLDFAST_RECORD` or `HOLDFAST_SUMMARY` it does not.
 
+use sim_tests::campaign::draw;
 use sim_tests::campaign::plan::Plan;
 use sim_tests::campaign::record::Record;
-use sim_tests::campaign::{draw, marks};
 use sim_tests::report;
 use sim_tests::report::minimise::{Limits, less_load, minimise};
 use sim_tests::sim::{campaign, trace};
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tracing_subscriber::fmt::format::Writer;
-use world::sync::lock;
 
 /// Real time for finding a smaller plan that fails.
 const MINIMISE: Duration = Duration::from_secs(120);
-/// Number of seeds of [`ensemble`]: 27 mixed plans, and three of each focus. Those of neighbouring
-/// seeds do not overlap.
-const ENSEMBLE: u64 = 81;
 
 /// The value of an environment variable, unless it is empty.
 fn said(variable: &str) -> Option<String> {
@@ -88,22 +83,6 @@ fn explain(record: &Record, invariant: &str) {
     println!("{}", report::failure(&whole, &directory));
 }
 
-/// Runs the plans on all cores. The records are in their order.
-fn run_all(plans: Vec<Plan>) -> Vec<Record> {
-    let (next, records) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
-    let work = || {
-        loop {
-            let at = next.fetch_add(1, Ordering::Relaxed);
-            let Some(plan) = plans.get(at) else { return };
-            let record = campaign::run("campaign", plan, false);
-            lock(&records).insert(at, record);
-        }
-    };
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| (0..cores).for_each(|_| drop(scope.spawn(work))));
-    std::mem::take(&mut *lock(&records)).into_values().collect()
-}
-
 /// Prints what the servers log, as far as `RUST_LOG` asks for it, with the time of the simulation.
 fn print_logs() {
     let Some(filter) = said("RUST_LOG") else {
@@ -142,42 +121,6 @@ fn campaign() {
     match (&record.violation, whole.or(summary)) {
         (Some(v), Some(_)) => panic!("{} is violated: {}", v.invariant, v.message),
         _ => judge(&record),
-    }
-}
-
-/// Several seeds. None fails, and together they take every path that is not rare.
-#[test]
-fn ensemble() {
-    let mut hits: BTreeMap<String, u64> = BTreeMap::new();
-    let plans = (0..ENSEMBLE).map(|n| draw::plan(seed() * 1_000_000 + n));
-    for record in run_all(plans.collect()) {
-        for (mark, times) in &record.summary.marks {
-            *hits.entry(mark.clone()).or_default() += times;
-        }
-        judge(&record);
-    }
-    for (mark, times) in &hits {
-        println!("{times:>9}  {mark}");
-    }
-    let missed = marks::missed(&hits);
-    assert!(missed.is_empty(), "never in {ENSEMBLE} seeds: {missed:#?}");
-}
-
-/// Plans that once failed pass.
-#[test]
-fn kept_plans() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
-    let files =
-        std::fs::read_dir(&directory).unwrap_or_else(|e| panic!("{}: {e}", directory.display()));
-    let mut paths: Vec<_> = files
-        .map(|f| f.expect("a readable directory").path())
-        .collect();
-    paths.retain(|path| path.extension().is_some_and(|e| e == "json"));
-    paths.sort();
-    let records = run_all(paths.iter().map(|path| read(path)).collect());
-    for (path, record) in paths.iter().zip(records) {
-        println!("{}", path.display());
-        judge(&record);
     }
 }
 

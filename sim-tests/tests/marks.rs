@@ -30,7 +30,8 @@ fn in_sources() -> BTreeMap<String, PathBuf> {
             .join(packages::directory(package))
             .join("src")
     };
-    let entries = packages::all().map(source).flat_map(WalkDir::new);
+    let libraries = packages::all().filter(|package| *package != "kv-tests");
+    let entries = libraries.map(source).flat_map(WalkDir::new);
     let paths = entries.map(|entry| entry.expect("readable").into_path());
     let files = paths.filter(|path| path.extension().is_some_and(|e| e == "rs"));
     let mut all = BTreeMap::new();

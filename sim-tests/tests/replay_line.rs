@@ -59,7 +59,7 @@ fn the_replay_line_has_the_plan_and_nothing_that_is_only_written() {
         ("HOLDFAST_RECORD", "/x/run.json"),
     ];
     let files = files.map(|(name, value)| (name.to_string(), value.to_string()));
-    let line = "MADSIM_TEST_SEED=7 cargo test -p sim-tests --test simulation -- --exact";
+    let line = "MADSIM_TEST_SEED=7 cargo sim -- --exact";
     assert_eq!(
         replay_line("campaign::campaign", 7, &files),
         format!("HOLDFAST_PLAN=/x/a.json {line} campaign::campaign")

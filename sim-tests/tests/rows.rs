@@ -1,11 +1,11 @@
 //! The check of the rows on a disk at the end of a run.
 
 use bytes::Bytes;
-use kv::machine::keys;
-use kv::machine::keys::{counters, shard};
-use kv::machine::state::{Counters, Row, ShardRow};
-use kv::machine::value::Head;
-use kv::machine::value::Stored;
+use kv_machine::keys;
+use kv_machine::keys::{counters, shard};
+use kv_machine::state::{Counters, Row, ShardRow};
+use kv_machine::value::Head;
+use kv_machine::value::Stored;
 use sim_tests::sim::campaign::rows::Belonging;
 
 /// Judges a shard with one key, and with these deadlines for that key in its index.

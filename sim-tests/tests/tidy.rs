@@ -43,7 +43,7 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
         complain(FILE, format!("{} lines: split it by subject", lines.len()));
     }
     let simulation = name.starts_with("raft/world/") || name.starts_with("sim-tests/");
-    // `.ci/long` runs the ignored tests of this package, and no others.
+    // `.ci/long searches` runs the ignored tests of this package, and no others.
     let is_long_tier = name.starts_with("sim-tests/explore/");
     let gates = ["(madsim)", "(madsim,"];
     let choice = "select".to_owned() + "! {";

@@ -245,6 +245,12 @@ impl Client {
         self.conn.learned()
     }
 
+    /// For Holdfast's own programs: the addresses at which it looks for controllers.
+    #[doc(hidden)]
+    pub fn seeds(&self) -> Vec<String> {
+        self.conn.servers()
+    }
+
     /// The address of every controller, with its status or why it did not answer.
     pub async fn status(&self, deadline: Duration) -> Vec<(String, Result<ReplicaStatus, String>)> {
         self.status_at(self.conn.servers(), deadline).await
@@ -263,7 +269,7 @@ impl Client {
             let asked = server.clone();
             pages.push((
                 server,
-                tokio::spawn(async move {
+                world::sync::spawn(async move {
                     match conn.status(&asked, deadline).await {
                         Ok(reply) => match reply {
                             Some(Response::Status(status)) => Ok(status),
@@ -290,7 +296,7 @@ impl Client {
         let (answers, mut answered) = mpsc::channel(servers.len().max(1));
         for (server, number) in servers.into_iter().zip(0..) {
             let (conn, answers) = (self.conn.clone(), answers.clone());
-            tokio::spawn(async move {
+            world::sync::spawn(async move {
                 let body = encode(&Request::Status);
                 let answer = conn.ask(&server, body, deadline).await;
                 let _ = answers.send((number, answer)).await;
@@ -339,7 +345,7 @@ impl Client {
         let (mut result, waiting) = oneshot::channel();
         let (conn, session) = (self.conn.clone(), self.session.clone());
         let until = world::clock::now() + deadline;
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             let _permit = permit;
             let turn = tokio::select! {
                 biased;

@@ -10,6 +10,7 @@ use raft_api::Members;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use world::Boxed;
 use world::clock::{Instant, now};
 use world::codec::{decode, encode};
 use world::net::credentials::DENIED;
@@ -109,7 +110,7 @@ impl ControllerConn {
             return;
         }
         let conn = Arc::downgrade(self);
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             let mut retry = LEARN.1;
             while let Some(conn) = conn.upgrade() {
                 let known = conn.look_up().await;
@@ -144,7 +145,7 @@ impl ControllerConn {
         let body: Bytes = encode(&Request::Members);
         let ask = |server: String| {
             let (conn, body) = (self.clone(), body.clone());
-            tokio::spawn(async move { conn.ask(&server, body, deadline).await })
+            world::sync::spawn(async move { conn.ask(&server, body, deadline).await })
         };
         let asked: Vec<_> = servers.into_iter().map(ask).collect();
         let mut found = Vec::new();
@@ -185,65 +186,76 @@ impl ControllerConn {
     /// Sends a request until a server answers it, or the deadline passes. Other servers are asked
     /// after "not the leader", "busy" and "unknown". The answer "malformed" is returned only if the
     /// request has an older form that the caller can use instead.
-    pub async fn send(&self, request: &Request, deadline: Duration) -> Result<Response, Failure> {
-        let until = now() + deadline;
-        let body: Bytes = encode(request);
-        let mut failure = Failure {
-            in_doubt: false,
-            reason: "no time was left to ask".into(),
-        };
-        if self.given.is_empty() {
-            failure.reason = "no controllers are given".into();
-            return Err(failure);
-        }
-        for failures in 1.. {
-            let left = until.saturating_duration_since(now());
-            if left.is_zero() {
-                break;
+    pub fn send<'a>(
+        &'a self,
+        request: &'a Request,
+        deadline: Duration,
+    ) -> Boxed<'a, Result<Response, Failure>> {
+        Box::pin(async move {
+            let until = now() + deadline;
+            let body: Bytes = encode(request);
+            let mut failure = Failure {
+                in_doubt: false,
+                reason: "no time was left to ask".into(),
+            };
+            if self.given.is_empty() {
+                failure.reason = "no controllers are given".into();
+                return Err(failure);
             }
-            let server = self.next();
-            let answer = self.ask(&server, body.clone(), left.min(ATTEMPT)).await;
-            let mut leader = None;
-            match answer.map(|reply| decode::<Response>(&reply)) {
-                Ok(Some(response)) => {
-                    let Some(reason) = retry_reason(&server, &response) else {
-                        return self.answered(&server, response, failure);
-                    };
-                    failure.reason = reason;
-                    match response {
-                        Response::Malformed(_) if request.has_older_form() => return Ok(response),
-                        Response::Unknown => failure.in_doubt = true,
-                        Response::NotLeader(named) => leader = named.map(|(_, address)| address),
-                        _ => {}
+            for failures in 1.. {
+                let left = until.saturating_duration_since(now());
+                if left.is_zero() {
+                    break;
+                }
+                let server = self.next();
+                let answer = self.ask(&server, body.clone(), left.min(ATTEMPT)).await;
+                let mut leader = None;
+                match answer.map(|reply| decode::<Response>(&reply)) {
+                    Ok(Some(response)) => {
+                        let Some(reason) = retry_reason(&server, &response) else {
+                            return self.answered(&server, response, failure);
+                        };
+                        failure.reason = reason;
+                        match response {
+                            Response::Malformed(_) if request.has_older_form() => {
+                                return Ok(response);
+                            }
+                            Response::Unknown => failure.in_doubt = true,
+                            Response::NotLeader(named) => {
+                                leader = named.map(|(_, address)| address)
+                            }
+                            _ => {}
+                        }
+                    }
+                    Ok(None) => {
+                        failure.in_doubt = true;
+                        failure.reason =
+                            format!("{server} gave an answer that this version does not know");
+                    }
+                    Err(error) => {
+                        failure.in_doubt |= matches!(error, CallError::NoAnswer { .. });
+                        // A login is refused slowly: the last attempt may be too short to hear it.
+                        let is_silent =
+                            matches!(error, CallError::NotSent { .. }) && now() >= until;
+                        if !(is_silent && failure.reason.contains(DENIED)) {
+                            failure.reason = error.to_string();
+                        }
+                        if matches!(error, CallError::TooLarge { .. }) {
+                            break;
+                        }
                     }
                 }
-                Ok(None) => {
-                    failure.in_doubt = true;
-                    failure.reason =
-                        format!("{server} gave an answer that this version does not know");
-                }
-                Err(error) => {
-                    failure.in_doubt |= matches!(error, CallError::NoAnswer { .. });
-                    // A login is refused slowly, and the last attempt may be too short to hear it.
-                    let is_silent = matches!(error, CallError::NotSent { .. }) && now() >= until;
-                    if !(is_silent && failure.reason.contains(DENIED)) {
-                        failure.reason = error.to_string();
-                    }
-                    if matches!(error, CallError::TooLarge { .. }) {
-                        break;
-                    }
+                let leader = leader.filter(|address| *address != server);
+                // A new hint is followed at once. Only every other one, because two servers may
+                // name each other.
+                let at_once = leader.is_some() && failures % 2 == 1;
+                self.not_served_by(&server, leader);
+                if !at_once {
+                    self.pause(failures, until).await;
                 }
             }
-            let leader = leader.filter(|address| *address != server);
-            // A new hint is followed at once. Only every other one, because two servers may name
-            // each other.
-            let at_once = leader.is_some() && failures % 2 == 1;
-            self.not_served_by(&server, leader);
-            if !at_once {
-                self.pause(failures, until).await;
-            }
-        }
-        Err(failure)
+            Err(failure)
+        })
     }
 
     /// Pauses after this number of failed attempts, at most until `until`.

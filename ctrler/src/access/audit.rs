@@ -6,6 +6,7 @@ use ctrler_client::users::Users;
 use raft::measure::{Kind, Measures, Operation, Outcome, Port};
 use raft::protocol::Goal;
 use raft_api::MemberChange;
+use std::net::IpAddr;
 use tracing::info;
 use world::net::{BoxFuture, Hello};
 
@@ -27,6 +28,15 @@ pub fn who(peer: &Hello) -> String {
         who += &format!(" at {}", address.ip().to_canonical());
     }
     who
+}
+
+/// The same for a client of a port without hellos.
+pub fn who_at(user: Option<&str>, address: IpAddr) -> String {
+    let address = address.to_canonical();
+    match user {
+        Some(name) => format!("the user {name} at {address}"),
+        None => format!("a client without a login at {address}"),
+    }
 }
 
 /// A change that has been asked for. It is logged when this is dropped, unless it is known that it

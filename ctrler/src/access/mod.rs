@@ -4,6 +4,7 @@
 //! login, and the rights at every request. So a change holds for open connections too.
 
 pub mod audit;
+mod denials;
 mod file;
 mod logins;
 mod native;
@@ -24,6 +25,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tracing::info;
+use world::Boxed;
 use world::clock::{now, sleep};
 use world::disk::Disk;
 use world::sync::lock;
@@ -45,20 +47,29 @@ struct Inner {
     /// `None`: this server has never heard who the users are.
     users: Mutex<Option<Arc<Users>>>,
     logins: Logins,
+    denials: denials::Denials,
     file: UsersFile,
 }
 
 impl Guard {
     /// Begins with the users that the server knew when it last ran. Must be called before the
     /// server takes connections. `has_cluster`: its directory belongs to a cluster already.
-    pub async fn open(disk: Disk, has_cluster: bool) -> Result<Guard, String> {
-        let file = UsersFile::new(disk.clone());
-        let users = file.load(has_cluster).await?;
-        Ok(Guard(Arc::new(Inner {
-            users: Mutex::new(users.map(Arc::new)),
-            logins: Logins::new(disk),
-            file,
-        })))
+    pub fn open(disk: Disk, has_cluster: bool) -> Boxed<'static, Result<Guard, String>> {
+        Box::pin(async move {
+            let file = UsersFile::new(disk.clone());
+            let users = file.load(has_cluster).await?;
+            Ok(Guard(Arc::new(Inner {
+                users: Mutex::new(users.map(Arc::new)),
+                logins: Logins::new(disk),
+                denials: Default::default(),
+                file,
+            })))
+        })
+    }
+
+    /// Logs that a request is refused for lack of a right, or of a login. `by` names its sender.
+    pub fn log_denial(&self, by: &str, why: &str) {
+        self.0.denials.log(by, why);
     }
 
     /// The users, if this server has heard of them.
@@ -120,17 +131,19 @@ impl Guard {
         }
     }
 
-    async fn save_changes(&self, changed: &Notify) -> String {
-        loop {
-            changed.notified().await;
+    fn save_changes<'a>(&'a self, changed: &'a Notify) -> Boxed<'a, String> {
+        Box::pin(async move {
             loop {
-                match self.0.file.save(self.users()).await {
-                    Ok(true) => break,
-                    Ok(false) => sleep(FULL_DISK).await,
-                    Err(reason) => return reason,
+                changed.notified().await;
+                loop {
+                    match self.0.file.save(self.users()).await {
+                        Ok(true) => break,
+                        Ok(false) => sleep(FULL_DISK).await,
+                        Err(reason) => return reason,
+                    }
                 }
             }
-        }
+        })
     }
 
     /// What a caller may do now.

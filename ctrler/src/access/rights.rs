@@ -66,6 +66,12 @@ pub(super) fn ticket(user: &User) -> u128 {
     end.fold(0, |ticket, byte| ticket << 8 | u128::from(byte))
 }
 
+/// The reason of [`Rights::check`] for a log, which more people read than may read keys.
+pub(super) fn without_key(why: &str) -> &str {
+    let why = why.strip_prefix(DENIED).unwrap_or(why);
+    why.split(" on the key '").next().unwrap_or(why)
+}
+
 impl Rights {
     /// Those of a server, and of everybody in a cluster without users.
     pub fn all() -> Rights {
@@ -105,7 +111,15 @@ impl Rights {
         (users.by_name.get(&**name)).is_some_and(|user| user.may(right, key))
     }
 
-    /// The same, with the reason.
+    /// Checks that the caller has any right on any key.
+    pub fn check_any(&self) -> Result<(), String> {
+        match self.user().is_some_and(|(_, user)| !user.grants.is_empty()) {
+            true => Ok(()),
+            false => self.check(Right::Read, b""),
+        }
+    }
+
+    /// Like [`Rights::may`], with the reason.
     pub fn check(&self, right: Right, key: &[u8]) -> Result<(), String> {
         if self.may(right, key) {
             return Ok(());

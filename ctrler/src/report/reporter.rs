@@ -76,6 +76,7 @@ impl<M: Machine> Reporter<M> {
                     ..report
                 }))
             }
+            Some(Request::Quota) => Response::Quota(None),
             None => Response::Unknown,
         };
         response.to_bytes()

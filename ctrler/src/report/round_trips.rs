@@ -34,7 +34,7 @@ impl RoundTrips {
                 found.push((node, Ok(*micros)));
                 continue;
             }
-            let task = tokio::spawn(measure(address.clone(), hello.clone()));
+            let task = world::sync::spawn(measure(address.clone(), hello.clone()));
             measuring.push((node, address, task));
         }
         for (node, address, task) in measuring {

@@ -96,10 +96,11 @@ mod tests {
     fn the_first_command_is_one_that_all_controllers_read() {
         let (cluster, shards) = (7, 10);
         let info = ClusterInfo { cluster, shards };
-        let first = |common| first_command(common, 3, info);
+        let first = |common| first_command(common, 4, info);
         assert_eq!(first(0), None);
         assert_eq!(first(1), Some(CommandV1::Bootstrap(info)));
         assert_eq!(first(2), Some(CommandV1::Bootstrap(info)));
         assert_eq!(first(3), Some(CommandV1::BootstrapAt(info, 3)));
+        assert_eq!(first(4), Some(CommandV1::BootstrapAt(info, 4)));
     }
 }

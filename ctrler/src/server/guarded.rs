@@ -39,7 +39,8 @@ impl Service for Guarded {
         let change = match self.check(peer, channel, &body) {
             Ok(change) => change,
             Err(why) => {
-                if let Refusal::Denied(_) = why {
+                if let Refusal::Denied(why) = &why {
+                    self.guard.log_denial(&audit::who(peer), why);
                     audit::count_denial(self.inner.replica.measures());
                 }
                 return Box::pin(ready(refusal(channel, why)));

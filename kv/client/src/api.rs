@@ -4,21 +4,18 @@
 //! the limits. Messages are encoded with postcard: the order of variants and fields is the wire
 //! format.
 
-mod op;
-
 use crate::feed::{Errand, Told};
+use crate::limits::bounded;
+pub use crate::op::{
+    MAX_BATCH, MAX_BATCH_BYTES, MAX_FOUND_BYTES, MAX_KEY, MAX_VALUE, Op, Outcome, check_key,
+    check_read, check_write,
+};
 use crate::step::{Step, Stepped};
 use crate::txn::Call;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
-pub use op::{
-    MAX_BATCH, MAX_BATCH_BYTES, MAX_FOUND_BYTES, MAX_KEY, MAX_VALUE, Op, Outcome, check_key,
-    check_read, check_write,
-};
 use raft_api::{MemberChange, Members, Refusal, ReplicaStatus, Seq};
-use serde::de::{SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
-use std::marker::PhantomData;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The channel of a server's port that takes a client's [`Request`]s.
@@ -30,32 +27,6 @@ pub const GROUP_CHANNEL: u8 = 2;
 /// arrive there on [`CHANNEL`], so they are forwarded at most once. Reads are not forwarded: every
 /// member serves them.
 pub const FORWARD_CHANNEL: u8 = 3;
-
-/// Decodes a batch, and fails far above [`MAX_BATCH`]. Otherwise a frame full of tiny operations
-/// would take fifty times its size in memory before its length is checked. A batch slightly over
-/// the limit is decoded, so that the server can answer which limit it exceeds.
-pub(crate) fn bounded<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Vec<T>, D::Error> {
-    struct Bounded<T>(PhantomData<T>);
-    impl<'de, T: Deserialize<'de>> Visitor<'de> for Bounded<T> {
-        type Value = Vec<T>;
-        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            write!(f, "at most {MAX_BATCH} operations")
-        }
-        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Vec<T>, A::Error> {
-            let mut ops = Vec::with_capacity(seq.size_hint().unwrap_or(0).min(MAX_BATCH));
-            while let Some(op) = seq.next_element()? {
-                if ops.len() == 4 * MAX_BATCH {
-                    return Err(serde::de::Error::invalid_length(ops.len() + 1, &self));
-                }
-                ops.push(op);
-            }
-            Ok(ops)
-        }
-    }
-    deserializer.deserialize_seq(Bounded(PhantomData))
-}
 
 /// A request to a server of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

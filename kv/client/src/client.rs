@@ -10,6 +10,7 @@ mod fanout;
 mod keys;
 mod lifetime;
 mod looks;
+mod moments;
 mod read;
 mod reader;
 mod shards;

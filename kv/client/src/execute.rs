@@ -1,7 +1,7 @@
 //! What the operations of a write do. Members execute them on their rows, and the coordinator of a
 //! transaction on its copy, so nothing here changes within a released feature level.
 
-use crate::api::{MAX_BATCH_BYTES, MAX_VALUE, Op, Outcome};
+use crate::op::{MAX_BATCH_BYTES, MAX_VALUE, Op, Outcome};
 use bytes::Bytes;
 use kv_redis::op::{Condition, Lifetime, SetReply};
 use kv_redis::{KeyspaceMut, Write};
@@ -48,7 +48,8 @@ pub fn all<K: Atomic>(changes: &mut K, ops: &[Op]) -> Result<Vec<Outcome>, K::Fa
         let outcome = match replied {
             0..=MAX_BATCH_BYTES => outcome,
             _ => Outcome::TooLarge(format!(
-                "the replies of one write have more than {MAX_BATCH_BYTES} bytes together"
+                "the replies of one write have more than {MAX_BATCH_BYTES} bytes together{}",
+                kv_redis::size_seen(replied, changes.level())
             )),
         };
         if outcome.fails() {

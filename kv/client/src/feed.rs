@@ -1,9 +1,9 @@
 //! The messages of feeds, which carry changes to watchers and messages to subscribers.
-//! `kv/docs/watch.md` has the design. From feature level 3 on.
+//! `kv/docs/internals.md` has the design. From feature level 3 on.
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
-use crate::api::{MAX_VALUE, check_key};
+use crate::op::{MAX_VALUE, check_key};
 use crate::slot;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;

@@ -136,6 +136,7 @@ mod limits;
 pub mod local;
 #[doc(hidden)]
 pub mod older;
+mod op;
 mod router;
 pub mod slot;
 #[doc(hidden)]

@@ -4,8 +4,8 @@
 //! its number and is stored, also a refusal: a late copy must not run when the reason has passed.
 //! Logs contain steps and sessions their results, so variants are only appended.
 
-use crate::api::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, bounded, check_write};
-use crate::limits::size;
+use crate::limits::{bounded, size};
+use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, check_write};
 use crate::txn::{Claim, Look, Parts, Presence, TxnId, check_keys, check_parts};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -42,6 +42,9 @@ pub enum Step {
     /// Locks keys of any shard anew, in the place of those that the transaction holds there. Its
     /// coordinator never waits for them, so they need no order.
     Widen(TxnId, Claim),
+    /// Like Commit, for a transaction that only moves data or changes deadlines. It may exceed the
+    /// quota a little. Level 4.
+    Overdraw(TxnId, Parts),
 }
 
 /// The operations of one write: all take effect, or none does.
@@ -107,7 +110,9 @@ impl Step {
             Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
                 claim.keys.keys().map(Bytes::len).sum()
             }
-            Step::Commit(_, parts) => parts.values().map(|part| part.bytes()).sum(),
+            Step::Commit(_, parts) | Step::Overdraw(_, parts) => {
+                parts.values().map(|part| part.bytes()).sum()
+            }
             _ => self.ops().map(Op::bytes).sum(),
         }
     }
@@ -118,7 +123,9 @@ impl Step {
             Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
                 claim.stores.is_some()
             }
-            Step::Commit(_, parts) => parts.values().any(|part| part.stores()),
+            Step::Commit(_, parts) | Step::Overdraw(_, parts) => {
+                parts.values().any(|part| part.stores())
+            }
             _ => self.ops().any(Op::stores),
         }
     }
@@ -127,7 +134,9 @@ impl Step {
     pub fn is_dated(&self) -> bool {
         match self {
             Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => claim.dated,
-            Step::Commit(_, parts) => parts.values().any(|part| part.is_dated()),
+            Step::Commit(_, parts) | Step::Overdraw(_, parts) => {
+                parts.values().any(|part| part.is_dated())
+            }
             _ => false,
         }
     }
@@ -142,7 +151,9 @@ impl Step {
             Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
                 return check_keys(claim.keys.keys());
             }
-            Step::Commit(_, parts) => return check_parts(parts.values()),
+            Step::Commit(_, parts) | Step::Overdraw(_, parts) => {
+                return check_parts(parts.values());
+            }
             Step::Nothing | Step::Yield => return Ok(()),
         };
         let (mut ops, mut bytes) = (0, 0);

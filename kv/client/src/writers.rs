@@ -70,7 +70,7 @@ impl<P: Payload> Writers<P> {
             let (sender, inbox) = mpsc::channel(driver::INBOX);
             let errors = SharedErrors::default();
             let router = self.router.clone();
-            tokio::spawn(driver::run(shard, router, inbox, errors.clone()));
+            world::sync::spawn(driver::run(shard, router, inbox, errors.clone()));
             Arc::new(Writer {
                 inbox: sender,
                 errors,

@@ -1,3 +1,5 @@
-//! The asynchronous tests of the client, run again in the simulation.
+//! The tests of the client. Those that are asynchronous run in the simulation.
 
 mod fake;
+mod slot;
+mod stream;

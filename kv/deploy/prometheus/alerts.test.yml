@@ -84,6 +84,18 @@ tests:
       - { expr: *firing, eval_time: 7m, exp_samples: [{ labels: '{alertname="HoldfastWritesRefusedForSpace"}', value: 1 }] }
       - { expr: *firing, eval_time: 15m, exp_samples: [] }
 
+  - name: QuotaNear
+    interval: 1m
+    input_series:
+      - series: 'holdfast_quota_used_bytes{job="holdfast",instance="a",group="1",node="1"}'
+        values: 790x9 800x9 500x9
+      - series: 'holdfast_quota_bytes{job="holdfast",instance="a",group="1",node="1"}'
+        values: 1000x30
+    promql_expr_test:
+      - { expr: *firing, eval_time: 8m, exp_samples: [] }
+      - { expr: *firing, eval_time: 15m, exp_samples: [{ labels: '{alertname="HoldfastQuotaNear"}', value: 1 }] }
+      - { expr: *firing, eval_time: 25m, exp_samples: [] }
+
   - name: DiskLow
     interval: 1m
     input_series:

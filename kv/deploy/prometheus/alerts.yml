@@ -61,6 +61,14 @@ groups:
           summary: "Group {{ $labels.group }} refuses writes, because a disk is nearly full"
           runbook: "Free space on the member that `kvctl status` names, or delete keys."
 
+      - alert: HoldfastQuotaNear
+        expr: max by (job, group) (holdfast_quota_used_bytes / holdfast_quota_bytes) >= 0.8
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} has taken {{ $value | humanizePercentage }} of its quota"
+          runbook: "Delete keys, enlarge the disk that `kvctl doctor` names, or move shards away with `kvctl move`."
+
       - alert: HoldfastDiskLow
         expr: |
           holdfast_disk_free_bytes < ignoring (level) 8 * holdfast_disk_reserve_bytes{level="short"}

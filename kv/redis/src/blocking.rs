@@ -1,9 +1,11 @@
 //! What a server must know to let a command wait. A blocking command is its ordinary form, repeated
 //! when one of its keys has changed.
 
-use crate::commands::base::words::Attempt;
+use crate::commands::base::arguments::timeout;
+use crate::commands::base::sent::Attempt;
+use crate::commands::base::signature::Wait;
 use crate::commands::stream_reads::Reading;
-use crate::{Kind, Op, Read, Reply, Words, double};
+use crate::{Kind, Op, Read, Reply, Words};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -22,47 +24,35 @@ pub struct Blocking {
     pub rivals: Option<Bytes>,
 }
 
-/// The timeout of a pop, in seconds.
-pub(crate) fn timeout(text: &[u8]) -> Result<Option<Duration>, Reply> {
-    match double::parse(text).map(|seconds| (seconds * 1000.0).ceil()) {
-        None => Err(Reply::error("timeout is not a float or out of range")),
-        Some(0.0) => Ok(None),
-        Some(..0.0) => Err(Reply::error("timeout is negative")),
-        Some(ms @ ..9e18) => Ok(Some(Duration::from_millis(ms as u64))),
-        Some(_) => Err(Reply::error("timeout is out of range")),
-    }
-}
-
 impl Blocking {
     /// `None`: the operation does not wait, or its arguments are wrong.
     pub fn of(op: &Op) -> Option<Blocking> {
-        let words = op.words().filter(|words| words.executor().blocks)?;
-        let (row, args) = (words.row(), words.args());
+        let words = op.words()?;
+        let (wait, args) = (words.signature().waits?, words.args());
         let mut blocking = Blocking {
             words: words.clone(),
             timeout: None,
             keys: words.key_list().cloned().collect(),
-            kind: if row.group == "list" {
-                Kind::List
-            } else {
-                Kind::SortedSet
+            kind: match wait {
+                Wait::Pop(kind) | Wait::MultiPop(kind) => kind,
+                Wait::Move => Kind::List,
+                Wait::Entries => Kind::Stream,
             },
             rivals: Some(Bytes::new()),
         };
-        if row.group == "stream" {
-            let reading = Reading::parse(words).ok()?;
-            blocking.timeout = Some(reading.block?).filter(|time| !time.is_zero());
-            (blocking.kind, blocking.rivals) = (Kind::Stream, reading.group.map(|of| of.0.clone()));
-            return Some(blocking);
-        }
-        // One that moves an element waits only for its source.
-        if row.uses.len() == 2 {
-            blocking.keys.truncate(1);
-        }
-        let seconds = if row.movable.is_some() {
-            args.first()
-        } else {
-            args.last()
+        let seconds = match wait {
+            Wait::Pop(_) => args.last(),
+            Wait::MultiPop(_) => args.first(),
+            Wait::Move => {
+                blocking.keys.truncate(1);
+                args.last()
+            }
+            Wait::Entries => {
+                let reading = Reading::parse(args, words.signature().writes).ok()?;
+                blocking.timeout = Some(reading.block?).filter(|time| !time.is_zero());
+                blocking.rivals = reading.group.map(|of| of.0.clone());
+                return Some(blocking);
+            }
         };
         blocking.timeout = timeout(seconds?).ok()?;
         Blocking::is_nothing(&words.without_keys()).then_some(blocking)

@@ -56,6 +56,15 @@ impl Op {
         self
     }
 
+    /// The same with the corrected results of all levels up to one that the cluster has reached.
+    /// Its own level rises to that of the last correction.
+    pub fn corrected(mut self, reached: u32) -> Op {
+        if let Op::Read(Read::Words(words)) | Op::Write(Write::Words(words)) = &mut self {
+            words.correct(Level(reached));
+        }
+        self
+    }
+
     /// Bytes of its keys and values.
     pub fn bytes(&self) -> usize {
         let keys: usize = self.key_list().iter().map(|key| key.len()).sum();
@@ -70,6 +79,17 @@ impl Op {
     /// full.
     pub fn grows(&self) -> bool {
         matches!(self, Op::Write(write) if write.visit(Describe).grows)
+    }
+
+    /// Whether it [grows](Op::grows) the state only in passing, or in one place by what it frees in
+    /// another. Redis takes these commands at `maxmemory`.
+    pub fn only_moves(&self) -> bool {
+        use crate::commands::keys::Writes::Move;
+        let renames = matches!(
+            self,
+            Op::Write(Write::Rename { .. } | Write::Family(FamilyWrite::Keys(Move(_))))
+        );
+        renames || self.message().is_some()
     }
 
     /// The lowest level at which it may be in a log.

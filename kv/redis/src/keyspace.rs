@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+pub use crate::kind::Kind;
+
 /// When a key expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadline {
@@ -41,74 +43,6 @@ pub struct Now {
     pub log_ms: u64,
     /// Time of day, milliseconds since 1970.
     pub unix_ms: u64,
-}
-
-/// What a key holds. Rows and backups contain the numbers, and logs the order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
-    /// Bytes.
-    #[default]
-    String = 1,
-    /// Fields with values.
-    Hash = 2,
-    /// Elements in a sequence.
-    List = 3,
-    /// Members.
-    Set = 4,
-    /// Members in the order of their scores.
-    SortedSet = 5,
-    /// Entries in the order of their ids, and the groups that read them.
-    Stream = 6,
-}
-
-impl Kind {
-    /// All kinds.
-    pub const ALL: [Kind; 6] = [
-        Kind::String,
-        Kind::Hash,
-        Kind::List,
-        Kind::Set,
-        Kind::SortedSet,
-        Kind::Stream,
-    ];
-
-    /// The kind with this number.
-    pub fn numbered(number: u8) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| *kind as u8 == number)
-    }
-
-    /// The kind with this [name](Kind::name), in any case.
-    pub fn named(name: &[u8]) -> Option<Kind> {
-        Kind::ALL
-            .into_iter()
-            .find(|kind| name.eq_ignore_ascii_case(kind.name().as_bytes()))
-    }
-
-    /// What `TYPE` calls it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::String => "string",
-            Kind::Hash => "hash",
-            Kind::List => "list",
-            Kind::Set => "set",
-            Kind::SortedSet => "zset",
-            Kind::Stream => "stream",
-        }
-    }
-
-    /// For callers that know only strings.
-    ///
-    /// # Errors
-    /// The reason names any other kind.
-    pub fn expect_string(self) -> Result<(), String> {
-        match self {
-            Kind::String => Ok(()),
-            _ => Err(format!(
-                "the key holds a {}, not a string: use a Redis client",
-                self.name()
-            )),
-        }
-    }
 }
 
 /// A change of a [collection](crate::collection). Logs contain it.
@@ -150,6 +84,9 @@ pub trait Keyspace {
 
     /// The feature level whose behaviour commands have. What a command does at a level that was
     /// released never changes: members of different builds carry it out.
+    ///
+    /// Above 3 it is the group's level only in `apply`: reads and scripts have that of their build.
+    /// So it may choose the words of an error. Any other change is a `Revision` of a row.
     fn level(&self) -> u32;
 
     /// A key, if it exists.
@@ -212,6 +149,14 @@ pub trait KeyspaceMut: Keyspace {
 
     /// Changes the deadline of a key that exists.
     fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), Self::Error>;
+
+    /// Says that a key's deadline is a new one, even if as much is left of it as of the old one.
+    fn renew(&mut self, _key: &Bytes) {}
+
+    /// Whether it is a coordinator's copy, whose keys were looked at at different moments.
+    fn is_copy(&self) -> bool {
+        false
+    }
 
     /// Deletes a key; whether it existed.
     fn delete(&mut self, key: &Bytes) -> Result<bool, Self::Error>;

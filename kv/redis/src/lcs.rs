@@ -19,13 +19,18 @@ pub struct Options {
     pub lengths: bool,
 }
 
-/// The reply for two values.
-pub(crate) fn reply(a: &[u8], b: &[u8], options: &Options) -> Reply {
+/// The reply for two values, at a feature level.
+pub(crate) fn reply(a: &[u8], b: &[u8], options: &Options, level: u32) -> Reply {
     let width = b.len() + 1;
-    if (a.len() + 1).saturating_mul(width) > MAX_CELLS {
-        return Reply::error(
-            "Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
-        );
+    let cells = (a.len() + 1).saturating_mul(width);
+    if cells > MAX_CELLS {
+        let words = "Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
+        return match level {
+            ..=3 => Reply::error(words),
+            _ => Reply::error(format_args!(
+                "{words}: the product of the lengths is {cells}, and the limit {MAX_CELLS}"
+            )),
+        };
     }
     // Length of the longest common subsequence of the first i and the first j bytes.
     let mut table = vec![0u32; (a.len() + 1) * width];

@@ -12,9 +12,13 @@ mod geohash;
 pub mod glob;
 pub mod hyperloglog;
 pub mod keyspace;
+mod kind;
 pub mod lcs;
 pub mod level;
+#[cfg(test)]
+mod level_tests;
 mod limits;
+mod lookup;
 pub mod memory;
 pub mod number;
 mod older;
@@ -30,7 +34,9 @@ pub use commands::base::op;
 pub use commands::base::words::Words;
 pub use commands::bits;
 pub use dispatch::KeyList;
-pub use keyspace::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat};
+pub use keyspace::{Deadline, Keyspace, KeyspaceMut, Now, Patch, Stat};
+pub use kind::Kind;
+pub use limits::size_seen;
 pub use op::{Op, Read, Write};
 pub use reply::{Protocol, Reply};
 

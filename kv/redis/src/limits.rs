@@ -1,11 +1,26 @@
 //! What pairs of indices mean in a value, and the limit of a value's length.
 
-use crate::Reply;
+use crate::{MAX_VALUE, Reply};
 use std::ops::Range;
 
-/// The error for a value that would be longer than [`crate::MAX_VALUE`].
-pub(crate) fn too_long() -> Reply {
-    Reply::error("string exceeds maximum allowed size (proto-max-bulk-len)")
+/// The error for a value that would have `len` bytes, more than [`MAX_VALUE`], at a feature level.
+pub(crate) fn too_long(len: u64, level: u32) -> Reply {
+    let words = "string exceeds maximum allowed size (proto-max-bulk-len)";
+    match level {
+        ..=3 => Reply::error(words),
+        _ => Reply::error(format_args!(
+            "{words}: {len} bytes, and the limit is {MAX_VALUE}"
+        )),
+    }
+}
+
+/// What follows the limit in a refusal: the size that was counted until then. Below level 4 the
+/// words of a refusal are those of a release.
+pub fn size_seen(size: usize, level: u32) -> String {
+    match level {
+        ..=3 => String::new(),
+        _ => format!(" (at least {size} bytes)"),
+    }
 }
 
 /// The first and the last of the bytes that a pair of indices means; `None`: none.

@@ -24,7 +24,7 @@ impl Limits {
 /// Bytes of an inline request, or of a length that does not end.
 pub const MAX_LINE: usize = 64 << 10;
 
-/// Why bytes are not a request. The text is Redis's; after it the connection is closed.
+/// Why bytes are not a request. The text begins as Redis's; after it the connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProtocolError {
     /// A line without an end.
@@ -33,10 +33,14 @@ pub enum ProtocolError {
     LongCount,
     /// The length of an argument does not end.
     LongLength,
-    /// The number of arguments is no number, or above the limit.
+    /// The number of arguments is no number.
     Count,
-    /// The length of an argument is no number, or above the limit.
+    /// It is this, and above that limit.
+    ManyArguments(i64, usize),
+    /// The length of an argument is no number, or negative.
     Length,
+    /// It is this, and above that limit.
+    LongArgument(i64, usize),
     /// An argument does not begin with `$`, but with this byte.
     Argument(u8),
     /// More arguments than a client may send before it is authenticated.
@@ -51,11 +55,25 @@ impl std::fmt::Display for ProtocolError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Protocol error: ")?;
         f.write_str(match self {
-            ProtocolError::LongInline => "too big inline request",
+            ProtocolError::LongInline => {
+                return write!(f, "too big inline request: the limit is {MAX_LINE} bytes");
+            }
             ProtocolError::LongCount => "too big mbulk count string",
             ProtocolError::LongLength => "too big bulk count string",
             ProtocolError::Count => "invalid multibulk length",
             ProtocolError::Length => "invalid bulk length",
+            ProtocolError::ManyArguments(count, limit) => {
+                return write!(
+                    f,
+                    "invalid multibulk length: {count} arguments, and the limit is {limit}"
+                );
+            }
+            ProtocolError::LongArgument(bytes, limit) => {
+                return write!(
+                    f,
+                    "invalid bulk length: {bytes} bytes, and the limit is {limit}"
+                );
+            }
             ProtocolError::Argument(found) => {
                 return write!(f, "expected '$', got '{}'", char::from(*found));
             }
@@ -103,9 +121,12 @@ impl Parser {
                         };
                         let Some(count) = count.filter(|count| *count <= limits.arguments as i64)
                         else {
-                            return Err(match limits == Limits::UNAUTHENTICATED {
-                                true if count.is_some() => ProtocolError::UnauthenticatedCount,
-                                _ => ProtocolError::Count,
+                            return Err(match (count, limits == Limits::UNAUTHENTICATED) {
+                                (Some(_), true) => ProtocolError::UnauthenticatedCount,
+                                (Some(count), _) => {
+                                    ProtocolError::ManyArguments(count, limits.arguments)
+                                }
+                                (None, _) => ProtocolError::Count,
                             });
                         };
                         self.missing = usize::try_from(count).unwrap_or(0);
@@ -130,9 +151,10 @@ impl Parser {
                         let fits =
                             |length: &i64| (0..=limits.argument_bytes as i64).contains(length);
                         let Some(fitting) = length.filter(fits) else {
-                            return Err(match limits == Limits::UNAUTHENTICATED {
-                                true if length.is_some_and(|length| length > 0) => {
-                                    ProtocolError::UnauthenticatedLength
+                            return Err(match (length, limits == Limits::UNAUTHENTICATED) {
+                                (Some(1..), true) => ProtocolError::UnauthenticatedLength,
+                                (Some(bytes @ 1..), _) => {
+                                    ProtocolError::LongArgument(bytes, limits.argument_bytes)
                                 }
                                 _ => ProtocolError::Length,
                             });

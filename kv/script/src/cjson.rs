@@ -1,6 +1,6 @@
 //! The library `cjson`. Its strings are any bytes, which the JSON libraries of Rust refuse.
 
-use crate::limits::{DEPTH, check_size};
+use crate::limits::{DEPTH, check_size, spend};
 use crate::replies::number;
 use kv_redis::double;
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
@@ -167,6 +167,7 @@ impl Decoder<'_> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Value> {
+        spend(self.lua, 1)?;
         match ["\"", "{", "[", "null", "true", "false"]
             .into_iter()
             .find(|token| self.eat(token))

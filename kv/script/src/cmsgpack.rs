@@ -1,7 +1,7 @@
 //! The library `cmsgpack`: MessagePack.
 
 use crate::cjson::shape;
-use crate::limits::{DEPTH, VALUES, check_size};
+use crate::limits::{DEPTH, VALUES, check_size, spend};
 use crate::replies::number;
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 use rmp::Marker;
@@ -93,7 +93,9 @@ fn values(lua: &Lua, rest: &mut &[u8], count: usize) -> Result<MultiValue> {
     let mut all = MultiValue::new();
     while !rest.is_empty() && all.len() < count {
         if all.len() == VALUES {
-            return Err(Error::runtime("too many values at once: use unpack_limit"));
+            return Err(Error::runtime(format!(
+                "too many values at once, more than {VALUES}: use unpack_limit"
+            )));
         }
         all.push_back(read(lua, rest, DEPTH)?);
     }
@@ -107,6 +109,7 @@ fn take<'a>(rest: &mut &'a [u8], len: u64) -> Result<&'a [u8]> {
 
 fn read(lua: &Lua, rest: &mut &[u8], depth: usize) -> Result<Value> {
     use Marker::*;
+    spend(lua, 1)?;
     let marker = Marker::from_u8(take(rest, 1)?[0]);
     let (width, inline) = match marker {
         FixPos(n) | FixStr(n) | FixArray(n) | FixMap(n) => (0, n),

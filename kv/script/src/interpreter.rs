@@ -1,10 +1,11 @@
 //! One interpreter for each thread, with the code that it has compiled. All functions here block.
 
 use crate::code::FLAGS;
-use crate::{Code, Registered, bit, cjson, cmsgpack, digest, limits, packing, pattern, replies};
+use crate::{
+    Code, Limits, Registered, bit, cjson, cmsgpack, digest, limits, packing, pattern, replies,
+};
 use bytes::Bytes;
 use kv_redis::{Protocol, Reply};
-use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, IntoLua, Lua, LuaOptions, LuaString, StdLib, Table, Value};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -41,8 +42,8 @@ pub struct Invocation {
 }
 
 struct Interpreter {
-    environment: Table,
     runner: Function,
+    compiler: Function,
     /// By their digests.
     compiled: Table,
     lua: Lua,
@@ -55,7 +56,7 @@ type Ran = (bool, Value, Option<u64>);
 ///
 /// # Errors
 /// The reason names a limit. The caller discards the script's writes.
-pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Reply, String> {
+pub fn run(invocation: &Invocation, host: &mut dyn Host, limits: &Limits) -> Result<Reply, String> {
     let Invocation {
         code,
         function,
@@ -63,9 +64,8 @@ pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Reply, String
         args,
         seed,
     } = invocation;
-    let ran = with_chunk(code, |Interpreter { lua, runner, .. }, chunk| {
-        let [keys, args] =
-            [keys, args].map(|all| lua.create_sequence_from(all.iter().map(LuaString::wrap)));
+    let ran = with_chunk(code, limits, |Interpreter { lua, runner, .. }, chunk| {
+        let [keys, args] = [keys, args].map(|all| replies::list(lua, all));
         let (is_done, result, line): Ran = lua.scope(|scope| {
             let call = scope.create_function_mut(
                 |lua, (words, count, version, only_checks): (Table, usize, u8, bool)| {
@@ -97,8 +97,10 @@ pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Reply, String
             return replies::from_lua(lua, &result);
         }
         let name = function.as_ref().unwrap_or(&code.digest);
-        let place = line.map(|line| format!(" script: {name}, on {}:{line}.", code.chunk()));
-        Ok(Reply::Error(text(&result) + &place.unwrap_or_default()))
+        // `return redis.call(…)` leaves no frame of the script, and so no line.
+        let line = line.map_or("?".to_owned(), |line| line.to_string());
+        let place = format!(" script: {name}, on {}:{line}.", code.chunk());
+        Ok(Reply::Error(text_of(&result) + &place))
     });
     ran.map(|(Ok(reply) | Err(reply))| reply)
 }
@@ -107,16 +109,16 @@ pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Reply, String
 ///
 /// # Errors
 /// The reply that says what is wrong with it.
-pub fn check(code: &Code) -> Result<(), Reply> {
-    with_chunk(code, |_, _| Ok(())).map_err(Reply::error)?
+pub fn check(code: &Code, limits: &Limits) -> Result<(), Reply> {
+    with_chunk(code, limits, |_, _| Ok(())).map_err(Reply::error)?
 }
 
 /// The functions of a library, by their names.
 ///
 /// # Errors
 /// The reply that says what is wrong with it.
-pub fn functions(code: &Code) -> Result<Vec<Registered>, Reply> {
-    let all = with_chunk(code, |Interpreter { runner, .. }, chunk| {
+pub fn functions(code: &Code, limits: &Limits) -> Result<Vec<Registered>, Reply> {
+    let all = with_chunk(code, limits, |Interpreter { runner, .. }, chunk| {
         let (mut all, ran) = (
             Vec::new(),
             runner.call::<Ran>((chunk, "", false, false, 0))?,
@@ -124,7 +126,7 @@ pub fn functions(code: &Code) -> Result<Vec<Registered>, Reply> {
         let Value::Table(registry) = ran.1 else {
             return Ok(Err(Reply::error(format!(
                 "Error registering functions: {}",
-                text(&ran.1)
+                text_of(&ran.1)
             ))));
         };
         registry.for_each(|_: Value, own: Table| {
@@ -147,7 +149,7 @@ pub fn functions(code: &Code) -> Result<Vec<Registered>, Reply> {
     all.map_err(Reply::error)??
 }
 
-fn text(error: &Value) -> String {
+fn text_of(error: &Value) -> String {
     error
         .as_string()
         .map(LuaString::to_string_lossy)
@@ -157,6 +159,7 @@ fn text(error: &Value) -> String {
 /// The outer error names a limit, the inner one says why the code does not compile.
 fn with_chunk<T>(
     code: &Code,
+    limits: &Limits,
     work: impl FnOnce(&Interpreter, Function) -> mlua::Result<T>,
 ) -> Result<Result<T, Reply>, String> {
     thread_local!(static IDLE: Cell<Option<Interpreter>> = const { Cell::new(None) });
@@ -164,7 +167,7 @@ fn with_chunk<T>(
         .take()
         .map_or_else(Interpreter::new, Ok)
         .map_err(|error| error.to_string())?;
-    limits::begin(&own.lua);
+    limits::begin(&own.lua, limits).map_err(|error| error.to_string())?;
     let result = match own.compile(code).and_then(|chunk| work(&own, chunk)) {
         Err(Error::SyntaxError { message, .. }) => {
             let what = if code.name.is_some() {
@@ -229,6 +232,10 @@ impl Interpreter {
             |seed: f64| (Rng::new(seed.to_bits()).next_u64() >> 11) as f64 / (1u64 << 53) as f64;
         let native = lua.create_table_from([
             ("survive", lua.create_function(survive)?),
+            (
+                "need",
+                lua.create_function(|lua, bytes: f64| limits::check_size(lua, bytes as usize))?,
+            ),
             ("line", lua.create_function(line)?),
             ("draw", lua.create_function(move |_, seed| Ok(draw(seed)))?),
             (
@@ -245,11 +252,12 @@ impl Interpreter {
         let flags = lua.create_table_from(FLAGS.map(|flag| (flag, true)))?;
         let strings = lua.load(include_str!("strings.lua")).set_name("=string");
         strings.call::<()>(lua.create_function(pattern::find)?)?;
+        let tables = lua.load(include_str!("tables.lua")).set_name("=table");
+        tables.call::<()>(&native)?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
-        let (environment, runner) = sandbox.call((native, libraries, flags, limits::VALUES))?;
-        limits::install(&lua)?;
+        let (compiler, runner) = sandbox.call((native, libraries, flags, limits::VALUES))?;
         Ok(Interpreter {
-            environment,
+            compiler,
             runner,
             compiled: lua.create_table()?,
             lua,
@@ -260,16 +268,13 @@ impl Interpreter {
         if let Some(known) = self.compiled.raw_get(&*code.digest)? {
             return Ok(known);
         }
-        // The parser of Lua 5.1 does not keep the name from the collector.
-        self.compiled.raw_set(code.chunk(), true)?;
-        let chunk = self
-            .lua
-            .load(code.body())
-            .set_name(code.chunk())
-            .set_mode(ChunkMode::Text);
-        let chunk = chunk
-            .set_environment(self.environment.clone())
-            .into_function()?;
+        let text = self.lua.create_string(code.body())?;
+        let (chunk, problem): (Option<Function>, Value) =
+            self.compiler.call((text, code.chunk()))?;
+        let chunk = chunk.ok_or_else(|| Error::SyntaxError {
+            message: text_of(&problem),
+            incomplete_input: false,
+        })?;
         self.compiled.raw_set(&*code.digest, &chunk).map(|()| chunk)
     }
 }

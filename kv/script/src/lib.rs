@@ -15,3 +15,4 @@ mod tests;
 
 pub use code::{Code, Registered, digest};
 pub use interpreter::{Host, Invocation, check, functions, run};
+pub use limits::{Limits, MAX_MEMORY};

@@ -1,55 +1,122 @@
-//! What ends a script that is endless or greedy. A script cannot catch that.
+//! What ends a script that is endless, greedy or killed. A script cannot catch that.
+//!
+//! One instruction, or one call of a library, may take as long as it takes to go through all memory
+//! of the script. So the more memory it may have, the more often the clock is read. Functions that
+//! could take longer still read it themselves, or count their work as instructions.
 
 use mlua::{Error, HookTriggers, Lua, Result, VmState};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use world::clock::{Duration, Instant, now};
 
 const INSTRUCTIONS: u32 = 100_000_000;
 /// For instructions that take long. The simulation's clock stands still during a script.
 const TIME: Duration = Duration::from_secs(2);
-/// Instructions between two looks at both.
-const STRIDE: u32 = 500;
-/// Bytes of an interpreter, and of any one thing that is made of its values.
-pub(crate) const MEMORY: usize = 64 << 20;
+/// The instructions between two looks at both are this divided by the bytes of memory.
+const STRIDE_BYTES: usize = 256 << 20;
+/// The most bytes that a script ever gets.
+pub const MAX_MEMORY: usize = 64 << 20;
 /// Deepest nesting of a reply, of JSON and of MessagePack.
 pub(crate) const DEPTH: usize = 200;
 /// Most arguments, and most results, of a function of `bit`, `cjson`, `cmsgpack` or `struct`.
 pub(crate) const VALUES: usize = 4000;
 
+/// What the caller decides about runs.
+#[derive(Clone, Debug)]
+pub struct Limits {
+    /// Bytes that a run may add to the interpreter, and those of any one thing that is made of its
+    /// values.
+    pub memory: usize,
+    /// A run ends soon after this is set.
+    pub killed: Arc<AtomicBool>,
+    lacks_memory: Arc<AtomicBool>,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits::new(MAX_MEMORY, Arc::default())
+    }
+}
+
+impl Limits {
+    /// See the fields.
+    pub fn new(memory: usize, killed: Arc<AtomicBool>) -> Limits {
+        Limits {
+            memory,
+            killed,
+            lacks_memory: Arc::default(),
+        }
+    }
+
+    /// Whether a run has ended for lack of memory.
+    pub fn lacks_memory(&self) -> bool {
+        self.lacks_memory.load(Relaxed)
+    }
+
+    /// Judges the bytes of something that a run has made outside of the interpreter.
+    ///
+    /// # Errors
+    /// The reason names the limit.
+    pub fn check(&self, bytes: usize) -> std::result::Result<(), String> {
+        (bytes <= self.memory)
+            .then_some(())
+            .ok_or_else(|| self.exceeded())
+    }
+
+    fn exceeded(&self) -> String {
+        self.lacks_memory.store(true, Relaxed);
+        let mib = self.memory >> 20;
+        format!("the script needs more than {mib} MiB, which is the limit")
+    }
+
+    fn stride(&self) -> u32 {
+        (STRIDE_BYTES / self.memory.max(1)).clamp(4, 500) as u32
+    }
+}
+
 /// Of the present run.
 struct Used {
+    limits: Limits,
     since: Instant,
     instructions: u32,
     stopped: Option<String>,
 }
 
-pub(crate) fn install(lua: &Lua) -> Result<()> {
-    begin(lua);
-    lua.set_memory_limit(MEMORY)?;
-    let triggers = HookTriggers::new().every_nth_instruction(STRIDE);
-    lua.set_hook(triggers, |lua, _| {
-        spend(lua, STRIDE).map(|()| VmState::Continue)
+pub(crate) fn begin(lua: &Lua, limits: &Limits) -> Result<()> {
+    let (stride, before) = (
+        limits.stride(),
+        lua.set_app_data(Used {
+            limits: limits.clone(),
+            since: now(),
+            instructions: 0,
+            stopped: None,
+        }),
+    );
+    lua.set_memory_limit(lua.used_memory() + limits.memory)?;
+    if before.is_some_and(|before| before.limits.stride() == stride) {
+        return Ok(());
+    }
+    let triggers = HookTriggers::new().every_nth_instruction(stride);
+    lua.set_hook(triggers, move |lua, _| {
+        spend(lua, stride).map(|()| VmState::Continue)
     })
 }
 
 /// Counts instructions, and looks at the clock.
 pub(crate) fn spend(lua: &Lua, instructions: u32) -> Result<()> {
-    let is_over = lua.app_data_mut::<Used>().is_some_and(|mut used| {
+    let reason = lua.app_data_mut::<Used>().and_then(|mut used| {
         used.instructions = used.instructions.saturating_add(instructions);
-        used.instructions > INSTRUCTIONS || used.since.elapsed() > TIME
+        if used.limits.killed.load(Relaxed) {
+            return Some("Script killed by user with SCRIPT KILL or FUNCTION KILL".to_owned());
+        }
+        (used.instructions > INSTRUCTIONS || used.since.elapsed() > TIME).then(|| {
+            format!(
+                "the script has run for {INSTRUCTIONS} instructions or {TIME:?}, which is the limit"
+            )
+        })
     });
-    if is_over {
-        let limit = format!("{INSTRUCTIONS} instructions or {TIME:?}, which is the limit");
-        return Err(stop(lua, format!("the script has run for {limit}")));
-    }
-    Ok(())
-}
-
-pub(crate) fn begin(lua: &Lua) {
-    lua.set_app_data(Used {
-        since: now(),
-        instructions: 0,
-        stopped: None,
-    });
+    reason.map_or(Ok(()), |reason| Err(stop(lua, reason)))
 }
 
 /// Ends the run for a reason, unless it has one.
@@ -61,20 +128,19 @@ pub(crate) fn stop(lua: &Lua, reason: String) -> Error {
 }
 
 pub(crate) fn out_of_memory(lua: &Lua) -> Error {
-    stop(
-        lua,
-        format!(
-            "the script needs more than {} MiB, which is the limit",
-            MEMORY >> 20
-        ),
-    )
+    let reason = lua
+        .app_data_ref::<Used>()
+        .map(|used| used.limits.exceeded());
+    stop(lua, reason.unwrap_or_default())
 }
 
-/// The limit of something that grows outside of the interpreter.
+/// The limits of something that grows outside of the interpreter, by one more value.
 pub(crate) fn check_size(lua: &Lua, bytes: usize) -> Result<()> {
-    (bytes <= MEMORY)
-        .then_some(())
-        .ok_or_else(|| out_of_memory(lua))
+    let fits = (lua.app_data_ref::<Used>()).is_none_or(|used| bytes <= used.limits.memory);
+    match fits {
+        true => spend(lua, 1),
+        false => Err(out_of_memory(lua)),
+    }
 }
 
 pub(crate) fn stopped(lua: &Lua) -> Option<String> {

@@ -29,7 +29,11 @@ fn fields(format: &LuaString) -> Result<Vec<Field>> {
             String::from_utf8_lossy(&option[1..]).parse::<u32>().ok(),
         );
         let size = match (letter, count) {
-            _ if all.len() == VALUES || count.is_none() && option.len() > 1 => {
+            _ if all.len() == VALUES => {
+                let why = format!("the format is too long: it has more than {VALUES} fields");
+                return Err(Error::runtime(why));
+            }
+            _ if count.is_none() && option.len() > 1 => {
                 return Err(Error::runtime("the format is too long"));
             }
             (b'<' | b'>' | b' ', None) => {

@@ -1,6 +1,6 @@
 //! Between values of Lua, and requests and replies. No metamethod runs here.
 
-use crate::limits::{DEPTH, check_size};
+use crate::limits::{DEPTH, check_size, spend};
 use bytes::Bytes;
 use kv_redis::{Protocol, Reply, double};
 use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
@@ -46,8 +46,16 @@ struct Seen(Reply, Protocol);
 
 impl IntoLua for Seen {
     fn into_lua(self, lua: &Lua) -> Result<Value> {
+        // Strings whose hashes collide take long to make.
+        spend(lua, 1)?;
         to_lua(lua, self.0, self.1)
     }
+}
+
+/// `KEYS` or `ARGV`.
+pub(crate) fn list(lua: &Lua, words: &[Bytes]) -> Result<Table> {
+    let seen = |word: &Bytes| Seen(Reply::Bulk(word.clone()), Protocol::V2);
+    lua.create_sequence_from(words.iter().map(seen))
 }
 
 pub(crate) fn to_lua(lua: &Lua, reply: Reply, protocol: Protocol) -> Result<Value> {

@@ -1,5 +1,5 @@
 -- What scripts see. They get read-only views of these tables, never the tables themselves.
--- Returns the environment of scripts, and the function that runs one.
+-- Returns the function that compiles a script, and the one that runs it.
 
 local native, libraries, FLAGS, MAX_VALUES = ...
 
@@ -72,11 +72,21 @@ function globals.unpack(list, ...)
   return unpack(list, ...)
 end
 
--- The name is a constant: the parser does not keep it from the collector.
-function globals.loadstring(text)
+-- The parser counts no instructions, and some sources take it minutes. So it gets them in pieces.
+local function compile(text, name)
   if string.byte(text) == 27 then return nil, "binary chunks cannot be loaded" end
-  local chunk, problem = loadstring(text, "=loadstring")
-  return chunk and setfenv(chunk, globals._G), problem
+  local done = 0
+  local chunk, problem = load(function()
+    native.need(0)
+    done = done + 1024
+    return string.sub(text, done - 1023, done)
+  end, name)
+  if not chunk then return nil, native.survive(problem) end
+  return setfenv(chunk, globals._G)
+end
+
+function globals.loadstring(text)
+  return compile(text, "=loadstring")
 end
 
 function globals.collectgarbage(option)
@@ -102,7 +112,9 @@ end
 for _, library in pairs(libraries) do
   for name, call in pairs(library) do
     library[name] = function(...)
-      if select("#", ...) > MAX_VALUES then error("too many arguments", 2) end
+      if select("#", ...) > MAX_VALUES then
+        error("too many arguments: " .. select("#", ...) .. ", and the limit is " .. MAX_VALUES, 2)
+      end
       return call(...)
     end
   end
@@ -215,7 +227,7 @@ globals._G = readonly(setmetatable(globals, {
 
 -- `wanted`: nil for a script; for a library the name of a function, or "" for the table of all.
 -- Returns true and the result, or false, the error and its line.
-return globals._G, function(chunk, wanted, keys, args, first_seed, call)
+return compile, function(chunk, wanted, keys, args, first_seed, call)
   host, protocol, registry, seed, json = call, 2, wanted and {}, first_seed, {}
   globals.KEYS, globals.ARGV = not wanted and keys or nil, not wanted and args or nil
   local line

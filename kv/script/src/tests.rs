@@ -40,7 +40,7 @@ fn call(code: Code, function: Option<&str>) -> Result<String, String> {
         args,
         seed: 1,
     };
-    run(&invocation, &mut Echo).map(|reply| shown(&reply))
+    run(&invocation, &mut Echo, &Limits::default()).map(|reply| shown(&reply))
 }
 
 fn eval(source: &str) -> Result<String, String> {
@@ -171,11 +171,20 @@ fn a_function_begins_with_a_new_library() {
     let source = b"#!lua name=lib\nlocal n = 0
         redis.register_function('Next', function(keys) n = n + 1 return {keys[1], n} end)";
     let library = || Code::library(source).unwrap();
-    assert_eq!(functions(&library()).unwrap()[0].name, "Next");
+    assert_eq!(
+        functions(&library(), &Limits::default()).unwrap()[0].name,
+        "Next"
+    );
     for _ in 0..2 {
         assert_eq!(call(library(), Some("next")).as_deref(), Ok("k 1"));
     }
-    assert!(functions(&Code::library(b"#!lua name=lib\nredis.call('x')").unwrap()).is_err());
+    assert!(
+        functions(
+            &Code::library(b"#!lua name=lib\nredis.call('x')").unwrap(),
+            &Limits::default()
+        )
+        .is_err()
+    );
 }
 
 #[test]
@@ -215,4 +224,85 @@ fn patterns_match_as_in_lua() {
         .zip(theirs.lines())
         .for_each(|(ours, theirs)| assert_eq!(ours, theirs));
     assert_eq!(ours.lines().count(), 6000);
+}
+
+/// Each of these would run for a minute or more without one instruction of its own.
+#[test]
+fn no_function_of_a_library_outlasts_the_limits() {
+    let sparse = "local t = {} for i = 29, 0, -1 do t[2 ^ i] = 1 end t[3] = 1 ";
+    for source in [
+        "table.insert({}, -2147483647, 1)".to_owned(),
+        "table.insert({}, 2 ^ 31 + 1, 1)".to_owned(),
+        format!("{sparse} assert(#t > 1e8) table.insert(t, 1, 1)"),
+        format!("{sparse} assert(#t > 1e8) table.remove(t, 1)"),
+        format!("{sparse} assert(#t > 1e8) table.remove(t, 1 - 2 ^ 32)"),
+        "local t = {} for i = 1, 16383 do t['k' .. i] = 1 end table.insert(t, -1e6, 1)".to_owned(),
+    ] {
+        let stopped = eval(&source);
+        assert!(
+            stopped.as_ref().is_err_and(|why| why.contains("limit")),
+            "{source}: {stopped:?}"
+        );
+    }
+}
+
+/// Kills its script at the first command.
+struct Killer(Limits);
+
+impl Host for Killer {
+    fn call(&mut self, _: &[Bytes], _: Protocol) -> Result<Reply, String> {
+        self.0
+            .killed
+            .store(true, std::sync::atomic::Ordering::Relaxed);
+        Ok(Reply::Null)
+    }
+
+    fn permits(&self, _: &[Bytes]) -> Reply {
+        Reply::Null
+    }
+}
+
+/// The argument of the last call kills the script, and none of its own instructions follow that.
+#[test]
+fn functions_of_libraries_look_at_the_limits_while_they_work() {
+    let list = "local t = {} for i = 1, 999 do t[i] = -i end ";
+    for call in [
+        "table.sort(t, kill())",
+        "table.sort(t, rawequal, kill())",
+        "table.foreach(t, getmetatable, kill())",
+        "table.foreachi(t, getmetatable, kill())",
+    ] {
+        let source = format!("{list} local function kill() redis.call('x') end return {call}");
+        // So little memory that the limits are looked at rarely.
+        let limits = Limits::new(512 << 10, Default::default());
+        let invocation = Invocation {
+            code: Code::script(source.as_bytes()).unwrap().into(),
+            function: None,
+            keys: Vec::new(),
+            args: Vec::new(),
+            seed: 1,
+        };
+        let stopped = run(&invocation, &mut Killer(limits.clone()), &limits);
+        assert!(
+            stopped.as_ref().is_err_and(|why| why.contains("killed")),
+            "{call}: {stopped:?}"
+        );
+    }
+    let limits = Limits::new(512 << 10, std::sync::Arc::new(true.into()));
+    assert!(check(&Code::script(b"return 1").unwrap(), &limits).is_err());
+}
+
+#[test]
+fn the_functions_of_tables_do_what_those_of_lua_do() {
+    let source = "local t, seen = {3, 1, 2}, {}
+        table.sort(t) table.insert(t, 4) table.insert(t, 1, 0) table.remove(t) table.remove(t, 2)
+        table.sort(t, function(a, b) return a > b end)
+        return {table.concat(t), table.foreachi(t, function(i, v) seen[i] = v return seen[2] end),
+            tostring(pcall(table.sort, {1, 'a'})), tostring(table.remove({}, 5) or nil)}";
+    assert_eq!(eval(source).as_deref(), Ok("320 2 false nil"));
+    let holes = "local t, u, v = {}, {}, {'x'}
+        for i = 1, 128 do t[i], u[i] = i, i end for i = 2, 127 do t[i], u[i] = nil end
+        table.insert(u, 1, 'a') table.insert(v, 0, 'b')
+        return {table.remove(t, 1), t[127], u[1], u[2], u[129], v[0], v[2], tostring(t[128])}";
+    assert_eq!(eval(holes).as_deref(), Ok("1 128 a 1 128 b x nil"));
 }

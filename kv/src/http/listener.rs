@@ -3,7 +3,7 @@
 
 use super::login;
 use super::routes::route;
-use super::subject::Subject;
+use crate::subject::Subject;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -82,7 +82,7 @@ impl Listener {
                 // Its socket is closed before another one is accepted.
                 let _ = oldest.await;
             }
-            let task = tokio::spawn(connection(socket, peer, subject.clone()));
+            let task = world::sync::spawn(connection(socket, peer, subject.clone()));
             self.open.push_back(task);
         }
     }

@@ -1,7 +1,7 @@
 //! Basic authentication, by the same rules as on the other ports.
 
 use super::routes::{Response, TEXT, respond};
-use super::subject::{Seen, Subject};
+use crate::subject::{Seen, Subject};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ctrler::access::{Caller, Denied};

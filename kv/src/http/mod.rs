@@ -6,11 +6,10 @@ mod listener;
 mod login;
 mod ready;
 mod routes;
-mod subject;
 
 pub use flags::Flags;
-pub(crate) use subject::{Seen, Subject};
 
+use crate::subject::Subject;
 use listener::Listener;
 use raft::replica::Fatal;
 use std::sync::Arc;
@@ -28,7 +27,7 @@ pub(crate) async fn beside<F: Future<Output = Result<(), Fatal>>>(
         Some(address) => {
             let listener = Listener::bind(&address).await?;
             subject.listens(listener.local_addr()?);
-            Some(tokio::spawn(listener.serve(subject.clone())))
+            Some(world::sync::spawn(listener.serve(subject.clone())))
         }
         None => None,
     };

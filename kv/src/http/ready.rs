@@ -3,11 +3,11 @@
 //! The controllers are not asked. Members serve without them, and a load balancer must not take all
 //! members out when they are away.
 
-use super::subject::{Seen, Subject};
-use crate::machine::level_1::LEVEL_1;
-use crate::machine::query::Query;
+use crate::subject::{Seen, Subject};
 use ctrler::access::{Denied, Guard};
 use ctrler_client::api::Request;
+use kv_machine::level_1::LEVEL_1;
+use kv_machine::query::Query;
 use raft::{Machine, ReadError, Replica};
 use std::time::Duration;
 use world::clock::timeout;

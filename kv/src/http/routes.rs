@@ -1,9 +1,9 @@
 //! Which path gets which response.
 
 use super::ready;
-use super::subject::Subject;
 use crate::metrics::{self, Format};
 use crate::page;
+use crate::subject::Subject;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};

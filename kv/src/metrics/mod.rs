@@ -9,7 +9,7 @@ mod sheet;
 
 pub(crate) use sheet::Format;
 
-use crate::http::{Seen, Subject};
+use crate::subject::{Seen, Subject};
 use ctrler::server::Watched;
 use raft::Machine;
 use raft::measure::Port;

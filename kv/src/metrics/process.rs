@@ -1,7 +1,7 @@
 //! The metrics of the process, most under the names that all exporters use.
 
 use super::sheet::Sheet;
-use crate::http::Subject;
+use crate::subject::Subject;
 use std::time::Duration;
 use world::net::credentials::installed_tls;
 use world::{memory, process};

@@ -1,7 +1,7 @@
 //! The metrics of a replica: its role, its log, its disk and its memory.
 
 use super::sheet::Sheet;
-use crate::http::Subject;
+use crate::subject::Subject;
 use raft::measure::Measures;
 use raft::protocol::Role;
 use raft::replica::{Follower, Held, ReplicaStatus};

@@ -1,7 +1,7 @@
 //! The metrics of what clients do: operations, connections, and the limits that they hit.
 
 use super::sheet::Sheet;
-use crate::http::Subject;
+use crate::subject::Subject;
 use raft::measure::{Kind, Limit, Measures, Outcome, Port};
 use world::net::{Limited, Usage};
 

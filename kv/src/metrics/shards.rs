@@ -1,15 +1,15 @@
 //! The metrics of a group's shards and their moves, as this member has applied them.
 
 use super::sheet::Sheet;
-use crate::backup::History;
-use crate::machine::KvMachine;
-use crate::machine::feed::Summary;
-use crate::machine::inspect::inspect;
-use crate::machine::query::{Page, Query};
-use crate::machine::quota::Usage;
-use crate::machine::txn::Backlog;
 use futures_util::future::join5;
 use kv_client::api::ShardState;
+use kv_machine::KvMachine;
+use kv_machine::backup::History;
+use kv_machine::feed::Summary;
+use kv_machine::inspect::inspect;
+use kv_machine::query::{Page, Query};
+use kv_machine::quota::Usage;
+use kv_machine::txn::Backlog;
 use raft::Replica;
 use std::time::Duration;
 use world::clock::timeout;

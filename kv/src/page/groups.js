@@ -69,6 +69,7 @@ function card(group, health, troubled) {
   const facts = group.id === 0 ? [] : [
     group.left ? "has left, and still holds data" : `shards ${group.shards || "none"}`,
     group.keys !== null && `${amount(group.keys)} keys, ${bytes(group.bytes)}`,
+    group.quota_percent > 0 && `${group.quota_percent} % of its quota`,
     group.reads !== null && `${amount(group.reads + group.writes)} requests/s`,
   ];
   const columns = [

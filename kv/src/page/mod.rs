@@ -8,10 +8,10 @@ mod tests;
 mod view;
 
 use crate::diagnosis::{Expectations, diagnose};
-use crate::survey::Surveyor;
 use base64::Engine;
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
+use kv_admin::survey::Surveyor;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -96,7 +96,7 @@ impl Page {
             return Some(data.clone());
         }
         // In a task of its own: viewers that go away must not begin one survey after the other.
-        let refresh = tokio::spawn(async move { state.refresh(start).await });
+        let refresh = world::sync::spawn(async move { state.refresh(start).await });
         refresh.await.ok()
     }
 }

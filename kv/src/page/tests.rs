@@ -1,7 +1,7 @@
 //! What can be checked without a browser. `kv/tests/page/check.py` does the rest in one.
 
 use super::*;
-use crate::survey::made_up;
+use kv_admin::survey::made_up;
 use serde_json::{Value, json};
 
 /// 300 servers and 16 384 shards, with two dead members, a group without a leader, and moves. One

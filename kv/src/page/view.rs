@@ -1,10 +1,10 @@
 //! A survey as the JSON that the page's script draws. Times of latencies are in microseconds.
 
-use crate::ctl::table::ranges;
 use crate::diagnosis::Finding;
-use crate::survey::{Group, Move, Phase, Server, Survey, Timeline};
 use ctrler::report::{Activity, Latencies, PERIOD};
 use ctrler_client::config::GroupId;
+use kv_admin::survey::{Group, Move, Phase, Server, Survey, Timeline};
+use kv_admin::table::ranges;
 use kv_client::api::{ShardState, ShardStatus};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -82,6 +82,7 @@ fn group(survey: &Survey, group: &Group, last: Option<&Activity>) -> Value {
         "shards": ranges(owned),
         "keys": copies().map(|all| all.map(|copy| copy.keys).sum::<u64>()),
         "bytes": copies().map(|all| all.map(|copy| copy.bytes).sum::<u64>()),
+        "quota_percent": group.speaker().and_then(|said| Some(said.report.as_ref()?.quota?.percent())),
         "reads": last.map(|last| rate(&last.reads)),
         "writes": last.map(|last| rate(&last.writes)),
         "servers": servers.collect::<Vec<_>>(),

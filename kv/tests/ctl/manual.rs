@@ -1,7 +1,8 @@
 //! The manual names every command of `kvctl` and of the ports for clients of Redis.
 
-use clap::Subcommand;
+use clap::{Subcommand, ValueEnum};
 use kv::ctl::args::Command;
+use kv::diagnosis::Check;
 use std::collections::BTreeSet;
 
 const KVCTL: &str = include_str!("../../docs/kvctl.md");
@@ -36,5 +37,15 @@ fn every_command_of_kvctl_is_described() {
     for command in commands.get_subcommands() {
         let name = command.get_name();
         assert!(listed.contains(name), "{name} is missing");
+    }
+}
+
+#[test]
+fn the_manual_lists_every_check() {
+    let manual = include_str!("../../docs/doctor.md");
+    for check in Check::value_variants() {
+        let name = check.to_possible_value().unwrap().get_name().to_owned();
+        assert_eq!(serde_json::to_value(check).unwrap(), name);
+        assert!(manual.contains(&format!("| `{name}` |")), "{name}");
     }
 }

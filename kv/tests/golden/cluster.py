@@ -1,7 +1,10 @@
 """The cluster that `make.py` fills: three controllers, group 1 with three members, group 2 with
 one. `kv/tests/process/golden.rs` starts the same servers at the same addresses."""
 
+import binascii
 import contextlib
+import http.client
+import itertools
 import json
 import os
 import socket
@@ -28,6 +31,16 @@ def until(what: str, holds: Callable[[], object]) -> None:
 
 def name_of(group: int, n: int) -> str:
     return f"kv-{group}-{n}" if group else f"ctrler-{n}"
+
+
+def shard_of(key: bytes) -> int:
+    tag, closed, _ = key.partition(b"{")[2].partition(b"}")
+    return binascii.crc_hqx(tag if tag and closed else key, 0) % 16_384 * SHARDS // 16_384
+
+
+def tagged(shard: int, name: str) -> bytes:
+    keys = (b"{%d}%s" % (n, name.encode()) for n in itertools.count())
+    return next(key for key in keys if shard_of(key) == shard)
 
 
 class Relay:
@@ -71,6 +84,10 @@ class Cluster:
     def listens(self, group: int, n: int) -> int:
         return self.base + (31 if group == 2 else 10 * group + n)
 
+    def ports(self) -> list[int]:
+        """Of the members of both groups, past the relay."""
+        return [self.listens(group, n) for group, n in SERVERS if group]
+
     def addresses(self, group: int) -> list[str]:
         return [f"127.0.0.1:{self.base + 10 * g + n}" for g, n in SERVERS if g == group]
 
@@ -85,6 +102,10 @@ class Cluster:
             line += [f"--shards={SHARDS}"]
         if (group, n) == (1, 1) and self.level >= 2:
             line += [f"--redis-proxy=127.0.0.1:{self.redis_port}"]
+        if (group, n) == (2, 1) and self.level >= 3:
+            line += [f"--redis-proxy=127.0.0.1:{self.redis_port + 1}"]
+        if group and n == 1 and self.level >= 3:
+            line += [f"--http=127.0.0.1:{self.base + 60 + group}"]
         with (self.directory / f"{name}.log").open("ab") as log:
             self.running[group, n] = subprocess.Popen(line, cwd=self.directory, stderr=log, env=ENV)
 
@@ -107,6 +128,21 @@ class Cluster:
     def kvctl(self, *args: object) -> subprocess.CompletedProcess[bytes]:
         line = [str(self.programs / "kvctl"), "--ctrlers=" + ",".join(self.addresses(0))]
         return subprocess.run([*line, *map(str, args)], capture_output=True, env=ENV, check=False)
+
+    def output(self, *args: object) -> str:
+        said = self.kvctl(*args)
+        assert said.returncode == 0, said
+        return (said.stdout or said.stderr).decode()
+
+    def metric(self, group: int, name: str) -> float:
+        """Of the first member of a group."""
+        with contextlib.closing(
+            http.client.HTTPConnection("127.0.0.1", self.base + 60 + group)
+        ) as to:
+            to.request("GET", "/metrics")
+            lines = to.getresponse().read().decode().splitlines()
+        [line] = [line for line in lines if line.startswith(f"holdfast_{name}")]
+        return float(line.split()[-1])
 
     def order(self, *args: object) -> None:
         until(f"kvctl {args}", lambda: self.kvctl(*args).returncode == 0)

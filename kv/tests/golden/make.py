@@ -4,7 +4,7 @@
 Usage: make.py OLD_BIN LEVEL
 
 OLD_BIN has the programs `kv`, `ctrler` and `kvctl` of the release: df87bec for level 1, bd3f6d6 for
-level 2. An archive is made once, and never changes.
+level 2, 970c62b for level 3. An archive is made once, and never changes.
 
 | server | its state file | only in its log |
 |---|---|---|
@@ -13,13 +13,16 @@ level 2. An archive is made once, and never changes.
 | kv-1-3 | nothing | everything |
 | kv-2-1 | two rounds; the beginning of the log is gone | two rounds, and that shard 3 is frozen |
 
+At level 3 the move of shard 3 is cut off while group 2 still serves it. The state files of kv-2-1
+have three rounds and a journal of that move. They, those of kv-1-2 and the logs have locks and
+records of transactions. `features.py` says what else that level adds.
+
 `contents.json` in the archive lists the keys with the lengths of their values, and the open
 sessions. The bytes of a value follow from its key: see `value`.
 """
 
 import binascii
 import gzip
-import itertools
 import json
 import shutil
 import sys
@@ -30,7 +33,8 @@ from pathlib import Path
 from typing import Any
 
 import wire
-from cluster import SERVERS, SHARDS, Cluster, name_of, until
+from cluster import SERVERS, SHARDS, Cluster, name_of, shard_of, tagged, until
+from features import Features
 
 PIECE = 16 << 10
 LONGEST_KEY = 64 << 10
@@ -46,22 +50,12 @@ def value(key: bytes, length: int) -> bytes:
     return (bytes(range(251)) * (length // 251 + 2))[first : first + length]
 
 
-def shard_of(key: bytes) -> int:
-    tag, closed, _ = key.partition(b"{")[2].partition(b"}")
-    return binascii.crc_hqx(tag if tag and closed else key, 0) % 16_384 * SHARDS // 16_384
-
-
-def tagged(shard: int, name: str) -> bytes:
-    keys = (b"{%d}%s" % (n, name.encode()) for n in itertools.count())
-    return next(key for key in keys if shard_of(key) == shard)
-
-
 class Contents:
     """Writes to the cluster, and keeps account."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self.ports = [cluster.listens(group, n) for group, n in SERVERS if group]
+        self.ports = cluster.ports()
         self.writers = [wire.Session(self.ports, shard) for shard in range(SHARDS)]
         # None: the key is gone.
         self.lengths: dict[bytes, int | None] = {}
@@ -69,6 +63,9 @@ class Contents:
         self.lifetimes: dict[bytes, int] = {}
         self.versions: dict[bytes, int] = {}
         self.replies: list[tuple[str, str]] = []
+        self.features = Features(cluster) if cluster.level >= 3 else None
+        # In a backup or an export a lifetime becomes a date, which must not come.
+        self.lifetime = 100_000 * DAY if self.features else DAY
 
     def put(self, key: bytes, length: int) -> None:
         self.writers[shard_of(key)].write(wire.put(key, value(key, length)))
@@ -124,14 +121,18 @@ class Contents:
             # Once the move is cut off, the port for Redis does not reach group 2 either.
             if self.cluster.level >= 2 and (shard != 1 or self.cluster.relay.left > 0):
                 self.round_of_level_2(key("redis"))
+        if self.features:
+            self.features.round(n)
 
     def round_of_level_2(self, prefix: bytes) -> None:
         redis = self.cluster.redis
         for name, length in ((b"-timed", 10), (b"-timed-long", PIECE + 5), (b"-persisted", 10)):
-            redis("SET", prefix + name, value(prefix + name, length), "EX", DAY)
+            redis("SET", prefix + name, value(prefix + name, length), "EX", self.lifetime)
             self.lengths[prefix + name] = length
         redis("PERSIST", prefix + b"-persisted")
-        self.lifetimes |= {prefix + b"-timed": DAY, prefix + b"-timed-long": DAY}
+        self.lifetimes |= dict.fromkeys(
+            (prefix + b"-timed", prefix + b"-timed-long"), self.lifetime
+        )
         redis("SET", prefix + b"-expired", "x", "PX", 1)
         redis("SET", prefix + b"-old-name", value(prefix + b"-renamed", PIECE + 9))
         redis("RENAME", prefix + b"-old-name", prefix + b"-renamed")
@@ -151,16 +152,14 @@ class Contents:
         ):
             self.replies.append((command, redis(*command.split())[1:].decode()))
 
-    def to_json(self) -> bytes:
+    def to_json(self) -> dict[str, object]:
         keys = [
             {"key": key.hex(), "length": length}
             | ({"lifetime": self.lifetimes[key]} if key in self.lifetimes else {})
             | ({"version": self.versions[key]} if key in self.versions else {})
             for key, length in sorted(self.lengths.items())
         ]
-        return json.dumps(
-            {"keys": keys, "sessions": self.sessions, "replies": self.replies}
-        ).encode()
+        return {"keys": keys, "sessions": self.sessions, "replies": self.replies}
 
 
 def move(cluster: Cluster, owners: dict[int, int]) -> None:
@@ -212,7 +211,8 @@ def fill(cluster: Cluster) -> Contents:
         contents.writers[1].write(wire.put(tagged(1, "longest"), bytes(LONGEST_VALUE)))
         # A member that is idle for ten seconds flushes.
         contents.append(tagged(0, "busy"), 1)
-    contents.put(tagged(1, "longest"), LONGEST_VALUE)
+    # Level 3 has it in a backup and two exports as well, which would make the archive large.
+    contents.put(tagged(1, "longest"), 3 * PIECE if contents.features else LONGEST_VALUE)
     cluster.flush(2, 1)
     until("group 2 drops log", lambda: cluster.status()["groups"][1]["members"][0].get("base"))
 
@@ -221,9 +221,15 @@ def fill(cluster: Cluster) -> Contents:
     cluster.relay.left = 900_000
     cluster.order("move", MOVING, 1)
     until("the move is cut off", lambda: cluster.relay.left < 0)
+    if contents.features:
+        contents.features.leave_decided(1)
+        contents.features.leave_undecided(1)
+        cluster.flush(2, 1)
     in_step(cluster)
     cluster.flush(1, 2)
     contents.round(4, range(MOVING))
+    if contents.features:
+        contents.features.prepare_kill()
     if cluster.level >= 2:
         # Log time stands still in the archive, so this key ends after the next start.
         cluster.redis("SET", tagged(0, "soon"), "x", "EX", 8)
@@ -253,25 +259,38 @@ def pack(directory: Path, archive: Path) -> None:
         gzip.GzipFile("", "wb", fileobj=file, mtime=0) as packed,
         tarfile.open(fileobj=packed, mode="w", format=tarfile.USTAR_FORMAT) as tar,
     ):
-        for name in ["contents.json", *(name_of(*server) for server in SERVERS)]:
+        for name in sorted(path.name for path in directory.iterdir()):
             tar.add(directory / name, name, filter=anonymous)
 
 
 def main() -> None:
-    if len(sys.argv) != 3 or sys.argv[2] not in ("1", "2"):
-        sys.exit("expected: make.py OLD_BIN LEVEL, with a level of 1 or 2")
+    if len(sys.argv) != 3 or sys.argv[2] not in ("1", "2", "3"):
+        sys.exit("expected: make.py OLD_BIN LEVEL, with a level of 1, 2 or 3")
     level = int(sys.argv[2])
     directory = Path(tempfile.mkdtemp())
     print(f"working in {directory}, which stays after a failure")
     cluster = Cluster(Path(sys.argv[1]).resolve(), directory, level)
+    kept = directory / "archive"
     try:
         contents = fill(cluster)
         check(cluster)
+        if contents.features:
+            contents.features.check()
+        cluster.kill()
+        for server in SERVERS:
+            shutil.copytree(directory / name_of(*server), kept / name_of(*server))
+        listed = contents.to_json()
+        if contents.features:
+            cluster.relay.left = float("inf")
+            for server in SERVERS:
+                cluster.start(*server)
+            cluster.settle()
+            listed["features"] = contents.features.record(kept)
     finally:
         cluster.kill()
-    (directory / "contents.json").write_bytes(contents.to_json())
+    (kept / "contents.json").write_text(json.dumps(listed))
     archive = Path(__file__).with_name(f"level-{level}.tar.gz")
-    pack(directory, archive)
+    pack(kept, archive)
     shutil.rmtree(directory)
     print(f"{archive}: {archive.stat().st_size} bytes")
 

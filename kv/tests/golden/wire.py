@@ -1,5 +1,5 @@
 """As much of the client protocol as `make.py` needs. `kvctl` cannot write a key with a zero byte,
-and closes its sessions."""
+closes its sessions, and ends its transactions."""
 
 import socket
 import struct
@@ -8,6 +8,8 @@ import zlib
 from collections.abc import Sequence
 
 HELLO, REQUEST, REPLY = 1, 3, 4
+# Variants of `Request`, `Response` and `Stepped`.
+STEP, STEPPED, GRANTED = 12, 21, 2
 # A client that speaks version 1 of the protocol, and says nothing else of itself.
 CLIENT = bytes([0, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0])
 HEAD = struct.Struct("<BBBBIQI")
@@ -41,6 +43,11 @@ def delete(key: bytes) -> bytes:
 def create(key: bytes, value: bytes) -> bytes:
     """Compares with an absent key, and sets."""
     return b"\3" + string(key) + b"\0\1" + string(value)
+
+
+def claim(key: bytes) -> bytes:
+    """Asks for the lock of one key, with its value."""
+    return b"\1" + string(key) + b"\1\0\0"
 
 
 def frame(kind: int, body: bytes) -> bytes:
@@ -86,3 +93,19 @@ class Session:
         self.seq += 1
         numbers = (self.shard, self.id, self.seq, self.seq - 1, len(ops))
         self.ask(b"\3" + b"".join(map(number, numbers)) + b"".join(ops), 3)
+
+    def begin(self, key: bytes) -> bytes:
+        """Begins a transaction that locks a key. Returns its id: home, version and secret."""
+        secret, home = number(7), number(self.shard)
+        granted = self.granted(b"\2" + secret + claim(key))
+        return home + number(read_number(granted[len(home) :])) + secret
+
+    def lock(self, transaction: bytes, key: bytes) -> None:
+        self.granted(b"\3" + transaction + claim(key))
+
+    def granted(self, step: bytes) -> bytes:
+        self.seq += 1
+        numbers = (STEP, self.shard, self.id, self.seq, self.seq - 1)
+        answer = self.ask(b"".join(map(number, numbers)) + step, STEPPED)
+        assert answer[0] == GRANTED, answer
+        return answer[1:]

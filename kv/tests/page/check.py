@@ -2,8 +2,8 @@
 """Tries the page in headless Chromium, and leaves screenshots to look at.
 
     pip install playwright      # and a Chromium, such as Debian's package `chromium`
-    PAGE_DATA=/tmp/300.json cargo test -p kv --lib page::
-    kv/tests/page/check.py target/debug/kvctl /tmp/300.json /tmp/screenshots
+    PAGE_DATA=/tmp/300.json cargo test --release -p kv --lib page::
+    kv/tests/page/check.py target/release/kvctl /tmp/300.json /tmp/screenshots
 
 It starts a cluster on loopback, loads it, kills a member and moves a shard. Then it gives the same
 document the made-up data of 300 servers.

@@ -23,6 +23,8 @@ alone! {
     redis::long_pipelines_are_answered_to_the_last_reply,
     redis::replies_that_nobody_reads_take_little_memory,
     redis_keys::a_scan_passes_many_empty_shards_in_one_call,
+    scripts::slow_library_calls_end_at_the_limit_and_leave_their_threads,
+    scripts::greedy_scripts_and_queued_commands_stay_within_the_memory,
     stops::a_server_that_stops_executes_exactly_what_it_answers,
     survival::killed_members_cost_neither_data_nor_much_time,
     survival::a_server_stops_promptly_at_sigterm_under_load,

@@ -467,3 +467,17 @@ fn the_memory_of_a_backup_and_a_restore_does_not_grow_with_the_data() {
         "{peaks:?}"
     );
 }
+
+#[test]
+fn a_new_cluster_gets_the_setting_of_keyspace_notifications() {
+    let _turn = turn();
+    let (old, new) = (Up::start(1, 1, 1), Up::start(2, 1, 1));
+    let ask = |up, line| crate::redis::Redis::connect(crate::redis::proxy(up, 1, 1)).ask(line);
+    assert_eq!(ask(&old, "config set notify-keyspace-events Ex"), "OK");
+    assert!(ask(&old, "config rewrite").starts_with("-ERR The server is running without"));
+    let dir = old.dir.path().join("backup");
+    run(&old, "backup", &dir).ok();
+    run(&new, "restore", &dir).ok();
+    let get = "config get notify-keyspace-events";
+    assert_eq!(ask(&new, get), "[notify-keyspace-events xE]");
+}

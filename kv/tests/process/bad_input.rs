@@ -1,7 +1,7 @@
 //! Servers that are given a foreign or unusable directory, a full disk, or clients that speak
 //! another protocol.
 use crate::cluster::{Small, Up, kv_args, kvctl, page, peers};
-use crate::machine::{Ports, TempDir, text_of, turn, until};
+use crate::machine::{Ports, TempDir, restarted, text_of, turn, until};
 use crate::program::{KV, KVCTL, Said, Server, bare, say};
 use std::fs;
 use std::io::{Read, Write};
@@ -207,7 +207,7 @@ fn closes(stream: &mut TcpStream, patience: Duration) -> bool {
         .expect("a socket option");
     let mut scratch = [0; 4096];
     loop {
-        match stream.read(&mut scratch) {
+        match restarted(|| stream.read(&mut scratch)) {
             Ok(0) => return true,
             Ok(_) => {}
             Err(error) => return error.kind() == std::io::ErrorKind::ConnectionReset,
@@ -257,8 +257,9 @@ fn clients_of_other_protocols_do_no_harm() {
             let mut stream = connect(port);
             // The server may close the connection before all is sent.
             let _ = stream.write_all(garbage);
+            // Before the 5 s after which a silent one is closed.
             assert!(
-                closes(&mut stream, Duration::from_secs(2)),
+                closes(&mut stream, Duration::from_secs(4)),
                 "{:?}",
                 &garbage[..1]
             );

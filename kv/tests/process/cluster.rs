@@ -1,7 +1,7 @@
 //! Clusters: one that `kvctl up` runs, and groups whose members are started by hand.
 
 use crate::machine::{Ports, TempDir, runs, signal, text_of, until};
-use crate::program::{KV, KVCTL, Said, Server, bare, ended_within, say};
+use crate::program::{KV, KVCTL, Said, Server, bare, ended_within, path_of, say};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
@@ -54,7 +54,7 @@ impl Up {
 
     /// The same with more flags.
     pub fn start_with(groups: u16, replicas: u16, ctrlers: u16, flags: &[&str]) -> Up {
-        Up::launch(Path::new(KVCTL), [groups, replicas, ctrlers], flags)
+        Up::launch(&path_of(KVCTL), [groups, replicas, ctrlers], flags)
     }
 
     /// The same with another copy of the program.

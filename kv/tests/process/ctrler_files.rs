@@ -1,7 +1,7 @@
 //! The program `ctrler` with a low limit of open files.
 
 use crate::machine::{Ports, TempDir, turn};
-use crate::program::CTRLER;
+use crate::program::{CTRLER, path_of};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
@@ -11,7 +11,8 @@ use std::process::{Command, Stdio};
 fn log_with(limits: &str) -> Vec<String> {
     let (ports, data) = (Ports::find(), TempDir::new());
     let port = ports.base;
-    let script = format!("{limits}; exec {CTRLER} --id 1 --peers 1=127.0.0.1:{port}");
+    let program = path_of(CTRLER).display().to_string();
+    let script = format!("{limits}; exec {program} --id 1 --peers 1=127.0.0.1:{port}");
     let mut server = Command::new("sh")
         .args(["-c", &script])
         .env("CTRLER_DATA", data.path())

@@ -4,8 +4,8 @@
 //! standard output. A line `…` stands for any lines, and `…` at the end of a line for its rest.
 
 use crate::cluster::Up;
-use crate::machine::{signal, turn};
-use crate::program::{KVCTL, bare, say};
+use crate::machine::{restarted, signal, turn};
+use crate::program::{KVCTL, bare, path_of, say};
 use crate::redis::Redis;
 use std::io::{BufRead, Write};
 
@@ -98,7 +98,9 @@ fn table(up: &Up, shown: &[&str]) -> String {
 /// Lets a shell run the line, for its quotes.
 fn kvctl(up: &Up, line: &str) -> String {
     let mut shell = bare("sh");
-    shell.env("KV_CTRLERS", &up.ctrlers).env("KVCTL", KVCTL);
+    shell
+        .env("KV_CTRLERS", &up.ctrlers)
+        .env("KVCTL", path_of(KVCTL));
     let script = format!("kvctl() {{ \"$KVCTL\" \"$@\"; }}\n{line}\n");
     say(shell, script.as_bytes()).ok()
 }
@@ -108,7 +110,8 @@ fn redis_cli(up: &Up, port: &str, words: &[&str]) -> String {
     let port: u16 = port.parse().expect("a port");
     let mut redis = Redis::connect(up.ports.base + (port - DEFAULT_PORT));
     write!(redis.0.get_mut(), "{}\r\n", words.join(" ")).expect("the server reads");
-    match redis.0.fill_buf().expect("the server answers").first() {
+    let kind = restarted(|| Ok(redis.0.fill_buf()?.first().copied()));
+    match kind.expect("the server answers") {
         Some(b':') => format!("(integer) {}", redis.reply()),
         Some(b'$') => format!("{:?}", redis.reply()),
         _ => redis.reply(),

@@ -2,6 +2,7 @@
 //! and says what is in them.
 
 use crate::cluster::{kv_args, kvctl, peers};
+use crate::golden_features::Features;
 use crate::machine::{TempDir, until};
 use crate::program::{KV, KVCTL, Said, Server};
 use bytes::Bytes;
@@ -25,6 +26,8 @@ pub struct Contents {
     pub sessions: Vec<Session>,
     /// Redis commands, each on a key of its own that begins with `redis:`, and their replies.
     pub replies: Vec<(String, String)>,
+    /// From level 3 on.
+    pub features: Option<Features>,
 }
 
 #[derive(Clone, Deserialize)]
@@ -64,6 +67,18 @@ pub fn value(key: &[u8], length: usize) -> Bytes {
     Bytes::from(period.repeat(length / 251 + 2)).slice(first..first + length)
 }
 
+/// The files of the archive of a level, and what they hold.
+pub fn unpack(level: u16) -> (TempDir, Contents) {
+    let dir = TempDir::new();
+    let name = format!("golden/level-{level}.tar.gz");
+    let file = fs::File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join(name));
+    let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(file.expect("it exists")));
+    archive.unpack(dir.path()).expect("an intact archive");
+    let contents = fs::read(dir.path().join("contents.json")).expect("it lists its contents");
+    let contents = serde_json::from_slice(&contents).expect("a list of contents");
+    (dir, contents)
+}
+
 /// The servers of one archive; killed when dropped.
 pub struct Golden {
     servers: Vec<Server>,
@@ -82,16 +97,11 @@ impl Golden {
         let claim = until("the archive's ports are free", 4 * PATIENCE, || {
             TcpListener::bind((Ipv4Addr::LOCALHOST, base + 99)).ok()
         });
-        let dir = TempDir::new();
-        let name = format!("tests/golden/level-{level}.tar.gz");
-        let file = fs::File::open(Path::new(env!("CARGO_MANIFEST_DIR")).join(name));
-        let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(file.expect("it exists")));
-        archive.unpack(dir.path()).expect("an intact archive");
-        let contents = fs::read(dir.path().join("contents.json")).expect("it lists its contents");
+        let (dir, contents) = unpack(level);
         let mut golden = Golden {
             servers: (0..3).flat_map(|g| servers(dir.path(), base, g)).collect(),
             base,
-            contents: serde_json::from_slice(&contents).expect("a list of contents"),
+            contents,
             _dir: dir,
             _claim: claim,
         };

@@ -1,11 +1,13 @@
 //! The machine that runs a test: turns, temporary directories, free ports, signals.
 
+use std::cell::RefCell;
 use std::fs;
+use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Once, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 /// Most tests wait for timeouts, so they run side by side.
@@ -33,13 +35,39 @@ pub fn until<T>(what: &str, patience: Duration, mut look: impl FnMut() -> Option
     }
 }
 
+/// Repeats a read that a signal has ended. The system restarts none on a socket with a timeout, and
+/// the SIGCHLD of another test's program can reach any thread.
+pub fn restarted<T>(mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
+thread_local! {
+    /// The message of this thread's panic.
+    static FAILURE: RefCell<String> = RefCell::default();
+}
+
+fn keep_failures() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        FAILURE.set(panic.to_string());
+        print(panic);
+    }));
+}
+
 /// A directory that is removed when dropped. If the test has failed, the ends of the logs in it are
-/// printed first.
+/// printed first, and the failure again below them.
 pub struct TempDir(PathBuf);
 
 impl TempDir {
     pub fn new() -> TempDir {
         static NEXT: AtomicU64 = AtomicU64::new(0);
+        static HOOK: Once = Once::new();
+        HOOK.call_once(keep_failures);
         let (pid, n) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let path = std::env::temp_dir().join(format!("holdfast-test-{pid}-{n}"));
         let _ = fs::remove_dir_all(&path);
@@ -56,6 +84,7 @@ impl Drop for TempDir {
     fn drop(&mut self) {
         if std::thread::panicking() {
             print_logs(&self.0);
+            FAILURE.with_borrow(|failure| eprintln!("── {failure}"));
         }
         let _ = fs::remove_dir_all(&self.0);
     }

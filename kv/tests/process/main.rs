@@ -7,6 +7,7 @@
 
 mod cluster;
 mod golden;
+mod golden_features;
 mod http;
 mod load;
 mod machine;
@@ -46,7 +47,9 @@ mod redis_instruments;
 mod redis_keys;
 mod redis_outage;
 mod refusals;
+mod released_copies;
 mod released_data;
+mod scripts;
 mod stops;
 mod survival;
 mod tls;

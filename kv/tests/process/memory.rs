@@ -25,7 +25,7 @@ fn too_little_memory_is_refused_before_anything_is_written() {
 }
 
 /// The most memory that a process has had resident, in MiB.
-fn peak(pid: u32) -> u64 {
+pub fn peak(pid: u32) -> u64 {
     let status = text_of(Path::new(&format!("/proc/{pid}/status")));
     let line = status.lines().find_map(|l| l.strip_prefix("VmHWM:"));
     let kib = line.and_then(|l| l.trim().strip_suffix(" kB")?.parse::<u64>().ok());

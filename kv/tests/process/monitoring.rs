@@ -2,7 +2,7 @@
 
 use crate::cluster::Up;
 use crate::http::{self, Scrape, exchange, get};
-use crate::machine::{Ports, TempDir, signal, text_of, turn, until};
+use crate::machine::{Ports, TempDir, restarted, signal, text_of, turn, until};
 use crate::program::{CTRLER, Server};
 use crate::redis::{Redis, proxy};
 use std::collections::BTreeSet;
@@ -269,7 +269,8 @@ fn bad_requests_and_idle_connections_do_not_keep_a_probe_out() {
     let mut idle: Vec<TcpStream> = (0..40).map(connect).collect();
     assert!(Scrape::of(port).sum("holdfast_limit_hits_total", "limit=http_connections") >= 9.0);
     idle[0].set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    assert_eq!(idle[0].read(&mut [0]).ok(), Some(0), "the oldest is closed");
+    let read = restarted(|| idle[0].read(&mut [0]));
+    assert_eq!(read.ok(), Some(0), "the oldest is closed");
     server.stop();
 }
 

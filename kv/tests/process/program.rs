@@ -7,9 +7,23 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-pub const KVCTL: &str = env!("CARGO_BIN_EXE_kvctl");
-pub const KV: &str = env!("CARGO_BIN_EXE_kv");
-pub const CTRLER: &str = env!("CARGO_BIN_EXE_ctrler");
+pub const KVCTL: &str = "kvctl";
+pub const KV: &str = "kv";
+pub const CTRLER: &str = "ctrler";
+
+/// The file of one of these programs: in the directory `BIN`, or else where cargo has put the
+/// programs of this profile. Other names stay as they are.
+pub fn path_of(program: &str) -> PathBuf {
+    if ![KVCTL, KV, CTRLER].contains(&program) {
+        return program.into();
+    }
+    let beside = || Some(std::env::current_exe().ok()?.parent()?.parent()?.into());
+    let directory = std::env::var_os("BIN").map(PathBuf::from).or_else(beside);
+    let path = directory.expect("a target directory").join(program);
+    let shown = path.display();
+    assert!(path.is_file(), "no {shown}: `.ci/run release` builds it");
+    path
+}
 
 /// Waits until a child exits; `None` if it still runs after `patience`.
 pub fn ended_within(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
@@ -64,7 +78,7 @@ impl Said {
 
 /// A command whose flags cannot come from the environment.
 pub fn bare(program: &str) -> Command {
-    let mut command = Command::new(program);
+    let mut command = Command::new(path_of(program));
     for (name, _) in std::env::vars_os() {
         let name_text = name.to_string_lossy();
         if name_text.starts_with("KV_") || name_text.starts_with("CTRLER_") {

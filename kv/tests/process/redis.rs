@@ -155,11 +155,11 @@ fn a_malformed_request_is_refused_and_the_connection_closed() {
         ("*1\r\n:1\r\n", "-ERR Protocol error: expected '$', got ':'"),
         (
             "*99999999\r\n",
-            "-ERR Protocol error: invalid multibulk length",
+            "-ERR Protocol error: invalid multibulk length: 99999999 arguments, and the limit is 65536",
         ),
         (
             "*1\r\n$999999999\r\n",
-            "-ERR Protocol error: invalid bulk length",
+            "-ERR Protocol error: invalid bulk length: 999999999 bytes, and the limit is 8388608",
         ),
         (
             "set k \"v\r\n",

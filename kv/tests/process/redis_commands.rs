@@ -2,13 +2,13 @@
 //! other servers.
 
 use crate::cluster::Up;
-use crate::machine::until;
+use crate::machine::{restarted, until};
 use crate::redis::{Redis, proxy};
 use std::io::{Read, Write};
 use std::time::Duration;
 
 fn is_closed(redis: &mut Redis) -> bool {
-    matches!(redis.0.read(&mut [0]), Ok(0))
+    matches!(restarted(|| redis.0.read(&mut [0])), Ok(0))
 }
 
 #[test]

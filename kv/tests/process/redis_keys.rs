@@ -1,8 +1,11 @@
 //! Transactions and commands on many keys, at the proxy port of real servers.
 
 use crate::cluster::Up;
+use crate::http::{Scrape, port};
+use crate::machine::until;
 use crate::redis::{Redis, proxy};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The last reply to commands that are sent at once.
 fn last(redis: &mut Redis, commands: &str) -> String {
@@ -86,6 +89,10 @@ fn commands_on_many_keys_cost_one_entry_and_a_flush_one_per_shard() {
     );
     assert_eq!(redis.ask(&format!("exists none{some}")), "1000");
 
+    // The leader sets the quota in its first seconds, with an entry that would be counted below.
+    until("the quota is set", Duration::from_secs(30), || {
+        Scrape::of(port(&up, "kv-1-1")).find("holdfast_quota_bytes", "")
+    });
     // Opens the sessions that the pipeline above may not have used.
     assert_eq!(redis.ask("flushall"), "OK");
     assert_eq!(redis.ask(&format!("del{some}")), "0");

@@ -1,7 +1,7 @@
 //! What the Redis ports say while a group or the controllers do not answer.
 
 use crate::cluster::{Up, kv_args};
-use crate::machine::{Ports, TempDir, signal, until};
+use crate::machine::{Ports, TempDir, restarted, signal, until};
 use crate::program::{KV, Running, bare, say};
 use crate::redis::{Redis, proxy};
 use std::net::TcpStream;
@@ -125,7 +125,8 @@ fn the_timeout_is_a_flag() {
     std::io::Write::write_all(stream, b"get k\r\n").expect("it is open");
     let longer = Some(Duration::from_secs(5));
     stream.set_read_timeout(longer).expect("a timeout");
-    assert!(stream.peek(&mut [0]).is_err(), "it has not waited");
+    let peeked = restarted(|| stream.peek(&mut [0]));
+    assert!(peeked.is_err(), "it has not waited");
 }
 
 /// `redis-cli -c` takes all before the last colon for the host.

@@ -1,6 +1,6 @@
 //! The data directories of every release open, whole, and reach the newest feature level.
 
-use crate::golden::{Golden, Key, PATIENCE, Session, value};
+use crate::golden::{Contents, Golden, Key, PATIENCE, Session, value};
 use crate::machine::{turn, until};
 use crate::redis::Redis;
 use bytes::Bytes;
@@ -22,6 +22,31 @@ fn directories_of_level_1_are_converted_and_reach_the_newest_level() {
 fn directories_of_level_2_open_and_reach_the_newest_level() {
     let _turn = turn();
     upgrade(2);
+}
+
+#[test]
+fn directories_of_level_3_open_and_reach_the_newest_level() {
+    let _turn = turn();
+    let mut golden = Golden::start(3);
+    let mut features = golden.contents.features.clone().expect("level 3");
+    // The move that the release had begun. Its transactions end by themselves too.
+    settle(&mut golden, [1, 2, 1, 1]);
+    is_whole(&mut golden);
+    features.watch.resumes(&golden);
+    continue_sessions(&mut golden, 2);
+    features.writes.check(golden.proxy());
+    let status = golden.status_when("a level", |status| status["level"].is_u64());
+    assert_eq!(status["level"], 3, "the level has changed by itself");
+
+    finish_upgrade(&golden);
+    append_to_long_values(&mut golden);
+    golden.kvctl(&["move", "0", "2"]).ok();
+    golden.crash();
+    settle(&mut golden, [2, 2, 1, 1]);
+    is_whole(&mut golden);
+    features.watch.resumes(&golden);
+    continue_sessions(&mut golden, 3);
+    assert_eq!(at_level_3(&golden), [0, 1, 2, 3], "the level is lost");
 }
 
 fn upgrade(level: u16) {
@@ -46,10 +71,7 @@ fn upgrade(level: u16) {
         is_whole(&mut golden);
     }
 
-    // It is refused until the servers have heard of each other's builds.
-    until("the upgrade is finished", PATIENCE, || {
-        (golden.kvctl(&["upgrade", "finish"]).code == Some(0)).then_some(())
-    });
+    finish_upgrade(&golden);
     golden.kvctl(&["upgrade", "finish"]).ok();
     until("level 3", PATIENCE, || {
         (at_level_3(&golden) == [0, 1, 2, 3]).then_some(())
@@ -63,6 +85,13 @@ fn upgrade(level: u16) {
     continue_sessions(&mut golden, 4);
     assert_eq!(at_level_3(&golden), [0, 1, 2, 3], "the level is lost");
     assert_eq!(golden.downgrade(), [(Some(1), false); 7]);
+}
+
+fn finish_upgrade(golden: &Golden) {
+    // It is refused until the servers have heard of each other's builds.
+    until("the upgrade is finished", PATIENCE, || {
+        (golden.kvctl(&["upgrade", "finish"]).code == Some(0)).then_some(())
+    });
 }
 
 fn list(value: &Value) -> &[Value] {
@@ -92,11 +121,22 @@ fn shown(key: &[u8]) -> String {
     key[..key.len().min(40)].escape_ascii().to_string()
 }
 
-/// Every key is as it was written, there is no other one, and all members agree.
+/// Everything is as it was written, and all members agree.
 fn is_whole(golden: &mut Golden) {
-    let (client, contents) = (client(golden), golden.contents.clone());
+    has_keys(client(golden), golden.proxy(), &golden.contents);
+    if let Some(features) = &golden.contents.features {
+        features.code.check(golden.proxy());
+        features.logins.check(golden.proxy());
+        features.settings.check(golden.proxy());
+    }
+    members_agree(golden);
+}
+
+/// Every key is as it was written, and there is no other one.
+pub fn has_keys(client: Client, proxy: u16, contents: &Contents) {
+    let keys = contents.keys.clone();
     let listed = block_on_test(async move {
-        for key in &contents.keys {
+        for key in &keys {
             has(&client, key).await;
         }
         // It had a few seconds left when the release was killed.
@@ -112,13 +152,18 @@ fn is_whole(golden: &mut Golden) {
         listed
     });
 
-    let mut redis = Redis::connect(golden.proxy());
-    let live = golden.contents.keys.iter().filter(|k| k.length.is_some());
+    let mut redis = Redis::connect(proxy);
+    let live = contents.keys.iter().filter(|k| k.length.is_some());
     let mut expected: BTreeSet<Bytes> = live.map(|k| k.key.clone()).collect();
-    for (command, reply) in &golden.contents.replies {
+    for (command, reply) in &contents.replies {
         assert_eq!(redis.ask(command), *reply, "{command}");
         let key = command.split(' ').nth(1).expect("a key");
         expected.insert(key.to_owned().into());
+    }
+    if let Some(features) = &contents.features {
+        features.reads.check(proxy);
+        features.check_other_databases(proxy);
+        expected.extend(features.databases[0].iter().cloned().map(Bytes::from));
     }
     assert!(expected.len() > 200, "only {} keys", expected.len());
     let odd = listed.symmetric_difference(&expected).map(|key| shown(key));
@@ -126,7 +171,6 @@ fn is_whole(golden: &mut Golden) {
     until("the keys are counted", PATIENCE, || {
         (redis.ask("dbsize") == expected.len().to_string()).then_some(())
     });
-    members_agree(golden);
 }
 
 async fn has(client: &Client, key: &Key) {

@@ -2,7 +2,7 @@
 use crate::cluster::{Up, kvctl};
 use crate::load::{Done, Load};
 use crate::machine::{Ports, TempDir, runs, signal, text_of, turn, until};
-use crate::program::{KVCTL, Running, bare, ended_within, say};
+use crate::program::{KVCTL, Running, bare, ended_within, path_of, say};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
@@ -236,7 +236,7 @@ fn servers_start_again_after_the_program_was_replaced() {
     let _turn = turn();
     let dir = TempDir::new();
     let program = dir.path().join("kvctl");
-    fs::copy(KVCTL, &program).expect("a copy of the program");
+    fs::copy(path_of(KVCTL), &program).expect("a copy of the program");
     let mut up = Up::start_as(&program, 1, 3, 1);
     up.kvctl(&["put", "k", "v"]).ok();
     // As a build or an upgrade does it: another file under the same name, and then none.

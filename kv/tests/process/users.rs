@@ -1,7 +1,7 @@
 //! Users and their rights: the same rules for kvctl, the Rust client and the Redis ports.
 
 use crate::cluster::{Up, kv_args, kvctl};
-use crate::machine::{signal, turn, until};
+use crate::machine::{restarted, signal, turn, until};
 use crate::program::{KV, KVCTL, Said, Server, bare};
 use crate::redis::{Redis, proxy};
 use crate::secured::{PATIENCE, Visitor};
@@ -416,5 +416,42 @@ fn a_user_hears_only_of_its_prefixes() {
         });
         root.pipeline(&["set r:1 secret", "publish r:1 secret"]);
     });
-    assert_eq!(ann.0.read(&mut [0]).ok(), Some(0), "it is closed");
+    let read = restarted(|| ann.0.read(&mut [0]));
+    assert_eq!(read.ok(), Some(0), "it is closed");
+}
+
+#[test]
+fn code_needs_a_right_and_every_denial_is_logged_without_its_key() {
+    let _turn = turn();
+    let up = Up::start(1, 1, 1);
+    add_users(&up);
+    as_user(&up, "root", &["user", "add", "scraper"], "scraper-word").ok();
+    let mut scraper = logged_in(proxy(&up, 1, 1), "scraper");
+    for command in [
+        "script load return",
+        "eval return 0",
+        "function list",
+        "script kill",
+    ] {
+        let reply = scraper.ask(command);
+        assert!(reply.starts_with("-NOPERM"), "{command}: {reply}");
+    }
+    let mut ann = logged_in(proxy(&up, 1, 1), "ann");
+    assert_eq!(ann.ask("script load return").len(), 40);
+    assert_eq!(
+        ann.ask("eval \"redis.pcall('get', 'secret') return 1\" 0"),
+        "1"
+    );
+    as_user(&up, "scraper", &["get", "secret"], "").fails(1, "lacks the right");
+    as_user(&up, "ann", &["user", "list"], "").fails(1, "lacks the right");
+    let log = |name: &str| crate::machine::text_of(&up.data().join(format!("{name}.log")));
+    for (server, user) in [
+        ("kv-1-1", "scraper"),
+        ("kv-1-1", "ann"),
+        ("ctrler-1", "ann"),
+    ] {
+        let by = format!("a request is denied by=\"the user {user} at 127.0.0.1\"");
+        until(&by, PATIENCE, || log(server).contains(&by).then_some(()));
+    }
+    assert!(!log("kv-1-1").contains("secret"));
 }

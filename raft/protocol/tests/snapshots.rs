@@ -140,7 +140,7 @@ fn a_follower_behind_the_base_is_named_once() {
     // While the transfer runs, node 3 answers heartbeats. That asks for no second transfer.
     for round in 1..4 {
         (0..3).for_each(|_| drop(solo.step(Input::Tick)));
-        assert_eq!(solo.answer(3, 1, round).snapshots, []);
+        assert_eq!(solo.answer(3, 1, round).snapshots, [0u64; 0]);
     }
 
     // After the transfer the leader continues with entry 6. Only an acknowledgement raises the

@@ -34,8 +34,9 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(4);
 /// After this long without an entry, the rows in memory are flushed, and parts with many dead
 /// rows are merged. So deleted data also leaves the disk of an idle server.
 ///
-/// On a short disk entries do not put that off. A client that retries a refused write adds one each
-/// time, and would keep the deletions that it waits for from being flushed.
+/// Entries do not put that off once the state has shrunk: a trickle of them never ends while one
+/// key has a deadline. Nor do they on a short disk. A client that retries a refused write adds one
+/// each time, and would keep the deletions that it waits for from being flushed.
 const IDLE: Duration = Duration::from_secs(10);
 /// Limit for the received snapshots that wait to become the state. There is one transfer at a time,
 /// but some snapshots of earlier ones may still wait.
@@ -66,6 +67,8 @@ pub(crate) struct Applier<M> {
     in_flush: usize,
     /// When this replica counts as idle, unless an entry arrives before.
     idle_at: Instant,
+    /// The most bytes that the rows have had since it was last idle.
+    most_bytes: u64,
     backpressure: Backpressure,
     /// When the running flush began.
     flushing: Option<Instant>,
@@ -112,6 +115,7 @@ impl<M: Machine> Applier<M> {
             unflushed: 0,
             in_flush: 0,
             idle_at: now() + IDLE,
+            most_bytes: 0,
             backpressure: Backpressure::new(),
             flushing: None,
             pause: Duration::ZERO,
@@ -136,8 +140,7 @@ impl<M: Machine> Applier<M> {
                 },
                 () = sleep(self.idle_at.saturating_duration_since(now())) => {
                     self.idle_at = now() + IDLE;
-                    self.store.rest();
-                    self.flush(true);
+                    self.rest();
                 }
             }
         }
@@ -229,7 +232,7 @@ impl<M: Machine> Applier<M> {
         if !self.received.is_empty() {
             self.drop_passed().await;
         }
-        if !self.shared.space.is_short() {
+        if !self.has_shrunk() && !self.shared.space.is_short() {
             self.idle_at = now() + IDLE;
         }
         let force = self.flush_due();

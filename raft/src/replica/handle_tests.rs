@@ -294,7 +294,7 @@ fn a_long_command_is_not_overtaken_forever() {
         proposals.push(proposed(&replica, vec![7; long], false).await);
         proposals.push(proposed(&replica, vec![7; 100], false).await);
         for _ in 0..8 {
-            assert_eq!(came(&mut ends, &mut waiters), []);
+            assert_eq!(came(&mut ends, &mut waiters), [0usize; 0]);
             waiters.remove(0);
             poll_all(&mut proposals).await;
         }
@@ -339,7 +339,7 @@ fn a_command_that_is_not_admitted_is_busy_at_its_deadline() {
         let wait = Duration::from_millis(20);
         let refused = replica.propose(Bytes::from_static(b"x"), wait).await;
         assert!(matches!(refused, Err(ProposeError::Busy)), "{refused:?}");
-        assert_eq!(came(&mut ends, &mut waiters), []);
+        assert_eq!(came(&mut ends, &mut waiters), [0usize; 0]);
 
         // An admitted command without a reply may take effect.
         drop((flood, waiters));

@@ -24,6 +24,7 @@ use raft_protocol::{Core, Membership, Start};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
+use world::Boxed;
 use world::disk::{DirLock, Disk};
 use world::net::BoxFuture;
 use world::random;
@@ -57,8 +58,12 @@ impl<M: Machine> Replica<M> {
         );
         let reads = shared.options.level.into();
         world::observe(shared.site, world::Event::Build { reads });
-        let tasks = Tasks::spawn(&shared, ends, found, machine);
-        let end = Box::pin(supervise(shared.clone(), tasks));
+        let applier = shared.clone();
+        let apply = |store, events| -> Applying {
+            Box::pin(Applier::new(applier, store, machine, events).run())
+        };
+        let tasks = Tasks::spawn(&shared, ends, found, Box::new(apply));
+        let end = supervise(shared.clone(), tasks);
         Ok((Replica::new(shared), end))
     }
 }
@@ -78,105 +83,114 @@ pub(super) struct Found {
     of_first_release: Vec<Bytes>,
 }
 
-pub(super) async fn recover(options: &mut Options, disk: &Disk) -> Result<Found, Fatal> {
-    let (identity, lock) = open_identity(options, disk).await?;
-    options.node = identity.node;
-    let (mut store, lost) = match Store::open(disk, options.store.clone()).await? {
-        Opened::Ready(store) => (*store, None),
-        Opened::Lost(store, reason) => (*store, Some(reason)),
-    };
-    let stamp = store.stamp();
-    let (log, recovered) = open_log(options, store.ledger(), &identity, &stamp).await?;
-
-    // If the log does not reach back to the state, only a snapshot of another member can help.
-    // Otherwise the log can be applied again, even to an empty state.
-    let state_lost = recovered.base.index > stamp.index;
-    let missing = || format!("{} is missing", disk.path("CURRENT").display());
-    let lost = lost.or_else(|| state_lost.then(missing));
-    if let Some(reason) = &lost {
-        let (group, node) = (options.group, options.node);
-        let cure = match state_lost {
-            true => "a peer's snapshot",
-            false => "the log",
+pub(super) fn recover<'a>(
+    options: &'a mut Options,
+    disk: &'a Disk,
+) -> Boxed<'a, Result<Found, Fatal>> {
+    Box::pin(async move {
+        let (identity, lock) = open_identity(options, disk).await?;
+        options.node = identity.node;
+        let (mut store, lost) = match Store::open(disk, options.store.clone()).await? {
+            Opened::Ready(store) => (*store, None),
+            Opened::Lost(store, reason) => (*store, Some(reason)),
         };
-        tracing::error!(group, node, %reason, "state lost: to be rebuilt from {cure}");
-    }
+        let stamp = store.stamp();
+        let (log, recovered) = open_log(options, store.ledger(), &identity, &stamp).await?;
 
-    let log_damaged = recovered.damage.is_some();
-    let of_first_release = first_release::commands(&recovered);
-    let core = core(options, &identity, &stamp, recovered, state_lost)?;
-    if stamp.membership.voters.is_empty() {
-        store.set_configuration(bootstrap::initial_membership(&identity));
-    }
-    Ok(Found {
-        identity,
-        lock,
-        store,
-        log,
-        core,
-        log_damaged,
-        state_lost: lost.is_some(),
-        of_first_release,
+        // If the log does not reach back to the state, only a snapshot of another member can help.
+        // Otherwise the log can be applied again, even to an empty state.
+        let state_lost = recovered.base.index > stamp.index;
+        let missing = || format!("{} is missing", disk.path("CURRENT").display());
+        let lost = lost.or_else(|| state_lost.then(missing));
+        if let Some(reason) = &lost {
+            let (group, node) = (options.group, options.node);
+            let cure = match state_lost {
+                true => "a peer's snapshot",
+                false => "the log",
+            };
+            tracing::error!(group, node, %reason, "state lost: to be rebuilt from {cure}");
+        }
+
+        let log_damaged = recovered.damage.is_some();
+        let of_first_release = first_release::commands(&recovered);
+        let core = core(options, &identity, &stamp, recovered, state_lost)?;
+        if stamp.membership.voters.is_empty() {
+            store.set_configuration(bootstrap::initial_membership(&identity));
+        }
+        Ok(Found {
+            identity,
+            lock,
+            store,
+            log,
+            core,
+            log_damaged,
+            state_lost: lost.is_some(),
+            of_first_release,
+        })
     })
 }
 
-pub(super) async fn open_identity(
-    options: &Options,
-    disk: &Disk,
-) -> Result<(Identity, DirLock), Fatal> {
-    let (group, node) = (options.group, options.node);
-    let members = options.peers.keys().copied().collect();
-    let opened = disk.clone();
-    let open = move || {
-        // Wrong members are refused before anything is written.
-        identity::check_members(&opened, group, node, &members)?;
-        identity::open(&opened, group, node)
-    };
-    Ok(disk.job(open).await?)
+pub(super) fn open_identity<'a>(
+    options: &'a Options,
+    disk: &'a Disk,
+) -> Boxed<'a, Result<(Identity, DirLock), Fatal>> {
+    Box::pin(async move {
+        let (group, node) = (options.group, options.node);
+        let members = options.peers.keys().copied().collect();
+        let opened = disk.clone();
+        let open = move || {
+            // Wrong members are refused before anything is written.
+            identity::check_members(&opened, group, node, &members)?;
+            identity::open(&opened, group, node)
+        };
+        Ok(disk.job(open).await?)
+    })
 }
 
-pub(super) async fn open_log(
-    options: &Options,
-    ledger: &Ledger,
-    identity: &Identity,
-    stamp: &Stamp,
-) -> Result<(Log, Recovered), Fatal> {
-    let (group, node, disk) = (options.group, options.node, ledger.disk());
-    // The directory keeps its owner, also when the group admits it under another number.
-    let owner = LogOwner {
-        group,
-        node: identity.id(),
-        disk: identity.disk,
-    };
-    let (opened, log_options, covered) = (ledger.clone(), options.log.clone(), stamp.meta());
-    let bootstrapped = identity.bootstrapped;
-    let open = move || {
-        // `Log::open` would create a missing log, and the next restart would accept that one.
-        match bootstrapped && !Log::exists(opened.disk())? {
-            true => Ok(None),
-            false => Log::open(opened, owner, log_options, &covered).map(Some),
-        }
-    };
-    let opened: Result<_, LogError> = disk.job(open).await;
-    let Some((log, recovered)) = opened? else {
-        // The member may have voted and acknowledged entries. Without its log it would break those
-        // promises.
-        return Err(Fatal::Other(format!(
-            "{}: the log is gone, but this member has already taken part in its group: restore the directory",
-            disk.path("log").display()
-        )));
-    };
-    if let Some(torn) = &recovered.torn {
-        tracing::info!(group, node, "cut an unfinished write off the log: {torn}");
-    }
-    if let Some(damage) = &recovered.damage {
-        tracing::error!(
+pub(super) fn open_log<'a>(
+    options: &'a Options,
+    ledger: &'a Ledger,
+    identity: &'a Identity,
+    stamp: &'a Stamp,
+) -> Boxed<'a, Result<(Log, Recovered), Fatal>> {
+    Box::pin(async move {
+        let (group, node, disk) = (options.group, options.node, ledger.disk());
+        // The directory keeps its owner, also when the group admits it under another number.
+        let owner = LogOwner {
             group,
-            node,
-            "damaged log, cut there; this node abstains: {damage}"
-        );
-    }
-    Ok((log, recovered))
+            node: identity.id(),
+            disk: identity.disk,
+        };
+        let (opened, log_options, covered) = (ledger.clone(), options.log.clone(), stamp.meta());
+        let bootstrapped = identity.bootstrapped;
+        let open = move || {
+            // `Log::open` would create a missing log, and the next restart would accept that one.
+            match bootstrapped && !Log::exists(opened.disk())? {
+                true => Ok(None),
+                false => Log::open(opened, owner, log_options, &covered).map(Some),
+            }
+        };
+        let opened: Result<_, LogError> = disk.job(open).await;
+        let Some((log, recovered)) = opened? else {
+            // The member may have voted and acknowledged entries. Without its log it would break
+            // those promises.
+            return Err(Fatal::Other(format!(
+                "{}: the log is gone, but this member has already taken part in its group: restore the directory",
+                disk.path("log").display()
+            )));
+        };
+        if let Some(torn) = &recovered.torn {
+            tracing::info!(group, node, "cut an unfinished write off the log: {torn}");
+        }
+        if let Some(damage) = &recovered.damage {
+            tracing::error!(
+                group,
+                node,
+                "damaged log, cut there; this node abstains: {damage}"
+            );
+        }
+        Ok((log, recovered))
+    })
 }
 
 fn core(
@@ -230,8 +244,16 @@ struct Tasks {
     _lock: DirLock,
 }
 
+/// The apply task. No other one knows the type of the machine, so the others are compiled once.
+type Applying = Boxed<'static, Result<(), Fatal>>;
+
 impl Tasks {
-    fn spawn<M: Machine>(shared: &Arc<Shared>, ends: Receivers, found: Found, machine: M) -> Tasks {
+    fn spawn(
+        shared: &Arc<Shared>,
+        ends: Receivers,
+        found: Found,
+        apply: Box<dyn FnOnce(Store, mpsc::UnboundedReceiver<Apply>) -> Applying>,
+    ) -> Tasks {
         let (log_ops, log_rx) = mpsc::unbounded_channel();
         let applied = found.core.base().index.max(found.store.stamp().index);
         let raft = Consensus::new(
@@ -243,16 +265,16 @@ impl Tasks {
             ends.internal,
             applied,
         );
-        let applier = Applier::new(shared.clone(), found.store, machine, ends.apply);
+        let applying = apply(found.store, ends.apply);
         Tasks {
-            raft: tokio::spawn(raft.run()),
-            log: tokio::spawn(log_task::run(shared.clone(), found.log, log_rx)),
-            apply: tokio::spawn(applier.run()),
-            disk_watch: tokio::spawn(disk_watch::run(shared.clone())),
-            announced: tokio::spawn(bootstrap::announce(shared.clone())),
+            raft: world::sync::spawn(raft.run()),
+            log: world::sync::spawn(log_task::run(shared.clone(), found.log, log_rx)),
+            apply: tokio::spawn(applying),
+            disk_watch: world::sync::spawn(disk_watch::run(shared.clone())),
+            announced: world::sync::spawn(bootstrap::announce(shared.clone())),
             bootstrap: (!found.identity.bootstrapped).then(|| {
                 let bootstrap = bootstrap::bootstrap(shared.clone());
-                tokio::spawn(async move { Ok(bootstrap.await?) })
+                world::sync::spawn(async move { Ok(bootstrap.await?) })
             }),
             _lock: found.lock,
         }
@@ -273,42 +295,44 @@ impl Drop for Tasks {
 }
 
 /// Waits until a task fails, or until all have ended after a stop.
-async fn supervise(shared: Arc<Shared>, mut tasks: Tasks) -> Result<(), Fatal> {
-    loop {
-        tokio::select! {
-            biased;
-            error = shared.lifecycle.failed() => return Err(error),
-            ended = &mut tasks.log => {
-                // Without an error, it ends only after the Raft task has.
-                flatten(ended)?;
-                break;
-            }
-            ended = &mut tasks.apply => {
-                flatten(ended)?;
-                return Err(Fatal::Other("the apply task ended".into()));
-            }
-            ended = bootstrapped(&mut tasks.bootstrap) => {
-                tasks.bootstrap = None;
-                flatten(ended)?;
+fn supervise(shared: Arc<Shared>, mut tasks: Tasks) -> Boxed<'static, Result<(), Fatal>> {
+    Box::pin(async move {
+        loop {
+            tokio::select! {
+                biased;
+                error = shared.lifecycle.failed() => return Err(error),
+                ended = &mut tasks.log => {
+                    // Without an error, it ends only after the Raft task has.
+                    flatten(ended)?;
+                    break;
+                }
+                ended = &mut tasks.apply => {
+                    flatten(ended)?;
+                    return Err(Fatal::Other("the apply task ended".into()));
+                }
+                ended = bootstrapped(&mut tasks.bootstrap) => {
+                    tasks.bootstrap = None;
+                    flatten(ended)?;
+                }
             }
         }
-    }
-    if let Err(error) = (&mut tasks.raft).await {
-        return Err(Fatal::Other(format!("the Raft task failed: {error}")));
-    }
-    if !shared.lifecycle.is_stopping() {
-        return Err(Fatal::Other("the Raft task ended".into()));
-    }
-    // The apply task is last: it flushes the state.
-    shared.apply.send(Apply::Stop);
-    flatten((&mut tasks.apply).await)?;
-    // Waits for a change of the identity. Later ones would overwrite what the next start writes.
-    shared.identity.close().await;
-    let end = shared.lifecycle.take_end();
-    if let Some(Fatal::OldState { index }) = end {
-        old_state::remove(&shared, index).await?;
-    }
-    end.map_or(Ok(()), Err)
+        if let Err(error) = (&mut tasks.raft).await {
+            return Err(Fatal::Other(format!("the Raft task failed: {error}")));
+        }
+        if !shared.lifecycle.is_stopping() {
+            return Err(Fatal::Other("the Raft task ended".into()));
+        }
+        // The apply task is last: it flushes the state.
+        shared.apply.send(Apply::Stop);
+        flatten((&mut tasks.apply).await)?;
+        // Waits for a change of the identity. Later ones would overwrite those of the next start.
+        shared.identity.close().await;
+        let end = shared.lifecycle.take_end();
+        if let Some(Fatal::OldState { index }) = end {
+            old_state::remove(&shared, index).await?;
+        }
+        end.map_or(Ok(()), Err)
+    })
 }
 
 /// The end of the bootstrap task; never resolves if there is none.

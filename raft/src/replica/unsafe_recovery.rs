@@ -21,6 +21,7 @@ use crate::identity;
 use crate::log::Batch;
 use raft_protocol::{Body, Entry, HardState, Index, Membership, NodeId, Term};
 use std::collections::BTreeMap;
+use world::Boxed;
 use world::disk::Disk;
 
 /// Terms and numbers of members that are left out: the lost members may have used them.
@@ -52,8 +53,8 @@ pub struct Survivor {
 /// # Errors
 ///
 /// The directory is that of no member, a server uses it, or its state is lost.
-pub async fn examine(disk: &Disk) -> Result<Survivor, Fatal> {
-    Ok(open(disk).await?.1)
+pub fn examine(disk: &Disk) -> Boxed<'_, Result<Survivor, Fatal>> {
+    Box::pin(async move { Ok(open(disk).await?.1) })
 }
 
 /// Makes a stopped member the only one of its group. All of it takes effect with one write. To
@@ -65,33 +66,35 @@ pub async fn examine(disk: &Disk) -> Result<Survivor, Fatal> {
 /// # Errors
 ///
 /// As [`examine`], or the disk failed.
-pub async fn recover(disk: &Disk, after_era: u64) -> Result<Survivor, Fatal> {
-    let (found, survivor) = open(disk).await?;
-    if survivor.is_alone() && survivor.membership.era >= after_era {
-        return Ok(survivor);
-    }
-    let term = found.core.status().term + SKIPPED;
-    let entry = Entry {
-        term,
-        index: survivor.last_index + 1,
-        body: Body::Members(Box::new(survivor.alone(after_era))),
-    };
-    let batch = Batch {
-        hard_state: HardState {
+pub fn recover(disk: &Disk, after_era: u64) -> Boxed<'_, Result<Survivor, Fatal>> {
+    Box::pin(async move {
+        let (found, survivor) = open(disk).await?;
+        if survivor.is_alone() && survivor.membership.era >= after_era {
+            return Ok(survivor);
+        }
+        let term = found.core.status().term + SKIPPED;
+        let entry = Entry {
             term,
-            vote: Some(survivor.node),
-            abstain: None,
-        },
-        commit: survivor.commit,
-        runs: vec![vec![entry]],
-    };
-    let Found { mut log, lock, .. } = found;
-    disk.job(move || {
-        let _lock = lock;
-        log.append(&batch)
+            index: survivor.last_index + 1,
+            body: Body::Members(Box::new(survivor.alone(after_era))),
+        };
+        let batch = Batch {
+            hard_state: HardState {
+                term,
+                vote: Some(survivor.node),
+                abstain: None,
+            },
+            commit: survivor.commit,
+            runs: vec![vec![entry]],
+        };
+        let Found { mut log, lock, .. } = found;
+        disk.job(move || {
+            let _lock = lock;
+            log.append(&batch)
+        })
+        .await?;
+        Ok(survivor)
     })
-    .await?;
-    Ok(survivor)
 }
 
 impl Survivor {

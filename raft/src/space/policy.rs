@@ -4,8 +4,6 @@
 //! and the state is flushed early. The second one is the *floor*: below it the disk is *nearly
 //! full*, commands that make the state grow are refused, and the rest is left to the other claims.
 
-use crate::store::Shortage;
-
 /// Bytes that a byte of a command takes in the state, at most: its row, and the older one that
 /// stays until a merge. (It takes another byte in the log.)
 pub(crate) const STATE_COST: u64 = 2;
@@ -14,6 +12,17 @@ pub(crate) const STATE_COST: u64 = 2;
 const SHARE: u64 = 8;
 /// Bytes that a merge leaves for the manifest, and for the last pages of its files.
 const MANIFEST_ROOM: u64 = 8 << 10;
+
+/// How little free space the disk has. It decides how many dead bytes the runs may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortage {
+    /// There is enough: up to a third of the live bytes.
+    None,
+    /// Up to an eighth.
+    Short,
+    /// Up to a sixty-fourth.
+    NearlyFull,
+}
 
 /// What needs space, in the order of priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Reads that do not wait for the disk. Such a read fails at the first block that is *cold*: not
 //! in the system's cache. Its owner has that block loaded, and repeats the read.
 
-use super::{Rows, Store, StoreError};
+use super::StoreError;
 use std::io;
 use std::path::PathBuf;
 
@@ -40,22 +40,5 @@ impl StoreError {
             StoreError::Io { source, .. } => source.get_ref()?.downcast_ref().copied(),
             _ => None,
         }
-    }
-}
-
-impl Store {
-    /// Lends `read` rows whose reads fail at a [cold](StoreError::cold) block.
-    pub(crate) fn without_waiting<T>(&mut self, read: impl FnOnce(&Rows) -> T) -> T {
-        self.rows.reach = Reach::Cache;
-        let result = read(&self.rows);
-        self.rows.reach = Reach::Disk;
-        result
-    }
-
-    /// Work for a job: brings a block, and `ahead` bytes behind it, into the system's cache.
-    pub(crate) fn loader(&self, cold: Cold, ahead: u64) -> impl FnOnce() + Send + use<> {
-        let run = self.rows.base.runs().find(|run| run.entry.id == cold.run);
-        let run = run.cloned();
-        move || run.into_iter().for_each(|run| run.load(cold.block, ahead))
     }
 }

@@ -1,6 +1,6 @@
-//! The file `CURRENT`, which says what the state consists of, and `CONDEMNED`, which names a
-//! damaged file of it.
+//! The file `CURRENT`, which says what the state consists of.
 
+use super::condemned::verdict;
 use super::runs::{RunEntry, name_of};
 use super::stamp::Meta;
 use super::{Family, StoreError, Totals};
@@ -12,11 +12,8 @@ use world::codec::try_decode;
 use world::disk::Disk;
 
 pub(super) const CURRENT: &str = "CURRENT";
-const CONDEMNED: &str = "CONDEMNED";
 /// The most bytes of `CURRENT`.
 const MAX_BYTES: usize = 64 << 20;
-/// The most bytes of `CONDEMNED`.
-const MAX_NOTE: usize = 4096;
 
 /// The contents of `CURRENT`. In the file, their CRC-32 follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,10 +111,9 @@ impl Current {
 
     /// The damage that was noted about one of its files, if any.
     pub(super) fn condemned(&self, disk: &Disk) -> Option<String> {
-        let note = String::from_utf8(disk.read(CONDEMNED, MAX_NOTE).ok()?).ok()?;
-        let (number, reason) = note.split_once('\n')?;
-        let is_meant = |(own, _): &(u64, String)| number.parse() == Ok(*own);
-        self.files().iter().any(is_meant).then(|| reason.to_owned())
+        let (number, reason) = verdict(disk)?;
+        let is_meant = |(own, _): &(u64, String)| number == *own;
+        self.files().iter().any(is_meant).then_some(reason)
     }
 }
 
@@ -132,21 +128,14 @@ pub(super) fn former_name(generation: u64) -> String {
     format!("state-{generation}.redb")
 }
 
+/// The number of the state file that has this name.
+pub(super) fn generation_of(name: &str) -> Option<u64> {
+    let number = name.strip_prefix("state-")?.strip_suffix(".redb")?;
+    number.parse().ok()
+}
+
 /// The bytes before the checksum, if that matches.
 fn intact(bytes: &[u8]) -> Option<&[u8]> {
     let (body, sum) = bytes.split_last_chunk::<4>()?;
     (crc32fast::hash(body).to_le_bytes() == *sum).then_some(body)
-}
-
-/// Notes that a file is damaged, as far as the disk allows. The server stops with the same error in
-/// any case.
-pub(super) fn condemn(disk: &Disk, number: u64, reason: &str) {
-    let mut note = format!("{number}\n{reason}");
-    note.truncate(note.floor_char_boundary(MAX_NOTE));
-    let _ = disk.write_atomic(CONDEMNED, note.as_bytes());
-}
-
-/// Removes the note, when the file that it names is not in the state any more.
-pub(super) fn acquit(disk: &Disk) {
-    let _ = disk.remove(CONDEMNED);
 }

@@ -1,8 +1,8 @@
 //! How full the store is, and when a flush or a merge starts.
 
 use super::engine::Store;
-use super::options::Shortage;
 use super::plan::{self, Policy, Shape};
+use crate::space::policy::Shortage;
 
 /// How full the overlay is: 0 is empty, 1.0 is [`super::StoreOptions::overlay_bytes`], and it may
 /// rise above. Appliers slow down gradually above 1.0.

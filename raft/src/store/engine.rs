@@ -6,9 +6,11 @@
 //! next call of [`Store::done`] takes over its result.
 
 use super::base::Base;
+use super::cold::{Cold, Reach};
+use super::files::remove;
 use super::install::{Install, Installed};
-use super::open::{Lost, find, remove};
-use super::options::{Shortage, StoreOptions};
+use super::open::{Lost, find};
+use super::options::StoreOptions;
 use super::plan::Shape;
 use super::rows::Rows;
 use super::running::{Outcome, Running, wait};
@@ -16,10 +18,12 @@ use super::runs::Directory;
 use super::scrub::Pass;
 use super::snapshot::Snapshot;
 use super::{Stamp, StoreError};
+use crate::space::policy::Shortage;
 use crate::space::{Claim, Ledger};
 use raft_protocol::Membership;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
+use world::Boxed;
 use world::clock::{Instant, now};
 use world::disk::Disk;
 
@@ -110,39 +114,41 @@ impl Store {
     ///
     /// The disk failed, or has no space for the conversion. A damaged or missing state is not an
     /// error, but [`Opened::Lost`].
-    pub async fn open(disk: &Disk, options: StoreOptions) -> Result<Opened, StoreError> {
-        let directory = Directory::new(disk, &options);
-        let (place, wanted) = (directory.clone(), options.clone());
-        let work = move || Ok::<_, StoreError>((find(&place, &wanted)?, place.free()?));
-        let (found, free) = disk.job(work).await?;
-        let (base, lost, reason) = match found {
-            Ok(base) => (base, None, None),
-            Err(Lost { reason, files }) => (Base::default(), Some(files), Some(reason)),
-        };
-        let store = Box::new(Store {
-            directory,
-            applied: base.stamp.clone(),
-            sizes: Sizes::of(&base),
-            part_bytes: options
-                .part_bytes_on(base.sums.all.bytes, free.saturating_add(base.bytes())),
-            rows: Rows::new(Arc::new(base)).named(disk),
-            options,
-            running: None,
-            scrubbing: None,
-            scrub_at: Pass::default(),
-            scrub_due: now(),
-            wanted: None,
-            installing: Weak::new(),
-            lost,
-            in_turn: false,
-            loaded: false,
-            may_merge: true,
-            failed: false,
-            shortage: Shortage::None,
-        });
-        Ok(match reason {
-            None => Opened::Ready(store),
-            Some(reason) => Opened::Lost(store, reason),
+    pub fn open(disk: &Disk, options: StoreOptions) -> Boxed<'_, Result<Opened, StoreError>> {
+        Box::pin(async move {
+            let directory = Directory::new(disk, &options);
+            let (place, wanted) = (directory.clone(), options.clone());
+            let work = move || Ok::<_, StoreError>((find(&place, &wanted)?, place.free()?));
+            let (found, free) = disk.job(work).await?;
+            let (base, lost, reason) = match found {
+                Ok(base) => (base, None, None),
+                Err(Lost { reason, files }) => (Base::default(), Some(files), Some(reason)),
+            };
+            let store = Box::new(Store {
+                directory,
+                applied: base.stamp.clone(),
+                sizes: Sizes::of(&base),
+                part_bytes: options
+                    .part_bytes_on(base.sums.all.bytes, free.saturating_add(base.bytes())),
+                rows: Rows::new(Arc::new(base)).named(disk),
+                options,
+                running: None,
+                scrubbing: None,
+                scrub_at: Pass::default(),
+                scrub_due: now(),
+                wanted: None,
+                installing: Weak::new(),
+                lost,
+                in_turn: false,
+                loaded: false,
+                may_merge: true,
+                failed: false,
+                shortage: Shortage::None,
+            });
+            Ok(match reason {
+                None => Opened::Ready(store),
+                Some(reason) => Opened::Lost(store, reason),
+            })
         })
     }
 
@@ -257,63 +263,69 @@ impl Store {
 
     /// Begins the runs of a snapshot that covers `stamp`, if the disk has `bytes` bytes free for
     /// them. A lost state, and what pins keep, are removed first.
-    pub async fn install(&mut self, stamp: Stamp, bytes: u64) -> Result<Install, StoreError> {
-        let token = Arc::new(());
-        self.installing = Arc::downgrade(&token);
-        let (directory, options) = (self.directory.clone(), self.options.clone());
-        let (lost, readers) = (self.lost.clone(), self.rows.pins.readers());
-        let own = self.bytes();
-        let work = move || {
-            readers.close_if(|kept| kept > 0);
-            remove(&directory.disk, &lost.unwrap_or_default())?;
-            let free = directory.free()?;
-            let part_bytes = options.part_bytes_on(bytes, free.saturating_add(own));
-            let reserve = Claim::Install.leaves(options.reserve_bytes, free);
-            Install::create(&directory, stamp, (bytes, reserve), part_bytes, token)
-        };
-        self.disk().job(work).await
+    pub fn install(&mut self, stamp: Stamp, bytes: u64) -> Boxed<'_, Result<Install, StoreError>> {
+        Box::pin(async move {
+            let token = Arc::new(());
+            self.installing = Arc::downgrade(&token);
+            let (directory, options) = (self.directory.clone(), self.options.clone());
+            let (lost, readers) = (self.lost.clone(), self.rows.pins.readers());
+            let own = self.bytes();
+            let work = move || {
+                readers.close_if(|kept| kept > 0);
+                remove(&directory.disk, &lost.unwrap_or_default())?;
+                let free = directory.free()?;
+                let part_bytes = options.part_bytes_on(bytes, free.saturating_add(own));
+                let reserve = Claim::Install.leaves(options.reserve_bytes, free);
+                Install::create(&directory, stamp, (bytes, reserve), part_bytes, token)
+            };
+            self.disk().job(work).await
+        })
     }
 
     /// Makes an installed state current, durably, and drops the overlay. False, with nothing
     /// changed, when its stamp is not above what is applied here. The old state's files are removed
     /// when this returns: the log starts anew next, and may need their space.
-    pub async fn switch(&mut self, installed: Installed) -> Result<bool, StoreError> {
-        // A flush or a merge belongs to the state that it started from.
-        self.settle().await?;
-        if self.failed {
-            return Err(StoreError::Io {
-                path: self.disk().path(""),
-                source: std::io::Error::other("an earlier write failed"),
-            });
-        }
-        if installed.stamp.index <= self.applied.index {
-            world::mark!("store: a switch is refused, the state is past it");
-            self.disk().job(move || drop(installed)).await;
-            return Ok(false);
-        }
-        let (directory, old) = (self.directory.clone(), self.rows.base.clone());
-        let work = move |_: &AtomicBool| {
-            installed.base.commit(&directory, &old)?;
-            Ok(Outcome::Switched(*installed.base))
-        };
-        self.running = Some(Running::start(self.disk(), false, work));
-        self.settle().await?;
-        self.end_scrub().await?;
-        Ok(true)
+    pub fn switch(&mut self, installed: Installed) -> Boxed<'_, Result<bool, StoreError>> {
+        Box::pin(async move {
+            // A flush or a merge belongs to the state that it started from.
+            self.settle().await?;
+            if self.failed {
+                return Err(StoreError::Io {
+                    path: self.disk().path(""),
+                    source: std::io::Error::other("an earlier write failed"),
+                });
+            }
+            if installed.stamp.index <= self.applied.index {
+                world::mark!("store: a switch is refused, the state is past it");
+                self.disk().job(move || drop(installed)).await;
+                return Ok(false);
+            }
+            let (directory, old) = (self.directory.clone(), self.rows.base.clone());
+            let work = move |_: &AtomicBool| {
+                installed.base.commit(&directory, &old)?;
+                Ok(Outcome::Switched(*installed.base))
+            };
+            self.running = Some(Running::start(self.disk(), false, work));
+            self.settle().await?;
+            self.end_scrub().await?;
+            Ok(true)
+        })
     }
 
     /// Flushes everything and closes the files.
-    pub async fn close(mut self) -> Result<(), StoreError> {
-        self.wanted = None;
-        self.settle().await?;
-        if self.is_behind() && !self.failed {
-            self.start_flush();
+    pub fn close(mut self) -> Boxed<'static, Result<(), StoreError>> {
+        Box::pin(async move {
+            self.wanted = None;
             self.settle().await?;
-        }
-        self.end_scrub().await?;
-        let (disk, rows) = (self.disk().clone(), self.rows);
-        disk.job(move || drop(rows)).await;
-        Ok(())
+            if self.is_behind() && !self.failed {
+                self.start_flush();
+                self.settle().await?;
+            }
+            self.end_scrub().await?;
+            let (disk, rows) = (self.disk().clone(), self.rows);
+            disk.job(move || drop(rows)).await;
+            Ok(())
+        })
     }
 
     /// Frees what copies of rows take of the disk: a running merge is cancelled, and pins that keep
@@ -326,6 +338,21 @@ impl Store {
             self.disk().job(close).await;
         }
         Ok(())
+    }
+
+    /// Lends `read` rows whose reads fail at a [cold](StoreError::cold) block.
+    pub(crate) fn without_waiting<T>(&mut self, read: impl FnOnce(&Rows) -> T) -> T {
+        self.rows.reach = Reach::Cache;
+        let result = read(&self.rows);
+        self.rows.reach = Reach::Disk;
+        result
+    }
+
+    /// Work for a job: brings a block, and `ahead` bytes behind it, into the system's cache.
+    pub(crate) fn loader(&self, cold: Cold, ahead: u64) -> impl FnOnce() + Send + use<> {
+        let run = self.rows.base.runs().find(|run| run.entry.id == cold.run);
+        let run = run.cloned();
+        move || run.into_iter().for_each(|run| run.load(cold.block, ahead))
     }
 
     /// Waits for a step of the scrub, which keeps the runs that it began with.

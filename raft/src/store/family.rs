@@ -4,7 +4,7 @@
 //! *hole*, which hides the family in older layers and runs until those are replaced.
 
 use super::Totals;
-use super::layer::Key;
+use super::key::Key;
 use super::runs::Span;
 use super::totals::{HashedKey, Summand};
 use serde::{Deserialize, Serialize};

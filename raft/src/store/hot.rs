@@ -7,7 +7,8 @@
 //! The table uses the hash of the key that the digest needs anyway. That one is not secret, but
 //! clients do not choose these keys, and [`MAX_ROWS`] bounds a search.
 
-use super::layer::{Hides, Key, ROW_OVERHEAD};
+use super::key::Key;
+use super::layer::{Hides, ROW_OVERHEAD};
 use super::totals::{HashedKey, Summand};
 use bytes::Bytes;
 use indexmap::IndexMap;

@@ -2,11 +2,11 @@
 
 use super::StoreError;
 use super::base::Base;
-use super::current::acquit;
+use super::condemned::acquit;
 use super::engine::{Done, Sizes, Store};
+use super::files::remove;
 use super::flush::flush;
 use super::merge::Merger;
-use super::open::remove;
 use super::plan::{Policy, Shape, plan};
 use super::rows::Rows;
 use super::running::{Outcome, Running};
@@ -156,7 +156,7 @@ impl Store {
                     // Freeing a hundred thousand rows takes milliseconds, so another thread does.
                     true => {
                         let disk = self.disk().clone();
-                        tokio::spawn(async move { disk.job(move || drop(old)).await });
+                        world::sync::spawn(async move { disk.job(move || drop(old)).await });
                     }
                     false => self.clean(old),
                 }

@@ -8,11 +8,11 @@
 
 use super::arena::{Arena, Value};
 use super::family::{Family, Holes};
+use super::key::Key;
 use super::totals::Summand;
 use bytes::Bytes;
 use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1, RawEntryMut};
-use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::{Mutex, MutexGuard};
@@ -24,9 +24,6 @@ pub(super) const ROW_OVERHEAD: usize = 128;
 
 /// Fewer slots are removed one by one, and more in a pass over the table.
 const FEW: usize = 4 << 10;
-
-/// The key of a row. Up to 40 bytes need no allocation.
-pub type Key = SmallVec<[u8; 40]>;
 
 /// The key of a changed row, and its value. `None`: the row is removed.
 pub(super) type Change<'a> = (&'a [u8], Option<&'a Value>);

@@ -44,31 +44,37 @@
 //!
 //! `engine.rs` is the interface, `due.rs` decides when a flush or a merge starts, `plan.rs` what is
 //! merged, and `jobs.rs` runs them. `rows.rs` reads through all layers. `layer.rs`, `arena.rs` and
-//! `hot.rs` hold the changes in memory. `base.rs`, `runs/` and `current.rs` are the files on disk.
-//! `pin.rs` keeps the rows of one moment for a reader, `family.rs` drops rows unread, and `cold.rs`
-//! reads without waiting. `former/` converts from and to the state files of earlier releases.
+//! `hot.rs` hold the changes in memory. `base.rs`, `runs/`, `current.rs` and `condemned.rs` are the
+//! files on disk. `open.rs` finds them at a start, and `files.rs` removes them. `pin.rs` keeps the
+//! rows of one moment for a reader, and `pins.rs` takes their space back. `family.rs` drops rows
+//! unread, and `cold.rs` reads without waiting. `former/` converts from and to the state files of
+//! earlier releases.
 
 mod arena;
 mod base;
 pub mod checksums;
 mod chunk;
 mod cold;
+mod condemned;
 mod current;
 mod due;
 mod engine;
 mod error;
 mod family;
+mod files;
 mod filling;
 mod flush;
 mod former;
 mod hot;
 mod install;
 mod jobs;
+mod key;
 mod layer;
 mod merge;
 mod open;
 mod options;
 mod pin;
+mod pins;
 mod plan;
 mod range;
 mod rows;
@@ -79,19 +85,20 @@ mod snapshot;
 mod stamp;
 mod totals;
 
+pub use crate::space::policy::Shortage;
 pub(crate) use cold::Cold;
 pub use current::listed_files;
 pub use due::Pressure;
 pub use engine::{Done, Opened, Store};
 pub use error::StoreError;
 pub use family::{FAMILY_LEN, FAMILY_TAG, Family};
+pub(crate) use files::{leftovers, remove_state};
 pub use former::downgrade;
 pub(crate) use former::former_stamp;
 pub use hot::ShortValue;
 pub use install::{Install, Installed};
-pub use layer::Key;
-pub(crate) use open::{leftovers, remove_state};
-pub use options::{Shortage, StoreOptions};
+pub use key::Key;
+pub use options::StoreOptions;
 pub use pin::Pin;
 pub use rows::{Entry, Rows};
 pub use snapshot::{Cursor, Snapshot};

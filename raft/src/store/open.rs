@@ -1,72 +1,19 @@
 //! What a start finds on the disk: a state, none, or a lost one. Also removes unfinished files.
 
 use super::base::Base;
-use super::current::{CURRENT, Current, acquit, condemn};
-use super::runs::{Directory, id_of};
+use super::condemned::acquit;
+use super::current::{CURRENT, Current};
+use super::files::{failed, remove, state_files, unlisted};
+use super::runs::Directory;
 use super::{StoreError, StoreOptions, former};
-use std::collections::BTreeSet;
-use std::io::{self, ErrorKind};
-use world::disk::{Disk, Open};
+use std::io::ErrorKind;
+use world::disk::Open;
 
 /// A state that existed and cannot be used.
 pub(super) struct Lost {
     pub(super) reason: String,
     /// They stay until their space is needed, or another state is current.
     pub(super) files: Vec<String>,
-}
-
-/// The names of all runs, and of all state files in the former format.
-fn state_files(disk: &Disk) -> io::Result<Vec<String>> {
-    let mut names = disk.list("")?;
-    names.retain(|name| id_of(name).is_some() || former::generation_of(name).is_some());
-    Ok(names)
-}
-
-fn unlisted(disk: &Disk, current: &Current) -> io::Result<Vec<String>> {
-    let listed: BTreeSet<String> = current.files().into_iter().map(|(_, name)| name).collect();
-    let mut names = state_files(disk)?;
-    names.retain(|name| !listed.contains(name));
-    Ok(names)
-}
-
-/// Names of state files that can be removed once the directory is synced: unfinished ones, and
-/// those that others have replaced. None when `CURRENT` does not say which are in use. Blocks.
-pub(crate) fn leftovers(disk: &Disk) -> io::Result<Vec<String>> {
-    match Current::read(disk) {
-        Ok(Some(Ok(current))) => unlisted(disk, &current),
-        _ => Ok(Vec::new()),
-    }
-}
-
-/// Removes the state, durably. Until another one is current, every start finds it lost. Blocks.
-pub(crate) fn remove_state(disk: &Disk) -> Result<(), StoreError> {
-    let Some(Ok(current)) = Current::read(disk)? else {
-        return Ok(());
-    };
-    let (numbers, names): (Vec<u64>, Vec<String>) = current.files().into_iter().unzip();
-    remove(disk, &names)?;
-    // Only the reason that the next start gives.
-    if let Some(number) = numbers.first() {
-        condemn(disk, *number, "removed to make space for a snapshot");
-    }
-    Ok(())
-}
-
-/// Removes files durably. Otherwise a power failure might bring them back, to a disk without space
-/// for them. Blocks.
-pub(super) fn remove(disk: &Disk, names: &[String]) -> Result<(), StoreError> {
-    if names.is_empty() {
-        return Ok(());
-    }
-    for name in names {
-        // It may be what is lost. The next start removes one that stays.
-        let _ = disk.remove(name);
-    }
-    disk.sync_dir("").map_err(|e| failed(disk, e))
-}
-
-fn failed(disk: &Disk, error: io::Error) -> StoreError {
-    StoreError::from_io(&disk.path(""), error)
 }
 
 /// Finds the state, converts it if it has the former format, and removes the files that earlier

@@ -75,14 +75,3 @@ impl StoreOptions {
         self.part_bytes.max(rows / PARTS).clamp(1, most)
     }
 }
-
-/// How little free space the disk has. It decides how many dead bytes the runs may have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shortage {
-    /// There is enough: up to a third of the live bytes.
-    None,
-    /// Up to an eighth.
-    Short,
-    /// Up to a sixty-fourth.
-    NearlyFull,
-}

@@ -7,8 +7,9 @@ use super::cold::Reach;
 use super::current::CURRENT;
 use super::family::{Family, Sums};
 use super::hot::{self, HotRow, HotRows, ShortValue};
-use super::layer::{Hides, Key, Layer, LayerEntry};
-use super::pin::{Pin, Pins};
+use super::key::Key;
+use super::layer::{Hides, Layer, LayerEntry};
+use super::pins::Pins;
 use super::runs::Span;
 use super::totals::{HashedKey, Summand};
 use bytes::Bytes;
@@ -128,15 +129,14 @@ impl Rows {
         Rows::new(Arc::default())
     }
 
-    /// Keeps the rows as they are now, whatever is changed later. Takes the time and the memory of
-    /// a copy of the overlay; the caller limits the number of pins.
-    pub fn pin(&mut self) -> Pin {
+    /// The same rows, which share the layers below the overlay with these.
+    pub(super) fn copy(&self) -> Rows {
         let mut copy = Rows::new(self.base.clone());
         (copy.sums, copy.path) = (self.sums.clone(), self.path());
         copy.frozen.clone_from(&self.frozen);
         copy.overlay = self.overlay.copy();
         self.hot.iter().for_each(|row| copy.write_back(row));
-        self.pins.add(copy)
+        copy
     }
 
     /// Runs `change`, and returns the keys of the rows that it changed or looked up for a change.

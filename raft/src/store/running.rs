@@ -37,7 +37,7 @@ impl<T: Send + 'static> Running<T> {
     ) -> Running<T> {
         let cancelled = Arc::new(AtomicBool::new(false));
         let (disk, flag) = (disk.clone(), cancelled.clone());
-        let handle = tokio::spawn(async move { disk.job(move || work(&flag)).await });
+        let handle = world::sync::spawn(async move { disk.job(move || work(&flag)).await });
         Running {
             is_merge,
             handle,

@@ -65,7 +65,7 @@ impl Snapshot {
             bytes: stream + chunks * HEADER as u64,
             piece_bytes,
             path: rows.path(),
-            pin: rows.pins.add(Rows::new(base)),
+            pin: rows.keep(Rows::new(base)),
         }
     }
 

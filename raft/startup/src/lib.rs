@@ -22,7 +22,7 @@ pub use listen::{parse_listen, warn_of_wildcards, wildcard_hint};
 pub use log::{LogFormat, init_tracing, set_log_format};
 pub use memory::{memory, tune_allocator};
 pub use security::{TlsFlags, is_loopback, modes, watch_tls};
-pub use units::{parse_duration, parse_size};
+pub use units::{parse_duration, parse_redis_timeout, parse_size};
 
 use bytes::Bytes;
 use raft_api::ReplicaStatus;

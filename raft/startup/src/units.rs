@@ -10,6 +10,15 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     })
 }
 
+/// Parses the value of `--redis-timeout`.
+pub fn parse_redis_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = parse_duration(text)?;
+    match (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&timeout) {
+        true => Ok(timeout),
+        false => Err(format!("{text:?} is out of range: expected 100ms to 1h")),
+    }
+}
+
 fn duration(text: &str) -> Option<Duration> {
     let mut rest = text.trim();
     let (mut seconds, mut last) = (0.0, None);

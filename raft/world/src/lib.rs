@@ -136,3 +136,7 @@ pub mod sync;
 pub mod testing;
 
 pub use observe::{Event, Site, observe};
+
+/// What the entry point of a crate returns in place of being an `async fn`. The body of an
+/// `async fn` is compiled again in every crate that awaits it; behind a box it is compiled once.
+pub type Boxed<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -1,11 +1,20 @@
-//! Locking without poisoning, tasks that keep the order of their futures, and blocking work.
+//! Locking without poisoning, tasks, and blocking work.
 
+use crate::Boxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::task::JoinHandle;
 
 /// Locks a mutex, and ignores that another thread may have panicked while holding it. The guarded
 /// data must therefore be consistent between any two statements.
 pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Spawns a task. `tokio::spawn` compiles its machinery again for each type of future; behind a box
+/// it does so once for each type of result.
+#[track_caller]
+pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    tokio::spawn::<Boxed<'static, T>>(Box::pin(task))
 }
 
 /// Runs a future that lets other tasks have their turn by itself.
@@ -26,8 +35,13 @@ pub fn uninterrupted<F: Future>(future: F) -> impl Future<Output = F::Output> {
 /// Runs blocking work on a thread of the blocking pool.
 #[cfg(not(madsim))]
 pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
+    // Without their types, for the same reason as in `spawn`.
+    type Done = Box<dyn std::any::Any + Send>;
+    fn start(work: Box<dyn FnOnce() -> Done + Send>) -> JoinHandle<Done> {
+        tokio::task::spawn_blocking(work)
+    }
+    match start(Box::new(move || Box::new(work()))).await {
+        Ok(done) => *done.downcast().expect("the type that `work` returns"),
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             // Cancelled before it started: the runtime is shutting down and polls nobody again.

@@ -1,4 +1,4 @@
-//! Searches within small bounds. `.ci/long explore` runs the ignored ones too.
+//! Searches within small bounds. `.ci/long searches` runs the ignored ones too.
 
 mod raft;
 mod shards;

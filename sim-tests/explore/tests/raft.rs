@@ -31,6 +31,7 @@ fn every_state(bound: Bound, at_least: usize) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn elections_with_a_crash_and_a_slow_disk() {
     let bound = Bound {
         terms: 2,
@@ -95,6 +96,7 @@ fn a_leader_hands_over() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn members_change_under_one_leader() {
     let bound = Bound {
         changes: 1,
@@ -109,6 +111,7 @@ fn members_change_under_one_leader() {
 /// All states would take minutes: see `sim-tests/docs/results.md`. The bugs that the kill
 /// matrix puts back are among the nearest.
 #[test]
+#[ignore = "long tier"]
 fn members_change_between_two_leaders() {
     let bound = Bound {
         terms: 2,

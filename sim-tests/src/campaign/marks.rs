@@ -154,8 +154,32 @@ pub const EXPECTED: &[&str] = &[
 /// races of a few milliseconds, and guards of the state machine that correct leaders never trigger.
 pub const ELSEWHERE: &[(&str, &str)] = &[
     (
+        "read: a pipeline reads several shards at one moment",
+        "sim-tests/tests/redis/order.rs::reads_do_not_overtake_each_other",
+    ),
+    (
+        "pubsub: a write waits for a change of the subscribers",
+        "sim-tests/tests/redis/feeds.rs::a_message_does_not_overtake_a_subscription_that_its_server_has_read",
+    ),
+    (
+        "txn: one that only moves data exceeds the quota",
+        "sim-tests/tests/kv_scenarios/quota.rs::at_the_quota_keys_are_renamed_and_messages_sent",
+    ),
+    (
+        "script: runs again with more memory",
+        "sim-tests/tests/redis/scripts.rs::a_full_store_of_scripts_takes_the_next_one",
+    ),
+    (
+        "script: a loaded one makes room",
+        "sim-tests/tests/redis/scripts.rs::a_full_store_of_scripts_takes_the_next_one",
+    ),
+    (
+        "script: a server hears of a flush",
+        "sim-tests/tests/redis/scripts.rs::every_server_finds_what_eval_has_brought_until_a_flush",
+    ),
+    (
         "step: one of its shards is elsewhere",
-        "kv/tests/shards/runs.rs::a_run_stops_at_a_shard_that_is_elsewhere_and_a_repeat_changes_nothing",
+        "kv/machine/tests/shards/runs.rs::a_run_stops_at_a_shard_that_is_elsewhere_and_a_repeat_changes_nothing",
     ),
     (
         "store: parts are dropped unread",
@@ -195,7 +219,7 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ),
     (
         "config: a repeated or late skip is refused",
-        "kv/tests/shards/rules.rs::what_changes_nothing_for_a_group_is_skipped",
+        "kv/machine/tests/shards/rules.rs::what_changes_nothing_for_a_group_is_skipped",
     ),
     (
         "mail: a message of an unknown kind is left out",
@@ -207,11 +231,11 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ),
     (
         "config: a repeated or late entering is refused",
-        "kv/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
+        "kv/machine/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
     ),
     (
         "config: entering is refused, migrations are pending",
-        "kv/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
+        "kv/machine/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
     ),
     (
         "install: the log behind it is dropped",
@@ -223,15 +247,15 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ),
     (
         "move: a late freeze",
-        "kv/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
+        "kv/machine/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
     ),
     (
         "move: rows at a wrong cursor",
-        "kv/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
+        "kv/machine/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
     ),
     (
         "move: rows of a shard that is not arriving",
-        "kv/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
+        "kv/machine/tests/shards/walk.rs::nothing_lost_nothing_twice_never_two_owners",
     ),
     (
         "round: a write waits for it",
@@ -239,7 +263,7 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ),
     (
         "round: the copy begins anew",
-        "kv/tests/shards/rounds.rs::the_journal_for_a_new_owner_that_is_down_has_a_limit",
+        "kv/machine/tests/shards/rounds.rs::the_journal_for_a_new_owner_that_is_down_has_a_limit",
     ),
     (
         "session: dropped to make room",
@@ -274,6 +298,7 @@ pub const RARE: &[&str] = &[
     "backup: a hold ends by itself",
     "backup: a hold refuses a command",
     "backup: a shard has two copies at the cut",
+    "campaign: a backup is continued",
     "campaign: an upgrade cannot be finished yet",
     "campaign: an upgrade is finished among faults",
     "campaign: the disks were filled",

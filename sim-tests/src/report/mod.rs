@@ -19,8 +19,8 @@ pub use replay::{file_name, replay_line, replay_plan_line};
 
 /// Longest printed message of a violation (characters).
 const MESSAGE: usize = 4000;
-/// Directory of plans that once failed. `cargo test` runs each of them.
-pub const REGRESSIONS: &str = "sim-tests/regressions";
+/// Directory of the newest plans that once failed. `cargo test` runs each of them.
+pub const REGRESSIONS: &str = "sim-tests/regressions/newest";
 
 /// The variable in which the kill matrix names the bug that it has put back.
 pub const BUG: &str = "HOLDFAST_BUG";
@@ -116,8 +116,7 @@ mod tests {
             record.plan
         );
         assert_eq!(read("html"), timeline::page(&record, None));
-        let replay = "MADSIM_TEST_SEED=7 cargo test -p sim-tests --test simulation -- --exact \
-                      campaign::campaign";
+        let replay = "MADSIM_TEST_SEED=7 cargo sim -- --exact campaign::campaign";
         assert!(text.starts_with(&format!("{replay}\n")), "{text}");
         for part in [
             "  clients: 5",

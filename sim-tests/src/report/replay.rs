@@ -10,7 +10,7 @@ pub fn replay_line(record: &Record) -> String {
         false => format!("campaign::{}", record.test),
     };
     format!(
-        "MADSIM_TEST_SEED={} cargo test -p sim-tests --test simulation -- --exact {test}",
+        "MADSIM_TEST_SEED={} cargo sim -- --exact {test}",
         record.plan.seed
     )
 }

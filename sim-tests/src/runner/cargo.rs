@@ -1,7 +1,8 @@
 //! Has cargo build test executables, and reads from its messages where they are.
 
-use crate::packages;
-use cargo_metadata::Message;
+use crate::packages::{self, LIB, REAL};
+use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -16,30 +17,24 @@ pub struct Build {
     pub simulated: bool,
     /// Build with `--release`. Debug assertions and overflow checks stay on.
     pub release: bool,
-    /// Packages to select. Cargo unifies features over the selection, so a different selection
-    /// rebuilds everything.
+    /// Packages to select.
     pub packages: Vec<String>,
-    /// The programs to build of each: [`TESTS`], [`SIM`], [`LIB`], or another test target.
+    /// The programs to build of each, as in [`packages::programs`]; or another test target.
     pub programs: Vec<String>,
 }
 
-/// The program with the integration tests of a package.
-pub const TESTS: &str = "tests";
-/// The program with the tests of a package that run in the simulation.
-pub const SIM: &str = "sim";
-/// The program with the unit tests of a library.
-pub const LIB: &str = "lib";
-
 impl Build {
-    /// Every simulation test of the workspace at `root`.
-    pub fn simulation(root: &Path, target: &Path, release: bool) -> Self {
+    /// All tests of these packages that are built for the simulation, in the workspace at `root`.
+    pub fn simulation(root: &Path, target: &Path, release: bool, selected: &[&str]) -> Self {
+        let programs = selected.iter().flat_map(|p| packages::programs(p));
+        let programs: BTreeSet<&str> = programs.copied().filter(|p| *p != REAL).collect();
         Build {
             root: root.into(),
             target: target.into(),
             simulated: true,
             release,
-            packages: packages::SIMULATED.iter().map(|p| p.to_string()).collect(),
-            programs: vec![SIM.into()],
+            packages: selected.iter().map(|p| p.to_string()).collect(),
+            programs: programs.into_iter().map(String::from).collect(),
         }
     }
 }
@@ -60,22 +55,40 @@ pub struct Executable {
 /// Has cargo build the executables. Cargo's progress and errors go to stderr. Errors: cargo cannot
 /// be run, or the tree does not compile.
 pub fn build(what: &Build) -> Result<Vec<Executable>, String> {
-    let output = command(what)
+    let mut command = command(what, &["test", "--no-run"]);
+    for program in &what.programs {
+        match program.as_str() {
+            LIB => command.arg("--lib"),
+            test => command.args(["--test", test]),
+        };
+    }
+    let output = command
         .output()
         .map_err(|e| format!("cannot run cargo: {e}"))?;
     if !output.status.success() {
         return Err("the simulation does not build (see above)".into());
     }
-    let messages = Message::parse_stream(&output.stdout[..]);
-    let mut executables: Vec<Executable> = messages.filter_map(|m| executable(m.ok()?)).collect();
+    let messages = output.stdout.split(|byte| *byte == b'\n');
+    let mut executables: Vec<Executable> = messages.filter_map(executable).collect();
     executables.sort();
     Ok(executables)
 }
 
-fn command(what: &Build) -> Command {
+/// Has cargo build `kv`, `ctrler` and `kvctl` where the tests of `what` look for them. Errors: as
+/// for [`build`].
+pub fn build_programs(what: &Build) -> Result<(), String> {
+    let mut command = command(what, &["build", "--package", "kv", "--bins"]);
+    match command.output() {
+        Ok(output) if output.status.success() => Ok(()),
+        Ok(_) => Err("the programs do not build (see above)".into()),
+        Err(e) => Err(format!("cannot run cargo: {e}")),
+    }
+}
+
+fn command(what: &Build, task: &[&str]) -> Command {
     let mut command = cargo(&what.root);
     command
-        .args(["test", "--no-run"])
+        .args(task)
         .arg("--message-format=json-render-diagnostics")
         .arg("--target-dir")
         .arg(&what.target)
@@ -84,24 +97,20 @@ fn command(what: &Build) -> Command {
     if what.simulated {
         let flags = std::env::var("RUSTFLAGS").unwrap_or_default();
         command.env("RUSTFLAGS", format!("{flags} --cfg madsim"));
+        // No command lines, and the same features whichever packages are selected.
+        command.args(["--no-default-features", "--package", "sim-features"]);
     }
     if what.release {
         command.arg("--release");
         command.env("CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS", "true");
         command.env("CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS", "true");
-        // Optimising each executable as a whole would take minutes.
-        command.env("CARGO_PROFILE_RELEASE_LTO", "false");
-    } else if what.simulated {
+    } else {
         command.args(["--profile", "sim"]);
+        let wrapper = packages::root().join("sim-tests/unoptimised-tests");
+        command.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
     }
     for package in &what.packages {
         command.args(["--package", package]);
-    }
-    for program in &what.programs {
-        match program.as_str() {
-            LIB => command.arg("--lib"),
-            test => command.args(["--test", test]),
-        };
     }
     command
 }
@@ -125,10 +134,10 @@ fn cargo(root: &Path) -> Command {
     command
 }
 
-/// Has cargo check the libraries of a workspace. Errors: as for [`build`].
+/// Has cargo check the libraries of the servers. Errors: as for [`build`].
 pub fn check(root: &Path, target: &Path) -> Result<(), String> {
     let status = cargo(root)
-        .args(["check", "--lib", "--target-dir"])
+        .args(["check", "--lib", "--package", "kv", "--target-dir"])
         .arg(target)
         .status()
         .map_err(|e| format!("cannot run cargo: {e}"))?;
@@ -138,12 +147,30 @@ pub fn check(root: &Path, target: &Path) -> Result<(), String> {
     }
 }
 
+/// The message in which cargo reports an executable.
+#[derive(Deserialize)]
+struct Artifact {
+    executable: PathBuf,
+    manifest_path: PathBuf,
+    target: Target,
+    profile: Profile,
+}
+
+#[derive(Deserialize)]
+struct Target {
+    name: String,
+    kind: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Profile {
+    test: bool,
+}
+
 /// The test executable that a message of cargo reports, if it reports one.
-fn executable(message: Message) -> Option<Executable> {
-    let Message::CompilerArtifact(artifact) = message else {
-        return None;
-    };
-    let path = artifact.executable.filter(|_| artifact.profile.test)?;
+fn executable(message: &[u8]) -> Option<Executable> {
+    let artifact: Option<Artifact> = serde_json::from_slice(message).ok();
+    let artifact = artifact.filter(|artifact| artifact.profile.test)?;
     let directory = artifact.manifest_path.parent()?;
     // Packages are nested, so the longest directory wins.
     let packages = packages::all().filter(|p| directory.ends_with(packages::directory(p)));
@@ -151,11 +178,11 @@ fn executable(message: Message) -> Option<Executable> {
         package: packages
             .max_by_key(|p| packages::directory(p).len())?
             .into(),
-        program: match artifact.target.is_lib() {
+        program: match artifact.target.kind == [LIB] {
             true => LIB.into(),
             false => artifact.target.name,
         },
-        path: path.into(),
+        path: artifact.executable,
         directory: directory.into(),
     })
 }

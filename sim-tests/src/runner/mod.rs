@@ -8,7 +8,7 @@
 mod cargo;
 mod process;
 
-pub use cargo::{Build, Executable, LIB, SIM, TESTS, build, check};
+pub use cargo::{Build, Executable, build, build_programs, check};
 pub use process::{KEEP_OUTPUT, Outcome, Run, Test, Verdict, list, run};
 
 use std::path::{Path, PathBuf};
@@ -24,10 +24,7 @@ pub fn replay_line(test: &str, seed: u64, environment: &[(String, String)]) -> S
     let variables: String = variables
         .map(|(name, value)| format!("{name}={value} "))
         .collect();
-    format!(
-        "{variables}MADSIM_TEST_SEED={seed} cargo test -p sim-tests --test simulation -- --exact \
-         {test}"
-    )
+    format!("{variables}MADSIM_TEST_SEED={seed} cargo sim -- --exact {test}")
 }
 
 /// Whether no test has exactly this name.

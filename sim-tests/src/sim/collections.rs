@@ -2,11 +2,11 @@
 //! that name few of their keys. Their history must be strictly serializable, with each backup as a
 //! read of all collections (I37).
 
-use super::backups::Cut;
+use super::cuts::Cut;
 use super::faults::between;
 use super::redis::{Failure, RedisClient, command};
 use super::trace::now_us;
-use super::{KvCluster, Recorder, RedisPort};
+use super::{KvCluster, RedisPort};
 use crate::serial::{self, End, Txn};
 use bytes::Bytes;
 use kv_client::older::TOO_NEW;
@@ -102,16 +102,16 @@ fn numbers(reply: &Reply) -> Vec<usize> {
     all.into_iter().map(|[_, number]| number).collect()
 }
 
-impl Recorder {
-    /// Starts these clients and those of [`super::jobs`], until `stop`.
-    pub fn start_collections(
+impl Collections {
+    /// Starts these clients, until `stop`.
+    pub(super) fn start(
         &self,
         cluster: &KvCluster,
         pause_ms: u64,
         stop: &Arc<AtomicBool>,
     ) -> Vec<JoinHandle<()>> {
         let client = |_| {
-            let (own, at, stop) = (self.collections.clone(), cluster.clone(), stop.clone());
+            let (own, at, stop) = (self.clone(), cluster.clone(), stop.clone());
             cluster.nodes.client_node().spawn(async move {
                 let mut redis = at.redis(RedisPort::Proxy);
                 let some = |most: u64| {
@@ -125,35 +125,25 @@ impl Recorder {
                 }
             })
         };
-        (0..3)
-            .map(client)
-            .chain(self.jobs.start(cluster, pause_ms, stop))
-            .collect()
+        (0..3).map(client).collect()
     }
 
-    /// Uses all collections and empties the queues, once faults have ended. It must be on a
-    /// machine.
-    ///
-    /// # Panics
-    /// When that does not work.
-    pub async fn end_collections(&self, cluster: &KvCluster) {
+    /// Uses all collections in one transaction, and repeats that until it is answered.
+    pub(super) async fn end(&self, cluster: &KvCluster) {
         let (mut redis, all, since) = (
             cluster.redis(RedisPort::Proxy),
             || (0..5).collect(),
             world::clock::now(),
         );
-        while !self.collections.transact(&mut redis, all(), all()).await {
+        while !self.transact(&mut redis, all(), all()).await {
             assert!(
                 since.elapsed().as_secs() < 60,
                 "I37: the last transaction is not answered"
             );
             sleep(between(100, 200)).await;
         }
-        self.jobs.drain(cluster).await;
     }
-}
 
-impl Collections {
     /// Returns whether it was answered.
     async fn transact(
         &self,

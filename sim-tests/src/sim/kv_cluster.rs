@@ -2,11 +2,11 @@
 //! points as the binaries.
 
 use super::nodes::{Key, Nodes, Program, eventually};
-use super::upgrades::PREVIOUS;
 use ctrler_client::config::{Config, ConfigNum, Group, GroupId, ShardId};
-use kv::redis::RedisOptions;
 use kv_client::Client;
 use kv_client::api;
+use kv_machine::command::LEAST_LEVEL;
+use kv_node::redis::RedisOptions;
 use raft::replica::Options;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -17,6 +17,9 @@ use world::disk::SimDiskOptions;
 use world::net::{Hello, Limits, Link};
 use world::sync::lock;
 
+/// The highest feature level that the previous release reads. It stands for the oldest one that
+/// runs beside this build, which differs most from it.
+pub const PREVIOUS: u32 = LEAST_LEVEL;
 /// The port of every server.
 const PORT: u16 = 7000;
 /// The kv servers' port for Redis clients that know where keys are.
@@ -112,7 +115,7 @@ impl KvOptions {
                 };
                 Box::pin(ctrler::server::run(options, disk, shutdown))
             } else {
-                let options = kv::server::ServerOptions {
+                let options = kv_node::server::ServerOptions {
                     replica,
                     listen,
                     ctrlers: (1..=ctrlers).map(|n| setup.address(0, n)).collect(),
@@ -123,7 +126,7 @@ impl KvOptions {
                         ..RedisOptions::default()
                     },
                 };
-                Box::pin(kv::server::run(options, disk, shutdown))
+                Box::pin(kv_node::server::run(options, disk, shutdown))
             }
         })
     }

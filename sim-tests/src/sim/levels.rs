@@ -1,7 +1,7 @@
 //! I32: a feature level rises only on an operator's word, and when nobody is left behind by it.
 
 use super::trace;
-use kv::machine::command::LEAST_LEVEL;
+use kv_machine::command::LEAST_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
 use world::{Event, Site};
 

@@ -9,6 +9,7 @@ mod bounds;
 pub mod campaign;
 pub mod channels;
 pub mod collections;
+pub mod cuts;
 pub mod faults;
 pub mod invariants;
 pub mod jobs;

@@ -1,9 +1,9 @@
 //! Clients that record every operation in a shared history, and the judgement of that history: it
 //! is linearizable (I8), and every unique token is there exactly once (I9).
 
-use super::backups::{self, Cut};
 use super::channels::Channels;
 use super::collections::Collections;
+use super::cuts::{self, Cut};
 use super::jobs::Jobs;
 use super::trace::now_us;
 use super::transactions::Lists;
@@ -167,7 +167,7 @@ impl Recorder {
         self.collections.judge(&lock(&self.backups));
         self.jobs.judge();
         self.lists.judge(&lock(&self.backups));
-        backups::judge(&history, &lock(&self.backups));
+        cuts::judge(&history, &lock(&self.backups));
         drop(history);
         self.judge_tokens();
     }

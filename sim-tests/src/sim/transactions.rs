@@ -1,15 +1,15 @@
 //! Clients that read and append to lists in any shards, in every way that the store offers. Their
 //! history must be strictly serializable, with each backup as a read of all lists (I34).
 
-use super::backups::Cut;
+use super::cuts::Cut;
 use super::faults::between;
 use super::redis::{Failure, RedisClient, command};
 use super::trace::{self, now_us};
 use super::{KvCluster, RedisPort};
 use crate::serial::{self, End, Txn};
 use bytes::Bytes;
-use kv::machine::record::Value;
 use kv_client::{Client, Op, WriteError};
+use kv_machine::record::Value;
 use kv_redis::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -1,16 +1,15 @@
 //! What an operator does in an upgrade. The previous release is this code, which then says that it
 //! reads no higher level than that release.
 
+pub use super::kv_cluster::PREVIOUS;
+
 use super::kv_cluster::{KvCluster, hello};
 use ctrler_client::config::GroupId;
-use kv::machine::command::LEVEL;
-use kv::upgrade::{Finished, UpgradeError};
+use kv_admin::upgrade::{Finished, UpgradeError};
 use std::sync::Arc;
 use std::time::Duration;
 use world::{Event, Site};
 
-/// The highest feature level that the previous release reads.
-pub const PREVIOUS: u32 = LEVEL - 1;
 /// Limit for one request, and for the wait until the groups have followed.
 const DEADLINE: Duration = Duration::from_secs(5);
 
@@ -18,7 +17,7 @@ impl KvCluster {
     /// Runs `kvctl upgrade finish` once. The caller must be on a machine.
     pub async fn finish_upgrade(&self) -> Result<Finished, UpgradeError> {
         world::observe(Site { group: 0, node: 0 }, Event::Finish);
-        kv::upgrade::finish(&self.controller(), DEADLINE).await
+        kv_admin::upgrade::finish(&self.controller(), DEADLINE).await
     }
 
     /// The level of a server's state. `None`: it does not answer, or has none.

@@ -1,6 +1,6 @@
 //! A backup is judged with the history of the clients.
 
-use kv::machine::record::{Record, Value};
+use kv_machine::record::{Record, Value};
 use sim_tests::history::{Answer, Call, History, Operation};
 use sim_tests::sim::backups::{Cut, judge};
 

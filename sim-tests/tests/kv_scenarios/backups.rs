@@ -1,9 +1,9 @@
 //! Backups while clients write, shards move and servers die. Each that succeeds must equal one
 //! moment of the history (I33).
 
-use kv::backup::wire::{CHANNEL, Request, Response};
-use kv::backup::{BackupOptions, Progress, RestoreOptions, Taken};
-use kv::machine::backup::{Step, Stepped};
+use kv_admin::backup::{BackupOptions, Progress, RestoreOptions, Taken};
+use kv_machine::backup::{Step, Stepped};
+use kv_machine::wire::backups::{CHANNEL, Request, Response};
 use kv_redis::Reply;
 use sim_tests::history::{Answer, Call};
 use sim_tests::sim::backups::Shelf;
@@ -297,7 +297,7 @@ async fn a_restore_goes_on_while_shards_move_and_a_leader_dies() {
             rate: NonZeroU64::new(50_000),
         };
         let client = at.client();
-        let restored = kv::backup::restore(&client, &shelf.disk, &options, &drop).await;
+        let restored = kv_admin::backup::restore(&client, &shelf.disk, &options, &drop).await;
         assert_eq!(restored.expect("a restore").keys.stored, KEYS);
         for n in 0..KEYS {
             let found = client.get(format!("n{n}").as_bytes()).await;

@@ -434,3 +434,38 @@ async fn a_shard_waits_where_it_was_for_room_on_the_new_owners_disks() {
     cluster.nodes.assert_no_fatal();
     cluster.nodes.finish().await;
 }
+
+/// The leader adds an entry every second while a key has a deadline.
+#[madsim::test]
+async fn deleted_values_leave_the_disk_although_entries_trickle_in() {
+    let options = KvOptions {
+        adjust: Arc::new(|options| {
+            small(options);
+            options.store.compress = false;
+            // The deletions are too small to make a flush happen.
+            options.flush_log_bytes = 512 << 10;
+            options.max_unflushed_bytes = 8 << 20;
+            options.store.overlay_bytes = 512 << 10;
+            options.store.overlay_limit = 16 << 20;
+        }),
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1]).await;
+    crate::redis::say(
+        &cluster,
+        sim_tests::sim::RedisPort::Proxy,
+        "set k v ex 3600",
+    )
+    .await;
+    put_all(&cluster, 0..600, |n| n as u8).await;
+    let disk = cluster.nodes.disk(cluster.key(1, 1));
+    let before = disk.used();
+    assert_eq!(delete_all(&cluster, 0..600).await, 600);
+    sleep(Duration::from_secs(25)).await;
+    assert!(
+        disk.used() < before / 2,
+        "{} of {before} bytes",
+        disk.used()
+    );
+    cluster.nodes.finish().await;
+}

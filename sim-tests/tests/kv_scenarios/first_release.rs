@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use ctrler_client::config::Group;
-use kv::machine::KvMachine;
-use kv::machine::command::{Command, Enter, LEVEL};
 use kv_client::api::Op;
+use kv_machine::KvMachine;
+use kv_machine::command::{Command, Enter, LEVEL};
 use raft::replica::{Fatal, Options};
 use raft::session::Seq;
 use raft::{Replica, identity};

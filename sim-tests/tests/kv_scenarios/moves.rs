@@ -2,8 +2,8 @@
 //! nothing before the new one has committed it, and no group enters a history that is not its own.
 
 use ctrler_client::config::{Group, GroupId, ShardId};
-use kv::mover::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use kv_client::api::{GROUP_CHANNEL, ShardState};
+use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use sim_tests::sim::{KvCluster, KvOptions, wire};
 use std::collections::BTreeMap;
 use std::sync::Arc;

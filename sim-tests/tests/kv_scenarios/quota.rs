@@ -145,3 +145,97 @@ async fn at_the_quota_elements_are_popped_and_scripts_delete() {
     assert_eq!(say("llen q").await, Reply::Integer(1));
     cluster.nodes.finish().await;
 }
+
+/// Two groups whose quotas have no room for a key of 100 bytes, and a key of each.
+async fn full_groups(level: u32) -> (KvCluster, [String; 2]) {
+    let mut options = small_disks(2);
+    let adjust = options.adjust.clone();
+    options.adjust = std::sync::Arc::new(move |replica| {
+        adjust(replica);
+        replica.level = level;
+    });
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.settled().await;
+    let owners = cluster.config().await.shards;
+    let shard = |group| {
+        owners
+            .iter()
+            .position(|owner| *owner == Some(group))
+            .expect("it has some")
+    };
+    let keys = [1, 2]
+        .map(|group| String::from_utf8(cluster.key_of(shard(group) as u32, 0)).expect("text"));
+    let line = format!("set {} {}", keys[0], "v".repeat(500));
+    crate::redis::say(&cluster, RedisPort::Proxy, &line).await;
+    for disk in [1, 2].map(|group| cluster.nodes.disk(cluster.key(group, 3))) {
+        let size = Some(DISK / 3);
+        disk.set_options(SimDiskOptions {
+            size,
+            ..disk.options()
+        });
+    }
+    sleep(NOTICE).await;
+    let (at, tags) = (cluster.clone(), keys.clone());
+    let fill = async move {
+        let (client, mut n) = (at.client(), 0);
+        for (tag, bytes) in tags
+            .iter()
+            .flat_map(|tag| [VALUE, 500, 10].map(|bytes| (tag, bytes)))
+        {
+            while client
+                .put(format!("{{{tag}}}{n}").as_bytes(), &vec![1; bytes])
+                .await
+                .is_ok()
+            {
+                n += 1;
+            }
+        }
+    };
+    cluster.nodes.run(fill).await;
+    (cluster, keys)
+}
+
+/// Whether the quota refuses a command.
+async fn is_refused(cluster: &KvCluster, line: &str) -> bool {
+    let request = command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    let mut client = cluster.redis(RedisPort::Proxy);
+    let asked = async move { client.pipeline(b"", &[request]).await.remove(0) };
+    match cluster.nodes.run(asked).await {
+        Err(Failure::Refused(why)) if why.contains("quota") => true,
+        Ok(reply) if !matches!(reply, Reply::Error(_)) => false,
+        other => panic!("{line}: {other:?}"),
+    }
+}
+
+/// As in Redis at `maxmemory`.
+#[madsim::test]
+async fn at_the_quota_keys_are_renamed_and_messages_sent() {
+    let (cluster, [one, other]) = full_groups(4).await;
+    let long = "m".repeat(500);
+    for line in [
+        format!("publish {one} {long}"),
+        format!("eval redis.call('pexpire',KEYS[1],1e9) 1 {one}"),
+        format!("rename {one} {{{one}}}{long}"),
+        format!("rename {{{one}}}{long} {other}"),
+        format!("eval redis.call('rename',KEYS[1],KEYS[2]) 2 {other} {one}"),
+        format!("move {one} 1"),
+        format!("script load --{long}"),
+    ] {
+        assert!(!is_refused(&cluster, &line).await, "{line}");
+    }
+    for line in [
+        format!("set {one} {long}{long}"),
+        format!("eval redis.call('set',KEYS[1],ARGV[1]) 1 {other} {long}{long}"),
+    ] {
+        assert!(is_refused(&cluster, &line).await, "{line}");
+    }
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_group_of_level_3_keeps_to_its_quota_and_goes_on() {
+    let (cluster, [one, other]) = full_groups(3).await;
+    assert!(is_refused(&cluster, &format!("rename {one} {other}")).await);
+    assert!(!is_refused(&cluster, &format!("del {one} {other}")).await);
+    cluster.nodes.finish().await;
+}

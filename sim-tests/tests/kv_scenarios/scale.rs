@@ -1,5 +1,5 @@
 //! How throughput and the load of the controllers grow with the number of groups.
-//! `kv/docs/scale.md` has the results.
+//! `kv/docs/scale.md` says what that shows.
 //!
 //! The simulation charges no processor time, and its links have no bandwidth. A group would take
 //! any load, so each is limited here by what its leader may have in flight to a follower. What is

@@ -2,7 +2,7 @@
 //! with a watcher (I35) and subscribers (I36).
 
 use bytes::Bytes;
-use kv::backup::BackupOptions;
+use kv_admin::backup::BackupOptions;
 use kv_client::step::{Step, Stepped};
 use kv_client::txn::{TxnId, claims};
 use kv_client::{Client, Op, WriteError};

@@ -1,7 +1,9 @@
 //! Upgrades from the previous release: forward, back, and forward for good.
 
-use kv::machine::command::LEVEL;
-use kv::upgrade::{Finished, UpgradeError};
+use kv_admin::upgrade::{Finished, UpgradeError};
+use kv_client::step::{Step, Stepped};
+use kv_client::txn::{Call, Claim, Notice};
+use kv_machine::command::LEVEL;
 use sim_tests::sim::faults::between;
 use sim_tests::sim::kv_cluster::small;
 use sim_tests::sim::nodes::eventually;
@@ -62,19 +64,38 @@ async fn are_at(cluster: &KvCluster, groups: &[u64], level: u32) {
 
 #[madsim::test]
 async fn every_server_can_go_back_until_the_upgrade_is_finished() {
-    let cluster = cluster().await;
+    back_and_forth(cluster().await, PREVIOUS).await;
+}
+
+#[madsim::test]
+async fn a_cluster_of_level_3_can_go_back_until_the_upgrade_is_finished() {
+    let options = KvOptions {
+        groups: 2,
+        adjust: Arc::new(|replica| {
+            small(replica);
+            replica.level = 3;
+        }),
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.settled().await;
+    back_and_forth(cluster, 3).await;
+}
+
+/// Upgrades a cluster of the level `from` under load, with one way back in between.
+async fn back_and_forth(cluster: KvCluster, from: u32) {
     let load = Load::start(&cluster, Mix::default());
-    for (shard, reads) in [(0, LEVEL), (9, PREVIOUS), (1, LEVEL)] {
+    for (shard, reads) in [(0, LEVEL), (9, from), (1, LEVEL)] {
         roll(&cluster, &[0, 1], reads).await;
         // Between groups of different builds.
         cluster.move_shard(shard, 2 - u64::from(shard) / 5).await;
         cluster.settled().await;
         roll(&cluster, &[2], reads).await;
         sleep(Duration::from_secs(3)).await;
-        are_at(&cluster, &[0, 1, 2], PREVIOUS).await;
+        are_at(&cluster, &[0, 1, 2], from).await;
     }
     let finished = finish(&cluster).await.expect("all servers are new");
-    assert_eq!((finished.from, finished.to), (PREVIOUS, LEVEL));
+    assert_eq!((finished.from, finished.to), (from, LEVEL));
     are_at(&cluster, &[0, 1, 2], LEVEL).await;
     load.recorder().progress(50).await;
     let recorder = load.finish().await;
@@ -132,4 +153,61 @@ async fn a_group_that_joins_takes_the_level_of_the_cluster_as_far_as_its_members
     restart(&cluster, (4, 3), LEVEL).await;
     are_at(&cluster, &[4], LEVEL).await;
     cluster.nodes.finish().await;
+}
+
+/// Group 3 joins while it has never heard of one member, so it stays at level 2. Transactions lock
+/// keys of all shards meanwhile, also between the look at a shard and its freeze.
+async fn joins_with_a_member_away(level: u32) {
+    let options = KvOptions {
+        groups: 3,
+        adjust: Arc::new(move |replica| replica.level = level),
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.settled().await;
+    cluster.leader(3).await;
+    cluster.kill_group(3);
+    [1, 2]
+        .into_iter()
+        .for_each(|node| cluster.nodes.start(cluster.key(3, node)));
+    let shards = cluster.config().await.shards.len() as u32;
+    let writers = (0..shards).map(|shard| {
+        let at = cluster.clone();
+        cluster.nodes.client_node().spawn(async move {
+            let (client, key) = (
+                at.client_within(Duration::from_secs(1)),
+                at.key_of(shard, 0),
+            );
+            let claim = Claim {
+                keys: [(key.into(), true)].into(),
+                ..Claim::default()
+            };
+            loop {
+                if let Ok(Stepped::Granted(id, _)) = client
+                    .step(shard, Step::Begin(1, claim.clone()).into())
+                    .await
+                {
+                    let _ = client.call(shard, Call::Tell(id, Notice::Abort)).await;
+                }
+                sleep(between(1, 30)).await;
+            }
+        })
+    });
+    let writers: Vec<_> = writers.collect();
+    cluster.join(&[3]).await;
+    sleep(Duration::from_secs(10)).await;
+    writers.iter().for_each(|writer| writer.abort());
+    cluster.settled().await;
+    assert_eq!(cluster.level(3, 1).await, Some(2));
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn no_shard_stays_frozen_for_a_group_that_stays_behind() {
+    joins_with_a_member_away(LEVEL).await;
+}
+
+#[madsim::test]
+async fn nor_does_a_shard_of_a_group_of_level_3() {
+    joins_with_a_member_away(3).await;
 }

@@ -4,6 +4,7 @@ use super::*;
 use sim_tests::sim::campaign::network::{self, Vanish};
 use std::sync::Mutex;
 use tokio::task::JoinHandle;
+use world::disk::SimDiskOptions;
 
 /// Sends lines to a proxy of group 2, and gives up after `patience_ms`.
 async fn worker(cluster: &KvCluster, lines: &str, patience_ms: u64) -> JoinHandle<Option<Reply>> {
@@ -103,5 +104,49 @@ async fn those_that_wait_or_have_left_write_nothing() {
     say(&cluster, RedisPort::Proxy, &format!("rpush {key} x")).await;
     assert_eq!(last.await.unwrap(), job(&key, "x"));
     assert!(*writes.lock().unwrap() > 0);
+    cluster.nodes.finish().await;
+}
+
+/// The followers stand still when the pop is in the leader's log, for longer than a command's time.
+#[madsim::test]
+async fn a_pop_that_is_under_way_waits_for_its_outcome() {
+    let (cluster, _, key) = queue().await;
+    for port in PORTS {
+        say(&cluster, RedisPort::Proxy, &format!("rpush {key} warm job")).await;
+        let leader = cluster.leader(1).await;
+        let (lines, at) = (format!("blpop {key} 0"), cluster.clone());
+        let last = async move || at.replica(1, leader).await.expect("it answers").last;
+        let (popped, warm) = tokio::sync::oneshot::channel();
+        let worker = cluster.nodes.client_node().spawn(async move {
+            let mut redis = Connection::open(&redis_address(port, 1, leader))
+                .await
+                .expect("open");
+            ask(&mut redis, &lines).await;
+            sleep(Duration::from_secs(1)).await;
+            popped.send(()).expect("the test waits");
+            sleep(Duration::from_secs(1)).await;
+            ask(&mut redis, &lines).await
+        });
+        warm.await.expect("the first pop opens the session");
+        let followers = (1..=3).filter(|node| *node != leader);
+        let followers: Vec<_> = followers.map(|node| cluster.key(1, node)).collect();
+        // They answer the read in front of the pop, and do not get its entry to their disks.
+        let before = last().await;
+        let stall = |latency| {
+            for disk in followers.iter().map(|key| cluster.nodes.disk(*key)) {
+                disk.set_options(SimDiskOptions {
+                    latency,
+                    ..disk.options()
+                });
+            }
+        };
+        let usual = cluster.nodes.disk(followers[0]).options().latency;
+        stall((Duration::from_secs(6), Duration::from_millis(6001)));
+        sleep(Duration::from_secs(3)).await;
+        stall(usual);
+        assert!(last().await > before && !worker.is_finished());
+        assert_eq!(worker.await.ok(), job(&key, "job"));
+        sleep(Duration::from_secs(10)).await;
+    }
     cluster.nodes.finish().await;
 }

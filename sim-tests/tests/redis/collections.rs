@@ -1,7 +1,7 @@
 //! Collections, scripts and queues while shards move, leaders die and backups are taken (I37, I38).
 
 use super::*;
-use kv::backup::BackupOptions;
+use kv_admin::backup::BackupOptions;
 use sim_tests::sim::backups::Shelf;
 use world::random::random_u64;
 

@@ -158,7 +158,7 @@ async fn a_member_that_lags_does_not_call_a_position_lost() {
             call: Asked::Pull(topic),
             shards: vec![(0, Some(*position))],
         };
-        let answer = kv::ctl::ask(
+        let answer = kv_admin::ask(
             &at.address(1, lagging),
             &Request::Feed(pull.into()),
             None,
@@ -187,11 +187,67 @@ async fn a_group_without_a_configuration_does_not_refuse_for_its_level() {
     let join = Request::Feed(Errand::new(Asked::Join(Topic::Messages(1)), [0]).into());
     let answer = cluster
         .nodes
-        .run(async move { kv::ctl::ask(&leader, &join, None, LONG).await })
+        .run(async move { kv_admin::ask(&leader, &join, None, LONG).await })
         .await;
     assert!(
         matches!(answer, Ok(Response::WrongGroup { .. })),
         "{answer:?}"
     );
+    cluster.nodes.finish().await;
+}
+
+/// Like redis-py, the subscriber does not wait for its confirmation.
+#[madsim::test]
+async fn a_message_does_not_overtake_a_subscription_that_its_server_has_read() {
+    let cluster = groups(2).await;
+    let test = async move {
+        let mut publisher = proxy(1).await;
+        for n in 0..12 {
+            let mut subscriber = proxy(1).await;
+            let subscribe = ["subscribe", "psubscribe"][n % 2];
+            let subscribing = async move {
+                super::ask(&mut subscriber, &format!("{subscribe} room{n}")).await;
+                subscriber
+            };
+            let subscribing = tokio::spawn(subscribing);
+            // The longest that the network takes, and less than a commit may.
+            sleep(Duration::from_millis(11)).await;
+            let publish = match n % 3 {
+                0 => format!("publish room{n} hello"),
+                1 => format!("eval return(redis.call('publish','room{n}','hello')) 0"),
+                _ => format!("multi;publish room{n} hello;get k;exec"),
+            };
+            let heard = match super::ask(&mut publisher, &publish).await {
+                Reply::Array(mut replies) => replies.remove(0),
+                reply => reply,
+            };
+            assert_eq!(heard, Reply::Integer(1), "{publish}");
+            drop(subscribing.await);
+        }
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn nor_one_that_waits_behind_other_commands_of_its_connection() {
+    let cluster = groups(2).await;
+    let test = async move {
+        let mut publisher = proxy(1).await;
+        let before = ["subscribe a;subscribe b;unsubscribe a", "set k v;set l v"];
+        for (n, before) in before.repeat(3).into_iter().enumerate() {
+            let mut subscriber = proxy(1).await;
+            let subscribing = tokio::spawn(async move {
+                let lines = format!("{before};subscribe room{n}");
+                super::pipe(&mut subscriber, &lines).await;
+                subscriber
+            });
+            sleep(Duration::from_millis(11)).await;
+            let heard = super::ask(&mut publisher, &format!("publish room{n} hello")).await;
+            assert_eq!(heard, Reply::Integer(1), "{before}");
+            drop(subscribing.await);
+        }
+    };
+    cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
 }

@@ -7,8 +7,11 @@ mod connections;
 mod deadlines;
 mod feeds;
 mod flush;
+mod moments;
+mod order;
 mod outage;
 mod runs;
+mod scripts;
 mod time_of_day;
 
 use bytes::Bytes;
@@ -53,6 +56,51 @@ async fn say_to(cluster: &KvCluster, mut client: RedisClient, line: &str) -> Rep
         answer.unwrap_or_else(|failure| panic!("{line}: {failure:?}"))
     };
     cluster.nodes.run(said).await
+}
+
+/// Commands that are separated by `;`, and their words by spaces. Lua has to use tabs.
+fn commands(lines: &str) -> Vec<Bytes> {
+    let words = |line: &str| command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    lines.split_terminator(';').map(words).collect()
+}
+
+/// A connection to the proxy port of the first member of a group. Only for the clients' node.
+async fn proxy(group: u64) -> Connection {
+    let address = redis_address(RedisPort::Proxy, group, 1);
+    Connection::open(&address).await.expect("the port is open")
+}
+
+/// The replies to [`commands`] that are sent at once. None may be refused.
+async fn pipe(connection: &mut Connection, lines: &str) -> Vec<Reply> {
+    let answers = connection
+        .exchange(&commands(lines), Duration::from_secs(60))
+        .await;
+    let reply =
+        |answer: Result<_, Failure>| answer.unwrap_or_else(|why| panic!("{lines:.99}: {why:?}"));
+    answers.into_iter().map(reply).collect()
+}
+
+/// The last of those.
+async fn ask(connection: &mut Connection, lines: &str) -> Reply {
+    pipe(connection, lines).await.pop().expect("a command")
+}
+
+/// A key of a shard of each of two groups. The first has the lower shard.
+async fn two_keys(cluster: &KvCluster) -> [String; 2] {
+    let owners = cluster.config().await.shards;
+    let other = owners.iter().rposition(|owner| *owner != owners[0]);
+    let shards = [0, other.expect("two groups") as ShardId];
+    shards.map(|shard| String::from_utf8(cluster.key_of(shard, 0)).expect("text"))
+}
+
+/// The number in a reply. That of an absent key is 0.
+fn number(reply: &Reply) -> i64 {
+    match reply {
+        Reply::Integer(number) => *number,
+        Reply::Bulk(text) => kv_redis::number::integer(text).expect("digits"),
+        Reply::Null => 0,
+        other => panic!("{other:?} is no number"),
+    }
 }
 
 /// A shard of group 1.

@@ -49,6 +49,7 @@ fn every_test_that_a_mutant_names_is_there() {
             let package = packages::root().join(packages::directory(package));
             let places = match module {
                 "lib" => vec!["src".into()],
+                "process" => vec!["process".into()],
                 _ => vec![format!("tests/{module}"), format!("tests/{module}.rs")],
             };
             let files = places.iter().flat_map(|p| WalkDir::new(package.join(p)));

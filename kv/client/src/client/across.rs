@@ -10,6 +10,7 @@ use crate::txn::{Claim, Claims, SHORT_VALUES, check_claims, claims};
 use crate::{limits, slot};
 use kv_redis::{Read, Reply};
 use std::sync::Arc;
+use world::Boxed;
 use world::clock::{Instant, now};
 
 /// A write that has met others this often takes locks.
@@ -55,8 +56,7 @@ impl Client {
                 Stepped::Ran(_, Some(Obstacle::Locked(shard))) => {
                     let claim = claims(&ops(), shards).remove(&shard).unwrap_or_default();
                     let (client, ticket) = (self.until(deadline), world::random::random_u64());
-                    // Boxed, as below, or the future of every write would be larger.
-                    Box::pin(client.await_turn(shard, &claim, ticket, false)).await?;
+                    client.await_turn(shard, &claim, ticket, false).await?;
                 }
                 Stepped::Ran(_, Some(_)) => break,
                 other => return Err(WriteError::Unknown(format!("unexpected answer {other:?}"))),
@@ -64,6 +64,7 @@ impl Client {
         }
         let ops = ops();
         let claims = claims(&ops, shards);
+        // Boxed, or the future of every write would be larger.
         Box::pin(self.locked(claims, Arc::new(move |scratch| scratch.run(&ops)), deadline)).await
     }
 
@@ -83,78 +84,82 @@ impl Client {
     /// For Holdfast's own servers: executes valid writes in their order, as one transaction.
     /// `None`: one of them fails, and none has had an effect.
     #[doc(hidden)]
-    pub async fn write_together(
-        &self,
-        writes: &[Batch],
-    ) -> Result<Option<Vec<Vec<Outcome>>>, WriteError> {
-        let deadline = now() + self.timeout;
-        let shards = self.config().await?.shards.len() as u32;
-        let claims = claims(writes.iter().flat_map(|write| &write.0), shards);
-        let writes = writes.to_vec();
-        self.locked(
-            claims,
-            Arc::new(move |scratch| scratch.run_each(&writes)),
-            deadline,
-        )
-        .await
+    pub fn write_together<'a>(
+        &'a self,
+        writes: &'a [Batch],
+    ) -> Boxed<'a, Result<Option<Vec<Vec<Outcome>>>, WriteError>> {
+        Box::pin(async move {
+            let deadline = now() + self.timeout;
+            let shards = self.config().await?.shards.len() as u32;
+            let claims = claims(writes.iter().flat_map(|write| &write.0), shards);
+            let writes = writes.to_vec();
+            self.locked(
+                claims,
+                Arc::new(move |scratch| scratch.run_each(&writes)),
+                deadline,
+            )
+            .await
+        })
     }
 
     /// For Holdfast's own programs: like [`Client::read_within`] for one command, with keys in any
     /// shards. Feature level 3.
     #[doc(hidden)]
-    pub async fn read_across(
+    pub fn read_across(
         &self,
         read: Read,
         limit: u64,
-    ) -> Result<Result<Reply, u64>, ReadError> {
-        check_read(std::slice::from_ref(&read)).map_err(ReadError::Invalid)?;
-        let deadline = now() + self.timeout;
-        let shards = self.config().await?.shards.len() as u32;
-        let claims = claims(&[Op::Redis(kv_redis::Op::Read(read.clone()))], shards);
-        check_claims(&claims).map_err(ReadError::Invalid)?;
-        let own = read.clone();
-        let job: Job<_> = Arc::new(move |scratch| {
-            let reply = own.execute(scratch).map_err(ReadError::Invalid)?;
-            let size = reply.size() as u64;
-            Ok(if size <= limit { Ok(reply) } else { Err(size) })
-        });
-        for _ in 0..READ_TRIES {
-            let first = self
-                .until(deadline)
-                .look_at_all(&claims, SHORT_VALUES)
-                .await?;
-            if let Read::GetAll(keys) = &read {
-                let empty = Reply::Array(vec![Reply::Null; keys.len()]).size() as u64;
-                let size = empty + needed(&claims, &first, |_| true);
-                if size > limit {
-                    return Ok(Err(size));
-                }
-            }
-            let seen = versions(&first);
-            // The memory is free again before the second look, which may wait for locks.
-            let reply = match self.until(deadline).load(None, &claims, first).await? {
-                Some((mut scratch, _memory)) => {
-                    match self.run_job(&mut scratch, &job, false, deadline).await? {
-                        Computed::Done(reply, _) => reply,
-                        Computed::Lacks(_) | Computed::Stale => break,
+    ) -> Boxed<'_, Result<Result<Reply, u64>, ReadError>> {
+        Box::pin(async move {
+            check_read(std::slice::from_ref(&read)).map_err(ReadError::Invalid)?;
+            let deadline = now() + self.timeout;
+            let shards = self.config().await?.shards.len() as u32;
+            let claims = claims(&[Op::Redis(kv_redis::Op::Read(read.clone()))], shards);
+            check_claims(&claims).map_err(ReadError::Invalid)?;
+            let own = read.clone();
+            let job: Job<_> = Arc::new(move |scratch| {
+                let reply = own.execute(scratch).map_err(ReadError::Invalid)?;
+                let size = reply.size() as u64;
+                Ok(if size <= limit { Ok(reply) } else { Err(size) })
+            });
+            for _ in 0..READ_TRIES {
+                let first = self
+                    .until(deadline)
+                    .look_at_all(&claims, SHORT_VALUES)
+                    .await?;
+                if let Read::GetAll(keys) = &read {
+                    let empty = Reply::Array(vec![Reply::Null; keys.len()]).size() as u64;
+                    let size = empty + needed(&claims, &first, |_| true);
+                    if size > limit {
+                        return Ok(Err(size));
                     }
                 }
-                None => continue,
-            };
-            // One look is one moment.
-            if claims.len() == 1
-                || versions(&self.until(deadline).look_at_all(&claims, 0).await?) == seen
-            {
-                return reply;
+                let seen = versions(&first);
+                // The memory is free again before the second look, which may wait for locks.
+                let reply = match self.until(deadline).load(None, &claims, first).await? {
+                    Some((mut scratch, _memory)) => {
+                        match self.run_job(&mut scratch, &job, false, deadline).await? {
+                            Computed::Done(reply, _) => reply,
+                            Computed::Lacks(_) | Computed::Stale => break,
+                        }
+                    }
+                    None => continue,
+                };
+                // One look is one moment.
+                if claims.len() == 1
+                    || versions(&self.until(deadline).look_at_all(&claims, 0).await?) == seen
+                {
+                    return reply;
+                }
             }
-        }
-        match self.locked(claims, job, deadline).await {
-            Ok(reply) => reply,
-            Err(WriteError::Invalid(reason)) => Err(ReadError::Invalid(reason)),
-            Err(
-                WriteError::Unavailable(why) | WriteError::Unknown(why) | WriteError::Full(why),
-            ) => Err(ReadError::Unavailable(why)),
-        }
+            match self.locked(claims, job, deadline).await {
+                Ok(reply) => reply,
+                Err(WriteError::Invalid(reason)) => Err(ReadError::Invalid(reason)),
+                Err(
+                    WriteError::Unavailable(why) | WriteError::Unknown(why) | WriteError::Full(why),
+                ) => Err(ReadError::Unavailable(why)),
+            }
+        })
     }
 }
 

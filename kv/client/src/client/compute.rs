@@ -143,6 +143,11 @@ impl Client {
             let (mut widened, mut earlier) = (None, Scratch::new(LEVEL));
             loop {
                 let (mut clean, memory) = match widened.take() {
+                    // A job that finds new keys at each new time of day would never end.
+                    Some((mut clean, memory)) if searches > 1 => {
+                        Scratch::keep_time_of(&mut clean, &earlier);
+                        (clean, memory)
+                    }
                     Some(loaded) => loaded,
                     None => coordinator.acquire().await?,
                 };
@@ -156,7 +161,7 @@ impl Client {
                 {
                     Ok(Computed::Done(result, scratch)) => {
                         home = coordinator.home();
-                        if coordinator.commit(scratch.into_parts()).await? {
+                        if coordinator.commit(scratch).await? {
                             return Ok(result);
                         }
                     }

@@ -2,6 +2,7 @@
 
 use super::Client;
 use super::looks::{LEVEL, Loaded, Looks, unexpected};
+use super::moments::Moments;
 use crate::error::{ReadError, WriteError};
 use crate::step::{Obstacle, Step, Stepped};
 use crate::txn::locking::{Locking, Next};
@@ -12,10 +13,12 @@ use crate::txn::{
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::{Either, join_all, select};
+use kv_redis::Keyspace;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
+use world::Boxed;
 use world::clock::{Instant, now, sleep, timeout};
 use world::sync::lock;
 
@@ -36,6 +39,7 @@ pub(super) struct Coordinator<'a> {
     secret: u64,
     locking: Locking,
     looks: Looks,
+    moments: Moments,
     renewed: Mutex<Instant>,
 }
 
@@ -48,34 +52,37 @@ impl<'a> Coordinator<'a> {
             locking: Locking::new(claims.keys().copied()),
             claims,
             looks: Looks::new(),
+            moments: Moments::default(),
             renewed: Mutex::new(now()),
         }
     }
 
     /// Locks all keys, and returns them. After an error nothing is locked, and nothing has changed.
-    pub(super) async fn acquire(&mut self) -> Result<Loaded, WriteError> {
-        check_claims(&self.claims).map_err(WriteError::Invalid)?;
-        if self.claims.is_empty() {
-            return Ok((Scratch::new(LEVEL), None));
-        }
-        loop {
-            let error = match self.attempt().await {
-                Ok(Some(loaded)) => return Ok(loaded),
-                Ok(None) => None,
-                Err(error) => Some(error),
-            };
-            self.abandon().await;
-            match error {
-                None => {}
-                Some(WriteError::Unavailable(reason) | WriteError::Unknown(reason)) => {
-                    sleep(PAUSE).await;
-                    if now() >= self.deadline {
-                        return Err(WriteError::Unavailable(reason));
-                    }
-                }
-                Some(error) => return Err(error),
+    pub(super) fn acquire(&mut self) -> Boxed<'_, Result<Loaded, WriteError>> {
+        Box::pin(async move {
+            check_claims(&self.claims).map_err(WriteError::Invalid)?;
+            if self.claims.is_empty() {
+                return Ok((Scratch::new(LEVEL), None));
             }
-        }
+            loop {
+                let error = match self.attempt().await {
+                    Ok(Some(loaded)) => return Ok(loaded),
+                    Ok(None) => None,
+                    Err(error) => Some(error),
+                };
+                self.abandon().await;
+                match error {
+                    None => {}
+                    Some(WriteError::Unavailable(reason) | WriteError::Unknown(reason)) => {
+                        sleep(PAUSE).await;
+                        if now() >= self.deadline {
+                            return Err(WriteError::Unavailable(reason));
+                        }
+                    }
+                    Some(error) => return Err(error),
+                }
+            }
+        })
     }
 
     /// `None`: another attempt must follow.
@@ -96,6 +103,7 @@ impl<'a> Coordinator<'a> {
                     self.locking.waited();
                 }
                 Next::Abort => return Ok(None),
+                Next::Compute(_) if self.moments.begins_anew(&self.looks) => return Ok(None),
                 Next::Compute(id) => return Ok(self.load(id).await?),
             }
         }
@@ -109,34 +117,37 @@ impl<'a> Coordinator<'a> {
 
     /// Locks further keys, if they are free. A further shard is claimed like `others`. `None`:
     /// nothing is locked, and the next attempt asks for all keys in their order.
-    pub(super) async fn widen(
-        &mut self,
+    pub(super) fn widen<'b>(
+        &'b mut self,
         keys: Vec<(ShardId, Bytes)>,
-        others: &Claim,
-    ) -> Option<Loaded> {
-        let shards = BTreeSet::from_iter(keys.iter().map(|(shard, _)| *shard));
-        for (shard, key) in keys {
-            self.claims
-                .entry(shard)
-                .or_insert_with(|| others.clone())
-                .keys
-                .insert(key, true);
-            self.locking.include(shard);
-        }
-        if self.locking.id().is_some()
-            && check_claims(&self.claims).is_ok()
-            && self
-                .lock_all(shards.into_iter().collect(), Step::Widen)
-                .await
-                .is_ok()
-            && let Next::Compute(id) = self.locking.next()
-            && let Ok(Some(loaded)) = self.load(id).await
-        {
-            world::mark!("txn: it locks keys that it has not named");
-            return Some(loaded);
-        }
-        self.abandon().await;
-        None
+        others: &'b Claim,
+    ) -> Boxed<'b, Option<Loaded>> {
+        Box::pin(async move {
+            let shards = BTreeSet::from_iter(keys.iter().map(|(shard, _)| *shard));
+            for (shard, key) in keys {
+                self.claims
+                    .entry(shard)
+                    .or_insert_with(|| others.clone())
+                    .keys
+                    .insert(key, true);
+                self.locking.include(shard);
+            }
+            if self.locking.id().is_some()
+                && check_claims(&self.claims).is_ok()
+                && self
+                    .lock_all(shards.into_iter().collect(), Step::Widen)
+                    .await
+                    .is_ok()
+                && let Next::Compute(id) = self.locking.next()
+                && !self.moments.begins_anew(&self.looks)
+                && let Ok(Some(loaded)) = self.load(id).await
+            {
+                world::mark!("txn: it locks keys that it has not named");
+                return Some(loaded);
+            }
+            self.abandon().await;
+            None
+        })
     }
 
     /// The home of the present attempt.
@@ -149,6 +160,7 @@ impl<'a> Coordinator<'a> {
         shards: Vec<ShardId>,
         lock: fn(TxnId, Claim) -> Step,
     ) -> Result<(), WriteError> {
+        let sent = now();
         let locks = join_all(shards.iter().map(|shard| self.lock_one(*shard, lock)));
         let (answers, mut result) = (self.alive(locks).await, Ok(()));
         for (shard, answer) in shards.into_iter().zip(answers) {
@@ -156,6 +168,7 @@ impl<'a> Coordinator<'a> {
                 Ok(Stepped::Granted(id, look)) => {
                     self.locking.granted(shard, id);
                     self.looks.insert(shard, look);
+                    self.moments.locked(shard, sent);
                 }
                 Ok(Stepped::Stopped(Obstacle::Locked(_))) => self.locking.refused(shard),
                 Ok(other) => result = Err(refusal(other)),
@@ -197,7 +210,7 @@ impl<'a> Coordinator<'a> {
                 let due = *lock(&self.renewed) + RENEW;
                 sleep(due.saturating_duration_since(now())).await;
                 *lock(&self.renewed) = now();
-                tokio::spawn(tell(self.client.clone(), id.home, id, Notice::Renew));
+                world::sync::spawn(tell(self.client.clone(), id.home, id, Notice::Renew));
             }
         };
         let (Either::Left((done, _)) | Either::Right((done, _))) =
@@ -205,46 +218,78 @@ impl<'a> Coordinator<'a> {
         done
     }
 
-    /// Decides the transaction. False: it has had no effect, and what it has read may be wrong.
-    pub(super) async fn commit(&mut self, parts: Parts) -> Result<bool, WriteError> {
-        if self.claims.is_empty() {
-            return Ok(true);
-        }
-        let id = self.locking.id().expect("the keys are locked");
-        let client = self.client.until(self.deadline);
-        let changes = parts.values().any(|part| part.subjects().next().is_some());
-        let answer = match check_parts(parts.values()) {
-            Ok(()) => {
-                self.alive(client.step(id.home, Step::Commit(id, parts).into()))
-                    .await
+    /// Commits the changes of a copy. False: they have had no effect, and what was read may be
+    /// wrong.
+    pub(super) fn commit(&mut self, scratch: Scratch) -> Boxed<'_, Result<bool, WriteError>> {
+        Box::pin(async move {
+            if self.claims.is_empty() {
+                return Ok(true);
             }
-            Err(reason) => Err(WriteError::Invalid(reason)),
+            let (id, adds) = (
+                self.locking.id().expect("the keys are locked"),
+                scratch.adds,
+            );
+            if scratch.shows_time {
+                let shown = scratch.now().unix_ms;
+                self.alive(sleep(self.moments.until_past(shown, &self.looks)))
+                    .await;
+            }
+            let parts = scratch.into_parts_after(|shard| self.moments.age_ms(shard));
+            let changes = parts.values().any(|part| part.subjects().next().is_some());
+            let answer = match check_parts(parts.values()) {
+                Ok(()) => self.alive(self.decide(id, parts, adds)).await,
+                Err(reason) => Err(WriteError::Invalid(reason)),
+            };
+            let result = match answer {
+                Ok(Stepped::Done) => return Ok(true),
+                // It may be committed, so no lock may be released.
+                Err(WriteError::Unknown(reason)) if changes => {
+                    return Err(WriteError::Unknown(reason));
+                }
+                Err(WriteError::Unknown(reason)) => Err(WriteError::Unavailable(reason)),
+                Ok(Stepped::Over | Stepped::Stopped(_)) => Ok(false),
+                Ok(other) => Err(refusal(other)),
+                Err(error) => Err(error),
+            };
+            self.abandon().await;
+            result
+        })
+    }
+
+    /// Sends the commit. Unless it `adds` data, the quota is asked a second time.
+    async fn decide(&self, id: TxnId, parts: Parts, adds: bool) -> Result<Stepped, WriteError> {
+        let send = async |step: Step| {
+            let client = self.client.until(self.deadline);
+            client.step(id.home, step.into()).await
         };
-        let result = match answer {
-            Ok(Stepped::Done) => return Ok(true),
-            // It may be committed, so no lock may be released.
-            Err(WriteError::Unknown(reason)) if changes => return Err(WriteError::Unknown(reason)),
-            Err(WriteError::Unknown(reason)) => Err(WriteError::Unavailable(reason)),
-            Ok(Stepped::Over | Stepped::Stopped(_)) => Ok(false),
-            Ok(other) => Err(refusal(other)),
-            Err(error) => Err(error),
-        };
-        self.abandon().await;
-        result
+        let again = (!adds).then(|| parts.clone());
+        match (send(Step::Commit(id, parts)).await, again) {
+            (full @ (Ok(Stepped::Full(_)) | Err(WriteError::Full(_))), Some(parts)) => {
+                world::mark!("txn: one that only moves data exceeds the quota");
+                match send(Step::Overdraw(id, parts)).await {
+                    // Its group is below level 4.
+                    Err(WriteError::Invalid(_)) => full,
+                    answer => answer,
+                }
+            }
+            (answer, _) => answer,
+        }
     }
 
     /// Gives up the locks of an attempt that will never commit.
-    pub(super) async fn abandon(&mut self) {
-        self.looks.clear();
-        let Some((id, held)) = self.locking.restart() else {
-            return;
-        };
-        let notice = |shard| match shard == id.home {
-            true => tell(self.client.clone(), shard, id, Notice::Abort),
-            false => tell(self.client.clone(), shard, id, Notice::Release),
-        };
-        let told = tokio::spawn(join_all(held.into_iter().map(notice)));
-        let _ = timeout(RELEASE, told).await;
+    pub(super) fn abandon(&mut self) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            self.looks.clear();
+            let Some((id, held)) = self.locking.restart() else {
+                return;
+            };
+            let notice = |shard| match shard == id.home {
+                true => tell(self.client.clone(), shard, id, Notice::Abort),
+                false => tell(self.client.clone(), shard, id, Notice::Release),
+            };
+            let told = world::sync::spawn(join_all(held.into_iter().map(notice)));
+            let _ = timeout(RELEASE, told).await;
+        })
     }
 }
 
@@ -269,29 +314,31 @@ fn refusal(answer: Stepped) -> WriteError {
 
 impl Client {
     /// See [`Call::Wait`].
-    pub(super) async fn await_turn(
-        &self,
+    pub(super) fn await_turn<'a>(
+        &'a self,
         shard: ShardId,
-        claim: &Claim,
+        claim: &'a Claim,
         ticket: u64,
         locks: bool,
-    ) -> Result<(), ReadError> {
-        let (deadline, keys) = (now() + self.timeout, claim.keys.keys().cloned().collect());
-        let wait = Call::Wait {
-            keys,
-            ticket,
-            locks,
-        };
-        loop {
-            match self.until(deadline).call(shard, wait.clone()).await {
-                Ok(Stepped::Done) => return Ok(()),
-                Ok(_) => {}
-                Err(ReadError::Unavailable(_)) => {
-                    let reason = format!("a transaction has locked a key of shard {shard}");
-                    return Err(ReadError::Unavailable(reason));
+    ) -> Boxed<'a, Result<(), ReadError>> {
+        Box::pin(async move {
+            let (deadline, keys) = (now() + self.timeout, claim.keys.keys().cloned().collect());
+            let wait = Call::Wait {
+                keys,
+                ticket,
+                locks,
+            };
+            loop {
+                match self.until(deadline).call(shard, wait.clone()).await {
+                    Ok(Stepped::Done) => return Ok(()),
+                    Ok(_) => {}
+                    Err(ReadError::Unavailable(_)) => {
+                        let reason = format!("a transaction has locked a key of shard {shard}");
+                        return Err(ReadError::Unavailable(reason));
+                    }
+                    Err(error) => return Err(error),
                 }
-                Err(error) => return Err(error),
             }
-        }
+        })
     }
 }

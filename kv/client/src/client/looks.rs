@@ -11,10 +11,11 @@ use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use tokio::sync::OwnedSemaphorePermit;
+use world::Boxed;
 use world::clock::{Instant, now, timeout};
 
 /// The feature level whose behaviour a coordinator's commands have.
-pub(super) const LEVEL: u32 = 3;
+pub(super) const LEVEL: u32 = 4;
 
 /// A look at each shard of a transaction.
 pub(super) type Looks = BTreeMap<ShardId, Look>;
@@ -44,16 +45,18 @@ impl Client {
 
     /// For Holdfast's own servers: repeats a request about a transaction until it is answered.
     #[doc(hidden)]
-    pub async fn call(&self, shard: ShardId, call: Call) -> Result<Stepped, ReadError> {
-        let request = |shard| Request::Txn {
-            shard,
-            call: Box::new(call.clone()),
-        };
-        match self.ask(|_| shard, request).await? {
-            Answer::Stepped(Stepped::Invalid(reason)) => Err(ReadError::Invalid(reason)),
-            Answer::Stepped(stepped) => Ok(stepped),
-            other => Err(unexpected(&other)),
-        }
+    pub fn call(&self, shard: ShardId, call: Call) -> Boxed<'_, Result<Stepped, ReadError>> {
+        Box::pin(async move {
+            let request = |shard| Request::Txn {
+                shard,
+                call: Box::new(call.clone()),
+            };
+            match self.ask(|_| shard, request).await? {
+                Answer::Stepped(Stepped::Invalid(reason)) => Err(ReadError::Invalid(reason)),
+                Answer::Stepped(stepped) => Ok(stepped),
+                other => Err(unexpected(&other)),
+            }
+        })
     }
 
     /// For Holdfast's own servers: the next request about `key` goes where `other` would send it.
@@ -89,47 +92,55 @@ impl Client {
     }
 
     /// Looks at all shards without locks. Each may send `room` bytes of values.
-    pub(super) async fn look_at_all(&self, claims: &Claims, room: u64) -> Result<Looks, ReadError> {
-        let looks = claims
-            .iter()
-            .map(|(shard, claim)| self.look(*shard, None, claim.clone(), room));
-        let looks = join_all(looks).await;
-        let looks = claims.keys().zip(looks);
-        looks
-            .map(|(shard, look)| Ok((*shard, look?.unwrap_or_default())))
-            .collect()
+    pub(super) fn look_at_all<'a>(
+        &'a self,
+        claims: &'a Claims,
+        room: u64,
+    ) -> Boxed<'a, Result<Looks, ReadError>> {
+        Box::pin(async move {
+            let looks = claims
+                .iter()
+                .map(|(shard, claim)| self.look(*shard, None, claim.clone(), room));
+            let looks = join_all(looks).await;
+            let looks = claims.keys().zip(looks);
+            looks
+                .map(|(shard, look)| Ok((*shard, look?.unwrap_or_default())))
+                .collect()
+        })
     }
 
     /// Fetches the values for which the looks had no room. `None`: a key has changed since, or the
     /// holder has lost its locks.
-    pub(super) async fn load(
-        &self,
+    pub(super) fn load<'a>(
+        &'a self,
         holder: Option<TxnId>,
-        claims: &Claims,
+        claims: &'a Claims,
         mut looks: Looks,
-    ) -> Result<Option<Loaded>, ReadError> {
-        let deadline = now() + self.timeout;
-        let memory = self.reserve(needed(claims, &looks, lacks_value)).await?;
-        let fills = looks.iter_mut();
-        let fills =
-            fills.map(|(shard, look)| self.fill(*shard, holder, &claims[shard], look, deadline));
-        for filled in join_all(fills).await {
-            if !filled? {
-                return Ok(None);
+    ) -> Boxed<'a, Result<Option<Loaded>, ReadError>> {
+        Box::pin(async move {
+            let deadline = now() + self.timeout;
+            let memory = self.reserve(needed(claims, &looks, lacks_value)).await?;
+            let fills = looks.iter_mut();
+            let fills = fills
+                .map(|(shard, look)| self.fill(*shard, holder, &claims[shard], look, deadline));
+            for filled in join_all(fills).await {
+                if !filled? {
+                    return Ok(None);
+                }
             }
-        }
-        let mut scratch = Scratch::new(LEVEL);
-        for (shard, look) in looks {
-            scratch.add(shard, &claims[&shard], look);
-        }
-        Ok(Some((scratch, memory)))
+            let mut scratch = Scratch::new(LEVEL);
+            for (shard, look) in looks {
+                scratch.add(shard, &claims[&shard], look);
+            }
+            Ok(Some((scratch, memory)))
+        })
     }
 
     async fn reserve(&self, bytes: u64) -> Result<Option<OwnedSemaphorePermit>, ReadError> {
         match bytes as usize {
             0 => return Ok(None),
             1..=MAX_FOUND_BYTES => {}
-            _ => return Err(ReadError::Invalid(too_many_values())),
+            bytes => return Err(ReadError::Invalid(too_many_values(bytes, LEVEL))),
         }
         let permit = self.inner.values.clone().acquire_many_owned(bytes as u32);
         let late = |_| ReadError::Unavailable("other transactions hold long values".into());

@@ -10,6 +10,7 @@ use crate::txn::{Claim, Claims, Found, claims};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use world::Boxed;
 use world::clock::{Duration, Instant, now};
 use world::sync::lock;
 
@@ -63,34 +64,36 @@ impl Transaction {
         Ok(found.exists().then_some(found.version))
     }
 
-    async fn find(&self, key: &[u8]) -> Result<Found, ReadError> {
-        check_key(key).map_err(ReadError::Invalid)?;
-        let key = copy(key);
-        {
-            let mut run = lock(&self.run);
-            if run.asked.len() >= MAX_BATCH && !run.asked.contains(&key) {
-                return Err(ReadError::Invalid(format!(
-                    "a transaction may read {MAX_BATCH} keys"
-                )));
+    fn find<'a>(&'a self, key: &'a [u8]) -> Boxed<'a, Result<Found, ReadError>> {
+        Box::pin(async move {
+            check_key(key).map_err(ReadError::Invalid)?;
+            let key = copy(key);
+            {
+                let mut run = lock(&self.run);
+                if run.asked.len() >= MAX_BATCH && !run.asked.contains(&key) {
+                    return Err(ReadError::Invalid(format!(
+                        "a transaction may read {MAX_BATCH} keys"
+                    )));
+                }
+                run.asked.insert(key.clone());
+                if let Some(found) = run.found.get(&key) {
+                    return Ok(found.clone());
+                }
             }
-            run.asked.insert(key.clone());
-            if let Some(found) = run.found.get(&key) {
-                return Ok(found.clone());
+            if self.locked {
+                return Err(ReadError::Unavailable(
+                    "the transaction starts over with this key".into(),
+                ));
             }
-        }
-        if self.locked {
-            return Err(ReadError::Unavailable(
-                "the transaction starts over with this key".into(),
-            ));
-        }
-        let (shard, mut claim) = (slot::shard(&key, self.shards), Claim::default());
-        claim.keys.insert(key.clone(), true);
-        let client = self.client.until(self.deadline);
-        let look = client.look(shard, None, claim, MAX_VALUE as u64).await?;
-        let found = look
-            .and_then(|mut look| look.found.pop())
-            .expect("a look has its keys");
-        Ok(lock(&self.run).found.entry(key).or_insert(found).clone())
+            let (shard, mut claim) = (slot::shard(&key, self.shards), Claim::default());
+            claim.keys.insert(key.clone(), true);
+            let client = self.client.until(self.deadline);
+            let look = client.look(shard, None, claim, MAX_VALUE as u64).await?;
+            let found = look
+                .and_then(|mut look| look.found.pop())
+                .expect("a look has its keys");
+            Ok(lock(&self.run).found.entry(key).or_insert(found).clone())
+        })
     }
 
     /// Sets the value of a key, when the transaction commits. The key then has no time to live.
@@ -111,21 +114,23 @@ impl Transaction {
     }
 
     /// Commits a run without locks. False: a key that it has read has changed.
-    async fn commit(&self, run: &Run) -> Result<bool, WriteError> {
-        let (client, ops) = (self.client.until(self.deadline), run.ops()?);
-        if !run.written.is_empty() {
-            return stands(client.write_across(ops).await?);
-        }
-        let claims = claims(&ops, self.shards);
-        let hasty = client.with_timeout(LONG_RUN.min(client.timeout));
-        let looks = match hasty.look_at_all(&claims, 0).await {
-            Err(ReadError::Unavailable(_)) if now() < self.deadline => return Ok(false),
-            looks => looks?,
-        };
-        let mut keys = looks
-            .iter()
-            .flat_map(|(shard, look)| claims[shard].keys.keys().zip(&look.found));
-        Ok(keys.all(|(key, found)| run.found[key].version == found.version))
+    fn commit<'a>(&'a self, run: &'a Run) -> Boxed<'a, Result<bool, WriteError>> {
+        Box::pin(async move {
+            let (client, ops) = (self.client.until(self.deadline), run.ops()?);
+            if !run.written.is_empty() {
+                return stands(client.write_across(ops).await?);
+            }
+            let claims = claims(&ops, self.shards);
+            let hasty = client.with_timeout(LONG_RUN.min(client.timeout));
+            let looks = match hasty.look_at_all(&claims, 0).await {
+                Err(ReadError::Unavailable(_)) if now() < self.deadline => return Ok(false),
+                looks => looks?,
+            };
+            let mut keys = looks
+                .iter()
+                .flat_map(|(shard, look)| claims[shard].keys.keys().zip(&look.found));
+            Ok(keys.all(|(key, found)| run.found[key].version == found.version))
+        })
     }
 }
 
@@ -234,7 +239,7 @@ impl Client {
         loop {
             let tx = begin(true);
             let mut coordinator = Coordinator::new(self, claims.clone(), deadline);
-            let (scratch, _memory) = coordinator.acquire().await?;
+            let (mut scratch, _memory) = coordinator.acquire().await?;
             lock(&tx.run).found = scratch
                 .found()
                 .map(|(key, found)| (key.clone(), found.clone()))
@@ -247,8 +252,8 @@ impl Client {
                 ops?;
                 continue;
             }
-            let (outcomes, parts) = scratch.execute(&ops?);
-            if coordinator.commit(parts).await? && stands(outcomes)? {
+            let outcomes = scratch.run(&ops?);
+            if coordinator.commit(scratch).await? && stands(outcomes)? {
                 return result;
             }
         }

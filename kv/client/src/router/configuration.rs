@@ -45,7 +45,7 @@ impl Router {
             return;
         }
         let router = self.clone();
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             let changed = match router.newest().await {
                 Ok(config) => router.adopt(config),
                 Err(error) => {

@@ -54,7 +54,7 @@ impl Router {
             return false;
         }
         let router = self.clone();
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             let found = router.former_owner(&newest, shard, group).await;
             if let Some(former) = found {
                 // A newer configuration makes the answer useless.
@@ -121,7 +121,7 @@ impl Router {
             return;
         }
         let router = self.clone();
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             if let Ok(Some(record)) = router.ctrlers.record(group, REFRESH_DEADLINE).await {
                 let servers = &record.group.servers;
                 let mut state = router.state();

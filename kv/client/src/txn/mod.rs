@@ -1,13 +1,13 @@
 //! Transactions over shards of several groups: their messages, and the pure parts of their
-//! coordinator. `kv/docs/transactions.md` has the protocol. From feature level 3 on.
+//! coordinator. `kv/docs/internals.md` has the protocol. From feature level 3 on.
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
 pub mod locking;
 pub mod scratch;
 
-use crate::api::{MAX_BATCH_BYTES, Op, check_key};
 use crate::feed::TransactionId;
+use crate::op::{MAX_BATCH_BYTES, Op, check_key};
 use crate::{limits, slot};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -59,7 +59,7 @@ impl From<TxnId> for TransactionId {
 pub struct Claim {
     /// Its keys there, each with whether the value is needed.
     pub keys: BTreeMap<Bytes, bool>,
-    /// About how many bytes it stores there. `None`: nothing grows.
+    /// About how many bytes it stores there. `None`: nothing grows. 0: data are only moved there.
     pub stores: Option<u64>,
     /// It needs the time of day.
     pub dated: bool,
@@ -154,6 +154,13 @@ impl Change {
         match self {
             Change::Delete => None,
             Change::Set(_, expires) | Change::Patch(_, expires) => *expires,
+        }
+    }
+
+    fn expires_mut(&mut self) -> Option<&mut Remaining> {
+        match self {
+            Change::Delete => None,
+            Change::Set(_, expires) | Change::Patch(_, expires) => expires.as_mut(),
         }
     }
 
@@ -322,7 +329,10 @@ pub fn claims<'a>(ops: impl IntoIterator<Item = &'a Op>, shards: u32) -> Claims 
     let mut claims = Claims::new();
     for op in ops {
         let (keys, needs_values) = (op.key_list(), needs_values(op));
-        let share = op.stores().then(|| (op.bytes() / keys.len().max(1)) as u64);
+        let share = op.stores().then(|| match op.adds() {
+            true => op.bytes().div_ceil(keys.len().max(1)).max(1) as u64,
+            false => 0,
+        });
         let dated = matches!(op, Op::Redis(kv_redis::Op::Write(w)) if w.names_time_of_day());
         for key in keys {
             let claim = claims.entry(slot::shard(key, shards)).or_default();

@@ -3,20 +3,21 @@
 //! It has the heads of collections, and notes the pages and keys that a run [lacks](Lack). Such a
 //! run counts for nothing: its caller adds what was missing to a clean copy, and runs it again.
 
+mod handing_in;
 mod lack;
 #[cfg(test)]
 mod tests;
 
 pub use lack::Lack;
 
-use super::{ABSENT, Change, Claim, Found, Look, MAX_KEYS, Part, Parts, Remaining};
-use crate::api::{MAX_FOUND_BYTES, Op, Outcome, check_key};
+use super::{ABSENT, Claim, Found, Look, MAX_KEYS, Part, Parts, Remaining};
 use crate::execute::{self, Atomic, LIGHT_WORK, check_length};
+use crate::op::{MAX_FOUND_BYTES, Op, Outcome, check_key};
 use crate::step::Batch;
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::ShardId;
 use kv_redis::channels::{Classes, Message, Note};
-use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat};
+use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, size_seen};
 use lack::Fetched;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -36,6 +37,8 @@ struct Key {
     /// The version that a change gives it.
     next_version: u64,
     found: Found,
+    /// The deadline that it had at its look, until it gets a new one.
+    kept: Option<Remaining>,
     /// It has a change that is not in its part yet.
     changed: bool,
     classes: Classes,
@@ -62,17 +65,6 @@ impl Key {
             .map(Bytes::len)
             .sum()
     }
-
-    fn hand_in(&mut self, name: &Bytes, part: &mut Part) {
-        if std::mem::take(&mut self.changed) {
-            let set = |value| Change::Set(value, self.found.expires);
-            let change = match self.patch.take() {
-                Some(patch) => Change::Patch(patch, self.found.expires),
-                None => self.found.value.clone().map_or(Change::Delete, set),
-            };
-            part.changes.push((name.clone(), change));
-        }
-    }
 }
 
 /// Keys of any shards. Its log time is 0: each key counts from the moment of its own look.
@@ -90,7 +82,19 @@ pub struct Scratch {
     level: u32,
     /// Bytes of values that were read or made.
     pub spent: usize,
+    /// An operation that [adds](Op::adds) data was executed.
+    pub adds: bool,
+    /// Its time of day was shown to a script, so no later one may have an earlier time.
+    pub shows_time: bool,
     /// Bytes of stored pages that were replaced or deleted.
+    replaced: usize,
+}
+
+/// How much of its limits a [`Scratch`] had used at some moment.
+#[derive(Clone, Copy)]
+pub struct Spending {
+    work: u64,
+    spent: usize,
     replaced: usize,
 }
 
@@ -117,6 +121,7 @@ impl Scratch {
             patch: None,
             shard,
             next_version: look.version,
+            kept: found.expires,
             found,
             changed: false,
             classes: look.classes,
@@ -136,6 +141,20 @@ impl Scratch {
         (self.keys, self.parts) = (to.keys, to.parts);
     }
 
+    /// What it has used so far.
+    pub fn spending(&self) -> Spending {
+        Spending {
+            work: self.work,
+            spent: self.spent,
+            replaced: self.replaced,
+        }
+    }
+
+    /// Gives back what was used since then, for a run that is repeated.
+    pub fn refund(&mut self, to: Spending) {
+        (self.work, self.spent, self.replaced) = (to.work, to.spent, to.replaced);
+    }
+
     /// Executes operations. Returns their outcomes, and their changes: none if one has failed.
     pub fn execute(mut self, ops: &[Op]) -> (Vec<Outcome>, Parts) {
         (self.run(ops), self.into_parts())
@@ -143,6 +162,7 @@ impl Scratch {
 
     /// Executes the only write of this copy.
     pub fn run(&mut self, ops: &[Op]) -> Vec<Outcome> {
+        self.adds |= ops.iter().any(Op::adds);
         let Ok(outcomes) = execute::all(self, ops);
         if outcomes.iter().any(Outcome::fails) {
             self.scout(ops);
@@ -163,6 +183,7 @@ impl Scratch {
     /// Executes writes one after the other. `None`: one has failed, and none has an effect.
     pub fn run_each(&mut self, writes: &[Batch]) -> Option<Vec<Vec<Outcome>>> {
         let run = |Batch(ops): &Batch| {
+            self.adds |= ops.iter().any(Op::adds);
             let Ok(outcomes) = execute::all(self, ops);
             self.end_write(ops.iter().flat_map(Op::key_list)).ok()?;
             (!outcomes.iter().any(Outcome::fails)).then_some(outcomes)
@@ -173,48 +194,6 @@ impl Scratch {
             self.discard();
         }
         all
-    }
-
-    /// Lets the watchers of these strings have the values that they have now.
-    ///
-    /// # Errors
-    /// The reason names the limit of their bytes.
-    pub fn end_write<'a>(&mut self, names: impl Iterator<Item = &'a Bytes>) -> Result<(), String> {
-        for name in names {
-            if let Some(key) = self.keys.get_mut(name)
-                && key.found.audience.watched
-                && key.patch.is_none()
-            {
-                key.hand_in(name, self.parts.entry(key.shard).or_default());
-                let kept = key.found.len as usize;
-                self.count(kept)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether its changes may make the stored data grow.
-    pub fn stores(&self) -> bool {
-        self.clone().into_parts().values().any(|part| part.stores())
-    }
-
-    /// Drops its changes. It is not run again.
-    pub fn discard(&mut self) {
-        self.keys.values_mut().for_each(|key| key.changed = false);
-        self.parts
-            .values_mut()
-            .for_each(|part| *part = Part::default());
-    }
-
-    /// Its changes.
-    pub fn into_parts(mut self) -> Parts {
-        for (name, key) in &mut self.keys {
-            key.hand_in(name, self.parts.entry(key.shard).or_default());
-        }
-        self.parts
-            .into_iter()
-            .map(|(shard, part)| (shard, part.into()))
-            .collect()
     }
 
     fn key(&mut self, key: &Bytes) -> Result<&mut Key, String> {
@@ -239,7 +218,7 @@ impl Scratch {
             .or_else(|| (found.len == 0).then(Bytes::new));
         value.ok_or_else(|| {
             self.lacking_keys.insert(key.clone());
-            too_many_values()
+            too_many_values(self.spent, self.level)
         })
     }
 
@@ -251,7 +230,7 @@ impl Scratch {
         self.spent += bytes;
         (self.spent <= MAX_FOUND_BYTES)
             .then_some(())
-            .ok_or_else(too_many_values)
+            .ok_or_else(|| too_many_values(self.spent, self.level))
     }
 
     fn replace(
@@ -275,9 +254,13 @@ impl Scratch {
     }
 }
 
-/// The reason for which a transaction above [`MAX_FOUND_BYTES`] is refused.
-pub fn too_many_values() -> String {
-    format!("the keys of this command have values of more than {MAX_FOUND_BYTES} bytes together")
+/// The reason for which a command is refused that has come to `bytes`, above [`MAX_FOUND_BYTES`],
+/// in the words of a feature level.
+pub fn too_many_values(bytes: usize, level: u32) -> String {
+    let size = size_seen(bytes, level);
+    format!(
+        "the keys of this command have values of more than {MAX_FOUND_BYTES} bytes together{size}"
+    )
 }
 
 impl Keyspace for Scratch {
@@ -320,7 +303,9 @@ impl Keyspace for Scratch {
             (Some(patch), _) if patch.fresh || patch.pages.contains_key(&number) => {
                 return Ok(patch.pages.get(&number).cloned().flatten());
             }
-            (_, Some(fetched)) => fetched.pages.get(&number).cloned(),
+            (_, Some(fetched)) => {
+                (fetched.pages.get(&number).cloned()).or(fetched.is_whole.then_some(None))
+            }
             (_, None) => return Ok(None),
         };
         page.ok_or_else(|| {
@@ -389,8 +374,9 @@ impl KeyspaceMut for Scratch {
     fn patch(&mut self, key: &Bytes, next: Patch) -> Result<(), String> {
         self.replaced += self.key(key)?.replaced_by(&next);
         if self.replaced > MAX_REPLACED {
+            let size = size_seen(self.replaced, self.level);
             return Err(format!(
-                "the command removes more than {MAX_REPLACED} bytes of pages: use smaller ranges"
+                "the command removes more than {MAX_REPLACED} bytes of pages{size}: use smaller ranges"
             ));
         }
         let key = self.key(key)?;
@@ -404,6 +390,16 @@ impl KeyspaceMut for Scratch {
             patch => *patch = Some(next),
         }
         Ok(())
+    }
+
+    fn renew(&mut self, key: &Bytes) {
+        if let Some(key) = self.keys.get_mut(key) {
+            key.kept = None;
+        }
+    }
+
+    fn is_copy(&self) -> bool {
+        self.level > 3
     }
 
     fn give_up(&mut self, reason: &str) -> Result<(), String> {

@@ -177,7 +177,7 @@ pub fn compare(redis: &str, other: &str) -> usize {
     }
     for bytes in BYTES {
         let (theirs, ours) = (answers(redis, bytes), answers(other, bytes));
-        if theirs != ours {
+        if theirs != wire::without_size(&ours) {
             different += 1;
             wire::print(&wire::shown(bytes), &theirs, &ours);
         }

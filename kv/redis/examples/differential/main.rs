@@ -1,7 +1,7 @@
 //! The same commands for a Redis server and for a second one, or for the commands of this package
 //! over a map. Replies are compared byte by byte, in both versions of the protocol. Half of the
 //! commands on strings are random ones on young keys, the others let keys grow. As many again are
-//! on collections.
+//! on collections. A refusal for size may add the size and the limit to Redis's words.
 //!
 //! ```sh
 //! redis-server --port 16390 --save "" &
@@ -119,7 +119,7 @@ fn compare(redis: &str, other: Option<&str>, count: usize, seed: u64, protocol: 
             None => over_a_map(&mut memory, &commands, protocol),
         };
         for ((command, theirs), ours) in commands.iter().zip(theirs).zip(ours) {
-            if !is_same(&command[0], &ours, &theirs) {
+            if !is_same(&command[0], &wire::without_size(&ours), &theirs) {
                 different += 1;
                 if different <= SHOWN {
                     let shown: Vec<String> = command.iter().map(|arg| wire::shown(arg)).collect();

@@ -71,6 +71,17 @@ pub fn shown(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string().chars().take(300).collect()
 }
 
+/// A reply without the size and the limit that Holdfast adds to Redis's refusal of too much.
+pub fn without_size(reply: &[u8]) -> Vec<u8> {
+    let cut = || {
+        let (line, rest) = std::str::from_utf8(reply).ok()?.split_once("\r\n")?;
+        let (words, figures) = line.strip_prefix('-')?.rsplit_once(": ")?;
+        let (size, limit) = figures.split_once(" bytes, and the limit is ")?;
+        (size.parse::<u64>().ok()? > limit.parse().ok()?).then(|| format!("-{words}\r\n{rest}"))
+    };
+    cut().map_or_else(|| reply.to_vec(), String::into_bytes)
+}
+
 /// Reports a difference.
 pub fn print(command: &str, redis: &[u8], other: &[u8]) {
     println!(

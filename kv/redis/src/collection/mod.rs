@@ -6,7 +6,7 @@
 //!  tree   height │ items │ bytes of the root │ root
 //! ```
 //!
-//! Numbers are LEB128. `kv/docs/collections.md` has the items of each kind. Rows, logs and backups
+//! Numbers are LEB128. `kv/docs/internals.md` has the items of each kind. Rows, logs and backups
 //! contain all of this, so neither a format nor a size changes within a released feature level.
 //! Coordinators write pages too, so no content may make a member panic or loop.
 
@@ -198,14 +198,21 @@ impl<'a> Collection<'a> {
 }
 
 /// Copies a collection page by page.
-pub(crate) fn copy(db: &dyn Db, from: &Bytes, to: &Bytes, stat: crate::Stat) -> Run<()> {
+pub(crate) fn copy(
+    db: &dyn Db,
+    from: &Bytes,
+    to: &Bytes,
+    stat: crate::Stat,
+    level: u32,
+) -> Run<()> {
     let source = Collection::open(db, from, stat.kind)?;
     let (kind, head) = (stat.kind, db.read(from, stat.len)?);
     if paged(&head) > crate::MAX_VALUE as u64 {
-        return Err(Reply::error(
-            "a collection of more than 8 MiB cannot be copied at once: copy it in parts, or \
-             RENAME it to a key with the same {tag}, outside of a script",
-        ));
+        let size = crate::size_seen(paged(&head) as usize, level);
+        return Err(Reply::error(format_args!(
+            "a collection of more than 8 MiB{size} cannot be copied at once: copy it in parts, or \
+             RENAME it to a key with the same {{tag}}, outside of a script",
+        )));
     }
     let mut pages = std::collections::BTreeMap::new();
     for tree in [&source.main, &source.index] {

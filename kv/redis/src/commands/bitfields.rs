@@ -68,7 +68,7 @@ impl<'a> WriteOperation<'a> for ChangeFields<'a> {
         // The value grows first, whether or not the numbers fit.
         if let Some(end) = written.max() {
             if end > MAX_VALUE {
-                return Ok(too_long());
+                return Ok(too_long(end as u64, db.level()));
             }
             if db.stat(key)?.is_none_or(|stat| stat.len < end) {
                 db.write(key, end - 1, &[0])?;

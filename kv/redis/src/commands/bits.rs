@@ -1,8 +1,8 @@
 //! Commands on the bits of a value. The first bit is the highest one of the first byte; bits beyond
 //! the end are 0.
 
-use super::base::arguments::{Call, Parsed, if_present, integer, read, syntax};
-use super::base::op::{BitOperation, Op, Read, Span, Write};
+use super::base::arguments::{Call, Parsed, integer, syntax};
+use super::base::op::{BitOperation, Op, Read, Span, Write, if_present, read};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
 use crate::channels::Classes;
@@ -93,7 +93,7 @@ impl<'a> WriteOperation<'a> for SetBit<'a> {
         let Self { key, offset, bit } = self;
         let at = (offset / 8) as usize;
         if at >= MAX_VALUE {
-            return Ok(too_long());
+            return Ok(too_long(at as u64 + 1, db.level()));
         }
         let before = window(db, key, at, 1)?[0];
         let mask = 0x80 >> (offset % 8);
@@ -312,17 +312,21 @@ fn bit_offset(text: &[u8]) -> Parsed<u64> {
 
 /// The same, where `#3` stands for the fourth number of `bits` bits if `hash` allows it.
 pub(super) fn offset_of(text: &[u8], hash: bool, bits: u8) -> Parsed<u64> {
-    let invalid = || Reply::error("bit offset is not an integer or out of range");
+    const INVALID: &str = "bit offset is not an integer or out of range";
     let (digits, unit) = match text {
         [b'#', digits @ ..] if hash => (digits, i64::from(bits)),
         digits => (digits, 1),
     };
     let offset = number::integer(digits).and_then(|offset| offset.checked_mul(unit));
-    let fits = |offset: &u64| *offset < 8 * MAX_VALUE as u64;
-    let offset = offset
-        .and_then(|offset| u64::try_from(offset).ok())
-        .filter(fits);
-    offset.ok_or_else(invalid)
+    const LIMIT: u64 = 8 * MAX_VALUE as u64;
+    match offset.and_then(|offset| u64::try_from(offset).ok()) {
+        Some(offset @ ..LIMIT) => Ok(offset),
+        Some(offset @ ..=0xffff_ffff) => Err(Reply::error(format_args!(
+            "{INVALID}: {offset} is beyond a value of {MAX_VALUE} bytes, which is the limit"
+        ))),
+        // Redis has no such offset either.
+        _ => Err(Reply::error(INVALID)),
+    }
 }
 
 /// Whether the last argument of a span says that it counts bits.

@@ -1,7 +1,7 @@
 //! Commands on values that are numbers.
 
-use super::base::arguments::{Call, Parsed, integer, not_an_integer, write};
-use super::base::op::{Op, Write};
+use super::base::arguments::{Call, Parsed, integer, not_an_integer};
+use super::base::op::{Op, Write, write};
 use super::base::operation::{Level, Properties, WriteOperation, operations};
 use super::base::row::{Command, command};
 use crate::channels::Classes;

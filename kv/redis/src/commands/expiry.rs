@@ -1,7 +1,7 @@
 //! Commands that set and report deadlines, and the lifetimes that other commands give to keys.
 
-use super::base::arguments::{Call, Clock, Parsed, integer, read, write};
-use super::base::op::{ExpireCondition, Lifetime, Op, Read, Write};
+use super::base::arguments::{Call, Clock, Parsed, integer};
+use super::base::op::{ExpireCondition, Lifetime, Op, Read, Write, read, write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
 use crate::channels::Classes;
@@ -388,6 +388,9 @@ pub(super) fn store<K: KeyspaceMut>(
     lifetime: Lifetime,
     before: Option<Stat>,
 ) -> Result<bool, K::Error> {
+    if lifetime != Lifetime::Keep {
+        db.renew(key);
+    }
     match deadline(db.now(), lifetime, before) {
         Ok(deadline) => db.set(key, value, deadline).map(|()| true),
         Err(Over) => delete(db, key).map(|_| false),
@@ -414,5 +417,6 @@ pub(super) fn set_deadline<K: KeyspaceMut>(
         deadline.map_or("persist", |_| "expire"),
         key,
     );
+    db.renew(key);
     db.set_deadline(key, deadline)
 }

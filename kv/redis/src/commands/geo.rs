@@ -3,6 +3,7 @@
 use super::base::arguments::{Options, integer, syntax};
 use super::base::context::{Cx, Run, array, each, fail, float, float_or};
 use super::base::movable::Movable;
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::sorted_ranges;
 use super::sorted_sets::Adding;
@@ -18,25 +19,28 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("geoadd", -5, "write denyoom", (1, 1, 1), "write geo slow", "3.2.0", "geo", "Set the places of members")
-        .using(&["RW update"]).executed(add),
+        .using(&["RW update"]).executed(Level(3), add),
     command("geodist", -4, "readonly", (1, 1, 1), "read geo slow", "3.2.0", "geo", "Return the distance between two members")
-        .using(&["RO access"]).executed(distance),
+        .using(&["RO access"]).executed(Level(3), distance),
     command("geohash", -2, "readonly", (1, 1, 1), "read geo slow", "3.2.0", "geo", "Return the places of members as geohashes")
-        .using(&["RO access"]).executed(|cx| places(cx, Reply::Null, |at| Reply::bulk(geohash::text(at)))),
+        .using(&["RO access"])
+        .executed(Level(3), |cx| places(cx, Reply::Null, |at| Reply::bulk(geohash::text(at)))),
     command("geopos", -2, "readonly", (1, 1, 1), "read geo slow", "3.2.0", "geo", "Return the places of members")
-        .using(&["RO access"]).executed(|cx| places(cx, Reply::NullArray, coordinates)),
+        .using(&["RO access"]).executed(Level(3), |cx| places(cx, Reply::NullArray, coordinates)),
     command("georadius", -6, "write denyoom movablekeys", (1, 1, 1), "write geo slow", "3.2.0", "geo", "Find or store the members around a place")
-        .using(&["RO access"]).movable("OW update", Movable::Stored(6)).executed(|cx| search(cx, Form::Point)),
+        .using(&["RO access"]).movable("OW update", Movable::Stored(6)).returns_elements()
+        .executed(Level(3), |cx| search(cx, Form::Point)),
     command("georadius_ro", -6, "readonly", (1, 1, 1), "read geo slow", "3.2.10", "geo", "GEORADIUS that stores nothing")
-        .using(&["RO access"]).executed(|cx| search(cx, Form::Point)),
+        .using(&["RO access"]).executed(Level(3), |cx| search(cx, Form::Point)),
     command("georadiusbymember", -5, "write denyoom movablekeys", (1, 1, 1), "write geo slow", "3.2.0", "geo", "Find or store the members around a member")
-        .using(&["RO access"]).movable("OW update", Movable::Stored(5)).executed(|cx| search(cx, Form::Member)),
+        .using(&["RO access"]).movable("OW update", Movable::Stored(5)).returns_elements()
+        .executed(Level(3), |cx| search(cx, Form::Member)),
     command("georadiusbymember_ro", -5, "readonly", (1, 1, 1), "read geo slow", "3.2.10", "geo", "GEORADIUSBYMEMBER that stores nothing")
-        .using(&["RO access"]).executed(|cx| search(cx, Form::Member)),
+        .using(&["RO access"]).executed(Level(3), |cx| search(cx, Form::Member)),
     command("geosearch", -7, "readonly", (1, 1, 1), "read geo slow", "6.2.0", "geo", "Find the members in a circle or a box")
-        .using(&["RO access"]).executed(|cx| search(cx, Form::Search)),
+        .using(&["RO access"]).executed(Level(3), |cx| search(cx, Form::Search)),
     command("geosearchstore", -8, "write denyoom", (1, 2, 1), "write geo slow", "6.2.0", "geo", "Store what GEOSEARCH finds")
-        .using(&["OW update", "RO access"]).executed(|cx| search(cx, Form::Store)),
+        .using(&["OW update", "RO access"]).executed(Level(3), |cx| search(cx, Form::Store)),
 ];
 
 fn point(east: &[u8], north: &[u8]) -> Run<Point> {
@@ -174,7 +178,7 @@ impl Search {
                     _ => return fail("COUNT must be > 0"),
                 },
                 (b"storedist", _) if form == Form::Store => search.stores_distance = true,
-                (b"store" | b"storedist", _) if cx.words.row().movable.is_some() => {
+                (b"store" | b"storedist", _) if cx.signature.movable.is_some() => {
                     search.stores_distance = options.value().map(|_| option == b"storedist")?;
                 }
                 (b"frommember" | b"fromlonlat", _) if search.centre.is_none() => {
@@ -246,7 +250,7 @@ fn search(cx: &Cx, form: Form) -> Run<Reply> {
     let (target, args, name, event) = match form {
         Form::Store => (cx.args.first(), &cx.args[1..], "GEOSEARCHSTORE", cx.name()),
         _ => (
-            cx.words.movable().first(),
+            cx.movable_keys().first(),
             cx.args,
             "STORE option in GEORADIUS",
             "georadiusstore",

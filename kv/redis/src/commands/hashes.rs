@@ -2,6 +2,7 @@
 
 use super::base::arguments::{integer, wrong_number};
 use super::base::context::{Cx, Run, bulks, each, fail, int, integer_or, tally};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::members;
 use crate::Kind::Hash;
@@ -13,40 +14,40 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("hdel", -3, "write fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Remove fields")
-        .using(&["RW delete"]).executed(delete),
+        .using(&["RW delete"]).executed(Level(3), delete),
     command("hexists", 3, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Tell whether a field exists")
-        .using(&["RO"]).executed(|cx| Ok(int(get(cx)?.is_some()))),
+        .using(&["RO"]).executed(Level(3), |cx| Ok(int(get(cx)?.is_some()))),
     command("hget", 3, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Return the value of a field")
-        .using(&["RO access"]).executed(|cx| get(cx).map(Reply::value)),
+        .using(&["RO access"]).executed(Level(3), |cx| get(cx).map(Reply::value)),
     command("hgetall", 2, "readonly", (1, 1, 1), "read hash slow", "2.0.0", "hash", "Return all fields with their values")
-        .using(&["RO access"]).tips("nondeterministic_output_order").executed(get_all),
+        .using(&["RO access"]).tips("nondeterministic_output_order").executed(Level(3), get_all),
     command("hincrby", 4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Add an integer to a field")
-        .using(&["RW access update"]).executed(increment),
+        .using(&["RW access update"]).executed(Level(3), increment),
     command("hincrbyfloat", 4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.6.0", "hash", "Add a decimal number to a field")
-        .using(&["RW access update"]).executed(increment_float),
+        .using(&["RW access update"]).executed(Level(3), increment_float),
     command("hkeys", 2, "readonly", (1, 1, 1), "read hash slow", "2.0.0", "hash", "Return all fields")
         .using(&["RO access"]).tips("nondeterministic_output_order")
-        .executed(|cx| cx.open(Hash)?.main.names().map(bulks)),
+        .executed(Level(3), |cx| cx.open(Hash)?.main.names().map(bulks)),
     command("hlen", 2, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Count the fields")
-        .using(&["RO"]).executed(|cx| Ok(int(cx.open(Hash)?.len()))),
+        .using(&["RO"]).executed(Level(3), |cx| Ok(int(cx.open(Hash)?.len()))),
     command("hmget", -3, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Return the values of some fields")
-        .using(&["RO access"]).executed(get_some),
+        .using(&["RO access"]).executed(Level(3), get_some),
     command("hmset", -4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "HSET that answers OK")
-        .using(&["RW update"]).executed(|cx| set(cx).map(|_| Reply::ok())),
+        .using(&["RW update"]).executed(Level(3), |cx| set(cx).map(|_| Reply::ok())),
     command("hrandfield", -2, "readonly", (1, 1, 1), "read hash slow", "6.2.0", "hash", "Draw fields")
-        .using(&["RO access"]).tips("nondeterministic_output")
-        .executed(|cx| members::random(cx, Hash, Some("withvalues"))),
+        .using(&["RO access"]).tips("nondeterministic_output").draws()
+        .executed(Level(3), |cx| members::random(cx, Hash, Some("withvalues"))),
     command("hscan", -3, "readonly", (1, 1, 1), "read hash slow", "2.8.0", "hash", "Return the fields in steps")
-        .using(&["RO access"]).tips("nondeterministic_output").executed(|cx| members::scan(cx, Hash)),
+        .using(&["RO access"]).tips("nondeterministic_output").executed(Level(3), |cx| members::scan(cx, Hash)),
     command("hset", -4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Set fields")
-        .using(&["RW update"]).executed(set),
+        .using(&["RW update"]).executed(Level(3), set),
     command("hsetnx", 4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Set a field that does not exist")
-        .using(&["RW insert"]).executed(set_absent),
+        .using(&["RW insert"]).executed(Level(3), set_absent),
     command("hstrlen", 3, "readonly fast", (1, 1, 1), "read hash fast", "3.2.0", "hash", "Return the length of a field's value")
-        .using(&["RO"]).executed(|cx| Ok(Reply::count(get(cx)?.map_or(0, |value| value.len())))),
+        .using(&["RO"]).executed(Level(3), |cx| Ok(Reply::count(get(cx)?.map_or(0, |value| value.len())))),
     command("hvals", 2, "readonly", (1, 1, 1), "read hash slow", "2.0.0", "hash", "Return all values")
         .using(&["RO access"]).tips("nondeterministic_output_order")
-        .executed(|cx| Ok(bulks(cx.open(Hash)?.main.pairs()?.into_iter().map(|pair| pair.1)))),
+        .executed(Level(3), |cx| Ok(bulks(cx.open(Hash)?.main.pairs()?.into_iter().map(|pair| pair.1)))),
 ];
 
 fn get(cx: &Cx) -> Run<Option<Bytes>> {

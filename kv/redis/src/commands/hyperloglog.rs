@@ -1,7 +1,6 @@
 //! Commands on sets that are counted and not kept. [`crate::hyperloglog`] has their format.
 
-use super::base::arguments::{read, write};
-use super::base::op::{Read, Write};
+use super::base::op::{Read, Write, read, write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
 use crate::channels::Classes;

@@ -5,8 +5,8 @@ mod payloads;
 pub use payloads::RestoreCollection;
 pub(crate) use payloads::{Dump, Restore};
 
-use super::base::arguments::{Call, Options, Parsed, read, syntax, write};
-use super::base::op::{Op, Read, Write};
+use super::base::arguments::{Call, Options, Parsed, syntax};
+use super::base::op::{Op, Read, Write, read, write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
 use super::expiry;
@@ -193,8 +193,9 @@ fn transfer<K: KeyspaceMut>(
         let value = db.read(from, 0..stat.len)?;
         db.set(to, value, stat.deadline)?;
     } else if keeps || !db.relink(from, to)? {
+        let level = db.level();
         let copied = writing(db, |db| {
-            collection::copy(db, from, to, stat).map(|()| Reply::Null)
+            collection::copy(db, from, to, stat, level).map(|()| Reply::Null)
         })?;
         if let Reply::Error(text) = &copied {
             db.give_up(text.trim_start_matches("ERR "))?;
@@ -202,6 +203,7 @@ fn transfer<K: KeyspaceMut>(
         }
         db.set_deadline(to, stat.deadline)?;
     }
+    db.renew(to);
     if !keeps {
         db.delete(from)?;
     }

@@ -5,7 +5,9 @@ use super::base::context::{
     Cx, Run, array, at_least, bulks, either, fail, how_many, int, symmetric,
 };
 use super::base::movable::Movable;
+use super::base::operation::Level;
 use super::base::row::{Command, command};
+use super::base::signature::Wait;
 use crate::Kind::List;
 use crate::collection::Collection;
 use crate::limits::{positions, window};
@@ -16,49 +18,57 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("blmove", 6, "write denyoom noscript blocking", (1, 2, 1), "write list slow blocking", "6.2.0", "list", "LMOVE that waits for an element")
-        .using(&["RW access delete", "RW insert"]).executed(|cx| move_one(cx, ends(cx)?)),
+        .using(&["RW access delete", "RW insert"]).returns_elements().waits(Wait::Move)
+        .executed(Level(3), |cx| move_one(cx, ends(cx)?)),
     command("blmpop", -5, "write blocking movablekeys", (0, 0, 0), "write list slow blocking", "7.0.0", "list", "LMPOP that waits for an element")
-        .movable("RW access delete", Movable::Counted(2)).executed(|cx| pop_many(cx, 1)),
+        .movable("RW access delete", Movable::Counted(2)).returns_elements().waits(Wait::MultiPop(List))
+        .executed(Level(3), |cx| pop_many(cx, 1)),
     command("blpop", -3, "write noscript blocking", (1, -2, 1), "write list slow blocking", "2.0.0", "list", "Take the first element of one of some lists, or wait for one")
-        .using(&["RW access delete"]).executed(|cx| pop_any(cx, LEFT)),
+        .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(List))
+        .executed(Level(3), |cx| pop_any(cx, LEFT)),
     command("brpop", -3, "write noscript blocking", (1, -2, 1), "write list slow blocking", "2.0.0", "list", "Take the last element of one of some lists, or wait for one")
-        .using(&["RW access delete"]).executed(|cx| pop_any(cx, RIGHT)),
+        .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(List))
+        .executed(Level(3), |cx| pop_any(cx, RIGHT)),
     command("brpoplpush", 4, "write denyoom noscript blocking", (1, 2, 1), "write list slow blocking", "2.2.0", "list", "RPOPLPUSH that waits for an element")
-        .using(&["RW access delete", "RW insert"]).executed(|cx| move_one(cx, [RIGHT, LEFT])),
+        .using(&["RW access delete", "RW insert"]).returns_elements().waits(Wait::Move)
+        .executed(Level(3), |cx| move_one(cx, [RIGHT, LEFT])),
     command("lindex", 3, "readonly", (1, 1, 1), "read list slow", "1.0.0", "list", "Return the element at a position")
-        .using(&["RO access"]).executed(get),
+        .using(&["RO access"]).executed(Level(3), get),
     command("linsert", 5, "write denyoom", (1, 1, 1), "write list slow", "2.2.0", "list", "Add an element beside another")
-        .using(&["RW insert"]).executed(insert),
+        .using(&["RW insert"]).executed(Level(3), insert),
     command("llen", 2, "readonly fast", (1, 1, 1), "read list fast", "1.0.0", "list", "Count the elements")
-        .using(&["RO"]).executed(|cx| Ok(int(cx.open(List)?.len()))),
+        .using(&["RO"]).executed(Level(3), |cx| Ok(int(cx.open(List)?.len()))),
     command("lmove", 5, "write denyoom", (1, 2, 1), "write list slow", "6.2.0", "list", "Move an element from an end of one list to an end of another")
-        .using(&["RW access delete", "RW insert"]).executed(|cx| move_one(cx, ends(cx)?)),
+        .using(&["RW access delete", "RW insert"]).returns_elements()
+        .executed(Level(3), |cx| move_one(cx, ends(cx)?)),
     command("lmpop", -4, "write movablekeys", (0, 0, 0), "write list slow", "7.0.0", "list", "Take elements from the first list that has any")
-        .movable("RW access delete", Movable::Counted(1)).executed(|cx| pop_many(cx, 0)),
+        .movable("RW access delete", Movable::Counted(1)).returns_elements()
+        .executed(Level(3), |cx| pop_many(cx, 0)),
     command("lpop", -2, "write fast", (1, 1, 1), "write list fast", "1.0.0", "list", "Take the first elements")
-        .using(&["RW access delete"]).executed(|cx| pop(cx, LEFT)),
+        .using(&["RW access delete"]).returns_elements().executed(Level(3), |cx| pop(cx, LEFT)),
     command("lpos", -3, "readonly", (1, 1, 1), "read list slow", "6.0.6", "list", "Find the positions of an element")
-        .using(&["RO access"]).executed(find),
+        .using(&["RO access"]).executed(Level(3), find),
     command("lpush", -3, "write denyoom fast", (1, 1, 1), "write list fast", "1.0.0", "list", "Add elements at the beginning")
-        .using(&["RW insert"]).executed(|cx| push(cx, LEFT, true)),
+        .using(&["RW insert"]).executed(Level(3), |cx| push(cx, LEFT, true)),
     command("lpushx", -3, "write denyoom fast", (1, 1, 1), "write list fast", "2.2.0", "list", "LPUSH to a list that exists")
-        .using(&["RW insert"]).executed(|cx| push(cx, LEFT, false)),
+        .using(&["RW insert"]).executed(Level(3), |cx| push(cx, LEFT, false)),
     command("lrange", 4, "readonly", (1, 1, 1), "read list slow", "1.0.0", "list", "Return the elements between two positions")
-        .using(&["RO access"]).executed(range),
+        .using(&["RO access"]).executed(Level(3), range),
     command("lrem", 4, "write", (1, 1, 1), "write list slow", "1.0.0", "list", "Remove elements that have a value")
-        .using(&["RW delete"]).executed(remove),
+        .using(&["RW delete"]).executed(Level(3), remove),
     command("lset", 4, "write denyoom", (1, 1, 1), "write list slow", "1.0.0", "list", "Replace the element at a position")
-        .using(&["RW update"]).executed(set),
+        .using(&["RW update"]).executed(Level(3), set),
     command("ltrim", 4, "write", (1, 1, 1), "write list slow", "1.0.0", "list", "Keep only the elements between two positions")
-        .using(&["RW delete"]).executed(trim),
+        .using(&["RW delete"]).executed(Level(3), trim),
     command("rpop", -2, "write fast", (1, 1, 1), "write list fast", "1.0.0", "list", "Take the last elements")
-        .using(&["RW access delete"]).executed(|cx| pop(cx, RIGHT)),
+        .using(&["RW access delete"]).returns_elements().executed(Level(3), |cx| pop(cx, RIGHT)),
     command("rpoplpush", 3, "write denyoom", (1, 2, 1), "write list slow", "1.2.0", "list", "Move the last element of one list to the beginning of another")
-        .using(&["RW access delete", "RW insert"]).executed(|cx| move_one(cx, [RIGHT, LEFT])),
+        .using(&["RW access delete", "RW insert"]).returns_elements()
+        .executed(Level(3), |cx| move_one(cx, [RIGHT, LEFT])),
     command("rpush", -3, "write denyoom fast", (1, 1, 1), "write list fast", "1.0.0", "list", "Add elements at the end")
-        .using(&["RW insert"]).executed(|cx| push(cx, RIGHT, true)),
+        .using(&["RW insert"]).executed(Level(3), |cx| push(cx, RIGHT, true)),
     command("rpushx", -3, "write denyoom fast", (1, 1, 1), "write list fast", "2.2.0", "list", "RPUSH to a list that exists")
-        .using(&["RW insert"]).executed(|cx| push(cx, RIGHT, false)),
+        .using(&["RW insert"]).executed(Level(3), |cx| push(cx, RIGHT, false)),
 ];
 
 /// An end of a list: whether it is the right one.
@@ -139,7 +149,7 @@ fn ends(cx: &Cx) -> Run<[End; 2]> {
 }
 
 fn move_one(cx: &Cx, [from, to]: [End; 2]) -> Run<Reply> {
-    if cx.words.executor().blocks {
+    if cx.signature.waits.is_some() {
         cx.before_timeout()?;
     }
     let Some((key, mut source)) = cx.first_of(&cx.args[..1], List)? else {

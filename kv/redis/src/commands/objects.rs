@@ -1,8 +1,8 @@
 //! `OBJECT` and `MEMORY`: how a key is kept.
 
 use super::base::action::Local;
-use super::base::arguments::{Call, Parsed, integer, read, syntax};
-use super::base::op::{Op, Read};
+use super::base::arguments::{Call, Parsed, integer, syntax};
+use super::base::op::{Op, Read, read};
 use super::base::operation::{Level, ReadOperation, operations};
 use super::base::row::{Command, command};
 use crate::collection::db::reading;

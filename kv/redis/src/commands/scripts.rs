@@ -1,10 +1,8 @@
 //! The rows of scripts and functions. The package `kv-script` runs them.
 
-use super::base::action::{Library, Local, Remote, Script};
+use super::base::action::{Killed, Library, Local, Remote, Script};
 use super::base::movable::Movable;
 use super::base::row::{Command, command};
-use crate::Reply;
-use bytes::Bytes;
 
 /// The rows of this family.
 #[rustfmt::skip]
@@ -39,8 +37,8 @@ const FUNCTION: &[Command] = &[
         .remote(Remote::Library(Library::FunctionFlush)),
     command("function|help", 2, "loading stale", (0, 0, 0), "slow scripting", "7.0.0", "scripting", "List the subcommands")
         .local(Local::Help),
-    command("function|kill", 2, "noscript allow_busy", (0, 0, 0), "slow scripting", "7.0.0", "scripting", "Always NOTBUSY: a function ends at its limit")
-        .tips("request_policy:all_shards response_policy:one_succeeded").answered(not_busy),
+    command("function|kill", 2, "noscript allow_busy", (0, 0, 0), "slow scripting", "7.0.0", "scripting", "End the functions that run on this server")
+        .tips("request_policy:all_shards response_policy:one_succeeded").local(Local::Kill(Killed::Functions)),
     command("function|list", -2, "noscript", (0, 0, 0), "slow scripting", "7.0.0", "scripting", "Describe the libraries")
         .tips("nondeterministic_output_order").remote(Remote::Library(Library::FunctionList)),
     command("function|load", -3, "write denyoom noscript", (0, 0, 0), "write slow scripting", "7.0.0", "scripting", "Add a library")
@@ -63,12 +61,8 @@ const SCRIPT: &[Command] = &[
         .tips("request_policy:all_nodes response_policy:all_succeeded").remote(Remote::Library(Library::ScriptFlush)),
     command("script|help", 2, "loading stale", (0, 0, 0), "slow scripting", "5.0.0", "scripting", "List the subcommands")
         .local(Local::Help),
-    command("script|kill", 2, "noscript allow_busy", (0, 0, 0), "slow scripting", "2.6.0", "scripting", "Always NOTBUSY: a script ends at its limit")
-        .tips("request_policy:all_shards response_policy:one_succeeded").answered(not_busy),
+    command("script|kill", 2, "noscript allow_busy", (0, 0, 0), "slow scripting", "2.6.0", "scripting", "End the scripts that run on this server")
+        .tips("request_policy:all_shards response_policy:one_succeeded").local(Local::Kill(Killed::Scripts)),
     command("script|load", 3, "noscript stale", (0, 0, 0), "slow scripting", "2.6.0", "scripting", "Make a script known to all servers")
         .tips("request_policy:all_nodes response_policy:all_succeeded").remote(Remote::Library(Library::ScriptLoad)),
 ];
-
-fn not_busy(_: &[Bytes]) -> Reply {
-    Reply::Error("NOTBUSY No scripts in execution right now.".into())
-}

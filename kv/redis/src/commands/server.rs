@@ -71,8 +71,8 @@ const CONFIG: &[Command] = &[
         .local(Local::Help),
     command("config|resetstat", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Reset the counts of INFO")
         .local(Local::ResetStat),
-    command("config|rewrite", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.0", "server", "Accepted, without effect")
-        .answered(|_| Reply::ok()),
+    command("config|rewrite", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.0", "server", "Always an error: a server does not write its settings")
+        .answered(|_| Reply::error("The server is running without a config file that it may rewrite: its settings are its flags")),
     command("config|set", -4, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Change the settings of SLOWLOG, LATENCY and keyspace notifications")
         .tips("request_policy:all_nodes response_policy:all_succeeded")
         .local(Local::Instrument(Instrument::ConfigSet)),

@@ -3,6 +3,7 @@
 use super::base::arguments::{Options, integer, syntax};
 use super::base::context::{Cx, Run, at_least, fail, float_or};
 use super::base::movable::Movable;
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::{sets, sorted_ranges};
 use crate::collection::Collection;
@@ -19,35 +20,43 @@ use std::collections::BTreeMap;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("sdiff", -2, "readonly", (1, -1, 1), "read set slow", "1.0.0", "set", "Return the members that only the first set has")
-        .using(&["RO access"]).tips("nondeterministic_output_order").executed(|cx| of_sets(cx, Difference, Return)),
+        .using(&["RO access"]).tips("nondeterministic_output_order")
+        .executed(Level(3), |cx| of_sets(cx, Difference, Return)),
     command("sdiffstore", -3, "write denyoom", (1, -1, 1), "write set slow", "1.0.0", "set", "Store what SDIFF returns")
-        .using(&["OW update", "RO access"]).executed(|cx| of_sets(cx, Difference, Store)),
+        .using(&["OW update", "RO access"]).executed(Level(3), |cx| of_sets(cx, Difference, Store)),
     command("sinter", -2, "readonly", (1, -1, 1), "read set slow", "1.0.0", "set", "Return the members that all sets have")
-        .using(&["RO access"]).tips("nondeterministic_output_order").executed(|cx| of_sets(cx, Intersection, Return)),
+        .using(&["RO access"]).tips("nondeterministic_output_order")
+        .executed(Level(3), |cx| of_sets(cx, Intersection, Return)),
     command("sintercard", -3, "readonly movablekeys", (0, 0, 0), "read set slow", "7.0.0", "set", "Count what SINTER returns")
-        .movable("RO access", Movable::Counted(1)).executed(count_common),
+        .movable("RO access", Movable::Counted(1)).returns_elements().executed(Level(3), count_common),
     command("sinterstore", -3, "write denyoom", (1, -1, 1), "write set slow", "1.0.0", "set", "Store what SINTER returns")
-        .using(&["RW update", "RO access"]).executed(|cx| of_sets(cx, Intersection, Store)),
+        .using(&["RW update", "RO access"]).executed(Level(3), |cx| of_sets(cx, Intersection, Store)),
     command("sunion", -2, "readonly", (1, -1, 1), "read set slow", "1.0.0", "set", "Return the members that any set has")
-        .using(&["RO access"]).tips("nondeterministic_output_order").executed(|cx| of_sets(cx, Union, Return)),
+        .using(&["RO access"]).tips("nondeterministic_output_order")
+        .executed(Level(3), |cx| of_sets(cx, Union, Return)),
     command("sunionstore", -3, "write denyoom", (1, -1, 1), "write set slow", "1.0.0", "set", "Store what SUNION returns")
-        .using(&["OW update", "RO access"]).executed(|cx| of_sets(cx, Union, Store)),
+        .using(&["OW update", "RO access"]).executed(Level(3), |cx| of_sets(cx, Union, Store)),
     command("zdiff", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SDIFF with scores")
-        .movable("RO access", Movable::Counted(1)).executed(|cx| of_sorted(cx, Difference, Return)),
+        .movable("RO access", Movable::Counted(1)).returns_elements()
+        .executed(Level(3), |cx| of_sorted(cx, Difference, Return)),
     command("zdiffstore", -4, "write denyoom movablekeys", (1, 1, 1), "write sortedset slow", "6.2.0", "sorted-set", "Store what ZDIFF returns")
-        .using(&["OW update"]).movable("RO access", Movable::Counted(2))
-        .executed(|cx| of_sorted(cx, Difference, Store)),
+        .using(&["OW update"]).movable("RO access", Movable::Counted(2)).returns_elements()
+        .executed(Level(3), |cx| of_sorted(cx, Difference, Store)),
     command("zinter", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SINTER with scores")
-        .movable("RO access", Movable::Counted(1)).executed(|cx| of_sorted(cx, Intersection, Return)),
+        .movable("RO access", Movable::Counted(1)).returns_elements()
+        .executed(Level(3), |cx| of_sorted(cx, Intersection, Return)),
     command("zintercard", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "7.0.0", "sorted-set", "Count what ZINTER returns")
-        .movable("RO access", Movable::Counted(1)).executed(|cx| of_sorted(cx, Intersection, Count)),
+        .movable("RO access", Movable::Counted(1)).returns_elements()
+        .executed(Level(3), |cx| of_sorted(cx, Intersection, Count)),
     command("zinterstore", -4, "write denyoom movablekeys", (1, 1, 1), "write sortedset slow", "2.0.0", "sorted-set", "Store what ZINTER returns")
-        .using(&["OW update"]).movable("RO access", Movable::Counted(2))
-        .executed(|cx| of_sorted(cx, Intersection, Store)),
+        .using(&["OW update"]).movable("RO access", Movable::Counted(2)).returns_elements()
+        .executed(Level(3), |cx| of_sorted(cx, Intersection, Store)),
     command("zunion", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SUNION with scores")
-        .movable("RO access", Movable::Counted(1)).executed(|cx| of_sorted(cx, Union, Return)),
+        .movable("RO access", Movable::Counted(1)).returns_elements()
+        .executed(Level(3), |cx| of_sorted(cx, Union, Return)),
     command("zunionstore", -4, "write denyoom movablekeys", (1, 1, 1), "write sortedset slow", "2.0.0", "sorted-set", "Store what ZUNION returns")
-        .using(&["OW update"]).movable("RO access", Movable::Counted(2)).executed(|cx| of_sorted(cx, Union, Store)),
+        .using(&["OW update"]).movable("RO access", Movable::Counted(2)).returns_elements()
+        .executed(Level(3), |cx| of_sorted(cx, Union, Store)),
 ];
 
 #[derive(Clone, Copy, PartialEq)]
@@ -226,7 +235,7 @@ fn of_sets(cx: &Cx, operator: Operator, used: Use) -> Run<Reply> {
 
 fn count_common(cx: &Cx) -> Run<Reply> {
     at_least(1, &cx.args[0], "numkeys should be greater than 0")?;
-    let keys @ [_, ..] = cx.words.movable() else {
+    let keys @ [_, ..] = cx.movable_keys() else {
         return fail("Number of keys can't be greater than number of args");
     };
     let formula = Formula::new().options(&cx.args[1 + keys.len()..], Intersection, Count)?;
@@ -246,7 +255,7 @@ fn of_sorted(cx: &Cx, operator: Operator, used: Use) -> Run<Reply> {
             cx.name()
         ));
     }
-    let keys @ [_, ..] = cx.words.movable() else {
+    let keys @ [_, ..] = cx.movable_keys() else {
         return syntax();
     };
     let formula = Formula::new().open(cx, keys, Kind::SortedSet)?;

@@ -2,6 +2,7 @@
 
 use super::base::arguments::syntax;
 use super::base::context::{Cx, Run, each, how_many, int, tally};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::members::{self, draw_distinct};
 use crate::Kind::Set;
@@ -13,26 +14,28 @@ use crate::collection::table::Pair;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("sadd", -3, "write denyoom fast", (1, 1, 1), "write set fast", "1.0.0", "set", "Add members")
-        .using(&["RW insert"]).executed(add),
+        .using(&["RW insert"]).executed(Level(3), add),
     command("scard", 2, "readonly fast", (1, 1, 1), "read set fast", "1.0.0", "set", "Count the members")
-        .using(&["RO"]).executed(|cx| Ok(int(cx.open(Set)?.len()))),
+        .using(&["RO"]).executed(Level(3), |cx| Ok(int(cx.open(Set)?.len()))),
     command("sismember", 3, "readonly fast", (1, 1, 1), "read set fast", "1.0.0", "set", "Tell whether something is a member")
-        .using(&["RO"]).executed(|cx| has(&cx.open(Set)?, &cx.args[1])),
+        .using(&["RO"]).executed(Level(3), |cx| has(&cx.open(Set)?, &cx.args[1])),
     command("smembers", 2, "readonly", (1, 1, 1), "read set slow", "1.0.0", "set", "Return all members")
         .using(&["RO access"]).tips("nondeterministic_output_order")
-        .executed(|cx| cx.open(Set)?.main.pairs().map(shown)),
+        .executed(Level(3), |cx| cx.open(Set)?.main.pairs().map(shown)),
     command("smismember", -3, "readonly fast", (1, 1, 1), "read set fast", "6.2.0", "set", "Tell of each whether it is a member")
-        .using(&["RO access"]).executed(has_each),
+        .using(&["RO access"]).executed(Level(3), has_each),
     command("smove", 4, "write fast", (1, 2, 1), "write set fast", "1.0.0", "set", "Move a member to another set")
-        .using(&["RW access delete", "RW insert"]).executed(move_one),
+        .using(&["RW access delete", "RW insert"]).returns_elements().executed(Level(3), move_one),
     command("spop", -2, "write fast", (1, 1, 1), "write set fast", "1.0.0", "set", "Draw members and remove them")
-        .using(&["RW access delete"]).tips("nondeterministic_output").executed(pop),
+        .using(&["RW access delete"]).tips("nondeterministic_output").draws().returns_elements()
+        .executed(Level(3), pop),
     command("srandmember", -2, "readonly", (1, 1, 1), "read set slow", "1.0.0", "set", "Draw members")
-        .using(&["RO access"]).tips("nondeterministic_output").executed(|cx| members::random(cx, Set, None)),
+        .using(&["RO access"]).tips("nondeterministic_output").draws()
+        .executed(Level(3), |cx| members::random(cx, Set, None)),
     command("srem", -3, "write fast", (1, 1, 1), "write set fast", "1.0.0", "set", "Remove members")
-        .using(&["RW delete"]).executed(remove),
+        .using(&["RW delete"]).executed(Level(3), remove),
     command("sscan", -3, "readonly", (1, 1, 1), "read set slow", "2.8.0", "set", "Return the members in steps")
-        .using(&["RO access"]).tips("nondeterministic_output").executed(|cx| members::scan(cx, Set)),
+        .using(&["RO access"]).tips("nondeterministic_output").executed(Level(3), |cx| members::scan(cx, Set)),
 ];
 
 pub(super) fn shown(mut all: Vec<Pair>) -> Reply {

@@ -3,6 +3,7 @@
 use super::base::arguments::{Options, integer, syntax};
 use super::base::context::{Cx, Run, array, fail};
 use super::base::movable::Movable;
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::collection::Collection;
 use crate::collection::tree::ITEM_WORK;
@@ -14,9 +15,10 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("sort", -2, "write denyoom movablekeys", (1, 1, 1), "write set sortedset list slow dangerous", "1.0.0", "generic", "Return or store the elements of a collection in an order")
-        .using(&["RO access"]).movable("OW update", Movable::Stored(2)).executed(sort),
+        .using(&["RO access"]).movable("OW update", Movable::Stored(2)).returns_elements().roams_if(roams)
+        .executed(Level(3), sort),
     command("sort_ro", -2, "readonly movablekeys", (1, 1, 1), "read set sortedset list slow dangerous", "7.0.0", "generic", "SORT that stores nothing")
-        .using(&["RO access"]).executed(sort),
+        .using(&["RO access"]).roams_if(roams).executed(Level(3), sort),
 ];
 
 #[derive(Default)]
@@ -71,7 +73,7 @@ impl Sorting<'_> {
 }
 
 /// Whether these arguments have a pattern of other keys.
-pub(super) fn roams(args: &[Bytes]) -> bool {
+fn roams(args: &[Bytes]) -> bool {
     Sorting::parse(args, true).is_ok_and(|of| {
         of.get
             .iter()
@@ -109,7 +111,7 @@ fn look_up(cx: &Cx, pattern: &[u8], element: &Bytes) -> Run<Option<Bytes>> {
 }
 
 fn sort(cx: &Cx) -> Run<Reply> {
-    let mut sorting = Sorting::parse(cx.args, cx.name() == "sort")?;
+    let mut sorting = Sorting::parse(cx.args, cx.signature.writes)?;
     let kind = cx
         .kind(&cx.args[0])?
         .filter(|kind| matches!(kind, Kind::Set | Kind::SortedSet));
@@ -148,7 +150,7 @@ fn sort(cx: &Cx) -> Run<Reply> {
         }
         values.extend(sorting.get.is_empty().then_some(Some(element)));
     }
-    let [target] = cx.words.movable() else {
+    let [target] = cx.movable_keys() else {
         return Ok(array(values.into_iter().map(Reply::value)));
     };
     let mut result = Collection::new(cx.db, target, Kind::List);

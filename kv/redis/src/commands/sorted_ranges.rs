@@ -2,6 +2,7 @@
 
 use super::base::arguments::{Options, integer, syntax};
 use super::base::context::{Cx, Run, bulks, fail, int, score};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::Kind::SortedSet;
 use crate::collection::Collection;
@@ -15,29 +16,29 @@ use std::ops::Range;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("zcount", 4, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members between two scores")
-        .using(&["RO access"]).executed(|cx| count(cx, By::Score)),
+        .using(&["RO access"]).executed(Level(3), |cx| count(cx, By::Score)),
     command("zlexcount", 4, "readonly fast", (1, 1, 1), "read sortedset fast", "2.8.9", "sorted-set", "Count the members between two names")
-        .using(&["RO access"]).executed(|cx| count(cx, By::Name)),
+        .using(&["RO access"]).executed(Level(3), |cx| count(cx, By::Name)),
     command("zrange", -4, "readonly", (1, 1, 1), "read sortedset slow", "1.2.0", "sorted-set", "Return the members between two ranks, scores or names")
-        .using(&["RO access"]).executed(|cx| range(cx, None)),
+        .using(&["RO access"]).executed(Level(3), |cx| range(cx, None)),
     command("zrangebylex", -4, "readonly", (1, 1, 1), "read sortedset slow", "2.8.9", "sorted-set", "Return the members between two names")
-        .using(&["RO access"]).executed(|cx| range(cx, Some((By::Name, false)))),
+        .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Name, false)))),
     command("zrangebyscore", -4, "readonly", (1, 1, 1), "read sortedset slow", "1.0.5", "sorted-set", "Return the members between two scores")
-        .using(&["RO access"]).executed(|cx| range(cx, Some((By::Score, false)))),
+        .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Score, false)))),
     command("zrangestore", -5, "write denyoom", (1, 2, 1), "write sortedset slow", "6.2.0", "sorted-set", "Store what ZRANGE returns")
-        .using(&["OW update", "RO access"]).executed(|cx| range(cx, None)),
+        .using(&["OW update", "RO access"]).executed(Level(3), |cx| range(cx, None)),
     command("zremrangebylex", 4, "write", (1, 1, 1), "write sortedset slow", "2.8.9", "sorted-set", "Remove the members between two names")
-        .using(&["RW delete"]).executed(|cx| remove(cx, By::Name)),
+        .using(&["RW delete"]).executed(Level(3), |cx| remove(cx, By::Name)),
     command("zremrangebyrank", 4, "write", (1, 1, 1), "write sortedset slow", "2.0.0", "sorted-set", "Remove the members between two ranks")
-        .using(&["RW delete"]).executed(|cx| remove(cx, By::Rank)),
+        .using(&["RW delete"]).executed(Level(3), |cx| remove(cx, By::Rank)),
     command("zremrangebyscore", 4, "write", (1, 1, 1), "write sortedset slow", "1.2.0", "sorted-set", "Remove the members between two scores")
-        .using(&["RW delete"]).executed(|cx| remove(cx, By::Score)),
+        .using(&["RW delete"]).executed(Level(3), |cx| remove(cx, By::Score)),
     command("zrevrange", -4, "readonly", (1, 1, 1), "read sortedset slow", "1.2.0", "sorted-set", "ZRANGE from the highest")
-        .using(&["RO access"]).executed(|cx| range(cx, Some((By::Rank, true)))),
+        .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Rank, true)))),
     command("zrevrangebylex", -4, "readonly", (1, 1, 1), "read sortedset slow", "2.8.9", "sorted-set", "ZRANGEBYLEX from the highest")
-        .using(&["RO access"]).executed(|cx| range(cx, Some((By::Name, true)))),
+        .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Name, true)))),
     command("zrevrangebyscore", -4, "readonly", (1, 1, 1), "read sortedset slow", "2.2.0", "sorted-set", "ZRANGEBYSCORE from the highest")
-        .using(&["RO access"]).executed(|cx| range(cx, Some((By::Score, true)))),
+        .using(&["RO access"]).executed(Level(3), |cx| range(cx, Some((By::Score, true)))),
 ];
 
 #[derive(Clone, Copy, PartialEq)]
@@ -146,7 +147,7 @@ fn remove(cx: &Cx, by: By) -> Run<Reply> {
 
 /// `fixed`: the kind of the ends and whether it begins at the highest, unless options say so.
 fn range(cx: &Cx, fixed: Option<(By, bool)>) -> Run<Reply> {
-    let stores = cx.name() == "zrangestore";
+    let stores = cx.signature.writes;
     let (args, (mut by, mut reverse)) = (&cx.args[stores.into()..], fixed.unzip());
     let (mut options, mut with_scores, mut limit) = (Options { rest: &args[3..] }, false, (0, -1));
     while let Some(option) = options.next() {

@@ -3,7 +3,9 @@
 use super::base::arguments::{Options, syntax};
 use super::base::context::{Cx, Run, array, each, fail, float, how_many, int, score, tally};
 use super::base::movable::Movable;
+use super::base::operation::Level;
 use super::base::row::{Command, command};
+use super::base::signature::Wait;
 use super::members;
 use crate::Kind::SortedSet;
 use crate::collection::Collection;
@@ -15,38 +17,43 @@ use bytes::Bytes;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("bzmpop", -5, "write blocking movablekeys", (0, 0, 0), "write sortedset slow blocking", "7.0.0", "sorted-set", "ZMPOP that waits for a member")
-        .movable("RW access delete", Movable::Counted(2)).executed(|cx| pop_many(cx, 1)),
+        .movable("RW access delete", Movable::Counted(2)).returns_elements().waits(Wait::MultiPop(SortedSet))
+        .executed(Level(3), |cx| pop_many(cx, 1)),
     command("bzpopmax", -3, "write noscript blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the highest member of one of some sorted sets, or wait for one")
-        .using(&["RW access delete"]).executed(|cx| pop_any(cx, true)),
+        .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(SortedSet))
+        .executed(Level(3), |cx| pop_any(cx, true)),
     command("bzpopmin", -3, "write noscript blocking fast", (1, -2, 1), "write sortedset fast blocking", "5.0.0", "sorted-set", "Take the lowest member of one of some sorted sets, or wait for one")
-        .using(&["RW access delete"]).executed(|cx| pop_any(cx, false)),
+        .using(&["RW access delete"]).returns_elements().waits(Wait::Pop(SortedSet))
+        .executed(Level(3), |cx| pop_any(cx, false)),
     command("zadd", -4, "write denyoom fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Set the scores of members")
-        .using(&["RW update"]).executed(|cx| add(cx, false)),
+        .using(&["RW update"]).executed(Level(3), |cx| add(cx, false)),
     command("zcard", 2, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Count the members")
-        .using(&["RO"]).executed(|cx| Ok(int(cx.open(SortedSet)?.len()))),
+        .using(&["RO"]).executed(Level(3), |cx| Ok(int(cx.open(SortedSet)?.len()))),
     command("zincrby", 4, "write denyoom fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Add to the score of a member")
-        .using(&["RW access update"]).executed(|cx| add(cx, true)),
+        .using(&["RW access update"]).executed(Level(3), |cx| add(cx, true)),
     command("zmpop", -4, "write movablekeys", (0, 0, 0), "write sortedset slow", "7.0.0", "sorted-set", "Take members from the first sorted set that has any")
-        .movable("RW access delete", Movable::Counted(1)).executed(|cx| pop_many(cx, 0)),
+        .movable("RW access delete", Movable::Counted(1)).returns_elements()
+        .executed(Level(3), |cx| pop_many(cx, 0)),
     command("zmscore", -3, "readonly fast", (1, 1, 1), "read sortedset fast", "6.2.0", "sorted-set", "Return the scores of some members")
-        .using(&["RO access"]).executed(scores),
+        .using(&["RO access"]).executed(Level(3), scores),
     command("zpopmax", -2, "write fast", (1, 1, 1), "write sortedset fast", "5.0.0", "sorted-set", "Take the highest members")
-        .using(&["RW access delete"]).executed(|cx| pop(cx, true)),
+        .using(&["RW access delete"]).returns_elements().executed(Level(3), |cx| pop(cx, true)),
     command("zpopmin", -2, "write fast", (1, 1, 1), "write sortedset fast", "5.0.0", "sorted-set", "Take the lowest members")
-        .using(&["RW access delete"]).executed(|cx| pop(cx, false)),
+        .using(&["RW access delete"]).returns_elements().executed(Level(3), |cx| pop(cx, false)),
     command("zrandmember", -2, "readonly", (1, 1, 1), "read sortedset slow", "6.2.0", "sorted-set", "Draw members")
-        .using(&["RO access"]).tips("nondeterministic_output")
-        .executed(|cx| members::random(cx, SortedSet, Some("withscores"))),
+        .using(&["RO access"]).tips("nondeterministic_output").draws()
+        .executed(Level(3), |cx| members::random(cx, SortedSet, Some("withscores"))),
     command("zrank", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members below one")
-        .using(&["RO access"]).executed(|cx| rank(cx, false)),
+        .using(&["RO access"]).executed(Level(3), |cx| rank(cx, false)),
     command("zrem", -3, "write fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Remove members")
-        .using(&["RW delete"]).executed(remove),
+        .using(&["RW delete"]).executed(Level(3), remove),
     command("zrevrank", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members above one")
-        .using(&["RO access"]).executed(|cx| rank(cx, true)),
+        .using(&["RO access"]).executed(Level(3), |cx| rank(cx, true)),
     command("zscan", -3, "readonly", (1, 1, 1), "read sortedset slow", "2.8.0", "sorted-set", "Return the members in steps")
-        .using(&["RO access"]).tips("nondeterministic_output").executed(|cx| members::scan(cx, SortedSet)),
+        .using(&["RO access"]).tips("nondeterministic_output")
+        .executed(Level(3), |cx| members::scan(cx, SortedSet)),
     command("zscore", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Return the score of a member")
-        .using(&["RO access"]).executed(|cx| score_of(&cx.open(SortedSet)?, &cx.args[1])),
+        .using(&["RO access"]).executed(Level(3), |cx| score_of(&cx.open(SortedSet)?, &cx.args[1])),
 ];
 
 /// The options of `ZADD`.

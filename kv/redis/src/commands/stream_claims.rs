@@ -2,6 +2,7 @@
 
 use super::base::arguments::{Options, integer, syntax};
 use super::base::context::{Cx, Run, array, at_least, bulks, fail, int, integer_or, is, tally};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::stream_groups::{no_key_or_group, see_consumer, text};
 use super::streams::{bound, interval, open, parse_id, shown, shown_id};
@@ -12,13 +13,15 @@ use crate::collection::stream::{ALL, Group, Id, Pending, Stream};
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("xack", -4, "write fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Acknowledge pending entries")
-        .using(&["RW update"]).executed(acknowledge),
+        .using(&["RW update"]).dated().executed(Level(3), acknowledge),
     command("xautoclaim", -6, "write fast", (1, 1, 1), "write stream fast", "6.2.0", "stream", "Take over pending entries that are idle, in steps")
-        .using(&["RW delete"]).tips("nondeterministic_output").executed(claim_idle),
+        .using(&["RW delete"]).tips("nondeterministic_output").dated().returns_elements()
+        .executed(Level(3), claim_idle),
     command("xclaim", -6, "write fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Take over some pending entries")
-        .using(&["RW update"]).tips("nondeterministic_output").executed(claim),
+        .using(&["RW update"]).tips("nondeterministic_output").dated().returns_elements()
+        .executed(Level(3), claim),
     command("xpending", -3, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "Describe the pending entries of a group")
-        .using(&["RO access"]).tips("nondeterministic_output").executed(pending),
+        .using(&["RO access"]).tips("nondeterministic_output").dated().executed(Level(3), pending),
 ];
 
 /// `XAUTOCLAIM` looks at this many pending entries for each that it is to claim.

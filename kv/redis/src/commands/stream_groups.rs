@@ -3,6 +3,7 @@
 use super::base::action::Local;
 use super::base::arguments::{Options, integer};
 use super::base::context::{Cx, Run, array, each, fail, int, is};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::streams::{NODE, all_shown, bound, open, parse_id, shown, shown_id};
 use crate::collection::stream::{ALL, Group, Pending, Stream};
@@ -21,29 +22,29 @@ pub(super) const COMMANDS: &[Command] = &[
 #[rustfmt::skip]
 const XGROUP: &[Command] = &[
     command("xgroup|create", -5, "write denyoom", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Add a group")
-        .using(&["RW insert"]).executed(|cx| place(cx, true)),
+        .using(&["RW insert"]).dated().executed(Level(3), |cx| place(cx, true)),
     command("xgroup|createconsumer", 5, "write denyoom", (2, 2, 1), "write stream slow", "6.2.0", "stream", "Add a consumer to a group")
-        .using(&["RW insert"]).executed(add_consumer),
+        .using(&["RW insert"]).dated().executed(Level(3), add_consumer),
     command("xgroup|delconsumer", 5, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Remove a consumer with its pending entries")
-        .using(&["RW delete"]).executed(remove_consumer),
+        .using(&["RW delete"]).dated().executed(Level(3), remove_consumer),
     command("xgroup|destroy", 4, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Remove a group")
-        .using(&["RW delete"]).executed(destroy),
+        .using(&["RW delete"]).dated().executed(Level(3), destroy),
     command("xgroup|help", 2, "loading stale", (0, 0, 0), "stream slow", "5.0.0", "stream", "List the subcommands")
         .local(Local::Help),
     command("xgroup|setid", -5, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Set the id behind which a group reads")
-        .using(&["RW update"]).executed(|cx| place(cx, false)),
+        .using(&["RW update"]).dated().executed(Level(3), |cx| place(cx, false)),
 ];
 
 #[rustfmt::skip]
 const XINFO: &[Command] = &[
     command("xinfo|consumers", 4, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the consumers of a group")
-        .using(&["RO access"]).tips("nondeterministic_output").executed(consumers),
+        .using(&["RO access"]).tips("nondeterministic_output").dated().executed(Level(3), consumers),
     command("xinfo|groups", 3, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the groups")
-        .using(&["RO access"]).executed(groups),
+        .using(&["RO access"]).dated().executed(Level(3), groups),
     command("xinfo|help", 2, "loading stale", (0, 0, 0), "stream slow", "5.0.0", "stream", "List the subcommands")
         .local(Local::Help),
     command("xinfo|stream", -3, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the stream")
-        .using(&["RO access"]).executed(describe),
+        .using(&["RO access"]).dated().executed(Level(3), describe),
 ];
 
 const NEEDS_KEY: &str = "The XGROUP subcommand requires the key to exist. Note that for CREATE you \

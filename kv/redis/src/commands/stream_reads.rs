@@ -3,8 +3,10 @@
 use super::base::arguments::{Options, integer, syntax};
 use super::base::context::{Cx, Run, array, fail, int, integer_or, tally};
 use super::base::movable::Movable;
+use super::base::operation::Level;
 use super::base::row::{Command, command};
-use super::base::words::{Attempt, Words};
+use super::base::sent::Attempt;
+use super::base::signature::Wait;
 use super::stream_groups::{no_key_or_group, see_consumer};
 use super::streams::{all_shown, parse_id, shown, shown_id};
 use crate::collection::stream::{Entry, Group, Id, Pending, Stream};
@@ -16,9 +18,11 @@ use std::time::Duration;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("xread", -4, "readonly blocking movablekeys", (0, 0, 0), "read stream slow blocking", "5.0.0", "stream", "Return the entries behind an id of each stream, or wait for one")
-        .movable("RO access", Movable::Streams(1)).executed(read),
+        .movable("RO access", Movable::Streams(1)).dated().returns_elements().waits(Wait::Entries)
+        .executed(Level(3), read),
     command("xreadgroup", -7, "write blocking movablekeys", (0, 0, 0), "write stream slow blocking", "5.0.0", "stream", "XREAD for a consumer of a group")
-        .movable("RO access", Movable::Streams(4)).executed(read),
+        .movable("RO access", Movable::Streams(4)).dated().returns_elements().waits(Wait::Entries)
+        .executed(Level(3), read),
 ];
 
 /// The arguments of both.
@@ -33,8 +37,9 @@ pub(crate) struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    pub(crate) fn parse(words: &Words) -> Run<Reading<'_>> {
-        let (name, mut options) = (words.row().name, Options { rest: words.args() });
+    /// `in_group`: they are the arguments of `XREADGROUP`.
+    pub(crate) fn parse(args: &[Bytes], in_group: bool) -> Run<Reading<'_>> {
+        let mut options = Options { rest: args };
         let mut reading = Reading {
             count: u64::MAX,
             ..Reading::default()
@@ -53,7 +58,7 @@ impl Reading<'_> {
                     count @ 1.. => reading.count = count as u64,
                     _ => reading.count = u64::MAX,
                 },
-                (b"group", 2..) | (b"noack", _) if name == "xread" => {
+                (b"group", 2..) | (b"noack", _) if !in_group => {
                     let option = option.escape_ascii().to_string().to_uppercase();
                     return fail(format!(
                         "The {option} option is only supported by XREADGROUP. You called XREAD instead."
@@ -69,7 +74,7 @@ impl Reading<'_> {
             return fail(
                 "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
             );
-        } else if name != "xread" && reading.group.is_none() {
+        } else if in_group && reading.group.is_none() {
             return fail("Missing GROUP option for XREADGROUP");
         }
         reading.ids = &options.rest[options.rest.len() / 2..];
@@ -186,7 +191,8 @@ impl Reading<'_> {
 }
 
 fn read(cx: &Cx) -> Run<Reply> {
-    let (reading, keys) = (Reading::parse(cx.words)?, cx.words.movable());
+    let reading = Reading::parse(cx.args, cx.signature.writes)?;
+    let keys = cx.movable_keys();
     let starts = keys
         .iter()
         .zip(reading.ids)

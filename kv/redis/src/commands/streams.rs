@@ -2,6 +2,7 @@
 
 use super::base::arguments::{Options, integer, syntax, wrong_number};
 use super::base::context::{Cx, Run, array, bulks, fail, int, tally};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::Reply;
 use crate::collection::stream::{ALL, Entry, Id, Stream, id, id_text};
@@ -12,19 +13,19 @@ use std::ops::RangeInclusive;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("xadd", -5, "write denyoom fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Append an entry")
-        .using(&["RW update"]).tips("nondeterministic_output").executed(add),
+        .using(&["RW update"]).tips("nondeterministic_output").dated().executed(Level(3), add),
     command("xdel", -3, "write fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Remove entries")
-        .using(&["RW delete"]).executed(delete),
+        .using(&["RW delete"]).dated().executed(Level(3), delete),
     command("xlen", 2, "readonly fast", (1, 1, 1), "read stream fast", "5.0.0", "stream", "Count the entries")
-        .using(&["RO"]).executed(|cx| Ok(int(open(cx)?.len()))),
+        .using(&["RO"]).dated().executed(Level(3), |cx| Ok(int(open(cx)?.len()))),
     command("xrange", -4, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "Return the entries between two ids")
-        .using(&["RO access"]).executed(|cx| range(cx, false)),
+        .using(&["RO access"]).dated().executed(Level(3), |cx| range(cx, false)),
     command("xrevrange", -4, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "XRANGE from the last")
-        .using(&["RO access"]).executed(|cx| range(cx, true)),
+        .using(&["RO access"]).dated().executed(Level(3), |cx| range(cx, true)),
     command("xsetid", -3, "write denyoom fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Set the last id of a stream")
-        .using(&["RW update"]).executed(set_id),
+        .using(&["RW update"]).dated().executed(Level(3), set_id),
     command("xtrim", -4, "write", (1, 1, 1), "write stream slow", "5.0.0", "stream", "Remove the oldest entries")
-        .using(&["RW delete"]).tips("nondeterministic_output").executed(trim),
+        .using(&["RW delete"]).tips("nondeterministic_output").dated().executed(Level(3), trim),
 ];
 
 /// Trimming with `~` removes a multiple of this, as Redis does with nodes of its default size.

@@ -1,9 +1,7 @@
 //! Commands that read, set or delete whole values.
 
-use super::base::arguments::{
-    Call, Options, Parsed, if_present, read, syntax, write, wrong_number,
-};
-use super::base::op::{Condition, Lifetime, Op, Read, SetReply, Write};
+use super::base::arguments::{Call, Options, Parsed, syntax, wrong_number};
+use super::base::op::{Condition, Lifetime, Op, Read, SetReply, Write, if_present, read, write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
 use super::expiry::{Over, Unit, deadline, delete, set_deadline, store};
@@ -410,6 +408,10 @@ impl<'a> WriteOperation<'a> for GetExpire<'a> {
         let value = db.read(key, 0..stat.len)?;
         match deadline(db.now(), lifetime, Some(stat)) {
             Ok(deadline) if deadline != stat.deadline => set_deadline(db, key, deadline)?,
+            // As much is left of the old one, but of a copy that may count from an earlier moment.
+            Ok(Some(same)) if lifetime != Lifetime::Keep && db.is_copy() => {
+                set_deadline(db, key, Some(same))?
+            }
             Ok(_) => {}
             Err(Over) => drop(delete(db, key)?),
         }

@@ -1,7 +1,7 @@
 //! Commands on the length and on parts of a value.
 
-use super::base::arguments::{Call, Options, Parsed, integer, read, syntax, write};
-use super::base::op::{Op, Read, Write};
+use super::base::arguments::{Call, Options, Parsed, integer, syntax};
+use super::base::op::{Op, Read, Write, read, write};
 use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
 use crate::channels::Classes;
@@ -81,7 +81,7 @@ impl<'a> WriteOperation<'a> for Append<'a> {
         let Self { key, value } = self;
         let len = db.stat(key)?.map_or(0, |stat| stat.len);
         if len + value.len() > MAX_VALUE {
-            return Ok(too_long());
+            return Ok(too_long((len + value.len()) as u64, db.level()));
         }
         db.write(key, len, value)?;
         db.notify(Classes::STRING, "append", key);
@@ -160,7 +160,7 @@ impl<'a> WriteOperation<'a> for SetRange<'a> {
         }
         let end = offset.saturating_add(bytes.len() as u64);
         if end > MAX_VALUE as u64 {
-            return Ok(too_long());
+            return Ok(too_long(end, db.level()));
         }
         db.write(key, offset as usize, bytes)?;
         db.notify(Classes::STRING, "setrange", key);
@@ -215,6 +215,7 @@ impl<'a> ReadOperation<'a> for CommonSubsequence<'a> {
             &one.unwrap_or_default(),
             &other.unwrap_or_default(),
             options,
+            db.level(),
         ))
     }
 }

@@ -1,7 +1,7 @@
 //! The HTTP ports of the servers of `up`. The cluster does not need them, so a server whose port is
 //! taken runs without one.
 
-use crate::up::say;
+use crate::output::say;
 use kv::ctl::plan::Server;
 use std::collections::BTreeSet;
 use tokio::net::TcpListener;

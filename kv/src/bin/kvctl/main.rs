@@ -3,6 +3,7 @@
 mod child;
 mod http;
 mod manuals;
+mod output;
 mod secure;
 mod up;
 mod upgrade;
@@ -69,10 +70,10 @@ enum Task {
         after_help = "Examples:\n  kvctl recover --data /var/kv --dry-run\n  kvctl recover --data /var/kv --unsafe"
     )]
     Recover(Recover),
-    /// Prepare the directory of a stopped server for the previous release
+    /// Prepare the directory of a stopped server for release 0.2.0
     ///
-    /// Writes its state in the format of bd3f6d6. Possible until `kvctl upgrade finish`. The next
-    /// start of this release converts it again.
+    /// Writes its state in the format of 0.2.0. Possible until `kvctl upgrade finish`. The next
+    /// start of this release converts it again. Going back to 0.3.0 needs no conversion.
     #[command(after_help = "Example:\n  kvctl downgrade --data /var/kv")]
     Downgrade(Downgrade),
     /// Print a shell script that completes commands and flags

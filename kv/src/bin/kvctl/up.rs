@@ -1,6 +1,7 @@
 //! `up`: a whole cluster on this machine, one child process per server.
 
 use crate::child::{News, watch};
+use crate::output::say;
 use crate::secure::{self, Secure};
 use crate::upgrade;
 use ctrler_client::config::{Group, GroupId};
@@ -9,8 +10,6 @@ use kv::ctl::Failure;
 use kv::ctl::groups::{find, join_surely, leader_status};
 use kv::ctl::plan::{Plan, Server, Up};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
-use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,12 +29,6 @@ const QUESTION: Duration = Duration::from_secs(5);
 const SLOW_START: Duration = Duration::from_secs(10);
 /// Pause between two looks.
 const POLL: Duration = Duration::from_millis(100);
-
-/// Prints a line. Failures are ignored: the cluster keeps running when standard output is closed
-/// (`kvctl up | head`) or full.
-pub fn say(line: impl Display) {
-    let _ = writeln!(std::io::stdout(), "{line}");
-}
 
 /// Runs the cluster until SIGINT or SIGTERM.
 pub async fn up(up: &Up) -> Result<(), Failure> {
@@ -76,7 +69,7 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
         let (stop, stopped) = oneshot::channel::<()>();
         stops.push(stop);
         let watcher = watch(number, server.clone(), dir.clone(), sender.clone(), stopped);
-        watchers.push(tokio::spawn(watcher));
+        watchers.push(world::sync::spawn(watcher));
     }
     drop(sender);
     let result = tokio::select! {

@@ -1,7 +1,7 @@
 //! What `up` does about a cluster of an earlier build: it checks the directories before the servers
 //! start, and finishes the upgrade when they run.
 
-use crate::up::say;
+use crate::output::say;
 use ctrler_client::Client;
 use kv::ctl::Failure;
 use kv::ctl::plan::Plan;
@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Fails if a server would refuse its directory.
 pub async fn check(plan: &Plan, data: &Path) -> Result<(), Failure> {
-    upgrade::check_directories(plan, data)
+    kv::ctl::directories::check_directories(plan, data)
         .await
         .map_err(|lines| {
             Failure::no(format!(

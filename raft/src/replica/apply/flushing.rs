@@ -13,6 +13,9 @@ use crate::replica::error::Fatal;
 use crate::replica::trace;
 use world::clock::now;
 
+/// A state has shrunk when it has lost its bytes divided by this.
+const SHRUNK_PART: u64 = 64;
+
 impl<M: Machine> Applier<M> {
     /// Whether nothing may be applied until a flush is complete: the overlay is at its hard limit,
     /// or the entries to be flushed fill the log. (If the same rows are written again and again,
@@ -84,6 +87,24 @@ impl<M: Machine> Applier<M> {
             .spikes
             .note("flush-stall", began.elapsed());
         Ok(())
+    }
+
+    /// Whether so much was deleted since the last rest that it should leave the disk.
+    pub(super) fn has_shrunk(&mut self) -> bool {
+        let bytes = self.store.rows().bytes();
+        self.most_bytes = self.most_bytes.max(bytes);
+        let least = self.shared.options.store.merge_min_bytes;
+        self.most_bytes - bytes > least.max(self.most_bytes / SHRUNK_PART)
+    }
+
+    /// Flushes the state, and lets the merges start that were put off.
+    pub(super) fn rest(&mut self) {
+        self.store.rest();
+        self.flush(true);
+        // Otherwise another job is running, and the next rest has to flush.
+        if self.unflushed == 0 {
+            self.most_bytes = 0;
+        }
     }
 
     /// Starts a flush if the overlay is full enough, or if there is anything to flush and `force`

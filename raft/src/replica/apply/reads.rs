@@ -121,7 +121,7 @@ impl<M: Machine> Applier<M> {
         let ahead = doublings.map_or(0, |doublings| AHEAD << doublings.min(4));
         let load = self.store.loader(cold, ahead);
         let (shared, loads) = (self.shared.clone(), self.loads.clone());
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             let _turn = loads.acquire().await;
             if !attempt.query.reply.is_closed() {
                 shared.disk.job(load).await;

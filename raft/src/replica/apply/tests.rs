@@ -140,6 +140,18 @@ fn a_trickle_of_entries_puts_off_a_flush_unless_the_disk_is_short() {
     });
 }
 
+#[test]
+fn nor_does_a_trickle_put_it_off_after_deletions() {
+    block_on_test(async {
+        let (shared, mut applier, _ends) = applier(&disk("a")).await;
+        shared.space.note(1 << 30);
+        let due = now();
+        (applier.idle_at, applier.most_bytes) = (due, 100 << 20);
+        applier.entries(vec![committed(1, b"")]).await.unwrap();
+        assert_eq!(applier.idle_at, due);
+    });
+}
+
 /// A snapshot is complete, and the core has accepted it. The switch still waits for a running write
 /// to the log. Meanwhile another leader sends a snapshot, which is complete as well.
 #[test]

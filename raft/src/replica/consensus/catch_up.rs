@@ -90,7 +90,7 @@ impl Consensus {
     pub(super) fn fetch(&mut self, fetch: Fetch) {
         let (shared, reader) = (self.shared.clone(), self.reader.clone());
         let place = self.snapshots.places.remove(&fetch.to);
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             let to = fetch.to;
             let read = shared.disk.job(move || reader.read(&fetch, place)).await;
             let (entries, place) = match read {
@@ -224,7 +224,7 @@ impl Consensus {
     fn drop_snapshot(&mut self) {
         if let Some(snapshot) = self.snapshots.taken.take() {
             let disk = self.shared.disk.clone();
-            tokio::spawn(async move { disk.job(move || drop(snapshot)).await });
+            world::sync::spawn(async move { disk.job(move || drop(snapshot)).await });
         }
     }
 }

@@ -82,7 +82,7 @@ impl Consensus {
         if shared.identity.read().later.changed {
             return;
         }
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             // An error ends the replica by itself.
             let _ = shared.identity.update(|own| own.later.changed = true).await;
         });

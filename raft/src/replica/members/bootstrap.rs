@@ -79,7 +79,7 @@ impl Announcing {
         for (node, address) in members {
             self.0.entry(node).or_insert_with(|| {
                 let link = link(shared, node, &address);
-                let task = tokio::spawn(announce_to(shared.clone(), node, link));
+                let task = world::sync::spawn(announce_to(shared.clone(), node, link));
                 (address, task)
             });
         }

@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use world::Boxed;
 use world::clock::{now, sleep};
 use world::net::{CallError, Hello, Link};
 
@@ -48,32 +49,34 @@ const ADMIT: Duration = Duration::from_secs(2);
 
 /// Changes the members on behalf of an operator. Returns the member that the change concerns, once
 /// the change is committed.
-pub(crate) async fn change(
+pub(crate) fn change(
     shared: &Arc<Shared>,
     change: MemberChange,
-) -> Result<NodeId, ChangeError> {
-    let (leader, _) = shared.raft.leader();
-    if leader != Some(shared.options.node) {
-        return Err(ChangeError::NotLeader { leader });
-    }
-    if shared.members.is_catching_up() {
-        return Err(ChangeError::Refused(CATCHING_UP.to_owned()));
-    }
-    let change = match change {
-        MemberChange::Add { address, goal } => addition(shared, address, goal)
-            .await
-            .map_err(ChangeError::Refused)?,
-        MemberChange::Promote(learner) => Change::SetGoal {
-            learner,
-            goal: Some(Goal::Vote),
-        },
-        MemberChange::Remove(node) => Change::Remove(node),
-    };
-    let (done, result) = oneshot::channel();
-    match shared.raft.ask(Event::Change { change, done }).await {
-        true => result.await.unwrap_or(Err(ChangeError::Stopped)),
-        false => Err(ChangeError::Stopped),
-    }
+) -> Boxed<'_, Result<NodeId, ChangeError>> {
+    Box::pin(async move {
+        let (leader, _) = shared.raft.leader();
+        if leader != Some(shared.options.node) {
+            return Err(ChangeError::NotLeader { leader });
+        }
+        if shared.members.is_catching_up() {
+            return Err(ChangeError::Refused(CATCHING_UP.to_owned()));
+        }
+        let change = match change {
+            MemberChange::Add { address, goal } => addition(shared, address, goal)
+                .await
+                .map_err(ChangeError::Refused)?,
+            MemberChange::Promote(learner) => Change::SetGoal {
+                learner,
+                goal: Some(Goal::Vote),
+            },
+            MemberChange::Remove(node) => Change::Remove(node),
+        };
+        let (done, result) = oneshot::channel();
+        match shared.raft.ask(Event::Change { change, done }).await {
+            true => result.await.unwrap_or(Err(ChangeError::Stopped)),
+            false => Err(ChangeError::Stopped),
+        }
+    })
 }
 
 /// Asks the server at an address for its disk, and checks that it can become a member.

@@ -60,7 +60,7 @@ pub(super) fn learn(shared: &Arc<Shared>, peer: &Hello) {
     world::mark!("upgrade: a member learns that the first release began its log");
     let shared = shared.clone();
     // A failing disk ends the replica by itself.
-    tokio::spawn(async move { shared.identity.update(|own| own.first_release = true).await });
+    world::sync::spawn(async move { shared.identity.update(|own| own.first_release = true).await });
 }
 
 /// The level that the build of a new member must read, so that it knows the mark.

@@ -193,7 +193,7 @@ fn record(shared: &Arc<Shared>, peer: &Hello) {
     let (shared, peer) = (shared.clone(), peer.clone());
     let membership = shared.members.known().membership.clone();
     let in_flags = shared.options.peers.contains_key(&peer.node);
-    tokio::spawn(async move {
+    world::sync::spawn(async move {
         let saved = shared.identity.update(|own| {
             own.check_peer(peer.node, peer.disk, peer.boot, peer.nonce, &peer.before);
             if !in_flags && !peer.address.is_empty() {

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use raft_protocol::Message;
 use std::sync::Arc;
 use std::time::Duration;
+use world::Boxed;
 use world::clock::{now, timeout};
 use world::net::{BoxFuture, Hello, Service};
 
@@ -111,32 +112,40 @@ impl<M: Machine> Replica<M> {
 }
 
 /// Answers a call of another member.
-async fn answer(shared: &Arc<Shared>, receiver: &Receiver, peer: &Hello, body: &[u8]) -> Answer {
-    match decode::<Call>(body) {
-        Ok(Call::Meet { disk }) => handshake::met(shared, peer, disk),
-        Ok(Call::Describe) => change::describe(shared),
-        Ok(Call::Admit(admission)) => {
-            // In a task of its own: this call may be dropped, and the disk must finish.
-            let shared = shared.clone();
-            let admitted = tokio::spawn(async move { change::admitted(&shared, admission).await });
-            let answer = admitted.await;
-            answer.unwrap_or_else(|error| Answer::Refused(error.to_string()))
+fn answer<'a>(
+    shared: &'a Arc<Shared>,
+    receiver: &'a Receiver,
+    peer: &'a Hello,
+    body: &'a [u8],
+) -> Boxed<'a, Answer> {
+    Box::pin(async move {
+        match decode::<Call>(body) {
+            Ok(Call::Meet { disk }) => handshake::met(shared, peer, disk),
+            Ok(Call::Describe) => change::describe(shared),
+            Ok(Call::Admit(admission)) => {
+                // In a task of its own: this call may be dropped, and the disk must finish.
+                let shared = shared.clone();
+                let admitted =
+                    world::sync::spawn(async move { change::admitted(&shared, admission).await });
+                let answer = admitted.await;
+                answer.unwrap_or_else(|error| Answer::Refused(error.to_string()))
+            }
+            Ok(Call::Offer(_) | Call::OfferChanged(..) | Call::Chunk { .. })
+                if !handshake::on_record(shared, peer) =>
+            {
+                Answer::Refused("not recorded yet: call again".into())
+            }
+            Ok(Call::Offer(offer)) => receiver.offer(shared, peer, offer).await,
+            Ok(Call::OfferChanged(mut offer, membership)) => {
+                offer.stamp.membership = membership;
+                receiver.offer(shared, peer, offer).await
+            }
+            Ok(Call::Chunk {
+                snapshot,
+                number,
+                data,
+            }) => receiver.chunk(shared, peer, snapshot, number, data).await,
+            Err(_) => Answer::Malformed,
         }
-        Ok(Call::Offer(_) | Call::OfferChanged(..) | Call::Chunk { .. })
-            if !handshake::on_record(shared, peer) =>
-        {
-            Answer::Refused("not recorded yet: call again".into())
-        }
-        Ok(Call::Offer(offer)) => receiver.offer(shared, peer, offer).await,
-        Ok(Call::OfferChanged(mut offer, membership)) => {
-            offer.stamp.membership = membership;
-            receiver.offer(shared, peer, offer).await
-        }
-        Ok(Call::Chunk {
-            snapshot,
-            number,
-            data,
-        }) => receiver.chunk(shared, peer, snapshot, number, data).await,
-        Err(_) => Answer::Malformed,
-    }
+    })
 }

@@ -174,7 +174,7 @@ impl Receiver {
         chunk: Option<(u64, Bytes)>,
     ) -> Answer {
         let shared = shared.clone();
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             let (stopped, step) = (shared.clone(), step(&shared, incoming, index, chunk));
             tokio::select! {
                 biased;
@@ -190,7 +190,7 @@ impl Receiver {
     /// past it.
     fn watch(&self, shared: Arc<Shared>, snapshot: u128) {
         let incoming = self.incoming.clone();
-        tokio::spawn(async move {
+        world::sync::spawn(async move {
             loop {
                 tokio::select! {
                     biased;

@@ -31,7 +31,7 @@ pub(crate) fn start(
     link: Option<Link>,
     snapshot: Arc<Snapshot>,
 ) {
-    tokio::spawn(async move {
+    world::sync::spawn(async move {
         let installed = match link {
             Some(link) => {
                 tokio::select! {

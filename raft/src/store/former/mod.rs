@@ -11,8 +11,8 @@ mod header;
 use super::base::Base;
 use super::current::{CURRENT, Current, former_name};
 use super::family::Sums;
+use super::files::{leftovers, remove};
 use super::filling::Filling;
-use super::open::{leftovers, remove};
 use super::runs::{Directory, Room};
 use super::stamp::Meta;
 use super::{Rows, Stamp, StoreError, StoreOptions, Totals};
@@ -25,12 +25,6 @@ use world::disk::Disk;
 
 /// Time between two reports of a conversion's progress.
 const REPORT: Duration = Duration::from_secs(5);
-
-/// The number of the state file that has this name.
-pub(super) fn generation_of(name: &str) -> Option<u64> {
-    let number = name.strip_prefix("state-")?.strip_suffix(".redb")?;
-    number.parse().ok()
-}
 
 /// What the state covers, if it has the former format. Converts nothing. Blocks.
 pub(crate) fn former_stamp(disk: &Disk) -> Result<Option<Stamp>, StoreError> {
@@ -111,6 +105,13 @@ pub fn downgrade(
     disk: &Disk,
     check: impl FnOnce(&Rows) -> Result<(), StoreError>,
 ) -> Result<bool, StoreError> {
+    convert_back(disk, Box::new(check))
+}
+
+type Check<'a> = Box<dyn FnOnce(&Rows) -> Result<(), StoreError> + 'a>;
+
+/// Not generic, so the caller does not compile redb's trees again.
+fn convert_back(disk: &Disk, check: Check) -> Result<bool, StoreError> {
     let failed = |e| StoreError::from_io(&disk.path(""), e);
     let lost = |reason: String| StoreError::Damaged {
         path: disk.path(CURRENT),

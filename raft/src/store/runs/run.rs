@@ -5,7 +5,7 @@ use super::directory::{Directory, name_of};
 use super::index::Index;
 use crate::store::StoreError;
 use crate::store::cold::{Cold, Reach};
-use crate::store::current::condemn;
+use crate::store::condemned::condemn;
 use crate::store::totals::HashedKey;
 use bytes::Bytes;
 use sbbf_rs_safe::Filter;

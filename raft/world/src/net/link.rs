@@ -130,7 +130,7 @@ impl Link {
             state.wake();
         } else {
             state.started = true;
-            tokio::spawn(dial::run(self.shared().clone()));
+            crate::sync::spawn(dial::run(self.shared().clone()));
         }
     }
 

@@ -12,6 +12,7 @@ use super::stream_port::StreamPort;
 use super::tls::{self, NotAccepted};
 use super::wire::{Wire, WireError};
 use super::{Limits, Service};
+use crate::Boxed;
 use crate::clock::timeout;
 use bytes::Bytes;
 use std::io;
@@ -29,12 +30,14 @@ pub struct Server {
 
 impl Server {
     /// Listens on `addr` ("host:port"). The error names the address.
-    pub async fn bind(addr: &str, limits: Limits) -> io::Result<Server> {
-        let (listener, addr) = listen(addr).await?;
-        Ok(Server {
-            listener,
-            addr,
-            ports: Arc::new(Ports::new(limits)),
+    pub fn bind(addr: &str, limits: Limits) -> Boxed<'_, io::Result<Server>> {
+        Box::pin(async move {
+            let (listener, addr) = listen(addr).await?;
+            Ok(Server {
+                listener,
+                addr,
+                ports: Arc::new(Ports::new(limits)),
+            })
         })
     }
 
@@ -50,22 +53,24 @@ impl Server {
 
     /// Listens on a second port, for another protocol than that of frames. Its connections count
     /// towards the same limits. The error names the address.
-    pub async fn stream_port(&self, addr: &str) -> io::Result<StreamPort> {
-        StreamPort::bind(addr, self.ports.clone()).await
+    pub fn stream_port<'a>(&'a self, addr: &'a str) -> Boxed<'a, io::Result<StreamPort>> {
+        Box::pin(async move { StreamPort::bind(addr, self.ports.clone()).await })
     }
 
     /// Serves until the future is dropped, which closes all connections, those of other ports
     /// included.
-    pub async fn serve(self, service: Arc<dyn Service>) {
-        let state = Arc::new(ServerState {
-            service,
-            ports: self.ports.clone(),
-        });
-        let start = |stream, peer, slot| {
-            tokio::spawn(connection(stream, peer, state.clone(), slot)).abort_handle()
-        };
-        let _open = self.ports.open_connections();
-        self.ports.accept(&self.listener, self.addr, start).await;
+    pub fn serve(self, service: Arc<dyn Service>) -> Boxed<'static, ()> {
+        Box::pin(async move {
+            let state = Arc::new(ServerState {
+                service,
+                ports: self.ports.clone(),
+            });
+            let start = |stream, peer, slot| {
+                crate::sync::spawn(connection(stream, peer, state.clone(), slot)).abort_handle()
+            };
+            let _open = self.ports.open_connections();
+            self.ports.accept(&self.listener, self.addr, start).await;
+        })
     }
 }
 

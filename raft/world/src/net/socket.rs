@@ -126,7 +126,7 @@ mod tests {
             let port = port.expect("another port");
             let _client = TcpStream::connect(port.local_addr()).await;
             let (sender, mut options) = tokio::sync::mpsc::unbounded_channel();
-            tokio::spawn(port.serve(Refusals::default(), move |incoming| {
+            crate::sync::spawn(port.serve(Refusals::default(), move |incoming| {
                 let sender = sender.clone();
                 async move {
                     let connection = incoming.accept().await.expect("no TLS is needed");

@@ -1,7 +1,7 @@
 //! The bytes of a connection: a socket, with TLS on it or without.
 
 use super::socket::Socket;
-use super::tls::Certificate;
+use super::tls::certificate::Certificate;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;

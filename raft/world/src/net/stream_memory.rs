@@ -95,6 +95,11 @@ impl Memory {
         }
     }
 
+    /// The most bytes of requests that a connection ever gets.
+    pub fn most(&self) -> usize {
+        self.share.most()
+    }
+
     /// Whether the connection may hold `bytes` of requests and replies at once.
     pub fn try_hold(&mut self, bytes: usize) -> bool {
         self.share.try_grant(bytes) || (self.has_turn() && bytes <= self.share.most() + self.reply)

@@ -134,7 +134,7 @@ impl StreamPort {
             if !has_room {
                 ports.pressure.note(Limited::Rejected);
             }
-            tokio::spawn(connection(Incoming {
+            crate::sync::spawn(connection(Incoming {
                 socket,
                 peer,
                 slot,

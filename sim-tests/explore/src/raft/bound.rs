@@ -1,4 +1,4 @@
-//! The bound of an exploration, and the arguments that set it.
+//! The bound of an exploration.
 
 /// What is explored. Each count is for a whole path, all nodes together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,77 +57,6 @@ impl Default for Bound {
             in_flight: 1,
             pre_votes: false,
             whole_appends: false,
-        }
-    }
-}
-
-/// The arguments of `explore raft`.
-#[derive(Clone, Debug, clap::Args)]
-pub struct Options {
-    /// Voting members
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
-    nodes: u8,
-    /// The highest term in which a node becomes a candidate
-    #[arg(long, default_value_t = 2)]
-    terms: u8,
-    /// Commands proposed
-    #[arg(long, default_value_t = 0)]
-    entries: u8,
-    /// Reads
-    #[arg(long, default_value_t = 0)]
-    reads: u8,
-    /// Heartbeat rounds that are due
-    #[arg(long, default_value_t = 0)]
-    beats: u8,
-    /// Transfers of leadership
-    #[arg(long, default_value_t = 0)]
-    transfers: u8,
-    /// Changes of the members; if there are any, the group has a learner
-    #[arg(long, default_value_t = 0)]
-    changes: u8,
-    /// Check from one of this number of states that the change can finish; 0: from none
-    #[arg(long, default_value_t = 0)]
-    finish: u16,
-    /// Crashes
-    #[arg(long, default_value_t = 1)]
-    crashes: u8,
-    /// Steps whose write is not yet on disk when the next event happens to the node
-    #[arg(long, default_value_t = 1)]
-    lags: u8,
-    /// The number of newest messages on each link that may still arrive
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
-    in_flight: u8,
-    /// Explore pre-votes, too
-    #[arg(long)]
-    pre_votes: bool,
-    /// An append carries all missing entries, instead of one
-    #[arg(long)]
-    whole_appends: bool,
-    /// Seconds after which to stop
-    #[arg(long, default_value_t = 600)]
-    pub(super) secs: u64,
-    /// States after which to stop
-    #[arg(long, default_value_t = 50_000_000)]
-    pub(super) states: usize,
-}
-
-impl Options {
-    /// The bound that the arguments describe.
-    pub(super) fn bound(&self) -> Bound {
-        Bound {
-            nodes: self.nodes,
-            terms: self.terms,
-            entries: self.entries,
-            reads: self.reads,
-            beats: self.beats,
-            transfers: self.transfers,
-            changes: self.changes,
-            finish: self.finish,
-            crashes: self.crashes,
-            lags: self.lags,
-            in_flight: self.in_flight,
-            pre_votes: self.pre_votes,
-            whole_appends: self.whole_appends,
         }
     }
 }

@@ -55,31 +55,5 @@ mod local;
 mod model;
 mod tables;
 
-pub use bound::{Bound, Options};
+pub use bound::Bound;
 pub use model::Raft;
-
-use super::search::{Limits, breadth_first};
-use std::process::ExitCode;
-use world::clock::Duration;
-
-/// The program `explore raft`: prints the result, and the path to a violation.
-pub fn run(options: &Options) -> ExitCode {
-    let bound = options.bound();
-    println!("{bound:?}");
-    let limits = Limits {
-        time: Duration::from_secs(options.secs),
-        states: options.states,
-    };
-    let mut model = Raft::new(bound);
-    let report = breadth_first(&mut model, limits, |report| println!("  {report}"));
-    let (nodes, messages, steps) = model.sizes();
-    println!("{report}");
-    println!("  {nodes} distinct nodes, {messages} messages, {steps} steps of the core");
-    match &report.broken {
-        Some((way, _)) => {
-            println!("{}", Raft::transcript(bound, way));
-            ExitCode::FAILURE
-        }
-        None => ExitCode::SUCCESS,
-    }
-}

@@ -3,7 +3,7 @@
 
 use super::group::{Fixed, OrderId};
 use ctrler_client::config::ConfigNum;
-use kv::mover::wire::MoveCall;
+use kv_machine::wire::moves::MoveCall;
 use std::collections::HashMap;
 use std::rc::Rc;
 

@@ -8,7 +8,7 @@ use super::session::{Answer, Session};
 use ctrler::change;
 use ctrler::history::Version;
 use ctrler_client::config::{Group, Record};
-use kv::machine::command::{Command, Enter, Skip};
+use kv_machine::command::{Command, Enter, Skip};
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 

@@ -2,7 +2,7 @@
 //! shard.
 
 use ctrler_client::config::{Config, ConfigNum, Group, GroupId, share};
-use kv::machine::command::Skip;
+use kv_machine::command::Skip;
 use std::collections::BTreeMap;
 
 /// Number of groups: A, B and C.

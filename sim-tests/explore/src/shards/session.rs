@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv::machine::command::Command;
 use kv_client::api::{Op, Outcome, Response};
 use kv_client::slot;
+use kv_machine::command::Command;
 use raft::session::{Refusal, Seq};
 
 /// The most writes of one session: each must be one digit.

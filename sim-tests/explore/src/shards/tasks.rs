@@ -5,11 +5,11 @@ use super::group::StateId;
 use super::message::{Duties, Msg, MsgId, NetId};
 use super::model::{Core, Model};
 use super::scenario::{all, id, info, place};
-use kv::machine::command::Command;
-use kv::machine::query::PullReply;
-use kv::machine::rounds::{Position, Turn};
-use kv::mover::plan::{self, MigrationTask, Step};
-use kv::mover::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
+use kv_machine::command::Command;
+use kv_machine::plan::{self, MigrationTask, Step};
+use kv_machine::query::PullReply;
+use kv_machine::rounds::{Position, Turn};
+use kv_machine::wire::moves::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use std::rc::Rc;
 
 fn party(group: usize) -> GroupRef {

@@ -3,9 +3,9 @@
 use super::message::{Msg, MsgId};
 use super::model::{Action, Core, Model, Network, State};
 use super::scenario::{all, letter, place};
-use kv::machine::command::Command;
-use kv::machine::rounds::Position;
-use kv::mover::wire::MoveRequest;
+use kv_machine::command::Command;
+use kv_machine::rounds::Position;
+use kv_machine::wire::moves::MoveRequest;
 use std::fmt::Write;
 
 impl Model {

@@ -5,7 +5,7 @@ use super::group::Fixed;
 use super::model::{Action, Core, Model, Network, State};
 use super::scenario::Scenario;
 use crate::search::{self, Limits, Ordinal, Report, Spent};
-use kv::machine::command::Command;
+use kv_machine::command::Command;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 use world::clock::now;

@@ -2,14 +2,14 @@
 //! from its rows for every command, as after a restart.
 
 use bytes::Bytes;
-use kv::machine::KvMachine;
-use kv::machine::command::{Command, Enter};
-use kv::machine::query::{Answer, PendingWork, PullReply, Query};
-use kv::machine::state::to_runs;
-use kv::machine::txn::Chore;
-use kv::mover::plan;
 use kv_client::api::Response;
 use kv_client::slot;
+use kv_machine::KvMachine;
+use kv_machine::command::{Command, Enter};
+use kv_machine::plan;
+use kv_machine::query::{Answer, PendingWork, PullReply, Query};
+use kv_machine::state::to_runs;
+use kv_machine::txn::Chore;
 use raft::store::Rows;
 use raft::{LogPosition, Machine, TypedMachine};
 use std::collections::BTreeMap;

@@ -13,14 +13,14 @@ mod groups;
 
 use crate::search::{self, Limits, Model, Report, Spent};
 use groups::{Groups, Message, SHARDS, Seen, StateId, key};
-use kv::machine::command::Command;
-use kv::machine::query::Query;
-use kv::machine::txn::Chore;
 use kv_client::api::{Op, Response};
 use kv_client::step::{Obstacle, Step, Stepped};
 use kv_client::txn::locking::{Locking, Next};
 use kv_client::txn::scratch::Scratch;
 use kv_client::txn::{Claims, Notice, Parts, TxnId, claims};
+use kv_machine::command::Command;
+use kv_machine::query::Query;
+use kv_machine::txn::Chore;
 use raft::session::Seq;
 use std::collections::{BTreeMap, BTreeSet};
 use world::codec::{decode, encode};

@@ -230,7 +230,7 @@ mod tests {
         assert_eq!(roles.filter(|r| r["role"] == 3).count(), leaders.count());
         for part in [
             "I8 violated",
-            "MADSIM_TEST_SEED=7 cargo test",
+            "MADSIM_TEST_SEED=7 cargo sim",
             "client 4 get",
             "PowerCut",
             "pause_ms",

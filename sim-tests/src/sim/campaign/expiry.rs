@@ -6,10 +6,10 @@ use super::machines::Machines;
 use crate::campaign::plan::Options;
 use crate::history::Call;
 use crate::sim::RedisPort;
-use crate::sim::redis::RecordingRedis;
+use crate::sim::redis::recording::RecordingRedis;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::slot;
+use kv_client::{ReadError, slot};
 use raft::protocol::Role;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -54,8 +54,12 @@ pub(super) async fn deletes(
                 false => Some(Vec::new()),
             };
             let Some(others) = others else { continue };
+            let Ok(code) = libraries(machines).await else {
+                continue;
+            };
             let is_here = |key: &&Bytes| slot::shard(key, options.shards) == shard;
-            let here = living.iter().chain(&others).filter(is_here).count() as u64;
+            let all = living.iter().chain(&others).chain(&code);
+            let here = all.filter(is_here).count() as u64;
             let after = owner(machines, shard).await;
             if !living.contains(&key[..]) && after.keys <= here {
                 return after.applied - before.applied;
@@ -71,6 +75,16 @@ pub(super) async fn deletes(
         "I30: the log time of shard {shard} stood still for {LIFE_MS} ms: after a change of leader \
          its keys would live that much longer"
     );
+}
+
+/// The hidden keys that hold scripts.
+async fn libraries(machines: &Machines) -> Result<Vec<Bytes>, ReadError> {
+    let keys = machines.cluster.client().keys(b"");
+    let (mut pages, mut all) = (keys.in_database(kv_redis::database::CODE), Vec::new());
+    while let Some(page) = pages.next().await? {
+        all.extend(page);
+    }
+    Ok(all)
 }
 
 /// What the leader of a shard's group reports.

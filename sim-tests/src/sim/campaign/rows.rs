@@ -11,13 +11,13 @@ use super::machines::Machines;
 use crate::sim::ledger;
 use crate::sim::nodes::Key;
 use ctrler_client::config::{GroupId, ShardId};
-use kv::machine::keys::{
+use kv_client::api::ShardState;
+use kv_machine::keys::{
     COPY_LEN, DATA, DATES, DEADLINES, GRAVES, LEDGER, PAGES, PIECES, SESSIONS, copy, counters,
     indices, shard, shard_of,
 };
-use kv::machine::state::{Counters, Row, ShardRow};
-use kv::machine::value::{Head, Stored};
-use kv_client::api::ShardState;
+use kv_machine::state::{Counters, Row, ShardRow};
+use kv_machine::value::{Head, Stored};
 use kv_redis::{collection, database};
 use raft::store::{Opened, Stamp, Store, StoreError, StoreOptions};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 
 use super::machines::Machines;
 use crate::campaign::fault::Down;
-use kv::machine::command::LEVEL;
+use kv_machine::command::LEVEL;
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -3,11 +3,10 @@
 
 mod absence;
 mod connection;
-mod recording;
+pub mod recording;
 
 pub use super::kv_cluster::{RedisPort, redis_address};
 pub use connection::{Connection, Failure, command};
-pub use recording::RecordingRedis;
 
 use super::kv_cluster::KvCluster;
 use bytes::Bytes;

@@ -6,7 +6,8 @@ use super::stages::{self, Stage};
 use super::table::Kill;
 use super::tree::Target;
 use crate::mutants::Mutant;
-use sim_tests::runner::{self, CAMPAIGN, LIB, Run};
+use sim_tests::packages::LIB;
+use sim_tests::runner::{self, CAMPAIGN, Run};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -135,7 +136,7 @@ fn chosen(
         let subject = build(*target)?;
         for test in runner::list(&subject.executable)? {
             // Also if the simulation has it too: some bugs show only on real sockets.
-            if !test.ignored && stage.has(&test.name) {
+            if stage.has(&test) {
                 tests.push((subject.clone(), test.name));
             }
         }

@@ -23,6 +23,9 @@ struct Arguments {
     /// Only those that need an exact interleaving
     #[arg(long)]
     stars: bool,
+    /// Only the K-th of N equal parts of those that are selected
+    #[arg(long, value_name = "K/N", value_parser = parse_slice)]
+    slice: Option<(usize, usize)>,
     /// List them and run nothing
     #[arg(long)]
     list: bool,
@@ -264,7 +267,16 @@ fn selected(arguments: &Arguments) -> Result<Vec<&'static Mutant>, String> {
         let named = arguments.ids.is_empty() || arguments.ids.iter().any(names);
         named && (m.star || !arguments.stars)
     };
-    Ok(mutants::all().filter(chosen).collect())
+    let (part, parts) = arguments.slice.unwrap_or((1, 1));
+    let all = mutants::all().filter(chosen);
+    Ok(all.skip(part - 1).step_by(parts).collect())
+}
+
+fn parse_slice(text: &str) -> Result<(usize, usize), String> {
+    let numbers = |(part, parts): (&str, &str)| part.parse().ok().zip(parts.parse().ok());
+    let slice = text.split_once('/').and_then(numbers);
+    let slice = slice.filter(|(part, parts)| (1..=*parts).contains(part));
+    slice.ok_or_else(|| "expected K/N with K from 1 to N, such as 3/16".into())
 }
 
 /// The commit in short form, with `+` when the production code differs from it.

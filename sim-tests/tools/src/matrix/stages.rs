@@ -2,8 +2,8 @@
 
 use super::tree::Target;
 use crate::mutants::Mutant;
-use sim_tests::packages;
-use sim_tests::runner::{CAMPAIGN, LIB, SIM, TESTS};
+use sim_tests::packages::{self, LIB, REAL};
+use sim_tests::runner::{CAMPAIGN, Test};
 
 /// Seeds under which a named scenario runs before the next stage.
 const NAMED_SEEDS: u64 = 3;
@@ -38,8 +38,12 @@ impl Stage {
         }
     }
 
-    /// Whether the test of this name belongs to the stage.
-    pub(super) fn has(&self, test: &str) -> bool {
+    /// Whether a test belongs to the stage. One of the long tier does only if a mutant names it.
+    pub(super) fn has(&self, test: &Test) -> bool {
+        if test.ignored && self.name != "named" {
+            return false;
+        }
+        let test = &test.name;
         match self.tests.is_empty() {
             true => !test.starts_with(OF_SOURCES),
             false => self.tests.iter().any(|prefix| test.starts_with(prefix)),
@@ -55,26 +59,31 @@ fn real(package: &'static str, program: &'static str) -> Target {
     }
 }
 
+/// The test programs of a package, each built as `cargo test` or `.ci/long real` builds it.
+fn programs(package: &'static str) -> impl Iterator<Item = Target> {
+    packages::programs(package)
+        .iter()
+        .map(move |&program| Target {
+            // Some unit tests of `world` need real sockets.
+            simulated: program != REAL && (package, program) != ("world", LIB),
+            ..real(package, program)
+        })
+}
+
 /// The integration tests of a package: in the simulation, where a seed repeats them, and outside.
 fn integration(package: &'static str) -> Vec<Target> {
-    let real = real(package, TESTS);
-    let simulated = Target {
-        program: SIM,
-        simulated: true,
-        ..real
-    };
-    match package {
-        "sim-tests" => vec![simulated],
-        _ if packages::SIMULATED.contains(&package) => vec![simulated, real],
-        _ => vec![real],
-    }
+    programs(package).filter(|t| t.program != LIB).collect()
+}
+
+fn unit(package: &'static str) -> Vec<Target> {
+    programs(package).filter(|t| t.program == LIB).collect()
 }
 
 /// One stage for each test that a mutant names.
 pub(super) fn named(mutant: &Mutant) -> Vec<Stage> {
     let names = mutant.tests.iter().filter_map(|test| test.split_once('/'));
     let stage = |(package, name): (&'static str, &'static str)| match name.split_once("::") {
-        Some(("lib", name)) => Stage::new("named", vec![real(package, LIB)], &[name]),
+        Some(("lib", name)) => Stage::new("named", unit(package), &[name]),
         Some((own @ "process", name)) => Stage::new("named", vec![real(package, own)], &[name]),
         _ => Stage {
             seeds: 1..=if package == "sim-tests" {
@@ -99,16 +108,14 @@ fn packages(mutant: &Mutant) -> Vec<&'static str> {
 
 /// Unit tests, models and exhaustive searches of the packages that a mutant changes.
 pub(super) fn models(mutant: &Mutant) -> Vec<Stage> {
-    let all = |package| {
-        let targets = [integration(package), vec![real(package, LIB)]];
-        Stage::new("models", targets.concat(), &[])
-    };
+    let all = |package| Stage::new("models", programs(package).collect(), &[]);
     let search = |prefix| Stage::new("models", integration("explore"), &[prefix]);
     let stages = |package| match package {
         "raft-protocol" => vec![all(package), search("raft::")],
         // These have no tests of their own that would notice a bug.
         "ctrler-client" => vec![all("ctrler")],
-        "kv" | "kv-redis" => vec![all("kv"), search("shards::")],
+        "kv" | "kv-ctl" => Vec::new(),
+        "kv-machine" | "kv-redis" => vec![all("kv-machine"), search("shards::")],
         // `raft` runs on `world`.
         "world" => vec![all(package), all("raft")],
         _ => vec![all(package)],

@@ -1,6 +1,6 @@
 //! A copy of the tree, into which mutants are put, and the executables built from it.
 
-use sim_tests::packages;
+use sim_tests::packages::{self, LIB};
 use sim_tests::runner::{self, Build, Executable};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -100,18 +100,20 @@ impl Copy {
             packages: self.packages(target),
             programs: vec![target.program.into()],
         };
+        if target.package == "kv-tests" {
+            runner::build_programs(&what)?;
+        }
         let mut built = runner::build(&what)?.into_iter();
         let found = built.find(|executable| executable.package == target.package);
         found.ok_or_else(|| format!("there is no {target:?}"))
     }
 
-    /// Cargo unifies features over the selected packages, so another selection builds the libraries
-    /// again. That pays off only if the copy changes for each mutant.
+    /// Outside the simulation, another selection of packages builds the libraries again, with other
+    /// features. That pays off only if the copy changes for each mutant.
     fn packages(&self, target: Target) -> Vec<String> {
-        match (self.is_shared, target.simulated) {
-            (false, _) => vec![target.package.into()],
-            (true, true) => packages::SIMULATED.iter().map(|p| p.to_string()).collect(),
-            (true, false) => packages::all().map(String::from).collect(),
+        match self.is_shared && !target.simulated && target.program != LIB {
+            true => packages::all().map(String::from).collect(),
+            false => vec![target.package.into()],
         }
     }
 }

@@ -105,11 +105,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the native port does not check the keys of a write",
         seen: "a reader writes",
         edits: &[edit(
-            "kv::limited",
+            "kv-node::limited",
             "ops.iter().try_for_each(|op| access::check(&rights, op))?;",
             "let _ = ops;",
         )],
-        tests: &["kv/process::users::a_user_has_only_its_prefixes_and_its_sessions"],
+        tests: &["kv-tests/process::users::a_user_has_only_its_prefixes_and_its_sessions"],
     },
     Mutant {
         id: "G10",
@@ -117,11 +117,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a user may name any session",
         seen: "it uses up the number of another's write",
         edits: &[edit(
-            "kv::limited",
+            "kv-node::limited",
             "rights.user().map_or(id, |(_, u)| sessions::reveal(u, id))",
             "match u64::wrapping_shr(id, 32) {\n        0 => id,\n        _ => rights.user().map_or(id, |(_, u)| sessions::reveal(u, id)),\n    }",
         )],
-        tests: &["kv/process::users::a_user_has_only_its_prefixes_and_its_sessions"],
+        tests: &["kv-tests/process::users::a_user_has_only_its_prefixes_and_its_sessions"],
     },
     Mutant {
         id: "G11",
@@ -129,11 +129,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "EXEC does not check the rights again",
         seen: "a revoked user writes",
         edits: &[edit(
-            "kv::exec",
+            "kv-node::exec",
             "steps.try_for_each(|(step, request)| self.check_step(request.command, step))",
             "steps.try_for_each(|_| Ok::<(), Reply>(()))",
         )],
-        tests: &["kv/process::users::a_user_has_only_its_prefixes_on_the_redis"],
+        tests: &["kv-tests/process::users::a_user_has_only_its_prefixes_on_the_redis"],
     },
     Mutant {
         id: "G12",
@@ -145,7 +145,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "check_certificate(shared, peer)?;",
             "let _ = check_certificate(shared, peer);",
         )],
-        tests: &["kv/process::refusals::a_hello_is_believed"],
+        tests: &["kv-tests/process::refusals::a_hello_is_believed"],
     },
     Mutant {
         id: "G13",
@@ -157,6 +157,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "peer.group == Some(group) ||",
             "peer.is_server() ||",
         )],
-        tests: &["kv/process::refusals::a_hello_is_believed"],
+        tests: &["kv-tests/process::refusals::a_hello_is_believed"],
     },
 ];

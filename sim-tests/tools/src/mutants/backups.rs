@@ -9,11 +9,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a hold delays writes at the leader, and the state machine refuses nothing",
         seen: "what does not pass the leader's door changes a group that is said to hold",
         edits: &[edit(
-            "kv::held_back",
+            "kv-machine::held_back",
             "            return Ok(Some(refusal));",
             "            return Ok(Some(refusal).filter(|_| at.term == 0));",
         )],
-        tests: &["kv/machine::backup::a_hold_refuses_every_change"],
+        tests: &["kv-machine/machine::backup::a_hold_refuses_every_change"],
     },
     Mutant {
         id: "A02",
@@ -21,12 +21,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a hold refuses clients, and lets shards move",
         seen: "a shard moves between two holds and is in neither",
         edits: &[edit(
-            "kv::held_back",
+            "kv-machine::held_back",
             "_ => Reply::Ack(Ack::Refused(\"the group holds for a backup\".to_owned())),",
             "_ if at.term > 0 => return Ok(None),
             _ => Reply::Ack(Ack::Done),",
         )],
-        tests: &["kv/machine::backup::a_hold_refuses_every_change"],
+        tests: &["kv-machine/machine::backup::a_hold_refuses_every_change"],
     },
     Mutant {
         id: "A03",
@@ -34,7 +34,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "each group is resumed as soon as it holds",
         seen: "the groups are cut at different moments",
         edits: &[edit(
-            "kv::hold_all",
+            "kv-admin::hold_all",
             "Stepped::Held(held) => Ok((group, held)),",
             "Stepped::Held(held) => {
                 let index = held.index;
@@ -50,7 +50,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a cut counts although a hold had ended by itself",
         seen: "a write is missing that was acknowledged before another that is there",
         edits: &[edit(
-            "kv::resume_all",
+            "kv-admin::resume_all",
             "Stepped::Done => Ok(()),",
             "Stepped::Done | Stepped::Broken => Ok(()),",
         )],
@@ -62,11 +62,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a cut counts without a group that a shard's row names",
         seen: "that group may have a newer copy",
         edits: &[edit(
-            "kv::newest_copies",
+            "kv-admin::newest_copies",
             "!holds.contains_key(peer)",
             "*peer == 0",
         )],
-        tests: &["kv/backup::cut::a_cut_needs_every_group"],
+        tests: &["kv-admin/backup::cut::a_cut_needs_every_group"],
     },
     Mutant {
         id: "A06",
@@ -74,11 +74,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a cut counts although a group has joined meanwhile",
         seen: "a shard that has moved there is in no hold",
         edits: &[edit(
-            "kv::check_nobody_joined",
+            "kv-admin::check_nobody_joined",
             "!before.get(group).is_some_and(stayed_out)",
             "!before.get(group).is_none_or(stayed_out)",
         )],
-        tests: &["kv/backup::cut::a_cut_does_not_count"],
+        tests: &["kv-admin/backup::cut::a_cut_does_not_count"],
     },
     Mutant {
         id: "A07",
@@ -86,12 +86,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "of two complete copies the frozen one is taken",
         seen: "writes at the new owner are lost",
         edits: &[edit(
-            "kv::newest_copies",
+            "kv-admin::newest_copies",
             "(copy.complete, copy.incarnation)",
             "(copy.complete, u64::MAX - copy.incarnation)",
         )],
         tests: &[
-            "kv/backup::cut::of_a_moving_shard",
+            "kv-admin/backup::cut::of_a_moving_shard",
             "sim-tests/kv_scenarios::backups::the_frozen_copy",
         ],
     },
@@ -101,9 +101,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a copy that is still arriving is taken for complete",
         seen: "a part of the shard is missing",
         edits: &[edit(
-            "kv::begin_hold",
-            "here.row.state != ShardState::Arriving",
-            "here.row.state != ShardState::Absent",
+            "kv-machine::begin_hold",
+            "here.state != ShardState::Arriving",
+            "here.state != ShardState::Absent",
         )],
         tests: &["sim-tests/kv_scenarios::backups::backups_among_moves"],
     },
@@ -113,11 +113,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a hold is not read from the rows after a restart or a snapshot",
         seen: "that member applies what the others refuse",
         edits: &[edit(
-            "kv::rebuild",
-            "Some(row) => Backups::from_row(&row)?,",
-            "Some(_) => Backups::default(),",
+            "kv-machine::load",
+            "Some(row) => BackupsRow::from_row(&row)?,",
+            "Some(_) => BackupsRow::default(),",
         )],
-        tests: &["kv/machine::backup::a_hold_refuses_every_change"],
+        tests: &["kv-machine/machine::backup::a_hold_refuses_every_change"],
     },
     Mutant {
         id: "A10",
@@ -125,7 +125,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a pin lacks the rows that are being flushed",
         seen: "the kept state is not that of the hold",
         edits: &[edit(
-            "raft::pin",
+            "raft::copy",
             "        copy.frozen.clone_from(&self.frozen);\n",
             "",
         )],
@@ -137,7 +137,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "writes do not wait during a hold",
         seen: "a pipeline of the cluster port gets errors",
         edits: &[edit(
-            "kv::try_enter",
+            "kv-machine::try_enter",
             "(!self.is_closed.load(SeqCst)).then_some(inside)",
             "Some(inside)",
         )],
@@ -149,11 +149,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a hold does not end by itself",
         seen: "a backup that dies stops all writes",
         edits: &[edit(
-            "kv::held_back",
+            "kv-machine::held_back",
             "at.time_ms < hold.until_ms",
             "hold.until_ms > 0",
         )],
-        tests: &["kv/machine::backup::a_hold_that_has_ended"],
+        tests: &["kv-machine/machine::backup::a_hold_that_has_ended"],
     },
     Mutant {
         id: "A13",
@@ -161,11 +161,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a restored cluster keeps its sessions and their numbering",
         seen: "an old client's late retry is executed",
         edits: &[edit(
-            "kv::prepare",
+            "kv-machine::prepare",
             "if renumber {",
             "if renumber && floor == 0 {",
         )],
-        tests: &["kv/machine::backup::a_session_of_the_old_cluster"],
+        tests: &["kv-machine/machine::backup::a_session_of_the_old_cluster"],
     },
     Mutant {
         id: "A14",
@@ -173,11 +173,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a restored cluster counts versions from the beginning",
         seen: "a comparison with an old version succeeds on another value",
         edits: &[edit(
-            "kv::prepare",
-            "here.row.changes.max(floor)",
-            "here.row.changes.min(floor)",
+            "kv-machine::prepare",
+            "here.changes.max(floor)",
+            "here.changes.min(floor)",
         )],
-        tests: &["kv/machine::backup::restored_keys_keep_their_deadlines"],
+        tests: &["kv-machine/machine::backup::restored_keys_keep_their_deadlines"],
     },
     Mutant {
         id: "A15",
@@ -185,18 +185,15 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a repeated load stores its keys again",
         seen: "a key from the backup overwrites a later write",
         edits: &[edit(
-            "kv::load_records",
+            "kv-machine::load_records",
             "Verdict::Repeat(stored) => return Ok(decode(&stored).unwrap_or(Stepped::NoSession)),",
             "Verdict::Repeat(stored) => {
-                let here = &self.shards[&shard];
-                let target = self.target(shard, here, at.time_ms, here.row.change(at.index));
-                let counters = &mut self.served(shard).counters;
-                for record in &load.records {
-                    let _ = load_one(rows, target, (counters, &mut Report::default()), load, record, &mut Loaded::default());
-                }
+                let here = &self.shards[shard];
+                let target = self.shards.target(shard, here, at.time_ms, here.change(at.index));
+                restore::store_records(&mut self.keys, &mut self.feeds, rows, target, load)?;
                 return Ok(decode(&stored).unwrap_or(Stepped::NoSession));
             }",
         )],
-        tests: &["kv/machine::backup::restored_keys_keep_their_deadlines"],
+        tests: &["kv-machine/machine::backup::restored_keys_keep_their_deadlines"],
     },
 ];

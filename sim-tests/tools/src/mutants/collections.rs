@@ -13,7 +13,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "if self.is_small() { SMALL } else { NODE }",
             "NODE",
         )],
-        tests: &["kv/machine::collections::a_small_one"],
+        tests: &["kv-machine/machine::collections::a_small_one"],
     },
     Mutant {
         id: "Y02",
@@ -21,11 +21,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a collection's number is given again",
         seen: "the grave of an old one takes the pages of a new one",
         edits: &[edit(
-            "kv::next_number",
+            "kv-machine::next_number",
             "&next.to_row()",
             "&(next - 1).to_row()",
         )],
-        tests: &["kv/machine::collections::pages_go"],
+        tests: &["kv-machine/machine::collections::pages_go"],
     },
     Mutant {
         id: "Y03",
@@ -33,11 +33,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a rename leaves a grave",
         seen: "the new key loses its pages",
         edits: &[edit(
-            "kv::dig_graves",
+            "kv-machine::dig_graves",
             "dead.remove(&now.collection);",
             "let _ = now;",
         )],
-        tests: &["kv/machine::collections::a_renamed"],
+        tests: &["kv-machine/machine::collections::a_renamed"],
     },
     Mutant {
         id: "Y04",
@@ -45,27 +45,27 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "all pages of a grave go in one entry",
         seen: "a million elements stop the group",
         edits: &[edit(
-            "kv::reap",
+            "kv-machine::reap",
             "let mut left = STEP;",
             "let mut left = (1 << 30, 1 << 30);",
         )],
-        tests: &["kv/machine::collections::pages_go"],
+        tests: &["kv-machine/machine::collections::pages_go"],
     },
     Mutant {
         id: "Y05",
         star: false,
         what: "graves stay behind in a move",
         seen: "their pages stay for ever",
-        edits: &[edit("kv::prefix_of", " | keys::GRAVES", "")],
-        tests: &["kv/shards::collections::pages_and"],
+        edits: &[edit("kv-machine::prefix_of", " | keys::GRAVES", "")],
+        tests: &["kv-machine/shards::collections::pages_and"],
     },
     Mutant {
         id: "Y06",
         star: false,
         what: "the ledger stays behind in a move",
         seen: "the next owner gives a number twice",
-        edits: &[edit("kv::prefix_of", " | keys::LEDGER", "")],
-        tests: &["kv/shards::collections::pages_and"],
+        edits: &[edit("kv-machine::prefix_of", " | keys::LEDGER", "")],
+        tests: &["kv-machine/shards::collections::pages_and"],
     },
     Mutant {
         id: "Y07",
@@ -92,8 +92,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a moving shard does not count its pages",
         seen: "its size falls below zero when they are deleted",
-        edits: &[edit("kv::counted", " | &keys::PAGES", "")],
-        tests: &["kv/shards::collections::pages_and"],
+        edits: &[edit("kv-machine::counted", " | &keys::PAGES", "")],
+        tests: &["kv-machine/shards::collections::pages_and"],
     },
     Mutant {
         id: "Y10",
@@ -102,7 +102,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "SPOP takes different elements",
         edits: &[edit(
             "kv-redis::draw",
-            "self.words.sent().seed",
+            "self.sent.seed",
             "std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0)",
         )],
         tests: &["kv-redis/lib::collection::tests::chance_and"],
@@ -125,11 +125,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a command has no budget",
         seen: "it holds up the group",
         edits: &[edit(
-            "kv::work",
+            "kv-machine::work",
             "self.work < LIGHT_WORK",
             "self.work < LIGHT_WORK << 20",
         )],
-        tests: &["kv/machine::collections::a_step_leaves"],
+        tests: &["kv-machine/machine::collections::a_step_leaves"],
     },
     Mutant {
         id: "Y13",
@@ -137,11 +137,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a pop has a reply that its session cannot keep",
         seen: "a retry loses the elements",
         edits: &[edit(
-            "kv::run_each",
+            "kv-machine::run_each",
             "keeps_all.then_some(MAX_REPLY - FRAME)",
             "keeps_all.then_some((MAX_REPLY - FRAME) << 10)",
         )],
-        tests: &["kv/machine::collections::a_step_leaves"],
+        tests: &["kv-machine/machine::collections::a_step_leaves"],
     },
     Mutant {
         id: "Y14",
@@ -149,11 +149,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "FLUSHDB empties the whole shard",
         seen: "other databases are lost",
         edits: &[edit(
-            "kv::flush_for",
+            "kv-machine::flush_for",
             "used != *only && used != database::CODE",
             "used != *only && used > database::CODE",
         )],
-        tests: &["kv/machine::collections::a_flush_spares"],
+        tests: &["kv-machine/machine::collections::a_flush_spares"],
     },
     Mutant {
         id: "Y15",
@@ -161,11 +161,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a flush deletes loaded scripts",
         seen: "EVALSHA fails inside a transaction",
         edits: &[edit(
-            "kv::keep_libraries",
+            "kv-machine::keep_libraries",
             "!= kv_redis::Kind::Hash",
             "== kv_redis::Kind::Hash",
         )],
-        tests: &["kv/machine::collections::a_flush_spares"],
+        tests: &["kv-machine/machine::collections::a_flush_spares"],
     },
     Mutant {
         id: "Y16",
@@ -173,11 +173,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "pages of any version are fetched",
         seen: "a long read mixes two states",
         edits: &[edit(
-            "kv::fetch",
+            "kv-machine::fetch",
             "head.change == asked.version",
             "head.change >= asked.version",
         )],
-        tests: &["kv/machine::collections::a_renamed"],
+        tests: &["kv-machine/machine::collections::a_renamed"],
     },
     Mutant {
         id: "Y17",
@@ -197,11 +197,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a script has all rights",
         seen: "a user reads any key",
         edits: &[edit(
-            "kv::admit_call",
-            "access::check_redis(self.rights, &op).map_err(noperm)?;",
-            "",
+            "kv-node::admit_call",
+            "access::check_redis(self.rights, &op)",
+            "Ok::<(), String>(())",
         )],
-        tests: &["kv/process::users::a_user_has_only_its_prefixes_on_the_redis"],
+        tests: &["kv-tests/process::users::a_user_has_only_its_prefixes_on_the_redis"],
     },
     Mutant {
         id: "Y19",
@@ -209,11 +209,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a server knows only the scripts that it has seen",
         seen: "a pool gets NOSCRIPT inside a transaction",
         edits: &[edit(
-            "kv::script",
+            "kv-node::script",
             "field(store, SCRIPTS,",
             "field(store, FUNCTIONS,",
         )],
-        tests: &["kv/process::collections::scripts_are"],
+        tests: &["kv-tests/process::collections::scripts_are"],
     },
     Mutant {
         id: "Y20",
@@ -221,18 +221,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a script takes keys that another has locked",
         seen: "both change them",
         edits: &[edit(
-            "kv::take_locks",
+            "kv-machine::take_locks",
             "*holder != id",
-            "*holder != id && self.target_of(shard, id).is_none()",
+            "*holder != id && self.target_of(shards, shard, id).is_none()",
         )],
-        tests: &["kv/shards::locks::a_transaction_widens"],
+        tests: &["kv-machine/shards::locks::a_transaction_widens"],
     },
     Mutant {
         id: "Y21",
         star: false,
         what: "the newest waiter is woken",
         seen: "the oldest starves",
-        edits: &[edit("kv::first", ".find(|waiter|", ".rfind(|waiter|")],
+        edits: &[edit("kv-node::first", ".find(|waiter|", ".rfind(|waiter|")],
         tests: &["sim-tests/redis::blocking::they_are_served"],
     },
     Mutant {
@@ -240,7 +240,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a waiter outlives its client",
         seen: "an element goes to nobody",
-        edits: &[edit("kv::hang_up", "self.client.interrupt.hang_up();", "")],
+        edits: &[edit(
+            "kv-node::hang_up",
+            "self.client.interrupt.hang_up();",
+            "",
+        )],
         tests: &["sim-tests/redis::blocking::those_that_wait"],
     },
     Mutant {
@@ -249,7 +253,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a change of a collection wakes nobody",
         seen: "workers wait for the next request",
         edits: &[edit(
-            "kv::store_pages",
+            "kv-machine::store_pages",
             "was_one || now.is_some()",
             "was_one && now.is_some()",
         )],
@@ -281,7 +285,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a wait begins where the last one ended",
         seen: "a worker waits beside a job, at a former leader that is silent",
         edits: &[edit(
-            "kv::follow_key",
+            "kv-node::follow_key",
             "self.client.route_like(&self.commands, &key);",
             "",
         )],

@@ -8,16 +8,20 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a feed stays behind in a move",
         seen: "a watch ends although nothing was trimmed",
-        edits: &[edit("kv::prefix_of", " | keys::FEED", "")],
-        tests: &["kv/shards::feeds::a_reader_gets"],
+        edits: &[edit("kv-machine::prefix_of", " | keys::FEED", "")],
+        tests: &["kv-machine/shards::feeds::a_reader_gets"],
     },
     Mutant {
         id: "F02",
         star: false,
         what: "a feed is not read at a start",
         seen: "a member leaves out events that the others keep",
-        edits: &[edit("kv::rebuild", "self.follow_shard(rows, shard)?;", "")],
-        tests: &["kv/shards::feeds::a_reader_gets"],
+        edits: &[edit(
+            "kv-machine::rebuild",
+            "self.feeds.follow_shard(&self.shards, rows, shard)?;",
+            "",
+        )],
+        tests: &["kv-machine/shards::feeds::a_reader_gets"],
     },
     Mutant {
         id: "F03",
@@ -25,11 +29,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a frozen copy answers a pull",
         seen: "it knows nothing of what the next owner has appended",
         edits: &[edit(
-            "kv::asked_here",
-            "here.row.accepts()",
-            "here.row.accepts() || here.row.frozen",
+            "kv-machine::asked_here",
+            "shards.serves(*shard)",
+            "shards.get(*shard).is_some_and(|here| here.accepts() || here.frozen)",
         )],
-        tests: &["kv/shards::feeds::a_frozen_copy"],
+        tests: &["kv-machine/shards::feeds::a_frozen_copy"],
     },
     Mutant {
         id: "F04",
@@ -37,19 +41,19 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a position fits any subscription of its topic",
         seen: "the writes during a lapse are an unseen gap",
         edits: &[edit(
-            "kv::reaching",
+            "kv-machine::reaching",
             "since == from.since",
             "since >= from.since",
         )],
-        tests: &["kv/shards::feeds::a_lapse"],
+        tests: &["kv-machine/shards::feeds::a_lapse"],
     },
     Mutant {
         id: "F05",
         star: false,
         what: "a position below the floor is read",
         seen: "trimmed events are an unseen gap",
-        edits: &[edit("kv::reaches", "self.extent.floor..=", "0..=")],
-        tests: &["kv/shards::feeds::old_events"],
+        edits: &[edit("kv-machine::reaches", "self.extent.floor..=", "0..=")],
+        tests: &["kv-machine/shards::feeds::old_events"],
     },
     Mutant {
         id: "F06",
@@ -57,7 +61,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a pull is answered by what a member has applied",
         seen: "one that lags ends the watch",
         edits: &[edit(
-            "kv::take_errand",
+            "kv-node::take_errand",
             "self.read(query.clone(), deadline.min(HOLD), watch).await",
             "self.replica.inspect_typed(query.clone()).await.map_err(|_| Response::Busy)",
         )],
@@ -69,11 +73,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "an expiry is no event",
         seen: "a cache keeps the key forever",
         edits: &[edit(
-            "kv::delete",
+            "kv-machine::delete",
             "report.expired(key, head.change);",
             "let _ = report;",
         )],
-        tests: &["kv/shards::feeds::every_way"],
+        tests: &["kv-machine/shards::feeds::every_way"],
     },
     Mutant {
         id: "F08",
@@ -81,11 +85,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a flush is no event",
         seen: "a cache keeps all keys",
         edits: &[edit(
-            "kv::flush",
+            "kv-machine::flush",
             "report.entries)",
             "report.entries.split_off(report.entries.len()))",
         )],
-        tests: &["kv/shards::feeds::every_way"],
+        tests: &["kv-machine/shards::feeds::every_way"],
     },
     Mutant {
         id: "F09",
@@ -93,11 +97,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a command appends only its first event",
         seen: "one entry changes two keys",
         edits: &[edit(
-            "kv::announce",
+            "kv-machine::announce",
             "in entries {",
             "in entries.into_iter().take(1) {",
         )],
-        tests: &["kv/shards::feeds::every_way"],
+        tests: &["kv-machine/shards::feeds::every_way"],
     },
     Mutant {
         id: "F10",
@@ -105,11 +109,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a message is sent although its write fails",
         seen: "it escapes from an aborted transaction",
         edits: &[edit(
-            "kv::execute",
+            "kv-machine::execute",
             "!outcomes.iter().any(Outcome::fails) && changes",
             "(report.is_heard() || !outcomes.iter().any(Outcome::fails)) && changes",
         )],
-        tests: &["kv/shards::feeds::a_message_is"],
+        tests: &["kv-machine/shards::feeds::a_message_is"],
     },
     Mutant {
         id: "F11",
@@ -117,19 +121,23 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a late copy of a server's subscribers counts",
         seen: "a subscriber silently gets nothing more",
         edits: &[edit(
-            "kv::listen",
+            "kv-machine::listen",
             "number <= found.lease.listened",
             "number == found.lease.listened",
         )],
-        tests: &["kv/shards::feeds::a_message_is"],
+        tests: &["kv-machine/shards::feeds::a_message_is"],
     },
     Mutant {
         id: "F12",
         star: false,
         what: "nothing makes room for new events",
         seen: "a slow watcher fills the quota",
-        edits: &[edit("kv::apply_typed", "self.shed(rows)?;", "")],
-        tests: &["kv/shards::feeds::the_longest"],
+        edits: &[edit(
+            "kv-machine::apply_typed",
+            "if self.feeds.has_grown() {",
+            "if false {",
+        )],
+        tests: &["kv-machine/shards::feeds::the_longest"],
     },
     Mutant {
         id: "F13",
@@ -137,11 +145,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a reader that has lost its server begins anew",
         seen: "messages are lost in a failover",
         edits: &[edit(
-            "kv::join",
+            "kv-machine::join",
             "(Some(from), _) => (from.since, from.ordinal),",
             "(Some(from), found) => (from.since, found.map_or(0, |(_, of)| of.queue.end())),",
         )],
-        tests: &["kv/shards::feeds::a_reader_that_joins"],
+        tests: &["kv-machine/shards::feeds::a_reader_that_joins"],
     },
     Mutant {
         id: "F14",
@@ -149,7 +157,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a reader never renews its subscription",
         seen: "subscribers are closed after half a minute",
         edits: &[edit(
-            "kv::join",
+            "kv-machine::join",
             "subscription.lease.renewed_ms = Some(now_ms);",
             "",
         )],
@@ -172,7 +180,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "subscribers stay connected when their subscription has lapsed",
         seen: "they miss messages, and cannot tell",
-        edits: &[edit("kv::fail", "mailbox.close()", "drop(mailbox)")],
+        edits: &[edit("kv-node::fail", "mailbox.close()", "drop(mailbox)")],
         tests: &["sim-tests/redis::feeds::the_subscribers_of"],
     },
     Mutant {
@@ -181,11 +189,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a subscriber gets messages before its shard has counted it",
         seen: "they are older than its subscription",
         edits: &[edit(
-            "kv::deliver",
+            "kv-node::deliver",
             "span.contains(&heard)",
             "heard < span.end",
         )],
-        tests: &["kv/lib::redis::pubsub::registry::tests::a_subscriber"],
+        tests: &["kv-node/lib::redis::pubsub::registry::tests::a_subscriber"],
     },
     Mutant {
         id: "F18",
@@ -193,7 +201,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a transaction over shards leaves out its messages",
         seen: "PUBLISH in MULTI is lost",
         edits: &[edit(
-            "kv::store_part",
+            "kv-machine::store_part",
             "notes.for_each(",
             "notes.take(0).for_each(",
         )],

@@ -212,11 +212,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the present values that a single write reads have no size limit",
         seen: "a write of 20 kB makes every member load gigabytes, and again after each restart",
         edits: &[edit(
-            "kv::bytes",
+            "kv-machine::bytes",
             "if self.bytes > MAX_FOUND_BYTES {",
             "if self.bytes > MAX_FOUND_BYTES * 1000 {",
         )],
-        tests: &["kv/machine::operations::a_short_write_to_many"],
+        tests: &["kv-machine/machine::operations::a_short_write_to_many"],
     },
     Mutant {
         id: "X55",
@@ -236,11 +236,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a server continues although the state requires a newer version of the program",
         seen: "it answers Malformed to commands that newer members execute",
         edits: &[edit(
-            "kv::level",
+            "kv-machine::raise_level",
             "        StoreError::check_level(level, 0..=LEVEL)?;\n",
             "        let _ = StoreError::check_level(level, 0..=LEVEL);\n",
         )],
-        tests: &["kv/machine::operations::a_level_above_this_builds"],
+        tests: &["kv-machine/machine::operations::a_level_above_this_builds"],
     },
     Mutant {
         id: "X130",

@@ -22,11 +22,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the time of day of a group advances only with commands that name one",
         seen: "an outage prolongs a token",
         edits: &[edit(
-            "kv::apply_typed",
-            "if self.unix_ms > 0 || command.names_time_of_day() {",
+            "kv-machine::apply_typed",
+            "if self.shards.unix_ms() > 0 || command.names_time_of_day() {",
             "if command.names_time_of_day() {",
         )],
-        tests: &["kv/machine::level_3::a_key_goes_at_its_time_of_day"],
+        tests: &["kv-machine/machine::level_3::a_key_goes_at_its_time_of_day"],
     },
     Mutant {
         id: "K32",
@@ -34,7 +34,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a new leader waits a second before it advances the log time",
         seen: "under short leaderships a lock never expires",
         edits: &[edit(
-            "kv::run",
+            "kv-node::run",
             "(since.elapsed() / TICK_PART).clamp(TICK.0, TICK.1);",
             "(since.elapsed() / TICK_PART).clamp(TICK.1, TICK.1);",
         )],
@@ -46,11 +46,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a key that is absent at WATCH and at EXEC counts as unchanged",
         seen: "it was set and deleted in between",
         edits: &[edit(
-            "kv::is_unchanged",
+            "kv-machine::is_unchanged",
             "Ok(!changed && last <= seen - absence::ABSENT)",
             "Ok(!changed || last <= seen - absence::ABSENT)",
         )],
-        tests: &["kv/machine::level_3::a_watched_key_that_comes_and_goes"],
+        tests: &["kv-machine/machine::level_3::a_watched_key_that_comes_and_goes"],
     },
     Mutant {
         id: "K34",
@@ -58,10 +58,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the sessions of a shard are deleted with its flushed keys",
         seen: "a flush drops only keys",
         edits: &[edit(
-            "kv::sweep_counting",
-            "Some(here) if here.row.incarnation == incarnation =>",
-            "Some(here) if here.row.generation() == incarnation =>",
+            "kv-machine::sweep_counting",
+            "Some(here) if here.incarnation == incarnation =>",
+            "Some(here) if here.generation() == incarnation =>",
         )],
-        tests: &["kv/machine::level_3::a_flush_drops_keys"],
+        tests: &["kv-machine/machine::level_3::a_flush_drops_keys"],
     },
 ];

@@ -26,11 +26,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
                gets another unique id",
         seen: "earlier implementations, bug 2",
         edits: &[edit(
-            "kv::bootstrap",
+            "kv-machine::bootstrap",
             "            uid: Some(id),",
             "            uid: Some(id ^ world::random::random_u128()),",
         )],
-        tests: &["sim-tests/kv_scenarios::one_group::basic", "kv/machine::"],
+        tests: &["sim-tests/kv_scenarios::one_group::basic", "kv-machine/machine::"],
     },
     Mutant {
         id: "W03",
@@ -39,28 +39,28 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "earlier implementations, bug 3",
         edits: &[
             edit(
-                "kv::release",
-                "        let Some(here) = self.fenced(shard, num, ShardState::Leaving) else {
-            world::mark!(\"move: a late release\");
-            return refused(\"not leaving in this configuration\");
-        };
-        if !here.row.frozen {
-            return refused(\"not even frozen\");
-        }",
-                "        let _ = num;
-        let Some(here) = self.shards.get_mut(&shard) else {
-            return refused(\"not here\");
-        };",
+                "kv-machine::release",
+                "    let Some(here) = shards.fenced(shard, num, ShardState::Leaving) else {
+        world::mark!(\"move: a late release\");
+        return refused(\"not leaving in this configuration\");
+    };
+    if !here.frozen {
+        return refused(\"not even frozen\");
+    }",
+                "    let _ = num;
+    let Some(here) = shards.get(shard) else {
+        return refused(\"not here\");
+    };",
             ),
             edit(
-                "kv::answer",
-                "shards.retain(|shard| self.leaving_to(*shard, num, to).is_some());",
+                "kv-machine::answer",
+                "shards.retain(|shard| answers::leaving_to(&self.shards, *shard, num, to).is_some());",
                 "let _ = (num, to);
-                shards.retain(|shard| self.shards.contains_key(shard));",
+                shards.retain(|shard| self.shards.get(*shard).is_some());",
             ),
         ],
         tests: &[
-            "kv/shards::known_bugs::a_late_release",
+            "kv-machine/shards::known_bugs::a_late_release",
             "sim-tests/kv_scenarios::challenges::back_and_forth_wound_3",
         ],
     },
@@ -71,13 +71,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "earlier implementations, bug 4",
         edits: &[
             edit(
-                "kv::bury",
+                "kv-machine::bury",
                 "        rows.put(&keys::dead(shard, number), &dead.to_row())",
                 "        let _ = (rows, dead.to_row());
         Ok(())",
             ),
             edit(
-                "kv::sweep_counting",
+                "kv-machine::sweep_counting",
                 "                rows.put(&keys::dead(shard, incarnation), &dead.to_row())?;
             }
             None",
@@ -86,7 +86,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             ),
         ],
         tests: &[
-            "kv/shards::known_bugs::pending_deletions",
+            "kv-machine/shards::known_bugs::pending_deletions",
             "sim-tests/kv_scenarios::challenges::back_and_forth_wound_3_wound_4",
         ],
     },
@@ -193,18 +193,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "no shard of a configuration is served until all have arrived",
         seen: "earlier implementations, bug 10",
         edits: &[edit(
-            "kv::refusal",
-            "            Some(here) if here.row.accepts() => return None,",
-            "            Some(here)
-                if here.row.accepts()
-                    && (here.row.incarnation != self.meta.config
-                        || self.shards.values().all(|s| s.row.state != ShardState::Arriving)) =>
+            "kv-machine::served",
+            "Some(here) if here.accepts() => return Ok(here),",
+            "Some(here)
+                if here.accepts()
+                    && (here.incarnation != self.meta.config
+                        || self.copies.values().all(|s| s.state != ShardState::Arriving)) =>
             {
-                return None;
+                return Ok(here);
             }",
         )],
         tests: &[
-            "kv/shards::known_bugs::a_shard_that_has_arrived",
+            "kv-machine/shards::known_bugs::a_shard_that_has_arrived",
             "sim-tests/kv_scenarios::challenges::challenge_2_partial_wound_10",
         ],
     },
@@ -219,7 +219,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "for seq in acked + 1..=acked {",
         )],
         tests: &[
-            "kv/shards::known_bugs::replies_that",
+            "kv-machine/shards::known_bugs::replies_that",
             "raft/session::pruning_deletes_rows",
         ],
     },

@@ -169,7 +169,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "writes are accepted until the disk is full",
         seen: "the server stops at a flush and cannot start again",
         edits: &[edit(
-            "kv::serve",
+            "kv-node::serve",
             "let grows = ops.iter().any(Op::stores);",
             "let grows = ops.is_empty();",
         )],
@@ -181,7 +181,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a full disk refuses deletions, too",
         seen: "only an operator can free space then",
         edits: &[edit(
-            "kv::serve",
+            "kv-node::serve",
             "let grows = ops.iter().any(Op::stores);",
             "let grows = !ops.is_empty();",
         )],
@@ -193,7 +193,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a group accepts the rows of a shard although its disk is full",
         seen: "the mover must check the free space",
         edits: &[edit(
-            "kv::check_space",
+            "kv-node::check_space",
             "        let Some(disk) = self.mover.replica.full_disk_for_rows(bytes) else {",
             "        let Some(disk) = self.mover.replica.full_disk_for_rows(bytes).filter(|_| shard > 1 << 20) else {",
         )],
@@ -206,7 +206,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
                rest",
         seen: "the old owner no longer serves the shard, and the new owner has half of it",
         edits: &[edit(
-            "kv::pull_from",
+            "kv-node::pull_from",
             "            self.check_space_for_all(shard, num, from).await?;",
             "            let _ = self.check_space_for_all(shard, num, from).await;",
         )],
@@ -381,8 +381,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "I17: a client that retries a refused write keeps deletions from freeing space",
         edits: &[edit(
             "raft::entries",
-            "if !self.shared.space.is_short() {",
-            "if true {",
+            " && !self.shared.space.is_short()",
+            "",
         )],
         tests: &["raft/lib::replica::apply::tests::a_trickle"],
     },

@@ -259,11 +259,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a group that continued from a member that was behind serves a shard that it gave away",
         seen: "the new owner does not ask again, so nobody freezes the old copy",
         edits: &[edit(
-            "kv::missing",
+            "kv-machine::missing",
             "num == newest && pending_work.settled {",
             "num == newest {",
         )],
-        tests: &["kv/shards::catch_up::a_shard_that_was_given_away"],
+        tests: &["kv-machine/shards::catch_up::a_shard_that_was_given_away"],
     },
     Mutant {
         id: "M29",
@@ -295,7 +295,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "members that a group has left behind hear of that only from the group",
         seen: "cut off from it, they are a majority of the old group, and accept writes",
         edits: &[edit(
-            "kv::follow_era",
+            "kv-node::follow_era",
             "self.replica.continued_in(at.era);",
             "self.replica.continued_in(at.era.min(0));",
         )],

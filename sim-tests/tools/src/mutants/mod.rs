@@ -23,6 +23,7 @@ mod election;
 mod fed;
 mod feeds;
 mod found;
+mod guarantees;
 mod keys;
 mod known_bugs;
 mod leadership;
@@ -125,6 +126,7 @@ const FAMILIES: &[&[Mutant]] = &[
     transactions::MUTANTS,
     feeds::MUTANTS,
     collections::MUTANTS,
+    guarantees::MUTANTS,
 ];
 
 /// All known bugs, in the order of the table.

@@ -9,11 +9,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a group installs a chunk of a moving shard that does not continue its rows",
         seen: "chunks are accepted only at the shard's stored cursor",
         edits: &[edit(
-            "kv::install",
-            "        if here.row.cursor != *from ||",
-            "        if here.row.cursor != *from && num == 0 ||",
+            "kv-machine::install",
+            "if here.cursor != *from ||",
+            "if here.cursor != *from && num == 0 ||",
         )],
-        tests: &["kv/shards::known_bugs::rows_are_installed_only"],
+        tests: &["kv-machine/shards::known_bugs::rows_are_installed_only"],
     },
     Mutant {
         id: "X31",
@@ -21,11 +21,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a group that still holds shards without an owner reports that it holds none",
         seen: "a held shard keeps the group's Leave from completing",
         edits: &[edit(
-            "kv::pending_work",
-            "            holds: !self.shards.is_empty(),",
-            "            holds: self.shards.values().any(|s| s.row.state != ShardState::Held),",
+            "kv-machine::pending_work",
+            "holds: !shards.is_empty(),",
+            "holds: shards.iter().any(|(_, s)| s.state != ShardState::Held),",
         )],
-        tests: &["kv/shards::rules::shards_without_an_owner"],
+        tests: &["kv-machine/shards::rules::shards_without_an_owner"],
     },
     Mutant {
         id: "X32",
@@ -34,11 +34,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
                owner begins with an empty shard",
         seen: "each configuration carries the holder until the shard has an owner again",
         edits: &[edit(
-            "kv::enter",
+            "kv-machine::enter",
             "            .map(|(s, owner)| owner.or(old.get(s).copied().flatten()))",
             "            .map(|(s, owner)| owner.or(old.get(s).copied().flatten().filter(|_| false)))",
         )],
-        tests: &["kv/shards::rules::shards_without_an_owner"],
+        tests: &["kv-machine/shards::rules::shards_without_an_owner"],
     },
     Mutant {
         id: "X33",
@@ -154,12 +154,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
                configuration",
         seen: "the new owner must have settled this configuration or a later one",
         edits: &[edit(
-            "kv::recorded",
+            "kv-machine::recorded",
             "    record.settled >= num",
             "    record.settled + 1 >= num",
         )],
         tests: &[
-            "kv/shards::",
+            "kv-machine/shards::",
             "sim-tests/kv_scenarios::many_groups::unreliable",
         ],
     },
@@ -170,11 +170,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
                owner asks for the shard",
         seen: "a dead new owner makes a healthy shard unavailable",
         edits: &[edit(
-            "kv::accepts",
+            "kv-machine::accepts",
             "            ShardState::Leaving => !self.frozen,",
             "            ShardState::Leaving => false,",
         )],
-        tests: &["kv/shards::known_bugs::a_shard_is_served_until"],
+        tests: &["kv-machine/shards::known_bugs::a_shard_is_served_until"],
     },
     Mutant {
         id: "X43",
@@ -182,7 +182,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a group that reuses a number on empty disks replays the history as the first owner",
         seen: "a group is identified by its number and its unique id",
         edits: &[edit(
-            "kv::recorded",
+            "kv-node::recorded",
             "Ok(Some(record)) if Some(record.group.uid) == self.uid => {",
             "Ok(Some(record)) if record.group.uid != 0 => {",
         )],
@@ -207,28 +207,28 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "chunks are sent only after the freeze is applied",
         edits: &[
             edit(
-                "kv::pull",
+                "kv-machine::pull",
                 "        if !row.frozen {
             return Ok(PullReply::Freeze);
         }",
-                "        if !row.frozen && *from == Cursor::default() && self.meta.config == 0 {
+                "if !row.frozen && *from == Cursor::default() && shards.config() == 0 {
             return Ok(PullReply::Freeze);
         }",
             ),
             edit(
-                "kv::release",
-                "        if !here.row.frozen {
-            return refused(\"not even frozen\");
-        }",
+                "kv-machine::release",
+                "if !here.frozen {
+        return refused(\"not even frozen\");
+    }",
                 "",
             ),
             edit(
-                "kv::given",
+                "kv-machine::given",
                 ".filter(|d| d.to == to && d.frozen);",
                 ".filter(|d| d.to == to);",
             ),
         ],
-        tests: &["kv/shards::"],
+        tests: &["kv-machine/shards::"],
     },
     Mutant {
         id: "X57",
@@ -238,11 +238,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a group enters a configuration when all migrations for the previous one are \
                complete",
         edits: &[edit(
-            "kv::skip",
+            "kv-machine::skip",
             "if state != expected || share == (true, false) {",
             "if share == (true, false) {",
         )],
-        tests: &["kv/shards::rules"],
+        tests: &["kv-machine/shards::rules"],
     },
     Mutant {
         id: "X58",
@@ -250,11 +250,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a late skip is applied in whatever configuration the group is",
         seen: "every command of a move names its configuration",
         edits: &[edit(
-            "kv::skip",
-            "if skip.from != self.meta.config || skip.to <= skip.from {",
-            "if skip.to <= self.meta.config {",
+            "kv-machine::skip",
+            "if skip.from != shards.config() || skip.to <= skip.from {",
+            "if skip.to <= shards.config() {",
         )],
-        tests: &["kv/shards::rules"],
+        tests: &["kv-machine/shards::rules"],
     },
     Mutant {
         id: "X59",
@@ -315,16 +315,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the cursor of an arriving shard is kept only in memory",
         seen: "a member that restarts between two chunks refuses the chunk that the others accept",
         edits: &[edit(
-            "kv::install",
-            "            Some(next) => here.row.cursor = next.clone(),",
-            "            Some(next) => {
-                here.row.cursor = next.clone();
-                return Ok(Ack::Done);
-            }",
+            "kv-machine::install",
+            "self.brought(rows, at, (shard, before), ack)",
+            "if chunk.next.is_some() {
+            self.space.arrived(&self.shards, rows, shard, before)?;
+            return Ok(ack);
+        }
+        self.brought(rows, at, (shard, before), ack)",
         )],
         tests: &[
-            "kv/shards::chunks::a_receiver_that_restarts",
-            "kv/shards::walk::nothing_lost",
+            "kv-machine/shards::chunks::a_receiver_that_restarts",
+            "kv-machine/shards::walk::nothing_lost",
         ],
     },
     Mutant {
@@ -333,12 +334,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a freeze does not record its log time",
         seen: "the sessions of a moved shard have wrong ages",
         edits: &[edit(
-            "kv::freeze",
+            "kv-machine::freeze",
             "        self.frozen_ms = self.time(at.time_ms);
 ",
             "",
         )],
-        tests: &["kv/shards::ages::a_session_is_as_old"],
+        tests: &["kv-machine/shards::ages::a_session_is_as_old"],
     },
     Mutant {
         id: "X65",
@@ -346,13 +347,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the log time is not recorded when a shard without an owner is handed off",
         seen: "the sessions of a moved shard have wrong ages",
         edits: &[edit(
-            "kv::change",
+            "kv-machine::change",
             "then Leaving\");
                     row.freeze(at);",
             "then Leaving\");
                     row.frozen = true;",
         )],
-        tests: &["kv/shards::ages::a_session_grows_older"],
+        tests: &["kv-machine/shards::ages::a_session_grows_older"],
     },
     Mutant {
         id: "X66",
@@ -386,11 +387,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a forwarded write without an answer is reported as not sent",
         seen: "an unknown outcome is never reported as a failure",
         edits: &[edit(
-            "kv::forward",
+            "kv-node::forward",
             "Err(CallError::NoAnswer { .. }) => Err(Response::Unknown),",
             "Err(CallError::NoAnswer { .. }) => Err(Response::NotLeader(None)),",
         )],
-        tests: &["kv/lib::server::forwarder::tests::a_write_that_was_sent"],
+        tests: &["kv-node/lib::server::forwarder::tests::a_write_that_was_sent"],
     },
     Mutant {
         id: "X69",
@@ -398,11 +399,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "members that take each other for the leader forward a request back and forth",
         seen: "a request is forwarded at most once",
         edits: &[edit(
-            "kv::forward",
+            "kv-node::forward",
             "answer = link.call(CHANNEL, body, deadline) => answer,",
             "answer = link.call(kv_client::api::FORWARD_CHANNEL, body, deadline) => answer,",
         )],
-        tests: &["kv/lib::server::forwarder::tests::a_write_is_forwarded_once"],
+        tests: &["kv-node/lib::server::forwarder::tests::a_write_is_forwarded_once"],
     },
     Mutant {
         id: "X80",
@@ -410,7 +411,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the old copy of a shard is deleted when anyone claims that the shard has arrived",
         seen: "nothing irreversible depends on one unverified message",
         edits: &[edit(
-            "kv::serve",
+            "kv-node::serve",
             "                    self.wakeup.arrived();",
             "                    for command in plan::releases(leaving, ask.num) {
                         self.propose(command).await?;
@@ -425,7 +426,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
                contradicts it",
         seen: "nothing irreversible depends on one unverified message",
         edits: &[edit(
-            "kv::confirm",
+            "kv-node::confirm",
             "                    Ok(answer @ MoveReply::Installed(_)) => plan::answered",
             "                    Ok(answer @ MoveReply::Installed(_)) if num == 0 => plan::answered",
         )],

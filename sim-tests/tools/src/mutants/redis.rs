@@ -9,11 +9,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "an expired key stays visible until its rows are deleted",
         seen: "a key is gone at one log position, for readers and writers",
         edits: &[edit(
-            "kv::lives",
+            "kv-machine::lives",
             "        self.expires().is_none_or(|at| at.remaining(now) > 0)",
             "        self.expires().is_none_or(|at| at.remaining(now) > 0 || now.log_ms > 0)",
         )],
-        tests: &["kv/machine::redis::a_key_is_gone"],
+        tests: &["kv-machine/machine::redis::a_key_is_gone"],
     },
     Mutant {
         id: "K02",
@@ -21,12 +21,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a key loses its deadline when its shard moves",
         seen: "a lock whose owner died is never free again",
         edits: &[edit(
-            "kv::outgoing",
+            "kv-machine::outgoing",
             "    head.deadline = Some(deadline.remaining(now));",
             "    head.deadline = Some(deadline.remaining(now)).filter(|_| now.log_ms == 0);
     head.unix_ms = head.deadline.and(head.unix_ms);",
         )],
-        tests: &["kv/shards::chunks::a_key_keeps_the_time"],
+        tests: &["kv-machine/shards::chunks::a_key_keeps_the_time"],
     },
     Mutant {
         id: "K03",
@@ -34,11 +34,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a move transfers a key's deadline instead of the time that it has left",
         seen: "the log times of two groups have nothing in common",
         edits: &[edit(
-            "kv::install",
+            "kv-machine::install",
             "                head.deadline = Some(now_ms.saturating_add(left));",
             "                head.deadline = Some(left.max(now_ms.min(1)));",
         )],
-        tests: &["kv/shards::chunks::a_key_keeps_the_time"],
+        tests: &["kv-machine/shards::chunks::a_key_keeps_the_time"],
     },
     Mutant {
         id: "K04",
@@ -46,14 +46,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a key that is set again keeps the row of its old deadline",
         seen: "the new value is deleted when the old one would have expired",
         edits: &[edit(
-            "kv::store_deadline",
+            "kv-machine::store_deadline",
             "        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {",
             "        let before = before.filter(|_| now.is_none() && data.is_empty());
         for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {",
         )],
         tests: &[
-            "kv/machine::redis::commands_do",
-            "kv/machine::redis::a_key_is_gone",
+            "kv-machine/machine::redis::commands_do",
+            "kv-machine/machine::redis::a_key_is_gone",
         ],
     },
     Mutant {
@@ -62,12 +62,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a key that expired is still counted among the keys of its shard",
         seen: "DBSIZE and the sizes in `kvctl status` grow without end",
         edits: &[edit(
-            "kv::delete",
+            "kv-machine::delete",
             "    counters.remove((key.len() + head.value.len()) as u64, true);",
             "    counters.remove((key.len() + head.value.len()) as u64, true);
     counters.keys += u64::from(head.value.pieces() == 0);",
         )],
-        tests: &["kv/machine::redis::a_key_is_gone"],
+        tests: &["kv-machine/machine::redis::a_key_is_gone"],
     },
     Mutant {
         id: "K06",
@@ -75,7 +75,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the log time of an idle group stands still while its keys have deadlines",
         seen: "after a change of leader they live longer by the whole silence",
         edits: &[edit(
-            "kv::step",
+            "kv-node::step",
             "    if until_due.is_zero() || idle >= tick {",
             "    let idle = idle.min(tick / 2);
     if until_due.is_zero() || idle >= tick {",
@@ -88,12 +88,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a transaction sees only whether a watched key exists, not whether it has changed",
         seen: "WATCH compares versions",
         edits: &[edit(
-            "kv::is_unchanged",
+            "kv-machine::is_unchanged",
             "            _ => Ok(found == version),",
             "            _ => Ok(found.is_some() == version.is_some()),",
         )],
         tests: &[
-            "kv/machine::redis::a_write_that_expects",
+            "kv-machine/machine::redis::a_write_that_expects",
             "sim-tests/redis::a_watched_key",
         ],
     },
@@ -103,7 +103,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a command whose outcome is unknown is answered with a word that means \"try again\"",
         seen: "clients send the command a second time",
         edits: &[edit(
-            "kv::reply",
+            "kv-node::reply",
             "UNKNOWN the command may or may not have taken effect: {reason}",
             "TRYAGAIN {reason}",
         )],
@@ -115,7 +115,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the replies of a pipeline come in another order than its commands",
         seen: "a client takes the reply to one command for that to another",
         edits: &[edit(
-            "kv::push",
+            "kv-node::push",
             "self.running.push_back(Running::One(future))",
             "self.running.push_front(Running::One(future))",
         )],
@@ -127,7 +127,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a read in a pipeline does not wait for the writes before it",
         seen: "each command of a pipeline sees the effects of those before it",
         edits: &[edit(
-            "kv::goes_with",
+            "kv-node::goes_with",
             "        self == Phase::Any || (self == next && self != Phase::Alone)",
             "        self == Phase::Any || (next != Phase::Alone && self != Phase::Alone)",
         )],
@@ -139,7 +139,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a refused command of a pipeline is proposed again after those behind it",
         seen: "the commands of a pipeline take effect in their order",
         edits: &[edit(
-            "kv::write_in_order",
+            "kv-node::write_in_order",
             "let repeats = rest.len() == 1;",
             "let repeats = true;",
         )],
@@ -150,7 +150,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "the writes of a pipeline begin while those before them are under way",
         seen: "one that is sent again takes effect after those behind it",
-        edits: &[edit("kv::start_writes", "!self.running.is_empty() || ", "")],
+        edits: &[edit(
+            "kv-node::start_writes",
+            "!self.running.is_empty() || ",
+            "",
+        )],
         tests: &["sim-tests/redis::a_pipeline_keeps"],
     },
     Mutant {
@@ -159,7 +163,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the proxy port repeats a write that takes long under a new number",
         seen: "a write through the proxy port takes effect once",
         edits: &[edit(
-            "kv::write_across",
+            "kv-node::write_across",
             "async move { client.write_across(ops).await };",
             "async move {
                 let first = client.write_across(ops.clone());
@@ -178,7 +182,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a command on keys of different slots is accepted when one shard has them all",
         seen: "it works until the cluster has more shards",
         edits: &[edit(
-            "kv::one_slot",
+            "kv-node::one_slot",
             "        if *found.get_or_insert(slot) != slot {",
             "        if *found.get_or_insert(slot) >> 10 != slot >> 10 {",
         )],
@@ -190,7 +194,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a scan leaves a shard after the first step",
         seen: "a scan finds every key that is there from its beginning to its end",
         edits: &[edit(
-            "kv::step",
+            "kv-node::step",
             "                    Some(behind) => (from, width) = (behind, width.div_ceil(4)),",
             "                    Some(_) if rest.len() > 1 => rest = &rest[1..],
                     Some(behind) => (from, width) = (behind, width.div_ceil(4)),",
@@ -203,14 +207,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a scan skips the keys that it has no room for in a step",
         seen: "a scan finds every key that is there from its beginning to its end",
         edits: &[edit(
-            "kv::scan",
+            "kv-machine::scan",
             "        let count = (count as usize).clamp(1, SCAN_KEYS);
         let mut found = rows.range(&start, &end, count, SCAN_BYTES)?;",
             "        let count = (count as usize).clamp(1, SCAN_KEYS);
         let mut found = rows.range(&start, &end, count + 1, SCAN_BYTES)?;
         found.swap_remove(0);",
         )],
-        tests: &["kv/machine::redis::a_scan_finds"],
+        tests: &["kv-machine/machine::redis::a_scan_finds"],
     },
     Mutant {
         id: "K17",
@@ -218,19 +222,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a group accepts commands of the cluster port for a shard that it is handing off",
         seen: "writes after the freeze are lost",
         edits: &[edit(
-            "kv::execute",
-            "        if let Some(refusal) = self.refusal(shard) {
-            return Ok(refusal);
-        }
-        if let Err(reason) = self.check(shard, ops) {
-            return Ok(Response::Invalid(reason));",
-            "        if let Some(refusal) = self.refusal(shard)
-            && !self.shards.contains_key(&shard)
-        {
-            return Ok(refusal);
-        }
-        if let Err(reason) = self.check(shard, ops) {
-            return Ok(Response::Invalid(reason));",
+            "kv-machine::execute",
+            "if let Some(refusal) = self.shards.refusal(shard) {",
+            "if let Some(refusal) = self.shards.refusal(shard)
+            && self.shards.get(shard).is_none()
+        {",
         )],
         tests: &[
             "sim-tests/redis::deadlines::a_lock_is",
@@ -243,7 +239,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a transaction takes effect although a watched key has changed",
         seen: "EXEC is all or nothing",
         edits: &[edit(
-            "kv::exec",
+            "kv-node::exec",
             "            .map(|(key, version)| Op::Expect { key, version })",
             "            .map(|(key, version)| Op::Expect { key, version })
             .skip(1)",
@@ -256,7 +252,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the Redis ports look for groups where they were when they joined",
         seen: "a group whose members have moved has no leader for Redis clients",
         edits: &[edit(
-            "kv::servers",
+            "kv-node::servers",
             "self.records.get(id).map_or(joined, |record| &record.group)",
             "joined",
         )],
@@ -271,11 +267,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a shard that had no deadlines is never searched for one again",
         seen: "the rows of expired keys stay",
         edits: &[edit(
-            "kv::changing",
+            "kv-machine::changing",
             "*here.may_expire.get_mut() |= expires;",
             "",
         )],
-        tests: &["kv/machine::redis::the_next_deadline"],
+        tests: &["kv-machine/machine::redis::the_next_deadline"],
     },
     Mutant {
         id: "K21",
@@ -283,7 +279,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a connection reads no requests while its replies wait",
         seen: "a client that sends a whole pipeline before it reads is stuck",
         edits: &[edit(
-            "kv::read",
+            "kv-node::read",
             "self.is_stalled() || hides_end",
             "self.is_stalled() && self.outbox.is_empty() || hides_end",
         )],
@@ -295,11 +291,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a run goes on behind a write whose shard is elsewhere",
         seen: "replies belong to other commands",
         edits: &[edit(
-            "kv::run_each",
+            "kv-machine::run_each",
             "return Ok(Stepped::Ran(written, obstacle));",
             "continue;",
         )],
-        tests: &["kv/shards::runs::a_run_stops", "sim-tests/redis::runs::"],
+        tests: &[
+            "kv-machine/shards::runs::a_run_stops",
+            "sim-tests/redis::runs::",
+        ],
     },
     Mutant {
         id: "K41",
@@ -307,11 +306,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the changes of a step are not in the journal of a move",
         seen: "acknowledged writes are lost",
         edits: &[edit(
-            "kv::journaling",
-            "if self.moving.is_empty() {",
-            "if self.meta.level > 0 {",
+            "kv-machine::journaling",
+            "if self.moves.settled() {",
+            "if self.shards.level() > 0 {",
         )],
-        tests: &["kv/shards::runs::what_a_run_changes"],
+        tests: &["kv-machine/shards::runs::what_a_run_changes"],
     },
     Mutant {
         id: "K42",
@@ -319,7 +318,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a connection's writes do not wait for an earlier one of unknown outcome",
         seen: "that one overwrites an acknowledged write",
         edits: &[edit(
-            "kv::settle",
+            "kv-node::settle",
             "self.doubts.first() {",
             "self.doubts.first().filter(|_| false) {",
         )],

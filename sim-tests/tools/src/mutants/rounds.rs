@@ -9,11 +9,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the last round is forgotten when the shard is frozen before it",
         seen: "writes of the last moments are lost",
         edits: &[edit(
-            "kv::send",
+            "kv-machine::send",
             "None if from.round < round =>",
             "None if from.round < round && !(row.frozen && from.round > 0) =>",
         )],
-        tests: &["kv/shards::rounds::a_new_owner_that_asks_again"],
+        tests: &["kv-machine/shards::rounds::a_new_owner_that_asks_again"],
     },
     Mutant {
         id: "J02",
@@ -21,14 +21,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a row that is deleted between two rounds stays in the new copy",
         seen: "a deleted key comes back",
         edits: &[edit(
-            "kv::changed_rows",
+            "kv-machine::changed_rows",
             "let changed = (key, value);",
             "if value.is_none() && !found.is_empty() {
  continue;
  }
  let changed = (key, value);",
         )],
-        tests: &["kv/shards::rounds::whatever_changes"],
+        tests: &["kv-machine/shards::rounds::whatever_changes"],
     },
     Mutant {
         id: "J03",
@@ -36,11 +36,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "sessions are copied only in the first round",
         seen: "a write that is repeated at the new owner is executed twice",
         edits: &[edit(
-            "kv::journal",
-            "if here.row.prefix_of(shard, row) == Some(*prefix) {",
-            "if here.row.prefix_of(shard, row) == Some(*prefix) && row[0] != SESSIONS {",
+            "kv-machine::journal",
+            "if here.prefix_of(shard, row) == Some(*prefix) {",
+            "if here.prefix_of(shard, row) == Some(*prefix) && row[0] != keys::SESSIONS {",
         )],
-        tests: &["kv/shards::rounds::whatever_changes"],
+        tests: &["kv-machine/shards::rounds::whatever_changes"],
     },
     Mutant {
         id: "J04",
@@ -48,11 +48,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a round is read while its journal takes changes",
         seen: "a change behind the cursor is in no later round",
         edits: &[edit(
-            "kv::send",
+            "kv-machine::send",
             "if from.round == round && !row.frozen {",
             "if from.round == round && !row.frozen && (round == 0 || rest.is_none()) {",
         )],
-        tests: &["kv/shards::rounds::whatever_changes"],
+        tests: &["kv-machine/shards::rounds::whatever_changes"],
     },
     Mutant {
         id: "J05",
@@ -60,11 +60,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the new copy has the log time of its group",
         seen: "a key that had expired comes back, or goes early",
         edits: &[edit(
-            "kv::update",
-            "here.row.clock = delta.time_ms as i64 - at.time_ms as i64;",
+            "kv-machine::update",
+            "here.clock = delta.time_ms as i64 - at.time_ms as i64;",
             "",
         )],
-        tests: &["kv/shards::rounds::keys_have_the_time"],
+        tests: &["kv-machine/shards::rounds::keys_have_the_time"],
     },
     Mutant {
         id: "J06",
@@ -72,11 +72,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a flush keeps the journal",
         seen: "flushed keys come back at the new owner",
         edits: &[edit(
-            "kv::journal",
-            "here.row.generation() != generation;",
-            "here.row.generation() != generation && generation == 0;",
+            "kv-machine::journal",
+            "here.generation() != generation;",
+            "here.generation() != generation && generation == 0;",
         )],
-        tests: &["kv/shards::rounds::whatever_changes"],
+        tests: &["kv-machine/shards::rounds::whatever_changes"],
     },
     Mutant {
         id: "J07",
@@ -84,12 +84,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a new attempt keeps the keys of the one before",
         seen: "keys that were deleted between the two come back",
         edits: &[edit(
-            "kv::begin_attempt",
+            "kv-machine::begin_attempt",
             "if before.keys > 0 || before.bytes > 0 {",
-            "here.counters = before;
- if attempt == 0 {",
+            "*keys.counters_mut(shard) = before;
+    if attempt == 0 {",
         )],
-        tests: &["kv/shards::rounds::the_journal_for"],
+        tests: &["kv-machine/shards::rounds::the_journal_for"],
     },
     Mutant {
         id: "J08",
@@ -97,11 +97,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a delta is applied at any position of its attempt",
         seen: "a late one brings old rows back",
         edits: &[edit(
-            "kv::update",
+            "kv-machine::update",
             "if !begins && *from != position {",
             "if !begins && from.attempt != position.attempt {",
         )],
-        tests: &["kv/shards::rounds::whatever_changes"],
+        tests: &["kv-machine/shards::rounds::whatever_changes"],
     },
     Mutant {
         id: "J09",
@@ -109,7 +109,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "writers are not slowed",
         seen: "the last round is as long as the first",
         edits: &[edit(
-            "kv::answer",
+            "kv-node::answer",
             "self.wakeup.brake().sent(*shard, delta);",
             "if delta.rows.is_empty() {
  self.wakeup.brake().sent(*shard, delta);
@@ -123,11 +123,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a journal has no limit",
         seen: "a new owner that is down fills the disks of the old one",
         edits: &[edit(
-            "kv::journal",
-            "bytes > here.counters.bytes.max(LEAST_JOURNAL_LIMIT)",
+            "kv-machine::journal",
+            "bytes > keys.counters(shard).bytes.max(LEAST_JOURNAL_LIMIT)",
             "bytes == u64::MAX",
         )],
-        tests: &["kv/shards::rounds::the_journal_for"],
+        tests: &["kv-machine/shards::rounds::the_journal_for"],
     },
     Mutant {
         id: "J11",
@@ -135,7 +135,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the cluster port names the new owner while the old one serves",
         seen: "its clients wait for the whole copy",
         edits: &[edit(
-            "kv::follow_moves",
+            "kv-node::follow_moves",
             "record.settled < told.config.num",
             "record.settled > told.config.num",
         )],

@@ -16,9 +16,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "duplicates are detected when a write is proposed, not when it is applied",
         seen: "thesis §6.3",
         edits: &[
-            edit("kv::write", REPEAT, AGAIN),
+            edit("kv-machine::write", REPEAT, AGAIN),
             edit(
-                "kv::Query",
+                "kv-machine::Query",
                 "    /// For the status page; answered with a [`Page`].",
                 "    /// The stored reply of a write.
     Seen {
@@ -32,11 +32,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
     /// For the status page; answered with a [`Page`].",
             ),
             edit(
-                "kv::answer",
-                "            Query::PendingWork => Answer::PendingWork(self.pending_work()),",
-                "            Query::Seen { shard, session, seq } => {
-                let mut key = match self.shards.get(&shard) {
-                    Some(here) => super::keys::sessions(shard, here.row.incarnation),
+                "kv-machine::answer",
+                "Query::Page => Answer::Page(self.page()),",
+                "Query::Seen { shard, session, seq } => {
+                let mut key = match self.shards.get(shard) {
+                    Some(here) => crate::keys::sessions(shard, here.incarnation),
                     None => return Ok(Answer::Response(Response::Busy)),
                 };
                 key.push(b'R');
@@ -47,15 +47,15 @@ pub(super) const MUTANTS: &[Mutant] = &[
                 let stored = stored.ok().and_then(|(_, stored)| world::codec::decode(&stored));
                 Answer::Response(stored.unwrap_or(Response::Busy))
             }
-            Query::PendingWork => Answer::PendingWork(self.pending_work()),",
+            Query::Page => Answer::Page(self.page()),",
             ),
             edit(
-                "kv::refusal",
+                "kv-machine::refusal",
                 "| Query::Converted",
                 "| Query::Seen { .. } | Query::Converted",
             ),
             edit(
-                "kv::serve",
+                "kv-node::serve",
                 "            Request::Write { shard, seq, ops } => match check_write(&ops) {
                 Ok(()) => {",
                 "            Request::Write { shard, seq, ops } => match check_write(&ops) {
@@ -70,8 +70,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
             ),
         ],
         tests: &[
-            "kv/machine::operations::a_repeated_write",
-            "kv/shards::",
+            "kv-machine/machine::operations::a_repeated_write",
+            "kv-machine/shards::",
             "sim-tests/kv_scenarios::one_group::",
         ],
     },
@@ -99,8 +99,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a duplicate is executed again instead of getting the stored reply",
         seen: "thesis §6.3",
-        edits: &[edit("kv::write", REPEAT, AGAIN)],
-        tests: &["kv/machine::operations::a_repeated_write"],
+        edits: &[edit("kv-machine::write", REPEAT, AGAIN)],
+        tests: &["kv-machine/machine::operations::a_repeated_write"],
     },
     Mutant {
         id: "C06",
@@ -108,20 +108,19 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "WrongGroup is stored as the outcome of the write",
         seen: "6.824 lab 4",
         edits: &[edit(
-            "kv::write",
-            "        if let Some(refusal) = self.refusal(shard) {
-            return Ok(refusal.into());
-        }",
-            "        if let Some(refusal) = self.refusal(shard) {
-            let answer = encode(&refusal);
-            if let Some(here) = self.shards.get_mut(&shard)
-                && here.table.judge(rows, at, seq)? == Verdict::Execute
-            {
-                here.table.store(rows, at, seq, &answer)?;
-            }
-            return Ok(refusal.into());
-        }",
+            "kv-machine::write",
+            "if let Some(refusal) = self.shards.refusal(shard) {",
+            "if let Some(refusal) = self.shards.refusal(shard) {
+            if self.shards.get(shard).is_some() {
+                let table = self.sessions.table(&self.shards, shard);
+                if table.judge(rows, at, seq)? == raft::session::Verdict::Execute {
+                    table.store(rows, at, seq, &world::codec::encode(&refusal))?;
+                }
+            }",
         )],
-        tests: &["kv/shards::rules::a_frozen_shard", "kv/shards::walk"],
+        tests: &[
+            "kv-machine/shards::rules::a_frozen_shard",
+            "kv-machine/shards::walk",
+        ],
     },
 ];

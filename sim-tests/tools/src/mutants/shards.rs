@@ -9,14 +9,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "sessions do not move with the shard",
         seen: "6.824 lab 4",
         edits: &[edit(
-            "kv::export",
+            "kv-machine::export",
             "        let key = row.slice(keys::COPY_LEN..);\n",
             "        let key = row.slice(keys::COPY_LEN..);
         if key.first() == Some(&SESSIONS) {
             continue;
         }\n",
         )],
-        tests: &["kv/shards::"],
+        tests: &["kv-machine/shards::"],
     },
     Mutant {
         id: "H02",
@@ -25,18 +25,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "dgraph #4496",
         edits: &[
             edit(
-                "kv::write",
-                "        if let Some(refusal) = self.refusal(shard) {
-            return Ok(refusal.into());
-        }",
-                "        if let Some(refusal) = self.refusal(shard)
-            && !self.shards.contains_key(&shard)
-        {
-            return Ok(refusal.into());
-        }",
+                "kv-machine::write",
+                "if let Some(refusal) = self.shards.refusal(shard) {",
+                "if let Some(refusal) = self.shards.refusal(shard)
+            && self.shards.get(shard).is_none()
+        {",
             ),
             edit(
-                "kv::serve",
+                "kv-node::serve",
                 "            Request::Write { shard, seq, ops } => match check_write(&ops) {
                 Ok(()) => {",
                 "            Request::Write { shard, seq, ops } => match check_write(&ops) {
@@ -53,7 +49,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
                     }",
             ),
         ],
-        tests: &["kv/shards::rules::a_frozen_shard"],
+        tests: &["kv-machine/shards::rules::a_frozen_shard"],
     },
     Mutant {
         id: "H03",
@@ -61,12 +57,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the new owner serves a shard before it is installed",
         seen: "dgraph #4575",
         edits: &[edit(
-            "kv::accepts",
+            "kv-machine::accepts",
             "            ShardState::Absent | ShardState::Arriving | ShardState::Held => false,",
             "            ShardState::Arriving => true,
             ShardState::Absent | ShardState::Held => false,",
         )],
-        tests: &["kv/shards::"],
+        tests: &["kv-machine/shards::"],
     },
     Mutant {
         id: "H04",
@@ -75,7 +71,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
                it",
         seen: "garnet #1912",
         edits: &[edit(
-            "kv::answer",
+            "kv-node::answer",
             "        let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);",
             "        let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);
         if let Some(rows) = plan::answered(&ask.request, ask.num, answer.clone()).pop()
@@ -97,21 +93,19 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "TiKV #11457",
         edits: &[
             edit(
-                "kv::release",
-                "        let Some(here) = self.fenced(shard, num, ShardState::Leaving) else {
-            world::mark!(\"move: a late release\");",
-                "        let _ = num;
-        let Some(here) = self.fenced(shard, self.meta.config, ShardState::Leaving) else {",
+                "kv-machine::release",
+                "shards.fenced(shard, num, ShardState::Leaving)",
+                "shards.fenced(shard, shards.config(), ShardState::Leaving)",
             ),
             edit(
-                "kv::answer",
-                "shards.retain(|shard| self.leaving_to(*shard, num, to).is_some());",
-                "let _ = num;
-                shards.retain(|s| self.leaving_to(*s, self.meta.config, to).is_some());",
+                "kv-machine::answer",
+                "shards.retain(|shard| answers::leaving_to(&self.shards, *shard, num, to).is_some());",
+                "let (_, now) = (num, self.shards.config());
+                shards.retain(|s| answers::leaving_to(&self.shards, *s, now, to).is_some());",
             ),
         ],
         tests: &[
-            "kv/shards::late::",
+            "kv-machine/shards::late::",
             "sim-tests/kv_scenarios::moves::a_notice_of_an_earlier",
         ],
     },
@@ -122,23 +116,23 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "6.824 lab 4",
         edits: &[
             edit(
-                "kv::enter",
-                "if enter.num != self.meta.config + 1 {",
-                "if enter.num <= self.meta.config {",
+                "kv-machine::enter",
+                "if enter.num != shards.config() + 1 {",
+                "if enter.num <= shards.config() {",
             ),
             edit(
-                "kv::next",
+                "kv-node::next",
                 "self.mover.ctrlers.next(group, after, CONTROL).await",
                 "self.mover.ctrlers.query(None, CONTROL).await",
             ),
             edit(
-                "kv::entering",
+                "kv-machine::entering",
                 "        Some(1) => Some(Command::Enter(Enter::new(next))),
         Some(_) => Some(Command::Skip(Skip::new(after, next))),",
                 "        Some(_) => Some(Command::Enter(Enter::new(next))),",
             ),
         ],
-        tests: &["kv/shards::rules::configurations_are_entered"],
+        tests: &["kv-machine/shards::rules::configurations_are_entered"],
     },
     Mutant {
         id: "H11",
@@ -147,23 +141,23 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "scylla #20788",
         edits: &[
             edit(
-                "kv::copied",
+                "kv-machine::copied",
                 "    key[5..].copy_from_slice(&incarnation.to_be_bytes());",
                 "    let incarnation = if tag == COPY { 0 } else { incarnation };
     key[5..].copy_from_slice(&incarnation.to_be_bytes());",
             ),
             edit(
-                "kv::sweep_counting",
+                "kv-machine::sweep_counting",
                 "        for (row, value) in &found {
             rows.delete(row)?;",
-                "        let live = self.shards.contains_key(&shard);
+                "let live = shards.get(shard).is_some();
         for (row, value) in &found {
             if !live {
                 rows.delete(row)?;
             }",
             ),
         ],
-        tests: &["kv/shards::"],
+        tests: &["kv-machine/shards::"],
     },
     Mutant {
         id: "H13",
@@ -171,11 +165,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "all shards are blocked during a move",
         seen: "6.824 challenge 2",
         edits: &[edit(
-            "kv::refusal",
-            "            Some(here) if here.row.accepts() => return None,",
-            "            Some(here) if here.row.accepts() && self.settled() => return None,",
+            "kv-machine::served",
+            "Some(here) if here.accepts() => return Ok(here),",
+            "Some(here) if here.accepts() && self.copies.values().all(|s| s.peer.is_none()) => {
+                return Ok(here);
+            }",
         )],
-        tests: &["kv/shards::known_bugs::a_shard_that_has_arrived"],
+        tests: &["kv-machine/shards::known_bugs::a_shard_that_has_arrived"],
     },
     Mutant {
         id: "H17",
@@ -183,16 +179,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "ownership is checked for writes only",
         seen: "dgraph #4496",
         edits: &[edit(
-            "kv::served_for_read",
-            "        if let Some(refusal) = self.refusal(shard) {
-            return Err(refusal);
-        }",
-            "        if let Some(refusal) = self.refusal(shard)
-            && !self.shards.contains_key(&shard)
-        {
-            return Err(refusal);
-        }",
+            "kv-machine::served_for_read",
+            "self.served(shard)?;",
+            "self.served(shard).or_else(|refusal| self.get(shard).ok_or(refusal))?;",
         )],
-        tests: &["kv/shards::rules::a_frozen_shard"],
+        tests: &["kv-machine/shards::rules::a_frozen_shard"],
     },
 ];

@@ -8,15 +8,23 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "the quota refuses deletions too",
         seen: "I20: a group above its quota can never shrink",
-        edits: &[edit("kv::lacks_space_for", ".filter(|op| op.stores())", "")],
-        tests: &["kv/shards::quota::a_first_quota"],
+        edits: &[edit(
+            "kv-machine::lacks_space_for",
+            ".filter(|op| op.stores())",
+            "",
+        )],
+        tests: &["kv-machine/shards::quota::a_first_quota"],
     },
     Mutant {
         id: "D02",
         star: false,
         what: "the quota forgets a member that is not heard",
         seen: "the group outgrows the disk of a member that is away",
-        edits: &[edit("kv::disks", "heard.is_none_or(", "heard.is_some_and(")],
+        edits: &[edit(
+            "kv-node::disks",
+            "heard.is_none_or(",
+            "heard.is_some_and(",
+        )],
         tests: &["sim-tests/kv_scenarios::quota::a_group_does_not_outgrow"],
     },
     Mutant {
@@ -24,8 +32,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a first quota may be below the data",
         seen: "after an upgrade deletions do not let writes in",
-        edits: &[edit("kv::set_quota", "true => rows.bytes(),", "true => 0,")],
-        tests: &["kv/shards::quota::a_first_quota"],
+        edits: &[edit(
+            "kv-machine::set_quota",
+            "true => rows.bytes(),",
+            "true => 0,",
+        )],
+        tests: &["kv-machine/shards::quota::a_first_quota"],
     },
     Mutant {
         id: "D04",
@@ -33,11 +45,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a reservation stays when the rows arrive",
         seen: "a shard counts twice, forever",
         edits: &[edit(
-            "kv::arriving",
-            "self.space.reserve(rows, shard, left)?;",
+            "kv-machine::arrived",
+            "self.set_aside(rows, shard, left)?;",
             "let _ = left;",
         )],
-        tests: &["kv/shards::quota::an_arriving_shard"],
+        tests: &["kv-machine/shards::quota::an_arriving_shard"],
     },
     Mutant {
         id: "D05",
@@ -77,13 +89,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the quota is judged before the session",
         seen: "a write that was stored is answered as refused",
         edits: &[edit(
-            "kv::write",
-            "if let Some(instead) = self.judge_number(",
-            "if let Some(reason) = self.lacks_space_for(rows, ops) {
-                return Ok(Response::Full(reason).into());
-            }
-            if let Some(instead) = self.judge_number(",
+            "kv-machine::write",
+            "if let Some(instead) = self.sessions.judge_number(",
+            "if let Some(reason) = self.space.lacks_space_for(rows, self.shards.level(), ops) {
+            return Ok(Response::Full(reason).into());
+        }
+        if let Some(instead) = self.sessions.judge_number(",
         )],
-        tests: &["kv/shards::quota::a_repeat_gets_its_reply"],
+        tests: &["kv-machine/shards::quota::a_repeat_gets_its_reply"],
     },
 ];

@@ -9,7 +9,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a commit needs no open record",
         seen: "it changes keys whose locks it has lost",
         edits: &[edit(
-            "kv::commit_txn",
+            "kv-machine::commit_txn",
             "if self.open_record(home, id).is_none() {",
             "if false {",
         )],
@@ -21,8 +21,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a read does not wait for a lock",
         seen: "it misses a write that was acknowledged",
         edits: &[edit(
-            "kv::read_keys",
-            "if self.is_locked(shard, keys()) {",
+            "kv-machine::read_keys",
+            "if locked.has_any(keys()) {",
             "if false {",
         )],
         tests: &["explore/transactions::two_on"],
@@ -45,7 +45,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a late abort removes a committed record",
         seen: "the other shards never get their changes",
         edits: &[edit(
-            "kv::notice",
+            "kv-machine::notice",
             "(Notice::Abort, Some(_)) |",
             "(Notice::Abort, _) |",
         )],
@@ -57,10 +57,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a finish changes keys whose locks are gone",
         seen: "a repeated one overwrites newer data",
         edits: &[edit(
-            "kv::finish_txn",
+            "kv-machine::finish_txn",
             "return Ok(());",
-            "let target = self.target(shard, &self.shards[&shard], 0, 1);
-            return self.store_part(rows, target, (id.into(), part), |_| true);",
+            "let target = shards.target(shard, &shards[shard], 0, 1);
+            return store_part(keys, feeds, rows, target, (id.into(), part), |_| true);",
         )],
         tests: &["explore/transactions::two_on"],
     },
@@ -70,7 +70,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a home that is not served here says that it has no record",
         seen: "the locks of a committed transaction are released",
         edits: &[edit(
-            "kv::has_record",
+            "kv-machine::has_record",
             "Err(refusal) => refusal,",
             "Err(_) => Response::Stepped(Stepped::Over),",
         )],
@@ -82,9 +82,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a frozen copy confirms a notice",
         seen: "the new owner never gets the change",
         edits: &[edit(
-            "kv::notice",
-            "= self.refusal(shard) {",
-            "= self.refusal(shard).filter(|_| !self.txns.contains_key(&shard)) {",
+            "kv-machine::notice",
+            "= shards.refusal(shard) {",
+            "= shards.refusal(shard).filter(|_| !self.has(shard)) {",
         )],
         tests: &["explore/transactions::the_other"],
     },
@@ -94,7 +94,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "locks and records stay behind in a move",
         seen: "the new owner serves a key whose change is under way",
         edits: &[edit(
-            "kv::prefix_of",
+            "kv-machine::prefix_of",
             "DELETIONS | TRANSACTIONS",
             "DELETIONS",
         )],
@@ -106,11 +106,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the locks of a shard that has arrived are not read",
         seen: "the new owner serves a key whose change is under way",
         edits: &[edit(
-            "kv::complete",
-            "self.load_txns(rows, shard)",
+            "kv-machine::complete",
+            "txns.load(shards, rows, shard)",
             "Ok(())",
         )],
-        tests: &["kv/shards::locks::what_is_locked"],
+        tests: &["kv-machine/shards::locks::what_is_locked"],
     },
     Mutant {
         id: "T10",
@@ -118,11 +118,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "locks are not read at a start",
         seen: "a restarted member differs from the others",
         edits: &[edit(
-            "kv::rebuild",
-            "is_complete && self.meta.level >= 3",
+            "kv-machine::rebuild",
+            "is_complete && self.shards.level() >= 3",
             "is_complete && false",
         )],
-        tests: &["kv/shards::locks::a_long_record"],
+        tests: &["kv-machine/shards::locks::a_long_record"],
     },
     Mutant {
         id: "T11",
@@ -130,11 +130,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a locked key expires",
         seen: "the source of a RENAME vanishes halfway",
         edits: &[edit(
-            "kv::free_deadlines",
-            "!self.is_locked(shard, key.iter())",
+            "kv-machine::free_deadlines",
+            "!locked.has_any(key.iter())",
             "key.is_some()",
         )],
-        tests: &["kv/shards::locks::a_locked_key"],
+        tests: &["kv-machine/shards::locks::a_locked_key"],
     },
     Mutant {
         id: "T12",
@@ -142,11 +142,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a flush does not wait for locks",
         seen: "a transaction writes what it read before the flush",
         edits: &[edit(
-            "kv::awaited",
-            "if write::is_flush(ops) {",
+            "kv-machine::awaited",
+            "if is_flush(ops) {",
             "if false {",
         )],
-        tests: &["kv/shards::locks::a_locked_key"],
+        tests: &["kv-machine/shards::locks::a_locked_key"],
     },
     Mutant {
         id: "T13",
@@ -154,10 +154,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a shard with locks goes to a group of level 2",
         seen: "its locks and records are lost",
         edits: &[edit(
-            "kv::pull",
-            "self.txns.contains_key(&shard) || ", "",
+            "kv-machine::needs_rounds",
+            "txns.has(shard) || ", "",
         )],
-        tests: &["kv/shards::locks::a_shard_with"],
+        tests: &["kv-machine/shards::locks::a_shard_with"],
     },
     Mutant {
         id: "T14",
@@ -165,8 +165,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a run writes a locked key",
         seen: "the transaction overwrites it",
         edits: &[edit(
-            "kv::obstacle",
-            "self.is_locked(shard, keys)",
+            "kv-machine::obstacle",
+            "self.locked(shard).has_any(keys)",
             "(keys.count() == 0)",
         )],
         tests: &["sim-tests/kv_scenarios::transactions::they_are"],
@@ -189,7 +189,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a backup leaves out what is committed and not finished",
         seen: "it has half a transaction",
         edits: &[edit(
-            "kv::committed",
+            "kv-admin::committed",
             "Committed::new(&all)",
             "Committed::new(&all[..0])",
         )],
@@ -201,7 +201,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a record is forgotten before its shards have finished",
         seen: "half a transaction is lost with a leader",
         edits: &[edit(
-            "kv::finish_all",
+            "kv-node::finish_all",
             "let confirmed =",
             "self.tell(id.home, id, Notice::Forget).await;
             let confirmed =",
@@ -214,7 +214,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a lock is released when it is old",
         seen: "it times out just after the commit",
         edits: &[edit(
-            "kv::carry_out",
+            "kv-node::carry_out",
             "== Ok(Stepped::Over)",
             "!= Ok(Stepped::Nothing)",
         )],
@@ -225,7 +225,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "no open record is ever aborted",
         seen: "a dead coordinator keeps its keys locked",
-        edits: &[edit("kv::chores", "chores.push(Chore::Abort(*id));", "")],
+        edits: &[edit("kv-machine::chores", "chores.push(Chore::Abort(*id));", "")],
         tests: &["sim-tests/kv_scenarios::transactions::the_locks"],
     },
     Mutant {
@@ -234,7 +234,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a sign of life changes nothing",
         seen: "a slow transaction never commits",
         edits: &[edit(
-            "kv::notice",
+            "kv-machine::notice",
             "record.renewed_ms = now_ms;",
             "record.renewed_ms += now_ms * 0;",
         )],
@@ -246,7 +246,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "an open transaction has no record yet",
         seen: "its lock is released, and then it commits",
         edits: &[edit(
-            "kv::has_record",
+            "kv-machine::has_record",
             "table.records.contains_key(&id)",
             "table.records.contains_key(&id) && table.open(id).is_none()",
         )],
@@ -258,10 +258,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the steps of a transaction have no numbers",
         seen: "a repeated commit hears that it is over, and runs again",
         edits: &[edit(
-            "kv::step",
-            "let at_home = self.time_in(home, at);",
-            "let at_home = self.time_in(home, at);
-            let seq = seq.filter(|_| matches!(step, Step::Run(_) | Step::Nothing));",
+            "kv-machine::step",
+            "let at_home = self.shards.time_in(home, at);",
+            "let at_home = self.shards.time_in(home, at);
+        let seq = seq.filter(|_| matches!(step, Step::Run(_) | Step::Nothing));",
         )],
         tests: &["explore/transactions::two_on"],
     },
@@ -271,7 +271,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "locks are taken without regard to who waits",
         seen: "a hot key starves somebody",
         edits: &[edit(
-            "kv::is_first",
+            "kv-machine::is_first",
             "let mut flushes =",
             "if *intent == Intent::Lock { return true; }
         let mut flushes =",
@@ -296,12 +296,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the quota refuses a finish",
         seen: "half a transaction is missing",
         edits: &[edit(
-            "kv::notice",
-            "Ok(()) => self.finish_txn(",
-            "Ok(()) if self.lacks_space(rows, 1).is_some() => return Ok(Response::Busy),
-                Ok(()) => self.finish_txn(",
+            "kv-machine::carry_out",
+            "Command::Notice { shard, id, notice } => {",
+            "Command::Notice { shard, id, notice } => {
+                if matches!(notice, kv_client::txn::Notice::Finish(_))
+                    && self.shards.serves(shard)
+                    && self.space.lacks_space(rows, 1).is_some()
+                {
+                    return Ok(kv_client::api::Response::Busy.into());
+                }",
         )],
-        tests: &["kv/shards::locks::a_long_record"],
+        tests: &["kv-machine/shards::locks::a_long_record"],
     },
     Mutant {
         id: "T26",
@@ -309,11 +314,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "all absent keys have one version",
         seen: "a key is set and deleted between two looks",
         edits: &[edit(
-            "kv::look",
+            "kv-machine::look",
             "ABSENT | view.last_version(key)?",
             "ABSENT",
         )],
-        tests: &["kv/shards::locks::a_key_that_came"],
+        tests: &["kv-machine/shards::locks::a_key_that_came"],
     },
     Mutant {
         id: "T27",
@@ -321,7 +326,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the runs of a pipeline go to their groups at once",
         seen: "a worker finds the id of a job before the job",
         edits: &[edit(
-            "kv::write_runs",
+            "kv-node::write_runs",
             "for length in runs {",
             "if let [a, b] = runs[..] {
             let run = |n| self.write_in_order(writes.by_ref().take(n).collect(), shards);
@@ -337,20 +342,20 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a backup takes a record's changes under the lock of another",
         seen: "a finished record overwrites a later write",
         edits: &[edit(
-            "kv::new",
+            "kv-admin::new",
             "= parts.get(of)",
             "= parts.iter().find(|(at, _)| at.1 == of.1).map(|found| found.1)",
         )],
-        tests: &["kv/lib::backup::committed::tests"],
+        tests: &["kv-admin/lib::backup::committed::tests"],
     },
 Mutant { id: "T29", star: false, what: "a run that has met an obstacle is not stored", seen: "a late copy runs again",
-edits: &[edit("kv::step", "Some(seq) => self.store_reply(", "Some(_) if matches!(response, Response::Stepped(Stepped::Ran(_, Some(_)))) => Ok(response.into()),
-            Some(seq) => self.store_reply(")], tests: &["kv/shards::runs::a_run_stops"] },
+edits: &[edit("kv-machine::step", "Some(seq) => self.sessions.store_reply(", "Some(_) if matches!(response, Response::Stepped(Stepped::Ran(_, Some(_)))) => Ok(response.into()),
+            Some(seq) => self.sessions.store_reply(")], tests: &["kv-machine/shards::runs::a_run_stops"] },
 Mutant { id: "T30", star: false, what: "the other shards of a run are judged before its session", seen: "a retry hears that they have parted, and runs again",
-edits: &[edit("kv::step", "let at_home = self.time_in(home, at);", "let at_home = self.time_in(home, at);
-            if claims(step.ops(), self.total_shards()).keys().any(|at| self.refusal(*at).is_some()) {
-                return Ok(Response::Stepped(Stepped::Ran(Vec::new(), Some(Obstacle::Split))).into());
-            }")], tests: &["kv/shards::runs::a_run_stops"] },
+edits: &[edit("kv-machine::step", "let at_home = self.shards.time_in(home, at);", "let at_home = self.shards.time_in(home, at);
+        if claims(step.ops(), self.shards.total()).keys().any(|at| self.shards.refusal(*at).is_some()) {
+            return Ok(Response::Stepped(Stepped::Ran(Vec::new(), Some(Obstacle::Split))).into());
+        }")], tests: &["kv-machine/shards::runs::a_run_stops"] },
 Mutant { id: "T31", star: false, what: "the results of a shared step are handed out in another order", seen: "a connection gets the replies of another",
-edits: &[edit("kv::send_gathered", "in runs {", "in runs.into_iter().rev() {")], tests: &["sim-tests/redis::runs::connections_that"] },
+edits: &[edit("kv-node::send_gathered", "in runs {", "in runs.into_iter().rev() {")], tests: &["sim-tests/redis::runs::connections_that"] },
 ];

@@ -29,7 +29,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a group rises as soon as all its members are new",
         seen: "its servers cannot go back",
         edits: &[edit(
-            "kv::take_cluster_level",
+            "kv-node::take_cluster_level",
             "cluster.min(self.replica.common_level())",
             "cluster.max(self.replica.common_level())",
         )],
@@ -40,7 +40,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "an upgrade is finished although a member of a group is older",
         seen: "its group stays behind the cluster",
-        edits: &[edit("kv::too_old", "(reads < to)", "(reads + 1 < to)")],
+        edits: &[edit(
+            "kv-admin::too_old",
+            "(reads < to)",
+            "(reads + 1 < to)",
+        )],
         tests: &["sim-tests/kv_scenarios::upgrades::one_old_or_silent_server"],
     },
     Mutant {
@@ -49,7 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "an upgrade is finished although a server does not answer",
         seen: "that server may be older",
         edits: &[edit(
-            "kv::obstacles",
+            "kv-admin::obstacles",
             "Err(why) => Some(format!(\"cannot be reached; start or remove it ({why})\")),",
             "Err(_) => None,",
         )],
@@ -61,9 +65,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a group takes the level of the cluster whatever its members read",
         seen: "an older member of a group that joins stops",
         edits: &[
-            edit("kv::may_rise", "self.replica.common_level()", "u32::MAX"),
             edit(
-                "kv::take_cluster_level",
+                "kv-node::may_rise",
+                "self.replica.common_level()",
+                "u32::MAX",
+            ),
+            edit(
+                "kv-node::take_cluster_level",
                 "cluster.min(self.replica.common_level())",
                 "cluster",
             ),
@@ -76,11 +84,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a member goes on after an entry that it cannot decode",
         seen: "it diverges from newer members",
         edits: &[edit(
-            "kv::apply_typed",
+            "kv-machine::apply_typed",
             "None => return Err(StoreError::Unreadable { index: at.index }),",
             "None => return Ok(Response::Busy.into()),",
         )],
-        tests: &["kv/machine::operations::an_entry_that_does_not_decode"],
+        tests: &["kv-machine/machine::operations::an_entry_that_does_not_decode"],
     },
     Mutant {
         id: "U07",
@@ -100,11 +108,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a log of the first release is applied at level 2",
         seen: "members that had flushed their rows differ from those that had not",
         edits: &[edit(
-            "kv::first_release",
+            "kv-machine::first_release",
             "self.first_level = LEVEL_1;",
             "self.first_level = LEAST_LEVEL;",
         )],
-        tests: &["kv/machine::level_1::a_log_does_at_level_1"],
+        tests: &["kv-machine/machine::level_1::a_log_does_at_level_1"],
     },
     Mutant {
         id: "U09",
@@ -124,11 +132,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a move continues at its cursor of level 1",
         seen: "the rows have another order, so keys are skipped",
         edits: &[edit(
-            "kv::reach_level_2",
-            "here.row.cursor = Cursor::default();",
+            "kv-machine::reach_level_2",
+            "here.cursor = Cursor::default();",
             "let _ = Cursor::default();",
         )],
-        tests: &["kv/machine::level_1::a_frozen_shard_moves_on"],
+        tests: &["kv-machine/machine::level_1::a_frozen_shard_moves_on"],
     },
     Mutant {
         id: "U11",
@@ -136,11 +144,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a frozen copy is converted without its highest version",
         seen: "its new owner refuses its rows forever",
         edits: &[edit(
-            "kv::reach_level_2",
-            "if here.row.frozen { at.index } else { 0 }",
+            "kv-machine::reach_level_2",
+            "if here.frozen { at.index } else { 0 }",
             "at.index.min(0)",
         )],
-        tests: &["kv/machine::level_1::a_frozen_shard_moves_on"],
+        tests: &["kv-machine/machine::level_1::a_frozen_shard_moves_on"],
     },
     Mutant {
         id: "U12",
@@ -148,11 +156,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "commands of level 1 are applied between the steps of the conversion",
         seen: "they write old rows behind its cursor",
         edits: &[edit(
-            "kv::apply_at_level_1",
+            "kv-machine::apply_at_level_1",
             "Some(_) => Ok(Response::Busy.into()),",
             "Some(_) => self.replay(rows, at, command),",
         )],
-        tests: &["kv/machine::level_1::steps_are_bounded"],
+        tests: &["kv-machine/machine::level_1::steps_are_bounded"],
     },
     Mutant {
         id: "U13",
@@ -160,10 +168,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a group of level 1 answers reads",
         seen: "it finds no key, and says so",
         edits: &[edit(
-            "kv::answer",
-            "if self.is_at_level_1()\n",
-            "if self.meta.level == 0\n",
+            "kv-machine::answer",
+            "if self.shards.is_at_level_1()\n",
+            "if self.shards.level() == 0\n",
         )],
-        tests: &["kv/machine::level_1::steps_are_bounded"],
+        tests: &["kv-machine/machine::level_1::steps_are_bounded"],
     },
 ];

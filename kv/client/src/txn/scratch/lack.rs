@@ -31,6 +31,8 @@ pub(super) struct Fetched {
     pub(super) covered: u64,
     pub(super) bytes: usize,
     pub(super) pages: BTreeMap<u64, Option<Bytes>>,
+    /// It has no others.
+    pub(super) is_whole: bool,
 }
 
 impl Fetched {
@@ -124,13 +126,21 @@ impl Scratch {
         bytes
     }
 
-    /// Takes over the pages of an earlier copy, where the keys have not changed since. And its work
-    /// and its time of day: a script may make the name of a key of that.
-    pub fn inherit(&mut self, earlier: Scratch) {
-        self.work = earlier.work;
-        if earlier.now.unix_ms > 0 {
+    /// Takes over the time of day of an earlier copy whose locks are still held, if all keys that
+    /// were locked since are absent. A script may have made their names of that time.
+    pub fn keep_time_of(&mut self, earlier: &Scratch) {
+        let is_new = |name| !earlier.keys.contains_key(name);
+        let has_found = self
+            .found()
+            .any(|(name, found)| found.exists() && is_new(name));
+        if earlier.now.unix_ms > 0 && !has_found {
             self.now = earlier.now;
         }
+    }
+
+    /// Takes over the work of an earlier copy, and its pages where the keys have not changed since.
+    pub fn inherit(&mut self, earlier: Scratch) {
+        self.work = earlier.work;
         for (name, Key { fetched, found, .. }) in earlier.keys {
             if let Some(key) = self
                 .keys

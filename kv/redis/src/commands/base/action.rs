@@ -2,8 +2,10 @@
 //! the server matches on these names without a default, so none can be left without an answer.
 
 use super::arguments::{Call, Clock, Parsed};
+use super::executor::Executor;
 use super::op::Op;
 use super::operation::Level;
+use super::words::Words;
 use crate::Reply;
 use crate::channels::Kind;
 use bytes::Bytes;
@@ -38,6 +40,15 @@ pub enum Script {
     Function,
 }
 
+/// What [`Local::Kill`] ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Killed {
+    /// `SCRIPT KILL`.
+    Scripts,
+    /// `FUNCTION KILL`.
+    Functions,
+}
+
 /// Subcommands of `SCRIPT` and `FUNCTION`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Library {
@@ -70,7 +81,16 @@ pub struct Parser {
     /// Words of the name.
     pub(super) words: usize,
     pub(super) level: Level,
-    pub(super) parse: fn(Call) -> Parsed<Op>,
+    pub(super) form: Form,
+}
+
+/// The form in which a request travels.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Form {
+    /// The operation that this function makes of it.
+    Typed(fn(Call) -> Parsed<Op>),
+    /// Its words.
+    Words(Executor),
 }
 
 impl Parser {
@@ -85,7 +105,11 @@ impl Parser {
     /// The reply that says what is wrong with the arguments.
     pub fn parse(&self, request: &[Bytes], clock: Clock) -> Result<Op, Reply> {
         let (name, args) = (self.name, &request[self.words..]);
-        let op = (self.parse)(Call { name, args, clock })?;
+        let call = Call { name, args, clock };
+        let op = match &self.form {
+            Form::Typed(parse) => parse(call)?,
+            Form::Words(executor) => Words::parse(executor, call)?.into(),
+        };
         debug_assert!(
             op.level() <= self.level(),
             "the row of {name} has too low a level"
@@ -124,6 +148,8 @@ pub enum Local {
     Help,
     /// `SLOWLOG`, `LATENCY`, and `CONFIG SET` for their settings.
     Instrument(Instrument),
+    /// `SCRIPT KILL`, `FUNCTION KILL`.
+    Kill(Killed),
     /// `LASTSAVE`.
     LastSave,
     /// `MONITOR`.
@@ -320,17 +346,17 @@ pub enum Control {
 }
 
 impl Action {
-    /// Whether it changes how replies are sent, shows or ends connections, or shows or resets what
-    /// was counted: the replies before it must have been sent.
+    /// Whether it changes how replies are sent, shows or ends connections, shows the time, or
+    /// shows or resets what was counted: the replies before it must have been sent.
     pub fn changes_replies(&self) -> bool {
         use {Control::*, Local::*};
         match self {
-            Action::Local(Hello | Client(_) | Instrument(_) | Monitor | ResetStat)
+            Action::Local(Hello | Client(_) | Instrument(_) | Monitor | ResetStat | Time)
             | Action::Remote(Remote::Pubsub(_))
             | Action::Control(Reset) => true,
             Action::Local(
                 Acl(_) | Auth | Command(_) | ConfigGet | Help | LastSave | ReadOnly | ReadWrite
-                | Select | Time | Unwatch | Wait,
+                | Kill(_) | Select | Unwatch | Wait,
             )
             | Action::Control(Discard | Exec | Multi | Quit | Watch)
             | Action::Parse(_)

@@ -1,8 +1,8 @@
 //! What parsers are given, and what they share. Errors are replies, in Redis's words.
 
-use super::op::{Op, Read, Write};
-use crate::{Reply, number};
+use crate::{Reply, double, number};
 use bytes::Bytes;
+use std::time::Duration;
 
 pub(crate) type Parsed<T> = Result<T, Reply>;
 
@@ -30,14 +30,6 @@ impl Call<'_> {
     }
 }
 
-pub(crate) fn read(read: Read) -> Parsed<Op> {
-    Ok(Op::Read(read))
-}
-
-pub(crate) fn write(write: Write) -> Parsed<Op> {
-    Ok(Op::Write(write))
-}
-
 pub(crate) fn syntax_error() -> Reply {
     Reply::error("syntax error")
 }
@@ -61,16 +53,15 @@ pub(crate) fn integer(text: &[u8]) -> Parsed<i64> {
     number::integer(text).ok_or_else(not_an_integer)
 }
 
-/// An error that Redis finds only when the key exists.
-pub(crate) fn if_present(args: &[Bytes], absent: Option<i64>, error: Reply) -> Op {
-    let Reply::Error(error) = error else {
-        unreachable!("parsing fails with an error");
-    };
-    Op::Read(Read::Refused {
-        key: args[0].clone(),
-        absent,
-        error,
-    })
+/// The timeout of a pop, in seconds.
+pub(crate) fn timeout(text: &[u8]) -> Result<Option<Duration>, Reply> {
+    match double::parse(text).map(|seconds| (seconds * 1000.0).ceil()) {
+        None => Err(Reply::error("timeout is not a float or out of range")),
+        Some(0.0) => Ok(None),
+        Some(..0.0) => Err(Reply::error("timeout is negative")),
+        Some(ms @ ..9e18) => Ok(Some(Duration::from_millis(ms as u64))),
+        Some(_) => Err(Reply::error("timeout is out of range")),
+    }
 }
 
 /// Arguments behind the name, and options in lower case.

@@ -1,7 +1,8 @@
 //! What the function of a command on collections is given, and what these functions share.
 
-use super::arguments::syntax;
-use super::words::{Attempt, Words};
+use super::arguments::{syntax, timeout};
+use super::sent::{Attempt, Sent};
+use super::signature::Signature;
 use crate::collection::Collection;
 use crate::collection::db::{Db, for_each};
 use crate::{Kind, Protocol, Reply, double, number};
@@ -14,25 +15,32 @@ pub(crate) use crate::collection::db::Run;
 /// A command while it runs.
 pub(crate) struct Cx<'a> {
     pub(crate) db: &'a dyn Db,
-    pub(crate) words: &'a Words,
+    pub(crate) signature: &'a Signature,
+    sent: &'a Sent,
     /// The arguments behind its name.
     pub(crate) args: &'a [Bytes],
     drawn: Cell<u64>,
 }
 
 impl<'a> Cx<'a> {
-    pub(super) fn new(db: &'a dyn Db, words: &'a Words) -> Cx<'a> {
-        let (args, drawn) = (words.args(), Cell::new(0));
+    pub(super) fn new(db: &'a dyn Db, signature: &'a Signature, sent: &'a Sent) -> Cx<'a> {
         Cx {
             db,
-            words,
-            args,
-            drawn,
+            signature,
+            sent,
+            args: signature.args(&sent.words),
+            drawn: Cell::new(0),
         }
     }
 
     pub(crate) fn name(&self) -> &'static str {
-        self.words.row().name
+        self.signature.name
+    }
+
+    /// The keys that its row calls movable.
+    pub(crate) fn movable_keys(&self) -> &'a [Bytes] {
+        let (words, movable) = (&self.sent.words, self.signature.movable);
+        &words[movable.map_or(0..0, |keys| keys.places(words))]
     }
 
     /// The collection of the first argument.
@@ -64,22 +72,24 @@ impl<'a> Cx<'a> {
     }
 
     pub(crate) fn attempt(&self) -> Attempt {
-        self.words.sent().attempt
+        self.sent.stamp.attempt
     }
 
     pub(crate) fn is_v3(&self) -> bool {
-        self.words.sent().protocol == Protocol::V3
+        self.sent.protocol == Protocol::V3
     }
 
     /// The time of day, milliseconds since 1970.
     pub(crate) fn unix_ms(&self) -> u64 {
-        self.db.now().unix_ms.max(self.words.sent().unix_ms)
+        debug_assert!(self.signature.dated, "the row must say `dated`");
+        self.db.now().unix_ms.max(self.sent.unix_ms)
     }
 
     /// A number below `end` that follows from the seed in the operation.
     pub(crate) fn draw(&self, end: u64) -> u64 {
+        debug_assert!(self.signature.draws, "the row must say `draws`");
         let number = self.drawn.replace(self.drawn.get() + 1);
-        xxh3_64_with_seed(&number.to_le_bytes(), self.words.sent().seed) % end.max(1)
+        xxh3_64_with_seed(&number.to_le_bytes(), self.sent.seed) % end.max(1)
     }
 
     /// Pairs: each a list of its own in RESP3, and all in one in RESP2.
@@ -98,7 +108,7 @@ impl<'a> Cx<'a> {
         ends: [&str; 2],
     ) -> Run<(&'a [Bytes], bool, u64)> {
         at_least(1, &self.args[from], "numkeys should be greater than 0")?;
-        let keys = self.words.movable();
+        let keys = self.movable_keys();
         let ([_, ..], [end, options @ ..]) = (keys, &self.args[from + 1 + keys.len()..]) else {
             return syntax();
         };
@@ -113,15 +123,15 @@ impl<'a> Cx<'a> {
         if options.len() > 2 {
             return syntax();
         } else if from > 0 {
-            crate::blocking::timeout(&self.args[0])?;
+            timeout(&self.args[0])?;
         }
         Ok((keys, end, count))
     }
 
     /// The keys of `BLPOP` and its like, which a timeout follows.
     pub(crate) fn before_timeout(&self) -> Run<&'a [Bytes]> {
-        let (keys, timeout) = self.args.split_at(self.args.len() - 1);
-        crate::blocking::timeout(&timeout[0]).map(|_| keys)
+        let (keys, seconds) = self.args.split_at(self.args.len() - 1);
+        timeout(&seconds[0]).map(|_| keys)
     }
 }
 

@@ -1,10 +1,22 @@
 //! What all families are built from. Nothing here changes for a new command on keys.
+//!
+//! The modules stand in layers, from the bottom up.
 
-pub(crate) mod action;
+// The parts of a request, and what is known of them.
 pub(crate) mod arguments;
-pub(crate) mod context;
 pub(crate) mod movable;
-pub mod op;
 pub(crate) mod operation;
-pub(crate) mod row;
+pub(crate) mod sent;
+pub(crate) mod signature;
+
+// How a command on collections is carried out.
+pub(crate) mod context;
+pub(crate) mod executor;
 pub(crate) mod words;
+
+// What the log carries.
+pub mod op;
+
+// Rows, which turn requests into that.
+pub(crate) mod action;
+pub(crate) mod row;

@@ -5,7 +5,9 @@
 //! are declared by their family, and travel in the variant `Family`.
 
 use super::super::{FamilyRead, FamilyWrite};
+use super::arguments::Parsed;
 use super::words::Words;
+use crate::Reply;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -310,4 +312,33 @@ pub enum Op {
     Read(Read),
     /// It may change something.
     Write(Write),
+}
+
+impl From<Words> for Op {
+    fn from(words: Words) -> Op {
+        match words.signature().writes {
+            true => Op::Write(Write::Words(words)),
+            false => Op::Read(Read::Words(words)),
+        }
+    }
+}
+
+pub(crate) fn read(read: Read) -> Parsed<Op> {
+    Ok(Op::Read(read))
+}
+
+pub(crate) fn write(write: Write) -> Parsed<Op> {
+    Ok(Op::Write(write))
+}
+
+/// An error that Redis finds only when the key exists.
+pub(crate) fn if_present(args: &[Bytes], absent: Option<i64>, error: Reply) -> Op {
+    let Reply::Error(error) = error else {
+        unreachable!("parsing fails with an error");
+    };
+    Op::Read(Read::Refused {
+        key: args[0].clone(),
+        absent,
+        error,
+    })
 }

@@ -7,7 +7,7 @@ use crate::{Keyspace, KeyspaceMut, Reply};
 use bytes::Bytes;
 
 /// A feature level: see [`crate::level`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Level(pub(crate) u32);
 
 /// An operation that changes nothing. `'a` is the life of its arguments.

@@ -1,12 +1,13 @@
 //! A row of the table of commands, and how a family writes one.
 
-use super::action::{Action, Control, InTransaction, Local, Parser, Remote, Script};
+use super::action::{Action, Control, Form, InTransaction, Local, Parser, Remote, Script};
 use super::arguments::{Call, Parsed};
-use super::context::Cx;
+use super::executor::{Executor, Function, Revision};
 use super::movable::Movable;
 use super::op::Op;
 use super::operation::Level;
-use super::words::{self, Executor};
+use super::sent::FIRST_LEVEL;
+use super::signature::{self, Predicate, Signature, Wait};
 use crate::{Reply, database, level};
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -28,7 +29,6 @@ pub struct Command {
     pub uses: &'static [&'static str],
     /// Further keys, whose places depend on the request, with their flags.
     pub movable: Option<(&'static str, Movable)>,
-    pub(super) executor: Option<Executor>,
     /// Hints for clients of a cluster, separated by spaces.
     pub tips: &'static str,
     /// Categories of access control, separated by spaces.
@@ -84,7 +84,11 @@ struct Without {
 }
 
 /// A row that does not say yet what is done with a request. It becomes a [`Command`] by saying so.
-pub(crate) struct Row(Command);
+pub(crate) struct Row {
+    row: Command,
+    /// Only a command on collections keeps it.
+    signature: Signature,
+}
 
 /// Begins a row. The columns are the fields of [`Command`] with these names.
 #[expect(clippy::too_many_arguments, reason = "a row has as many columns")]
@@ -105,14 +109,13 @@ pub(crate) const fn command(
         words += (byte == b'|') as usize;
         at += 1;
     }
-    Row(Command {
+    let row = Command {
         name,
         arity,
         flags,
         keys,
         uses: &[],
         movable: None,
-        executor: None,
         tips: "",
         categories,
         since,
@@ -123,43 +126,129 @@ pub(crate) const fn command(
         subcommands: &[],
         words,
         without: None,
-    })
+    };
+    let signature = Signature {
+        name,
+        words: words as u8,
+        arity,
+        keys,
+        movable: None,
+        writes: has_word(flags, "write"),
+        grows: has_word(flags, "denyoom"),
+        dated: false,
+        draws: false,
+        returns_elements: false,
+        roams: None,
+        waits: None,
+    };
+    Row { row, signature }
+}
+
+/// Whether a word is one of those in a list, which spaces separate.
+const fn has_word(list: &str, word: &str) -> bool {
+    let (mut rest, mut begins) = (list.as_bytes(), true);
+    while let Some((first, behind)) = rest.split_at_checked(word.len()) {
+        if begins
+            && matches!(behind, [] | [b' ', ..])
+            && first.eq_ignore_ascii_case(word.as_bytes())
+        {
+            return true;
+        }
+        (begins, rest) = (rest[0] == b' ', rest.split_at(1).1);
+    }
+    false
 }
 
 impl Row {
     /// See [`Command::uses`]. A command with keys must say it.
-    pub(crate) const fn using(self, uses: &'static [&'static str]) -> Row {
-        Row(Command { uses, ..self.0 })
+    pub(crate) const fn using(mut self, uses: &'static [&'static str]) -> Row {
+        self.row.uses = uses;
+        self
     }
 
     /// It uses its keys with these `flags` if no argument from the place `from` on is one of the
     /// `options`.
     pub(crate) const fn without(
-        self,
+        mut self,
         from: usize,
         options: &'static [&'static str],
         flags: &'static str,
     ) -> Row {
-        let without = Some(Without {
+        self.row.without = Some(Without {
             from,
             options,
             flags,
         });
-        Row(Command { without, ..self.0 })
+        self
     }
 
     /// See [`Command::movable`].
-    pub(crate) const fn movable(self, flags: &'static str, keys: Movable) -> Row {
-        Row(Command {
-            movable: Some((flags, keys)),
-            ..self.0
-        })
+    pub(crate) const fn movable(mut self, flags: &'static str, keys: Movable) -> Row {
+        self.row.movable = Some((flags, keys));
+        self.signature.movable = Some(keys);
+        self
     }
 
-    /// A request travels as its [words](words::Words), and this function carries it out.
-    pub(crate) const fn executed(mut self, run: fn(&Cx) -> Parsed<Reply>) -> Command {
-        self.0.executor = Some(Executor::new(&self.0, run));
-        self.parsed(Level(3), words::parse)
+    /// Its function draws random numbers.
+    pub(crate) const fn draws(mut self) -> Row {
+        self.signature.draws = true;
+        self
+    }
+
+    /// Its function needs the time of day.
+    pub(crate) const fn dated(mut self) -> Row {
+        self.signature.dated = true;
+        self
+    }
+
+    /// See [`Signature::returns_elements`].
+    pub(crate) const fn returns_elements(mut self) -> Row {
+        self.signature.returns_elements = true;
+        self
+    }
+
+    /// With such arguments its function reads keys that the request does not name.
+    pub(crate) const fn roams_if(mut self, roams: Predicate) -> Row {
+        self.signature.roams = Some(roams);
+        self
+    }
+
+    /// It blocks. Its function is one try.
+    pub(crate) const fn waits(mut self, wait: Wait) -> Row {
+        self.signature.waits = Some(wait);
+        self
+    }
+
+    /// A request travels as its words, from this level on, and this function carries it out.
+    pub(crate) const fn executed(self, level: Level, run: Function) -> Command {
+        self.revised(level, run, &[])
+    }
+
+    /// The same for a command to which later levels have added options or corrections.
+    pub(crate) const fn revised(
+        self,
+        level: Level,
+        run: Function,
+        revisions: &'static [Revision],
+    ) -> Command {
+        let signature = self.signature;
+        assert!(level.0 >= FIRST_LEVEL, "no lower level has words");
+        assert!(
+            signature.waits.is_some() == has_word(self.row.flags, "blocking"),
+            "a row has `waits` if it blocks"
+        );
+        let (mut newest, mut later) = (level, revisions);
+        while let [next, rest @ ..] = later {
+            assert!(next.level.0 > newest.0, "each revision has a higher level");
+            (newest, later) = (next.level, rest);
+        }
+        let executor = Executor {
+            signature,
+            level,
+            run,
+            revisions,
+        };
+        self.logged(newest, Form::Words(executor))
     }
 
     /// The server runs Lua.
@@ -168,19 +257,24 @@ impl Row {
     }
 
     /// See [`Command::tips`].
-    pub(crate) const fn tips(self, tips: &'static str) -> Row {
-        Row(Command { tips, ..self.0 })
+    pub(crate) const fn tips(mut self, tips: &'static str) -> Row {
+        self.row.tips = tips;
+        self
     }
 
     /// A request becomes an operation on keys, of at most this level.
     pub(crate) const fn parsed(self, level: Level, parse: fn(Call) -> Parsed<Op>) -> Command {
+        self.logged(level, Form::Typed(parse))
+    }
+
+    const fn logged(self, level: Level, form: Form) -> Command {
         assert!(level.0 <= level::NEWEST, "raise level::NEWEST");
-        let Command { name, words, .. } = self.0;
+        let Command { name, words, .. } = self.row;
         let parser = Parser {
             name,
             words,
             level,
-            parse,
+            form,
         };
         self.finish(Action::Parse(parser), InTransaction::Queued)
     }
@@ -211,21 +305,21 @@ impl Row {
 
     /// Only its subcommands do something.
     pub(crate) const fn container(self, subcommands: &'static [Subcommand]) -> Command {
-        assert!(self.0.arity <= -2, "a container needs a subcommand");
+        assert!(self.row.arity <= -2, "a container needs a subcommand");
         self.finish(Action::Container, InTransaction::Refused)
             .with_subcommands(subcommands)
     }
 
     const fn finish(self, action: Action, in_transaction: InTransaction) -> Command {
-        let has_keys = self.0.keys.0 > 0;
+        let has_keys = self.row.keys.0 > 0;
         assert!(
-            has_keys != self.0.uses.is_empty(),
+            has_keys != self.row.uses.is_empty(),
             "a row has `using` if it has keys"
         );
         Command {
             action,
             in_transaction,
-            ..self.0
+            ..self.row
         }
     }
 }
@@ -249,11 +343,17 @@ impl Command {
 
     /// Whether it may have this number of arguments, its name included.
     pub fn takes(&self, arguments: usize) -> bool {
-        let least = self.arity.unsigned_abs() as usize;
-        if self.arity < 0 {
-            arguments >= least
-        } else {
-            arguments == least
+        signature::takes(self.arity, arguments)
+    }
+
+    /// What carries it out, if its requests travel as words.
+    pub(crate) fn executor(&self) -> Option<&Executor> {
+        match &self.action {
+            Action::Parse(Parser {
+                form: Form::Words(executor),
+                ..
+            }) => Some(executor),
+            _ => None,
         }
     }
 
@@ -327,23 +427,12 @@ impl Command {
         keys
     }
 
-    /// The places of the keys in a request with a number of arguments that it takes.
-    pub(crate) fn places(&self, request: &[Bytes]) -> impl Iterator<Item = usize> + use<> {
-        let (first, last, step) = self.keys;
-        let last = if last < 0 {
-            request.len() as i32 + last
-        } else {
-            last
-        };
-        let fixed = (first.max(1) as usize..=last as usize).step_by(step.max(1) as usize);
-        fixed.chain(self.movable.map_or(0..0, |(_, keys)| keys.places(request)))
-    }
-
-    /// Such a request with its keys in a database. Channels are of none.
+    /// A request that it takes, with its keys in a database. Channels are of none.
     pub fn in_database<'a>(&self, number: u8, request: &'a [Bytes]) -> Cow<'a, [Bytes]> {
         let mut moved = Cow::Borrowed(request);
         if number > 0 && self.group != "pubsub" {
-            for place in self.places(request) {
+            let movable = self.movable.map(|(_, keys)| keys);
+            for place in signature::places(self.keys, movable, request) {
                 moved.to_mut()[place] = database::key(number, &request[place]);
             }
         }

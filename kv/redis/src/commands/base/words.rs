@@ -2,155 +2,92 @@
 //! the store must know, and its function reads the arguments when it runs, as Redis does: many an
 //! error depends on what the key holds.
 
-use super::arguments::{Call, Parsed};
+use super::arguments::{Call, Parsed, wrong_number};
 use super::context::Cx;
-use super::op::{Op, Read, Write};
+use super::executor::Executor;
 use super::operation::{Level, Properties, ReadOperation, WriteOperation};
-use super::row::Command;
+use super::sent::{Attempt, Sent, Stamp};
+use super::signature::{Signature, places, takes};
 use crate::collection::db::{Db, reading, writing};
 use crate::memory::Memory;
-use crate::{Keyspace, KeyspaceMut, Protocol, Reply, table};
+use crate::{Keyspace, KeyspaceMut, Protocol, Reply};
 use bytes::Bytes;
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Serialize, Serializer};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// The function of a row, and what follows from its columns.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Executor {
-    run: fn(&Cx) -> Parsed<Reply>,
-    writes: bool,
-    grows: bool,
-    /// It needs the time of day.
-    dated: bool,
-    draws: bool,
-    /// Its reply may have elements.
-    accesses: bool,
-    pub(crate) blocks: bool,
-}
-
-const fn contains(text: &str, part: &str) -> bool {
-    let mut text = text.as_bytes();
-    while let Some((first, _)) = text.split_at_checked(part.len()) {
-        if first.eq_ignore_ascii_case(part.as_bytes()) {
-            return true;
-        }
-        text = text.split_at(1).1;
-    }
-    false
-}
-
-impl Executor {
-    pub(super) const fn new(row: &Command, run: fn(&Cx) -> Parsed<Reply>) -> Executor {
-        Executor {
-            run,
-            writes: contains(row.flags, "write"),
-            grows: contains(row.flags, "denyoom"),
-            dated: contains(row.group, "stream"),
-            draws: contains(row.name, "rand") || contains(row.name, "spop"),
-            accesses: row.movable.is_some()
-                || contains(row.name, "claim")
-                || contains(row.uses[0], "access delete"),
-            blocks: contains(row.flags, "blocking"),
-        }
-    }
-}
-
-/// Which try of a [blocking](crate::blocking) command it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Attempt {
-    First,
-    Again,
-    /// `XREAD` only says which ids it would begin behind, `XREADGROUP` in how many streams it
-    /// would find something.
-    Probe,
-}
-
-/// What logs and the wire carry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Sent {
-    words: Vec<Bytes>,
-    /// Some replies have another shape in RESP3.
-    pub(super) protocol: Protocol,
-    pub(super) attempt: Attempt,
-    /// Of a command that draws.
-    pub(super) seed: u64,
-    /// Of a read that shows idle times: a group's time of day stands still between its writes.
-    pub(super) unix_ms: u64,
-}
-
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 struct Resolved {
     sent: Sent,
-    row: &'static Command,
+    executor: Executor,
     places: SmallVec<[usize; 2]>,
 }
 
 /// A command on collections.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Words(Arc<Resolved>);
 
-pub(super) fn parse(Call { name, args, clock }: Call) -> Parsed<Op> {
-    let mut resolved = resolve(Sent {
-        words: name
-            .split('|')
-            .map(Bytes::from)
-            .chain(args.iter().cloned())
-            .collect(),
-        protocol: Protocol::V2,
-        attempt: Attempt::First,
-        seed: 0,
-        unix_ms: 0,
-    })?;
-    if resolved
-        .row
-        .executor
-        .is_some_and(|of| of.dated && !of.writes)
-    {
-        resolved.sent.unix_ms = clock.unix_ms as u64;
-    }
-    let words = Words(resolved.into());
-    match words.0.places.is_empty() {
-        true => Err(words.without_keys()),
-        false => Ok(words.into()),
-    }
-}
-
-fn resolve(sent: Sent) -> Parsed<Resolved> {
-    let row = table::resolve(&sent.words)?;
-    let places = row.places(&sent.words).collect();
-    Ok(Resolved { sent, row, places })
-}
-
 impl Words {
-    /// Its row.
-    pub fn row(&self) -> &'static Command {
-        self.0.row
+    /// `None`: the command takes another number of arguments, or has no function for the level.
+    pub(crate) fn new(executor: &Executor, sent: Sent) -> Option<Words> {
+        let of = &executor.signature;
+        if !takes(of.arity, sent.words.len()) || executor.function(sent.stamp.level).is_none() {
+            return None;
+        }
+        let places = places(of.keys, of.movable, &sent.words).collect();
+        Some(Words(Arc::new(Resolved {
+            sent,
+            executor: *executor,
+            places,
+        })))
+    }
+
+    /// A request, at the lowest level that has all its options.
+    pub(super) fn parse(executor: &Executor, Call { name, args, clock }: Call) -> Parsed<Words> {
+        let shows_time = executor.signature.dated && !executor.signature.writes;
+        let sent = Sent {
+            words: name
+                .split('|')
+                .map(Bytes::from)
+                .chain(args.iter().cloned())
+                .collect(),
+            protocol: Protocol::V2,
+            stamp: Stamp {
+                level: executor.level_of(args, executor.level),
+                attempt: Attempt::First,
+            },
+            seed: 0,
+            unix_ms: if shows_time { clock.unix_ms as u64 } else { 0 },
+        };
+        let words = Words::new(executor, sent).ok_or_else(|| wrong_number(name))?;
+        match words.0.places.is_empty() {
+            true => Err(words.without_keys()),
+            false => Ok(words),
+        }
     }
 
     /// Whether its reply may have elements, which may be long.
     pub fn returns_elements(&self) -> bool {
-        self.executor().accesses
+        self.signature().returns_elements
     }
 
     /// Whether it reads keys that it does not name.
     pub fn roams(&self) -> bool {
-        self.row().name.starts_with("sort") && super::super::sort::roams(self.args())
+        self.signature()
+            .roams
+            .is_some_and(|roams| roams(self.args()))
     }
 
-    pub(crate) fn executor(&self) -> &'static Executor {
-        self.row()
-            .executor
-            .as_ref()
-            .expect("only such rows have words")
+    pub(crate) fn signature(&self) -> &Signature {
+        &self.0.executor.signature
     }
 
-    pub(super) fn sent(&self) -> &Sent {
+    pub(crate) fn sent(&self) -> &Sent {
         &self.0.sent
     }
 
     pub(crate) fn args(&self) -> &[Bytes] {
-        self.row().args(&self.sent().words)
+        self.signature().args(&self.sent().words)
     }
 
     /// No key may change its place.
@@ -162,24 +99,23 @@ impl Words {
         self.0.places.iter().map(|place| &self.sent().words[*place])
     }
 
-    /// The keys that its row calls movable.
-    pub(crate) fn movable(&self) -> &[Bytes] {
-        let words = &self.sent().words;
-        &words[self
-            .row()
-            .movable
-            .map_or(0..0, |(_, keys)| keys.places(words))]
+    /// Takes the corrections up to a level that the cluster has reached.
+    pub(crate) fn correct(&mut self, reached: Level) {
+        let level = self.0.executor.level_of(self.args(), reached);
+        if level > self.sent().stamp.level {
+            Arc::make_mut(&mut self.0).sent.stamp.level = level;
+        }
     }
 
     pub(crate) fn set_client(&mut self, protocol: Protocol, seed: impl FnOnce() -> u64) {
-        let seed = self.executor().draws.then(seed).unwrap_or(0);
+        let seed = self.signature().draws.then(seed).unwrap_or(0);
         let sent = &mut Arc::make_mut(&mut self.0).sent;
         (sent.protocol, sent.seed) = (protocol, seed);
     }
 
     pub(crate) fn in_attempt(&self, attempt: Attempt) -> Words {
         let mut words = self.clone();
-        Arc::make_mut(&mut words.0).sent.attempt = attempt;
+        Arc::make_mut(&mut words.0).sent.stamp.attempt = attempt;
         words
     }
 
@@ -191,18 +127,18 @@ impl Words {
 
     fn run(&self, db: &dyn Db) -> Parsed<Reply> {
         db.spend(256 * self.args().len() as u64)?;
-        (self.executor().run)(&Cx::new(db, self))
+        let function = self.0.executor.function(self.sent().stamp.level);
+        function.expect("a level of its command")(&Cx::new(db, self.signature(), self.sent()))
     }
 }
 
-impl From<Words> for Op {
-    fn from(words: Words) -> Op {
-        match words.executor().writes {
-            true => Op::Write(Write::Words(words)),
-            false => Op::Read(Read::Words(words)),
-        }
+impl PartialEq for Words {
+    fn eq(&self, other: &Words) -> bool {
+        self.sent() == other.sent()
     }
 }
+
+impl Eq for Words {}
 
 impl std::fmt::Debug for Words {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -216,22 +152,13 @@ impl Serialize for Words {
     }
 }
 
-impl<'de> Deserialize<'de> for Words {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Words, D::Error> {
-        match resolve(Sent::deserialize(deserializer)?) {
-            Ok(resolved) if resolved.row.executor.is_some() => Ok(Words(resolved.into())),
-            _ => Err(de::Error::custom("not a command on collections")),
-        }
-    }
-}
-
 impl<'a> ReadOperation<'a> for &'a Words {
     fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
         self.key_list()
     }
 
     fn level(self) -> Level {
-        Level(3)
+        self.sent().stamp.level
     }
 
     fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
@@ -247,11 +174,11 @@ impl<'a> WriteOperation<'a> for &'a Words {
     fn properties(self) -> Properties {
         let all: usize = self.args().iter().map(|word| word.len() + 1).sum();
         Properties {
-            level: Level(3),
-            grows: self.executor().grows,
+            level: self.sent().stamp.level,
+            grows: self.signature().grows,
             // Pops must share entries. A step hands a long reply over to a coordinator.
             returns_value: false,
-            names_time_of_day: self.executor().dated,
+            names_time_of_day: self.signature().dated,
             value_bytes: all - self.key_list().map(Bytes::len).sum::<usize>(),
         }
     }

@@ -146,6 +146,7 @@ impl<'a> WriteOperation<'a> for &'a RestoreCollection {
         };
         let reply = writing(db, |db| content.store(db, key).map(|()| Reply::ok()))?;
         db.notify(Classes::GENERIC, "restore", key);
+        db.renew(key);
         db.set_deadline(key, deadline).map(|()| reply)
     }
 }

@@ -8,6 +8,7 @@
 //! | anything else | a client |
 
 use crate::net::address::port;
+use rustls::CertificateError;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -164,4 +165,23 @@ pub(super) fn server_name(address: &str) -> Result<ServerName<'static>, String> 
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned());
     name.map_err(|_| format!("{host:?} is no name that a certificate can have"))
+}
+
+/// Ends the sentence "the certificate …".
+pub(super) fn fault(why: &CertificateError) -> String {
+    use CertificateError::*;
+    match why {
+        Expired | ExpiredContext { .. } => {
+            "has expired: `kvctl certs renew` makes a new one".into()
+        }
+        NotValidYet | NotValidYetContext { .. } => "is not valid yet: compare the clocks".into(),
+        UnknownIssuer | BadSignature => "is of another authority than those in --tls-ca".into(),
+        NotValidForNameContext { expected, .. } => {
+            format!("does not name the host {}", expected.to_str())
+        }
+        InvalidPurpose | InvalidPurposeContext { .. } => {
+            "lacks a usage: clients need \"client auth\", and servers also \"server auth\"".into()
+        }
+        other => format!("is not valid: {other}"),
+    }
 }

@@ -1,7 +1,6 @@
 //! Turns the files of one end into the settings of rustls.
 
-use super::certificate::{Certificate, server_name};
-use super::handshake::fault;
+use super::certificate::{Certificate, fault, server_name};
 use super::{Files, Mode};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};

@@ -1,12 +1,12 @@
 //! Begins TLS on a connection, and says in plain words why that has failed.
 
-use super::certificate::server_name;
+use super::certificate::{fault, server_name};
 use super::{Mode, Tls};
 use crate::clock::{Duration, timeout};
 use crate::net::Stream;
 use crate::net::socket::{Socket, close};
 use rustls::pki_types::ServerName;
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, Error};
 use std::io;
 use tokio::io::AsyncReadExt;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -112,23 +112,4 @@ pub(in crate::net) fn explain(error: &io::Error) -> Option<String> {
         },
         other => format!("TLS: {other}"),
     })
-}
-
-/// Ends the sentence "the certificate …".
-pub(super) fn fault(why: &CertificateError) -> String {
-    use CertificateError::*;
-    match why {
-        Expired | ExpiredContext { .. } => {
-            "has expired: `kvctl certs renew` makes a new one".into()
-        }
-        NotValidYet | NotValidYetContext { .. } => "is not valid yet: compare the clocks".into(),
-        UnknownIssuer | BadSignature => "is of another authority than those in --tls-ca".into(),
-        NotValidForNameContext { expected, .. } => {
-            format!("does not name the host {}", expected.to_str())
-        }
-        InvalidPurpose | InvalidPurposeContext { .. } => {
-            "lacks a usage: clients need \"client auth\", and servers also \"server auth\"".into()
-        }
-        other => format!("is not valid: {other}"),
-    }
 }

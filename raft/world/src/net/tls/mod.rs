@@ -4,7 +4,7 @@
 //! certificate too. Clients may do without, but whoever says in its hello that it is a server is
 //! believed only as far as its [`Certificate`] goes.
 
-mod certificate;
+pub(super) mod certificate;
 mod config;
 mod handshake;
 

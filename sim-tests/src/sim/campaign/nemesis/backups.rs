@@ -3,7 +3,7 @@
 use super::{Nemesis, Running, ms};
 use crate::campaign::fault::Fault;
 use crate::sim::backups::Shelf;
-use kv::backup::{BackupError, BackupOptions};
+use kv_admin::backup::{BackupError, BackupOptions};
 use std::num::NonZeroU64;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -6,7 +6,7 @@ use crate::sim::campaign::liveness::leading;
 use crate::sim::campaign::orders::Change;
 use ctrler_client::ClientError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
-use kv::mover::wire::{GroupRef, MoveCall, MoveRequest};
+use kv_machine::wire::moves::{GroupRef, MoveCall, MoveRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -3,8 +3,8 @@
 use super::{Nemesis, Running};
 use crate::campaign::fault::{Down, Fault};
 use crate::sim::upgrades::PREVIOUS;
-use kv::machine::command::LEVEL;
-use kv::upgrade::UpgradeError;
+use kv_admin::upgrade::UpgradeError;
+use kv_machine::command::LEVEL;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -215,8 +215,13 @@ impl Cluster {
         )
     }
 
-    /// Prepares the directory of a stopped server for the old build.
+    /// Prepares the directory of a stopped server for the old build. Only release 0.2.0, which
+    /// calls itself 0.1.0, needs that: later ones must open it as it is.
     pub fn downgrade(&mut self, server: Server) -> Result {
+        let version = output(self.program(Build::Old, "kv").arg("--version"))?;
+        if !version.stdout.ends_with(b" 0.1.0\n") {
+            return Ok(());
+        }
         let data = self.dir.join(server.to_string()).display().to_string();
         self.order(Build::New, &["downgrade", "--data", &data])
     }

@@ -144,17 +144,16 @@ fn executable(arguments: &Arguments, target: &Path) -> Result<Executable, String
         let path = path.canonicalize();
         return Ok(Executable {
             package: PACKAGE.into(),
-            program: runner::SIM.into(),
+            program: sim_tests::packages::SIM.into(),
             path: path.map_err(|e| format!("--executable: {e}"))?,
             directory: root.join(PACKAGE),
         });
     }
     let release = arguments.profile == Profile::Release;
-    let mut what = Build::simulation(root, &target.join("sim"), release);
-    // The other profile shares its build with `cargo test`.
-    if release {
-        what.packages = vec![PACKAGE.into()];
-    }
+    let what = Build {
+        programs: vec![sim_tests::packages::SIM.into()],
+        ..Build::simulation(root, &target.join("sim"), release, &[PACKAGE])
+    };
     let mut built = runner::build(&what)?.into_iter();
     let built = built.find(|executable| executable.package == PACKAGE);
     built.ok_or_else(|| "there is no campaign to run".into())

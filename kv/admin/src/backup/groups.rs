@@ -1,0 +1,249 @@
+//! Calls to the members of all groups, at the addresses that the controllers have recorded.
+
+use super::BackupError;
+use super::cut::{Records, participants};
+use super::wire::{CHANNEL, Request, Response, Standing};
+use ctrler_client::Client;
+use ctrler_client::config::GroupId;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use kv_machine::backup::{History, Step, Stepped};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use world::Boxed;
+use world::clock::{now, sleep};
+use world::net::{Hello, Limits, Link};
+use world::sync::lock;
+
+/// The feature level that backups and restores need.
+const LEVEL: u32 = 3;
+/// Time limit for a question that a member answers from its memory.
+pub(super) const LOOK: Duration = Duration::from_secs(2);
+/// Time limit for the first attempt at anything else. It doubles with each attempt.
+pub(super) const ATTEMPT: Duration = Duration::from_secs(2);
+/// Pause between two attempts.
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
+
+/// The groups of a cluster.
+pub(super) struct Groups<'a> {
+    pub(super) ctrlers: &'a Client,
+    /// The id of the cluster.
+    pub(super) cluster: u128,
+    /// The number of its shards.
+    pub(super) shards: u32,
+    /// Time limit of one step with its retries.
+    pub(super) deadline: Duration,
+    known: Mutex<Known>,
+}
+
+/// It has an entry for each server of the cluster at most.
+#[derive(Default)]
+struct Known {
+    records: Records,
+    links: BTreeMap<(GroupId, String), Link>,
+    leaders: BTreeMap<GroupId, String>,
+}
+
+impl<'a> Groups<'a> {
+    /// Asks the controllers for the groups.
+    pub(super) async fn find(ctrlers: &'a Client, deadline: Duration) -> Result<Self, BackupError> {
+        let (cluster, shards, _) = ctrlers.cluster(deadline).await?;
+        let groups = Groups {
+            ctrlers,
+            cluster,
+            shards,
+            deadline,
+            known: Mutex::default(),
+        };
+        groups.refresh(deadline).await?;
+        Ok(groups)
+    }
+
+    /// Fails unless the cluster is at a feature level that has backups.
+    pub(super) async fn check_level(&self) -> Result<(), BackupError> {
+        match self.ctrlers.level(self.deadline).await? {
+            Some(LEVEL..) => Ok(()),
+            _ => Err(BackupError::Refused(format!(
+                "backups and restores need feature level {LEVEL}: run `kvctl upgrade finish`"
+            ))),
+        }
+    }
+
+    /// Reads the records of all groups anew.
+    pub(super) async fn refresh(&self, deadline: Duration) -> Result<Records, BackupError> {
+        let records = self.ctrlers.records(deadline).await?;
+        lock(&self.known).records.clone_from(&records);
+        Ok(records)
+    }
+
+    /// The groups that may have data, by the records that were read last.
+    pub(super) fn all(&self) -> Vec<GroupId> {
+        participants(&lock(&self.known).records)
+    }
+
+    /// The addresses of a group's members. That of its leader, if it is known, is the last.
+    pub(super) fn members(&self, group: GroupId) -> Vec<String> {
+        let known = lock(&self.known);
+        let record = known.records.get(&group);
+        let mut servers = record.map_or(Vec::new(), |record| record.group.servers.clone());
+        servers.sort_by_key(|server| known.leaders.get(&group) == Some(server));
+        servers
+    }
+
+    fn link(&self, group: GroupId, server: &str) -> Link {
+        let cluster = Some(self.cluster);
+        let connect = || {
+            let hello = move || Hello {
+                cluster,
+                ..Hello::operator()
+            };
+            let check = move |peer: &Hello| match peer.group == Some(group) {
+                true => Ok(()),
+                false => Err(format!("expected a member of group {group}")),
+            };
+            Link::new(server, Limits::default(), Arc::new(hello), Arc::new(check))
+        };
+        let mut known = lock(&self.known);
+        let link = known.links.entry((group, server.to_owned()));
+        link.or_insert_with(connect).clone()
+    }
+
+    /// Sends one request to one member.
+    pub(super) async fn ask_member(
+        &self,
+        (group, server): (GroupId, &str),
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Response, String> {
+        let link = self.link(group, server);
+        let answer = link.call(CHANNEL, request.to_bytes(), limit).await;
+        let answer = answer.map_err(|error| error.to_string())?;
+        Response::from_bytes(&answer).ok_or_else(|| format!("{server} runs an older build"))
+    }
+
+    /// Asks all members of a group who leads it. Returns the first that says it does, or else the
+    /// last that answers.
+    async fn look(&self, group: GroupId) -> Result<(String, Standing), String> {
+        let uid = lock(&self.known).records.get(&group).map(|r| r.group.uid);
+        let ask = |server: String| async move {
+            let answer = self.ask_member((group, &server), &Request::Look, LOOK);
+            (answer.await, server)
+        };
+        let mut answers: FuturesUnordered<_> = self.members(group).into_iter().map(ask).collect();
+        let mut found = Err("it has no members".to_owned());
+        while let Some((answer, server)) = answers.next().await {
+            found = match answer {
+                Ok(Response::Standing(standing)) if standing.uid == uid && standing.leads => {
+                    lock(&self.known).leaders.insert(group, server.clone());
+                    return Ok((server, standing));
+                }
+                Ok(Response::Standing(standing)) if standing.uid == uid => Ok((server, standing)),
+                Ok(Response::Failed(reason)) | Err(reason) => found.or(Err(reason)),
+                Ok(_) => found.or(Err(format!("{server} is not ready"))),
+            };
+        }
+        found
+    }
+
+    /// Finds the leader of a group anew. Returns its address, and what it knows.
+    pub(super) async fn find_leader(&self, group: GroupId) -> Result<(String, History), String> {
+        match self.look(group).await {
+            Ok((server, standing)) if standing.leads => Ok((server, standing.history)),
+            Ok(_) => Err(format!("group {group} has no leader")),
+            Err(reason) => Err(format!("group {group} does not answer: {reason}")),
+        }
+    }
+
+    /// Asks the leader of a group once to commit a step. After [`BackupError::Unavailable`] the
+    /// step may have been committed.
+    pub(super) async fn try_step(
+        &self,
+        group: GroupId,
+        step: &Step,
+        limit: Duration,
+    ) -> Result<Stepped, BackupError> {
+        let known = lock(&self.known).leaders.get(&group).cloned();
+        let leader = match known {
+            Some(leader) => leader,
+            None => {
+                (self
+                    .find_leader(group)
+                    .await
+                    .map_err(BackupError::Unavailable)?)
+                .0
+            }
+        };
+        let request = Request::Step(step.clone());
+        let reason = match self.ask_member((group, &leader), &request, limit).await {
+            Ok(Response::Stepped(Stepped::Invalid(reason)) | Response::Failed(reason)) => {
+                return Err(BackupError::Refused(format!("group {group}: {reason}")));
+            }
+            Ok(Response::Stepped(Stepped::Busy)) => "it is busy".to_owned(),
+            Ok(Response::Stepped(stepped)) => return Ok(stepped),
+            Ok(Response::Level(level)) => format!("it is still at feature level {level}"),
+            Ok(_) => "its leader has changed, or did not commit in time".to_owned(),
+            Err(reason) => reason,
+        };
+        lock(&self.known).leaders.remove(&group);
+        Err(BackupError::Unavailable(format!("group {group}: {reason}")))
+    }
+
+    /// Repeats an attempt while the cluster is unavailable, up to the deadline. The attempt is
+    /// given its time limit.
+    pub(super) async fn patiently<T, F: Future<Output = Result<T, BackupError>>>(
+        &self,
+        attempt: impl Fn(Duration) -> F,
+    ) -> Result<T, BackupError> {
+        let (since, mut limit) = (now(), ATTEMPT);
+        loop {
+            let begun = now();
+            match attempt(limit).await {
+                Err(BackupError::Unavailable(_)) if since.elapsed() < self.deadline => {}
+                result => return result,
+            }
+            if begun.elapsed() >= limit {
+                limit *= 2;
+            }
+            sleep(PAUSE).await;
+            // Members may have been replaced. Without the controllers, the known ones stand.
+            let _ = self.refresh(LOOK).await;
+        }
+    }
+
+    /// Commits a step in a group, whoever leads it.
+    pub(super) async fn step(&self, group: GroupId, step: &Step) -> Result<Stepped, BackupError> {
+        self.patiently(|limit| self.try_step(group, step, limit))
+            .await
+    }
+
+    /// Commits a step in every group that may have data.
+    pub(super) async fn step_everywhere(&self, step: &Step) -> Result<(), BackupError> {
+        let steps = self.all().into_iter().map(|group| self.step(group, step));
+        let results = join_all(steps).await;
+        results.into_iter().try_for_each(|result| result.map(drop))
+    }
+}
+
+/// What the groups of a cluster know of backups and restores. Groups that do not answer within two
+/// seconds are left out; it fails if none does.
+pub fn history(ctrlers: &Client, deadline: Duration) -> Boxed<'_, Result<History, BackupError>> {
+    Box::pin(ask_for_history(ctrlers, deadline))
+}
+
+async fn ask_for_history(ctrlers: &Client, deadline: Duration) -> Result<History, BackupError> {
+    let groups = Groups::find(ctrlers, deadline).await?;
+    let looks = join_all(groups.all().into_iter().map(|group| groups.look(group))).await;
+    if let Some(Err(reason)) = looks.first().filter(|_| looks.iter().all(Result::is_err)) {
+        return Err(BackupError::Unavailable(format!(
+            "no group answers: {reason}"
+        )));
+    }
+    let mut all = History::default();
+    for (_, Standing { history, .. }) in looks.into_iter().flatten() {
+        all.last_backup_ms = all.last_backup_ms.max(history.last_backup_ms);
+        all.restoring = all.restoring.or(history.unfinished());
+    }
+    Ok(all)
+}

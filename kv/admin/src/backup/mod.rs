@@ -1,0 +1,45 @@
+//! Backups and restores, as `kvctl` and the simulation run them. `kv/docs/backup.md` is the manual,
+//! and describes the files.
+//!
+//! ```text
+//!   take       Hold, all groups ──▶ Resume, all groups ──▶ Read, any member ──▶ End
+//!              writes wait          was each unbroken?     from its kept state   states are freed
+//!
+//!   restore    verify ──▶ is the cluster empty? ──▶ Prepare each shard ──▶ Load, exactly once
+//! ```
+//!
+//! Between the last Hold and the first Resume no group changes, so the states that their members
+//! keep are those of one moment. [`kv_machine::backup`] has the side of the groups.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`cut`] | whether holds make a cut, and which copy of each shard it takes; pure |
+//! | [`manifest`], [`part`], [`users`] | the files |
+//! | [`wire`] | the messages |
+//! | `hold`, `copy`, `take` | the two halves of a backup, and its directory |
+
+mod committed;
+mod copy;
+pub mod cut;
+mod error;
+mod groups;
+mod hold;
+mod load;
+pub mod manifest;
+mod notifications;
+pub mod part;
+mod progress;
+mod restore;
+mod take;
+mod throttle;
+pub mod users;
+mod verify;
+
+pub use error::BackupError;
+pub use groups::history;
+pub use kv_machine::backup::History;
+pub use kv_machine::wire::backups as wire;
+pub use progress::{Progress, Report};
+pub use restore::{RestoreOptions, Restored, restore};
+pub use take::{BackupOptions, Taken, take};
+pub use verify::verify;

@@ -1,0 +1,85 @@
+//! Servers of different builds, upgrades that are not finished, and groups that stay behind.
+
+use super::words::{replace, subject};
+use super::{Check, Finding};
+use crate::survey::{Group, Server, Survey};
+use ctrler_client::level::Build;
+
+pub(super) fn check(survey: &Survey) -> Vec<Finding> {
+    let behind = survey
+        .groups
+        .iter()
+        .filter_map(|group| behind(survey, group));
+    behind.chain(upgrade(survey)).collect()
+}
+
+/// A group rises to the cluster's level only when its leader has heard that all members read it.
+fn behind(survey: &Survey, group: &Group) -> Option<Finding> {
+    let (cluster, own) = (survey.level?, group.leader()?.build()?.level?);
+    let silent = group
+        .servers
+        .iter()
+        .filter(|server| server.said().is_none());
+    let silent: Vec<_> = silent.map(|server| (group, server)).collect();
+    let (_, first) = silent.first().filter(|_| group.id > 0 && own < cluster)?;
+    let effect = match own {
+        ..3 => "It takes no shards with collections, and no transactions over several groups",
+        _ => "It lacks what the later levels bring",
+    };
+    let problem = format!(
+        "{} stays at feature level {own}, below the cluster's {cluster}, because {} not answer. {effect}.",
+        group.name(),
+        subject(&silent, ["does", "do"])
+    );
+    let remedy = "Start it. Or start another server with --join, and let it take the place:";
+    let finding = Finding::new(Check::Build, &problem, (remedy, replace(group, first)));
+    Some(finding.critical_if(own < 3).about(silent))
+}
+
+fn upgrade(survey: &Survey) -> Option<Finding> {
+    let builds = || survey.servers().filter_map(|(_, server)| server.build());
+    let newest = builds().max_by_key(|build| age(build))?;
+    let is_older = |(_, s): &(_, &Server)| s.build().is_some_and(|b| age(b) < age(newest));
+    let older: Vec<_> = survey.servers().filter(is_older).collect();
+    let reads = newest.reads;
+    let Some(version) = &newest.version else {
+        let problem = "the servers run an earlier release than this program. They do not report \
+                       their clocks, syncs and links, so these were not checked.";
+        let remedy = "Restart them one by one with the new programs, and then:";
+        return Some(Finding::new(
+            Check::Build,
+            problem,
+            (remedy, "kvctl upgrade finish"),
+        ));
+    };
+    if !older.is_empty() {
+        let problem = format!(
+            "{} an older build than the others, which run {version} and read feature level {reads}.",
+            subject(&older, ["runs", "run"])
+        );
+        let remedy = "Restart the older servers one by one with the new programs, and then:";
+        let finding = Finding::new(Check::Build, &problem, (remedy, "kvctl upgrade finish"));
+        return Some(finding.about(older));
+    }
+    let level = survey.level.filter(|level| *level < reads)?;
+    let converts = survey.groups.iter().any(|group| group.converts());
+    if converts || builds().count() < survey.servers().count() {
+        return None;
+    }
+    let problem = format!(
+        "the upgrade is not finished: all servers read feature level {reads}, and the cluster is \
+         still at level {level}."
+    );
+    let remedy = "When no server has to go back to the older release any more:";
+    Some(Finding::new(
+        Check::Build,
+        &problem,
+        (remedy, "kvctl upgrade finish"),
+    ))
+}
+
+/// Orders builds from old to new. Versions are compared by their numbers: 0.10 follows 0.9.
+fn age(build: &Build) -> (u32, Vec<u64>) {
+    let parts = build.version.iter().flat_map(|v| v.split(['.', '-', '+']));
+    (build.reads, parts.map_while(|n| n.parse().ok()).collect())
+}

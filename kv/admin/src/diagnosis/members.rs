@@ -1,0 +1,196 @@
+//! Groups without a leader, and members that do not answer, do not vote, or are far behind.
+
+use super::words::{quoted, replace};
+use super::{Check, Finding};
+use crate::survey::{Group, Server, Survey};
+use crate::table::{count, shards};
+use raft_api::MemberKind;
+
+/// A member that lacks this many entries is far behind: seconds of writes at full speed.
+const FAR_BEHIND: u64 = 100_000;
+
+/// The command that a link names when the certificate of its peer has expired.
+const RENEW: &str = "kvctl certs renew";
+
+pub(super) fn check(survey: &Survey) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for group in &survey.groups {
+        findings.extend(leader(survey, group));
+        findings.extend(size(group).filter(|_| !survey.is_local()));
+        for server in &group.servers {
+            let found = down(group, server).or_else(|| vote(group, server));
+            let found = found.or_else(|| lag(group, server));
+            findings.extend(found.map(|finding| finding.about([(group, server)])));
+        }
+    }
+    findings
+}
+
+/// How many members vote, how many should, and how many are a majority.
+fn votes(group: &Group) -> (usize, usize, usize) {
+    let (voting, voters) = (group.voters().filter(|s| s.votes()), group.voters().count());
+    (voting.count(), voters, voters / 2 + 1)
+}
+
+fn leader(survey: &Survey, group: &Group) -> Option<Finding> {
+    let unread = survey.config_error.as_ref().filter(|_| group.id == 0);
+    if group.leader().is_some() {
+        let problem = format!("the configuration cannot be read: {}.", unread?);
+        let mend = (
+            "Check that the controllers reach each other:",
+            "kvctl member list 0",
+        );
+        return Some(Finding::new(Check::Leader, &problem, mend).critical_if(true));
+    }
+    let (voting, voters, majority) = votes(group);
+    let owned = survey
+        .config
+        .iter()
+        .flat_map(|config| (0..).zip(&config.shards));
+    let owned = owned.filter(|(_, owner)| **owner == Some(group.id));
+    let owned: Vec<u32> = owned.map(|(shard, _)| shard).collect();
+    let name = group.name();
+    let effect = match (group.id, owned.is_empty()) {
+        (0, _) => format!("{name} have no leader, so no shard moves and no new client starts"),
+        (_, true) => format!("{name} has no leader"),
+        (_, false) => format!("{name} has no leader to serve {}", shards(owned)),
+    };
+    let silent = group.voters().filter(|server| server.said().is_none());
+    let silent: Vec<&Server> = silent.collect();
+    let finding = if voting >= majority {
+        let problem = format!("{effect}, although {voting} of {voters} members answer and vote.");
+        let remedy = "If this lasts, check that the members reach each other, and read their logs. \
+                      This shows what they know:";
+        let command = format!("kvctl member list {}", group.id);
+        Finding::new(Check::Leader, &problem, (remedy, command))
+    } else {
+        let mut problem =
+            format!("{effect}. It takes {majority} of {voters} votes, and has {voting}.");
+        for server in &silent {
+            let why = server.answer.as_ref().err()?;
+            problem += &format!(" No answer from {}: {why}.", server.address);
+        }
+        let remedy = "Start the members that are down. Only if a majority is gone for good, stop \
+                      the others and compare what they have, to continue from one of them:";
+        let command = "kvctl recover --data DIR --dry-run";
+        Finding::new(Check::Leader, &problem, (remedy, command))
+    };
+    let finding = finding.about(silent.into_iter().map(|server| (group, server)));
+    Some(Finding {
+        group: Some(group.id),
+        ..finding.critical_if(true)
+    })
+}
+
+/// What a missing vote means for a group that has a leader.
+fn reserve(group: &Group) -> String {
+    let (voting, _, majority) = votes(group);
+    match voting.checked_sub(majority) {
+        Some(0) => format!(" One more failure stops {}.", group.name()),
+        _ => String::new(),
+    }
+}
+
+fn down(group: &Group, server: &Server) -> Option<Finding> {
+    let why = server.answer.as_ref().err()?;
+    if why.contains(RENEW) {
+        let problem = format!("{} cannot be asked: {why}.", group.name_of(server));
+        let remedy = "Renew the certificate, and put the new file in place of the old one:";
+        return Some(Finding::new(Check::Certificate, &problem, (remedy, RENEW)).critical_if(true));
+    }
+    // Without a leader, the finding about that names it.
+    group.leader()?;
+    let problem = format!("{} does not answer: {why}.", group.name_of(server));
+    if let (true, Some(node)) = (server.is_learner(), server.node()) {
+        let remedy = "Start it. It is a learner; if it is not needed any more:";
+        let command = format!("kvctl member remove {} {node}", group.id);
+        return Some(Finding::new(Check::Down, &problem, (remedy, command)));
+    }
+    let remedy = "Start it again. If its machine is gone for good, start a server with --join on \
+                  another one, and let it take the place:";
+    let mend = (remedy, replace(group, server));
+    Some(Finding::new(
+        Check::Down,
+        &(problem + &reserve(group)),
+        mend,
+    ))
+}
+
+fn vote(group: &Group, server: &Server) -> Option<Finding> {
+    let (name, id, node) = (group.name_of(server), group.id, server.node()?);
+    let follow = (
+        "It needs no help. To see how far it is:",
+        format!("kvctl member list {id}"),
+    );
+    match server.member.as_ref().map(|member| member.kind) {
+        Some(MemberKind::Learner(None)) => {
+            let problem = format!("{name} is a learner: it receives the log and has no vote.");
+            let mend = (
+                "To give it one:",
+                format!("kvctl member promote {id} {node}"),
+            );
+            return Some(Finding::new(Check::Vote, &problem, mend));
+        }
+        Some(MemberKind::Learner(Some(_))) => {
+            let problem = format!("{name} is new, and has no vote until it has all the data.");
+            return Some(Finding::new(Check::Vote, &problem, follow));
+        }
+        _ => {}
+    }
+    let why = server.said()?.status.not_voting.as_ref()?;
+    let (mend, why) = match advice(why) {
+        Some((remedy, command, reason)) => ((remedy, command), reason),
+        None => (("To see how far it is:", follow.1), why.as_str()),
+    };
+    let problem = format!("{name} does not vote: {why}.{}", reserve(group));
+    Some(Finding::new(Check::Vote, &problem, mend))
+}
+
+/// Splits a server's own advice, such as "run `kvctl member replace 1 3`; the directory …", into
+/// the remedy, its command and the reason.
+fn advice(why: &str) -> Option<(&'static str, String, &str)> {
+    let (before, rest) = why.split_once("`kvctl member ")?;
+    let (arguments, reason) = rest.split_once("`; ")?;
+    let arguments: Vec<String> = arguments.split(' ').map(quoted).collect();
+    let remedy = match before.contains("start it empty") {
+        true => "Stop it, empty its directory, start it, and admit it as a new member:",
+        false => "Admit it as a new member:",
+    };
+    Some((
+        remedy,
+        format!("kvctl member {}", arguments.join(" ")),
+        reason,
+    ))
+}
+
+fn lag(group: &Group, server: &Server) -> Option<Finding> {
+    let lag = server.lag().filter(|lag| *lag >= FAR_BEHIND)?;
+    server.said()?;
+    let problem = format!(
+        "{} is {lag} entries behind its leader.",
+        group.name_of(server)
+    );
+    let remedy = "After a restart it catches up by itself. If the number keeps growing, its machine \
+                  is too slow: start a server with --join on a faster one, and let it take the place:";
+    Some(Finding::new(
+        Check::Lag,
+        &problem,
+        (remedy, replace(group, server)),
+    ))
+}
+
+fn size(group: &Group) -> Option<Finding> {
+    let voters = group.voters().count();
+    let is_known = group.servers.iter().any(|server| server.member.is_some());
+    if voters >= 3 || group.left || !is_known {
+        return None;
+    }
+    let (name, members) = (group.name(), count(voters, "voting member"));
+    let problem = format!("the loss of one server stops {name}, with only {members}.");
+    let remedy = "Start servers with --join on other machines, and add them until there are three:";
+    let mend = (remedy, format!("kvctl member add {} HOST:PORT", group.id));
+    Some(Finding {
+        group: Some(group.id),
+        ..Finding::new(Check::Size, &problem, mend)
+    })
+}

@@ -1,0 +1,147 @@
+//! What is wrong with a cluster, and what mends it: a pure function of a survey. `kvctl doctor`
+//! prints the findings, and the page shows them. `kv/docs/doctor.md` lists the checks.
+
+mod builds;
+mod data;
+mod machines;
+mod members;
+mod security;
+#[cfg(test)]
+mod tests;
+mod words;
+
+pub use words::time;
+
+pub use data::STUCK;
+pub use machines::taken;
+pub use security::{PlainText, plain_text};
+
+use crate::survey::{Group, Server, Survey};
+use ctrler_client::config::GroupId;
+use serde::Serialize;
+use std::time::Duration;
+use words::printable;
+
+/// What a finding is about. The names are part of the command line and of its JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Check {
+    /// Groups without a leader
+    Leader,
+    /// Shards that no group can serve
+    Shards,
+    /// Servers that do not answer
+    Down,
+    /// Members that do not vote
+    Vote,
+    /// Disks that are nearly full
+    Disk,
+    /// Members that are far behind
+    Lag,
+    /// Moves of shards that do not advance
+    Move,
+    /// Keys that a transaction has locked for long
+    Lock,
+    /// Members that reach each other slowly, or not at all
+    Link,
+    /// Slow syncs of the log
+    Sync,
+    /// Clocks that differ from the others
+    Clock,
+    /// Certificates that end soon
+    Certificate,
+    /// Plain text beyond loopback
+    Tls,
+    /// Different builds, and upgrades that are not finished
+    Build,
+    /// Members of one group on one machine
+    Host,
+    /// Groups of fewer than three
+    Size,
+    /// The age of the last backup, and restores that are not finished
+    Backup,
+}
+
+/// How urgent a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Severity {
+    /// Clients get errors, or soon will.
+    Critical,
+    /// The cluster serves, but is slower or less safe than it should be.
+    Warning,
+}
+
+/// One thing that is wrong.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// What it is about.
+    pub check: Check,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// The group, if it concerns only one.
+    pub group: Option<GroupId>,
+    /// The addresses of the servers that it concerns.
+    pub servers: Vec<String>,
+    /// What is wrong, and what follows from it.
+    pub problem: String,
+    /// What to do. It leads up to the command.
+    pub remedy: String,
+    /// For a shell. Words in capitals are for the operator to fill in.
+    pub command: String,
+}
+
+/// What the operator expects of the cluster.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Expectations {
+    /// `None`: two days, and nothing of a cluster on loopback.
+    pub max_backup_age: Option<Duration>,
+}
+
+/// All that is wrong, the most urgent first.
+pub fn diagnose(survey: &Survey, expected: Expectations) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    findings.extend(members::check(survey));
+    findings.extend(machines::check(survey));
+    findings.extend(security::check(survey));
+    findings.extend(builds::check(survey));
+    findings.extend(data::check(survey, expected));
+    findings.sort_by_key(|finding| (finding.severity, finding.check));
+    findings
+}
+
+impl Finding {
+    /// A warning about the whole cluster. `mend`: the remedy and its command.
+    fn new(check: Check, problem: &str, mend: (impl AsRef<str>, impl AsRef<str>)) -> Finding {
+        Finding {
+            check,
+            severity: Severity::Warning,
+            group: None,
+            servers: Vec::new(),
+            problem: printable(&words::sentence(problem)),
+            remedy: printable(mend.0.as_ref()),
+            command: printable(mend.1.as_ref()),
+        }
+    }
+
+    fn critical_if(mut self, is_critical: bool) -> Finding {
+        if is_critical {
+            self.severity = Severity::Critical;
+        }
+        self
+    }
+
+    /// Names the servers that it concerns.
+    fn about<'a>(mut self, servers: impl IntoIterator<Item = (&'a Group, &'a Server)>) -> Finding {
+        let (mut groups, addresses): (Vec<GroupId>, _) = servers
+            .into_iter()
+            .map(|(group, server)| (group.id, server.address.clone()))
+            .unzip();
+        groups.dedup();
+        self.group = groups.first().copied().filter(|_| groups.len() == 1);
+        self.servers = addresses;
+        self
+    }
+}

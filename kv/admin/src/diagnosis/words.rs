@@ -1,0 +1,74 @@
+//! The wording that findings share.
+
+use crate::survey::{Group, Server};
+use std::time::Duration;
+
+/// Most items that a sentence names. It counts the others.
+const MAX_NAMED: usize = 3;
+
+/// "a", "a and b", "a, b, c and 7 more".
+pub(super) fn list(items: impl IntoIterator<Item = String>) -> String {
+    let mut items: Vec<String> = items.into_iter().collect();
+    if items.len() > MAX_NAMED + 1 {
+        let more = items.split_off(MAX_NAMED).len();
+        items.push(format!("{more} more"));
+    }
+    match items.split_last() {
+        Some((last, first)) if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => items.concat(),
+    }
+}
+
+/// Servers as the subject of a sentence, with the verb for one or for several.
+pub(super) fn subject(servers: &[(&Group, &Server)], [one, several]: [&str; 2]) -> String {
+    if let [(group, server)] = servers {
+        return format!("{} {one}", group.name_of(server));
+    }
+    let addresses = list(servers.iter().map(|(_, server)| server.address.clone()));
+    format!("{} servers ({addresses}) {several}", servers.len())
+}
+
+/// "1.5 ms", "12 s", "3 hours", "40 days".
+pub fn time(time: Duration) -> String {
+    let seconds = time.as_secs_f64();
+    match seconds {
+        ..0.01 => format!("{:.1} ms", seconds * 1e3),
+        ..1.0 => format!("{:.0} ms", seconds * 1e3),
+        ..10.0 => format!("{seconds:.1} s"),
+        ..120.0 => format!("{seconds:.0} s"),
+        ..7_200.0 => format!("{:.0} minutes", seconds / 60.0),
+        ..172_800.0 => format!("{:.0} hours", seconds / 3_600.0),
+        _ => format!("{:.0} days", seconds / 86_400.0),
+    }
+}
+
+/// The command that puts a new server in the place of a member.
+pub(super) fn replace(group: &Group, server: &Server) -> String {
+    let node = server.node().map_or("NODE".into(), |node| node.to_string());
+    format!("kvctl member replace {} {node} --with HOST:PORT", group.id)
+}
+
+/// A text with a capital first letter.
+pub(super) fn sentence(text: &str) -> String {
+    let mut letters = text.chars();
+    let first = letters.next().map(|first| first.to_ascii_uppercase());
+    first.into_iter().chain(letters).collect()
+}
+
+/// A text from a server, with its control characters escaped: a terminal would obey them.
+pub(super) fn printable(text: &str) -> String {
+    let escape = |letter: char| match letter.is_control() {
+        true => letter.escape_default().to_string(),
+        false => letter.to_string(),
+    };
+    text.chars().map(escape).collect()
+}
+
+/// A text as one word for a shell.
+pub(super) fn quoted(text: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || ".:_-".contains(letter);
+    match !text.is_empty() && text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}

@@ -1,0 +1,21 @@
+//! What an operator does to a whole cluster, without a command line: `kvctl`, the status page and
+//! the simulation call it.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | [`backup`] | backups and restores |
+//! | [`upgrade`] | raises the feature level |
+//! | [`survey`], [`diagnosis`] | asks all servers how they are, and judges the answers |
+//! | [`served`], [`table`] | text for people |
+//!
+//! The package `kv` re-exports what is meant for others.
+
+pub mod backup;
+pub mod diagnosis;
+mod member;
+pub mod served;
+pub mod survey;
+pub mod table;
+pub mod upgrade;
+
+pub use member::{advise, ask, unexpected};

@@ -1,0 +1,116 @@
+//! Finishes an upgrade: checks the builds of all servers, raises the level of the cluster, and
+//! waits until the groups have followed. `kvctl upgrade finish`, `kvctl up` and the simulation call
+//! it.
+
+mod survey;
+
+use ctrler_client::{Client, ClientError};
+use kv_machine::command::LEVEL;
+use std::time::Duration;
+use survey::Survey;
+use world::Boxed;
+use world::clock::{now, sleep};
+
+// The controllers keep the level of the cluster, so they must know each that a group does.
+const _: () = assert!(ctrler::machine::LEVEL == LEVEL);
+
+/// Pause between two looks at the groups.
+const POLL: Duration = Duration::from_millis(100);
+/// How long the leader of the controllers may take to learn the build of one that has just started.
+const INTRODUCTION: Duration = Duration::from_secs(2);
+
+/// An upgrade that is finished: the controllers and all groups are at level `to`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Finished {
+    /// The level at which the cluster was found.
+    pub from: u32,
+    /// Its level now.
+    pub to: u32,
+}
+
+/// Why an upgrade is not finished.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum UpgradeError {
+    /// Servers are older, silent or not converted yet. This call has changed nothing.
+    #[error("the upgrade to level {to} cannot be finished yet:\n  {}", obstacles.join("\n  "))]
+    Refused {
+        /// The level that was to be reached.
+        to: u32,
+        /// A line for each server or group, with its name.
+        obstacles: Vec<String>,
+        /// A group of level 1 is converting its data, which ends by itself.
+        converts: bool,
+    },
+    /// The cluster is at the new level, and groups have not followed in time. They do so by
+    /// themselves.
+    #[error("the cluster is at level {to}, and not all groups have followed yet:\n  {}", behind.join("\n  "))]
+    Behind {
+        /// The level of the cluster.
+        to: u32,
+        /// A line for each server or group, with its name.
+        behind: Vec<String>,
+    },
+    /// The controllers have not answered, or have refused. After [`ClientError::Unknown`] the level
+    /// may have been raised.
+    #[error(transparent)]
+    Controllers(#[from] ClientError),
+}
+
+/// Raises the cluster to the newest level that this program or one of its servers reads, and waits
+/// until every group has followed. To repeat it is safe.
+///
+/// `deadline` limits each request to the controllers, and the wait for the groups.
+pub fn finish(ctrlers: &Client, deadline: Duration) -> Boxed<'_, Result<Finished, UpgradeError>> {
+    Box::pin(raise_and_wait(ctrlers, deadline))
+}
+
+async fn raise_and_wait(ctrlers: &Client, deadline: Duration) -> Result<Finished, UpgradeError> {
+    let mut survey = Survey::take(ctrlers, deadline).await?;
+    let to = survey.newest().max(LEVEL);
+    // Older controllers do not say their level, and are obstacles themselves.
+    let from = survey.level.unwrap_or(0);
+    let obstacles = match from < to {
+        true => survey.obstacles(to),
+        // The step is taken. A silent member does not undo it, but an older one holds its group.
+        false => survey.older(to),
+    };
+    if !obstacles.is_empty() {
+        let converts = survey.converts();
+        return Err(UpgradeError::Refused {
+            to,
+            obstacles,
+            converts,
+        });
+    }
+    if from < to {
+        raise(ctrlers, to, deadline).await?;
+    }
+    let until = now() + deadline;
+    loop {
+        let behind = survey.behind(to);
+        if behind.is_empty() {
+            return Ok(Finished { from, to });
+        }
+        if now() >= until {
+            return Err(UpgradeError::Behind { to, behind });
+        }
+        sleep(POLL).await;
+        // After an error, the last look stands.
+        if let Ok(next) = Survey::take(ctrlers, deadline).await {
+            survey = next;
+        }
+    }
+}
+
+/// Raises the level of a cluster whose controllers were all found to read it.
+async fn raise(ctrlers: &Client, to: u32, deadline: Duration) -> Result<u32, ClientError> {
+    let until = now() + INTRODUCTION;
+    loop {
+        match ctrlers.raise_level(to, deadline).await {
+            Err(ClientError::Invalid(_)) if now() < until => sleep(POLL).await,
+            answer => return answer,
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The shards of a transaction are locked at different moments, and judge their keys at those. The
+//! coordinator makes up for that, so that the transaction seems to happen at one.
+
+use super::looks::Looks;
+use ctrler_client::config::ShardId;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+use world::clock::{Instant, now};
+
+/// How often a transaction begins anew for the sake of a deadline. More would not help: the clocks
+/// of its groups differ.
+const RESTARTS: u32 = 2;
+/// The longest wait for the clocks of a group. Beyond it they are wrong, and `doctor` says so.
+const MAX_SKEW: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(super) struct Moments {
+    /// Each shard was locked at some moment in this time.
+    locks: BTreeMap<ShardId, Range<Instant>>,
+    restarts: u32,
+}
+
+impl Moments {
+    /// A lock that was asked for at `sent` is granted.
+    pub(super) fn locked(&mut self, shard: ShardId, sent: Instant) {
+        self.locks.insert(shard, sent..now());
+    }
+
+    /// The most milliseconds that have passed since a shard was locked.
+    pub(super) fn age_ms(&self, shard: ShardId) -> u64 {
+        let age = |lock: &Range<Instant>| lock.start.elapsed().as_millis() as u64;
+        self.locks.get(&shard).map_or(0, age)
+    }
+
+    /// Whether the keys are to be locked again, because one was locked before the time of day at
+    /// which it expires, and another after. Keys with that deadline must vanish together.
+    pub(super) fn begins_anew(&mut self, looks: &Looks) -> bool {
+        let latest = looks.values().map(|look| look.unix_ms).max();
+        let keys = looks.values().flat_map(|look| &look.found);
+        let mut dates = keys.filter_map(|found| found.expires?.unix_ms);
+        let begins = self.restarts < RESTARTS && dates.any(|date| Some(date) <= latest);
+        self.restarts += u32::from(begins);
+        begins
+    }
+
+    /// The time until the clocks of all groups are past a time of day.
+    pub(super) fn until_past(&self, unix_ms: u64, looks: &Looks) -> Duration {
+        let left = |(shard, lock): (&ShardId, &Range<Instant>)| {
+            let behind = (unix_ms + 1).saturating_sub(looks.get(shard)?.unix_ms);
+            Some(Duration::from_millis(behind).saturating_sub(lock.end.elapsed()))
+        };
+        let longest = self.locks.iter().filter_map(left).max();
+        longest.unwrap_or_default().min(MAX_SKEW)
+    }
+}

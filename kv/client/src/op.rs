@@ -1,0 +1,262 @@
+//! The operations of a write, what each results in, and the limits of both.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Longest key, in bytes: 64 KiB.
+pub const MAX_KEY: usize = 64 << 10;
+/// Longest value, in bytes: 8 MiB. An append that would exceed it fails.
+pub const MAX_VALUE: usize = kv_redis::MAX_VALUE;
+/// Most operations in one batch.
+pub const MAX_BATCH: usize = 1024;
+/// Most bytes of keys and values in one batch, the expected values of comparisons included.
+pub const MAX_BATCH_BYTES: usize = MAX_VALUE + MAX_KEY;
+/// Most bytes of current values that one write replaces, deletes or compares, because every member
+/// reads them while it applies the write. Of a long value that is appended to, only the last piece
+/// counts.
+pub const MAX_FOUND_BYTES: usize = 8 * MAX_VALUE;
+
+/// One operation of a [batch](crate::Client::batch).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Op {
+    /// Sets the value of a key.
+    Put {
+        /// The key.
+        key: Bytes,
+        /// Its new value.
+        value: Bytes,
+    },
+    /// Appends to the value of a key. An absent key counts as empty.
+    Append {
+        /// The key.
+        key: Bytes,
+        /// The bytes to append.
+        value: Bytes,
+    },
+    /// Deletes a key.
+    Delete {
+        /// The key.
+        key: Bytes,
+    },
+    /// Sets a key to `value` if its value is `expected`. `None` stands for an absent key. If the
+    /// value is another one, the whole batch changes nothing.
+    CompareAndSet {
+        /// The key.
+        key: Bytes,
+        /// The value that it must have; `None`: it must be absent.
+        expected: Option<Bytes>,
+        /// The value that it gets; `None`: it is deleted.
+        value: Option<Bytes>,
+    },
+    /// A command of Redis. An error is a reply like any other: what else the write does takes
+    /// effect.
+    Redis(kv_redis::Op),
+    /// Changes nothing. If the key has changed, the whole write does nothing.
+    Expect {
+        /// The key.
+        key: Bytes,
+        /// Number of its last change; `None`: it does not exist. Or the number that
+        /// [`kv_redis::Read::Watch`] has returned for it.
+        version: Option<u64>,
+    },
+}
+
+impl Op {
+    /// True when the operation may make the stored data grow. A server with a full disk refuses
+    /// those.
+    pub fn stores(&self) -> bool {
+        match self {
+            Op::Put { .. } | Op::Append { .. } => true,
+            Op::CompareAndSet { value, .. } => value.is_some(),
+            Op::Delete { .. } | Op::Expect { .. } => false,
+            Op::Redis(op) => op.grows(),
+        }
+    }
+
+    /// Whether it empties a shard.
+    #[doc(hidden)]
+    pub fn is_flush(&self) -> bool {
+        matches!(self, Op::Redis(kv_redis::Op::Write(write)) if write.is_flush())
+    }
+
+    /// Whether it [stores](Op::stores) data that the cluster did not have, and does not only move
+    /// some.
+    #[doc(hidden)]
+    pub fn adds(&self) -> bool {
+        self.stores() && !matches!(self, Op::Redis(op) if op.only_moves())
+    }
+
+    /// Its request, if it is a command on collections.
+    #[doc(hidden)]
+    pub fn words(&self) -> Option<&kv_redis::Words> {
+        match self {
+            Op::Redis(op) => op.words(),
+            _ => None,
+        }
+    }
+
+    /// Its keys.
+    pub fn keys(&self) -> Vec<&Bytes> {
+        self.key_list().into_vec()
+    }
+
+    /// The same, without an allocation if they are few.
+    #[doc(hidden)]
+    pub fn key_list(&self) -> kv_redis::KeyList<'_> {
+        match self {
+            Op::Put { key, .. }
+            | Op::Append { key, .. }
+            | Op::Delete { key }
+            | Op::CompareAndSet { key, .. }
+            | Op::Expect { key, .. } => kv_redis::KeyList::from_slice(&[key]),
+            Op::Redis(op) => op.key_list(),
+        }
+    }
+
+    /// Bytes of its keys and values.
+    pub fn bytes(&self) -> usize {
+        let optional = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
+        match self {
+            Op::Put { key, value } | Op::Append { key, value } => key.len() + value.len(),
+            Op::Delete { key } | Op::Expect { key, .. } => key.len(),
+            Op::CompareAndSet {
+                key,
+                expected,
+                value,
+            } => key.len() + optional(expected) + optional(value),
+            Op::Redis(op) => op.bytes(),
+        }
+    }
+
+    /// The longest value it brings, bytes.
+    fn longest(&self) -> usize {
+        match self {
+            Op::Put { value, .. } | Op::Append { value, .. } => value.len(),
+            Op::CompareAndSet {
+                expected, value, ..
+            } => {
+                let values = [expected, value].into_iter().flatten();
+                values.map(Bytes::len).max().unwrap_or(0)
+            }
+            // The command itself judges its values.
+            Op::Delete { .. } | Op::Expect { .. } | Op::Redis(_) => 0,
+        }
+    }
+}
+
+/// The limits of a key.
+///
+/// # Errors
+/// The reason names the limit.
+pub fn check_key(key: &[u8]) -> Result<(), String> {
+    match key.len() {
+        0..=MAX_KEY => Ok(()),
+        len => Err(format!("a key of {len} bytes: the limit is {MAX_KEY}")),
+    }
+}
+
+/// The limits of a read.
+///
+/// # Errors
+/// The reason names the limit.
+pub fn check_read(reads: &[kv_redis::Read]) -> Result<(), String> {
+    if reads.len() > MAX_BATCH {
+        let len = reads.len();
+        return Err(format!(
+            "{len} commands in one read: the limit is {MAX_BATCH}"
+        ));
+    }
+    let mut keys = reads.iter().flat_map(kv_redis::Read::key_list);
+    keys.try_for_each(|key| check_key(key))
+}
+
+/// The limits of a write, whatever the state is. A client looks before it sends, and every member
+/// when it applies: a change of these limits needs a new feature level. A write without operations
+/// is allowed: a client uses up with it the number of a write that its caller gave up.
+///
+/// # Errors
+/// The reason names the limit.
+pub fn check_write(ops: &[Op]) -> Result<(), String> {
+    if ops.len() > MAX_BATCH {
+        let len = ops.len();
+        return Err(format!(
+            "{len} operations in one batch: the limit is {MAX_BATCH}"
+        ));
+    }
+    for op in ops {
+        match op {
+            Op::Redis(kv_redis::Op::Read(kv_redis::Read::Sizes)) => {
+                return Err("the sizes of shards cannot be read in a write".into());
+            }
+            _ if ops.len() > 1 && op.is_flush() => {
+                return Err("a flush must be the only operation of its write".into());
+            }
+            _ => {}
+        }
+        op.key_list()
+            .into_iter()
+            .try_for_each(|key| check_key(key))?;
+        let value = op.longest();
+        if value > MAX_VALUE {
+            return Err(format!(
+                "a value of {value} bytes: the limit is {MAX_VALUE}"
+            ));
+        }
+    }
+    // A compare of two longest values is more than a frame or a log entry holds.
+    let total: usize = ops.iter().map(Op::bytes).sum();
+    if total > MAX_BATCH_BYTES {
+        return Err(format!(
+            "{total} bytes in one write: the limit is {MAX_BATCH_BYTES}"
+        ));
+    }
+    Ok(())
+}
+
+/// The result of one operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// Put or Append succeeded.
+    Written {
+        /// The new length of the value in bytes.
+        len: u64,
+    },
+    /// Delete succeeded.
+    Deleted {
+        /// False when there was no such key.
+        existed: bool,
+    },
+    /// CompareAndSet found the expected value, and replaced it.
+    Swapped,
+    /// CompareAndSet found another value. The whole batch changed nothing.
+    Mismatch {
+        /// False when there is no such key.
+        exists: bool,
+        /// The value, if the key exists and has at most 4 KiB: the server stores replies, so they
+        /// are short.
+        actual: Option<Bytes>,
+    },
+    /// The operation would exceed a limit, or its key holds no string: the text says which. The
+    /// whole batch changed nothing.
+    TooLarge(String),
+    /// Another operation of the batch failed, so this one changed nothing.
+    Aborted,
+    /// What a Redis command replied.
+    Reply(kv_redis::Reply),
+    /// Expect done: the key is as expected.
+    Unchanged,
+    /// Expect failed.
+    Changed,
+    /// Done. The reply was longer than 64 KiB, and is not kept for a write that is repeated.
+    Forgotten,
+}
+
+impl Outcome {
+    /// Whether it makes the whole write do nothing.
+    pub fn fails(&self) -> bool {
+        matches!(
+            self,
+            Outcome::Mismatch { .. } | Outcome::TooLarge(_) | Outcome::Aborted | Outcome::Changed
+        )
+    }
+}

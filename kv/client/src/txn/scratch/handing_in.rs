@@ -1,0 +1,100 @@
+//! Makes the parts of a transaction of the changes of its copy.
+
+use super::lack::Fetched;
+use super::{Key, Scratch};
+use crate::txn::{Change, Part, Parts};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use std::sync::Arc;
+
+impl Key {
+    fn hand_in(&mut self, name: &Bytes, part: &mut Part) {
+        if std::mem::take(&mut self.changed) {
+            let set = |value| Change::Set(value, self.found.expires);
+            let change = match self.patch.take() {
+                Some(patch) => Change::Patch(patch, self.found.expires),
+                None => self.found.value.clone().map_or(Change::Delete, set),
+            };
+            part.changes.push((name.clone(), change));
+        }
+    }
+
+    /// Lets later writes find the pages of its patch after that is handed in.
+    fn keep_pages(&mut self) {
+        let Some(patch) = &self.patch else {
+            return;
+        };
+        if patch.fresh {
+            let is_whole = true;
+            self.fetched = Some(Arc::new(Fetched {
+                is_whole,
+                ..Fetched::default()
+            }));
+        }
+        let fetched = Arc::make_mut(self.fetched.get_or_insert_default());
+        fetched.pages.extend(patch.pages.clone());
+    }
+}
+
+impl Scratch {
+    /// Lets the watchers of these keys get an event for what has changed so far.
+    ///
+    /// # Errors
+    /// The reason names the limit of their bytes.
+    pub fn end_write<'a>(&mut self, names: impl Iterator<Item = &'a Bytes>) -> Result<(), String> {
+        for name in names {
+            if let Some(key) = self.keys.get_mut(name)
+                && key.found.audience.watched
+                && key.changed
+            {
+                key.keep_pages();
+                key.hand_in(name, self.parts.entry(key.shard).or_default());
+                let kept = key.found.len as usize;
+                self.count(kept)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether its changes may make the stored data grow.
+    pub fn stores(&self) -> bool {
+        self.clone().into_parts().values().any(|part| part.stores())
+    }
+
+    /// Drops its changes. It is not run again.
+    pub fn discard(&mut self) {
+        self.keys.values_mut().for_each(|key| key.changed = false);
+        self.parts
+            .values_mut()
+            .for_each(|part| *part = Part::default());
+    }
+
+    /// Its changes, if all keys were looked at just now.
+    pub fn into_parts(self) -> Parts {
+        self.into_parts_after(|_| 0)
+    }
+
+    /// Its changes, if each shard was locked at most `age` milliseconds ago. A shard counts
+    /// deadlines from its lock, so a new one gets that time on top. One that is kept stays exact.
+    pub fn into_parts_after(mut self, age: impl Fn(ShardId) -> u64) -> Parts {
+        for (name, key) in &mut self.keys {
+            key.hand_in(name, self.parts.entry(key.shard).or_default());
+        }
+        for (shard, part) in &mut self.parts {
+            for (name, change) in &mut part.changes {
+                let is_kept = |left| {
+                    self.keys
+                        .get(name)
+                        .is_some_and(|key| key.kept == Some(left))
+                };
+                if let Some(left) = change.expires_mut().filter(|left| !is_kept(**left)) {
+                    left.ms = left.ms.saturating_add(age(*shard));
+                }
+            }
+        }
+        self.parts
+            .into_iter()
+            .map(|(shard, part)| (shard, part.into()))
+            .collect()
+    }
+}

@@ -1,0 +1,3 @@
+//! The asynchronous tests of the client, run again on real tokio: `.ci/long real`.
+
+mod fake;

@@ -1,0 +1,226 @@
+//! `backup`, `backup verify` and `restore`.
+
+mod destination;
+mod rotation;
+mod utc;
+
+pub use super::args::backup as args;
+
+use super::data::bytes;
+use super::table::{count, size};
+use super::{Failure, Io, exit};
+use args::{Backup, Restore, Verify};
+use bytes::Bytes;
+use destination::Destination;
+use indicatif::{ProgressBar, ProgressStyle};
+use kv_admin::backup::manifest::Manifest;
+use kv_admin::backup::{self, BackupError, BackupOptions, Progress, RestoreOptions};
+use kv_client::Client;
+use serde_json::{Value, json};
+use std::path::Path;
+use std::sync::Mutex;
+use std::time::Duration;
+use world::disk::Disk;
+use world::sync::lock;
+
+/// A progress bar on standard error, if that is a terminal, and notes above it.
+struct Screen<'a, 'b> {
+    bar: ProgressBar,
+    io: Mutex<&'a mut Io<'b>>,
+}
+
+impl<'a, 'b> Screen<'a, 'b> {
+    fn new(io: &'a mut Io<'b>) -> Self {
+        let template = "{msg:9} [{wide_bar}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
+        let style = ProgressStyle::with_template(template).expect("a valid template");
+        let bar = ProgressBar::no_length().with_style(style.progress_chars("=> "));
+        let io = Mutex::new(io);
+        Screen { bar, io }
+    }
+
+    fn show(&self, progress: Progress) {
+        match progress {
+            Progress::Stage(name, bytes) => {
+                self.bar.set_length(bytes);
+                self.bar.reset();
+                self.bar.set_message(name);
+            }
+            Progress::Bytes(bytes) => self.bar.inc(bytes),
+            Progress::Note(note) => self.bar.suspend(|| lock(&self.io).note(note)),
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Screen<'_, '_> {
+    fn drop(&mut self) {
+        self.bar.finish_and_clear();
+    }
+}
+
+/// `backup DIR`
+pub(super) async fn back_up(
+    client: &Client,
+    deadline: Duration,
+    args: &Backup,
+    io: &mut Io<'_>,
+) -> Result<(), Failure> {
+    let given = args.dir.as_deref().expect("required without a subcommand");
+    let destination = match args.rotate {
+        Some(_) => Destination::dated(given).await,
+        None => Destination::open(given),
+    };
+    let destination = destination.map_err(BackupError::from)?;
+    let Destination { dir, disk, .. } = &destination;
+    let options = BackupOptions {
+        deadline,
+        max_hold: args.max_hold,
+        rate: args.rate.limit(),
+    };
+    let screen = Screen::new(io);
+    let taken = backup::take(client.ctrlers(), disk, options, &|step| screen.show(step)).await;
+    drop(screen);
+    let taken = taken.inspect_err(|_| destination.remove_if_unused())?;
+    let held = taken.manifest.hold_us as f64 / 1000.0;
+    if args.json.json {
+        let mut result = summary(dir, &taken.manifest);
+        result["continued"] = taken.continued.into();
+        io.done(result);
+    } else {
+        let how = if taken.continued { "continued" } else { "took" };
+        io.done(format_args!(
+            "{how} a backup in {}: {}\nwrites were held for {held:.1} ms",
+            dir.display(),
+            contents(&taken.manifest)
+        ));
+    }
+    if let Some(keep) = args.rotate {
+        rotation::remove_older(given, dir, &taken.manifest, keep as usize, io);
+    }
+    Ok(())
+}
+
+/// `backup verify DIR`
+pub(super) async fn verify(args: &Verify, io: &mut Io<'_>) -> Result<(), Failure> {
+    let disk = existing_directory(&args.dir)?;
+    let screen = Screen::new(io);
+    let manifest = backup::verify(&disk, &|step| screen.show(step)).await;
+    drop(screen);
+    let manifest = manifest?;
+    if args.json.json {
+        return Ok(io.json(&summary(&args.dir, &manifest))?);
+    }
+    let (dir, contents) = (args.dir.display(), contents(&manifest));
+    Ok(writeln!(
+        io.out,
+        "the backup in {dir} is intact: {contents}"
+    )?)
+}
+
+/// `restore DIR`
+pub(super) async fn restore(
+    client: &Client,
+    deadline: Duration,
+    args: &Restore,
+    io: &mut Io<'_>,
+) -> Result<(), Failure> {
+    let disk = existing_directory(&args.dir)?;
+    let options = RestoreOptions {
+        deadline,
+        prefix: args
+            .prefix
+            .as_deref()
+            .map(bytes)
+            .map(Bytes::copy_from_slice),
+        keep_existing: args.keep_existing,
+        rate: args.rate.limit(),
+    };
+    let screen = Screen::new(io);
+    let restored = backup::restore(client, &disk, &options, &|step| screen.show(step)).await;
+    drop(screen);
+    let backup::Restored {
+        manifest,
+        keys,
+        users,
+    } = restored?;
+    if args.json.json {
+        io.done(json!({
+            "id": format!("{:032x}", manifest.id),
+            "time_ms": manifest.time_ms,
+            "restored": keys.stored,
+            "expired": keys.expired,
+            "kept": keys.kept,
+            "users": users,
+        }));
+        return Ok(());
+    }
+    let mut line = format!(
+        "restored {} as of {}",
+        count(keys.stored as usize, "key"),
+        utc::readable(manifest.time_ms)
+    );
+    for (number, why) in [
+        (keys.expired, "expired since"),
+        (keys.kept, "kept as found"),
+    ] {
+        if number > 0 {
+            line += &format!("; {number} {why}");
+        }
+    }
+    if users > 0 {
+        line += &format!(
+            "\nadded {}; clients must log in here as they did there",
+            count(users, "user")
+        );
+    }
+    io.done(line);
+    Ok(())
+}
+
+fn existing_directory(dir: &Path) -> Result<Disk, BackupError> {
+    match dir.is_dir() {
+        true => Ok(Disk::real(dir)?),
+        false => Err(BackupError::Refused(format!(
+            "{} is no directory: expected that of a backup",
+            dir.display()
+        ))),
+    }
+}
+
+fn contents(manifest: &Manifest) -> String {
+    let totals = manifest.totals();
+    format!(
+        "{}, {} ({} on disk), as of {}",
+        count(totals.keys as usize, "key"),
+        size(totals.bytes),
+        size(totals.file_bytes),
+        utc::readable(manifest.time_ms)
+    )
+}
+
+fn summary(dir: &Path, manifest: &Manifest) -> Value {
+    let totals = manifest.totals();
+    json!({
+        "dir": dir.to_string_lossy(),
+        "id": format!("{:032x}", manifest.id),
+        "cluster": format!("{:032x}", manifest.cluster),
+        "time_ms": manifest.time_ms,
+        "hold_ms": manifest.hold_us as f64 / 1000.0,
+        "users": manifest.users.len(),
+        "keys": totals.keys,
+        "bytes": totals.bytes,
+        "file_bytes": totals.file_bytes,
+    })
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Failure {
+        let code = match error {
+            BackupError::Unavailable(_) => exit::UNAVAILABLE,
+            BackupError::Incomplete(_) => exit::UNKNOWN,
+            _ => exit::NO,
+        };
+        let message = error.to_string();
+        Failure { message, code }
+    }
+}

@@ -1,0 +1,143 @@
+//! Commands of Redis in a file, in RESP or as typed. Stricter than the parser of the ports, which
+//! like Redis does not look at the end of an argument: a wrong length would change values unseen.
+
+use super::input::{Input, Line};
+use super::record::{Change, MAX_PAYLOAD, Record, limited, until};
+use crate::data::shown_bytes;
+use bytes::Bytes;
+use kv_client::api::{MAX_BATCH_BYTES, MAX_VALUE};
+use kv_redis::number::integer;
+use kv_redis::op::Lifetime;
+
+/// Arguments of one command. More are an error.
+const MAX_ARGUMENTS: usize = 64 << 10;
+/// Bytes of one command's arguments: a longest key and value, and options. More are an error.
+const MAX_COMMAND: usize = MAX_BATCH_BYTES + 1024;
+/// Bytes of the line that has a length.
+const MAX_LENGTH_LINE: usize = 32;
+/// Bytes of a word that an error repeats.
+const SHOWN: usize = 40;
+
+const KNOWN: &str = "SET, SETEX, PSETEX, MSET, DEL, UNLINK, EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT, \
+                     PERSIST, RESTORE with REPLACE, or SELECT";
+
+/// Reads the arguments of the array that begins with `head`. After an error, the beginning of the
+/// next command is not known.
+pub(super) fn read_array(head: &Line, input: &mut Input) -> Result<Vec<Bytes>, String> {
+    let count = length(head, b'*').filter(|count| (1..=MAX_ARGUMENTS).contains(count));
+    let count =
+        count.ok_or_else(|| format!("expected * and a number from 1 to {MAX_ARGUMENTS}"))?;
+    let cut = || "the file ends within this command".to_owned();
+    let (mut words, mut room) = (Vec::new(), MAX_COMMAND);
+    for _ in 0..count {
+        let at = input.line;
+        let line = input
+            .read_line(MAX_LENGTH_LINE)
+            .map_err(|e| e.to_string())?;
+        let line = line.filter(|line| !line.end.is_empty()).ok_or_else(cut)?;
+        let length = length(&line, b'$')
+            .ok_or_else(|| format!("expected $ and the length of an argument in line {at}"))?;
+        room = room.checked_sub(length).ok_or_else(|| {
+            format!("the command is too long: the limit of a value is {MAX_VALUE} bytes")
+        })?;
+        let whole = length + line.end.len();
+        let mut word = input.read_bytes(whole).map_err(|e| e.to_string())?;
+        if word.len() < whole {
+            return Err(cut());
+        } else if !word.ends_with(line.end) {
+            return Err(format!(
+                "the argument after line {at} does not have {length} bytes. Does the length count \
+                 characters, or were the file's line ends changed?"
+            ));
+        }
+        word.truncate(length);
+        if words.is_empty() && word.eq_ignore_ascii_case(b"restore") {
+            room += MAX_PAYLOAD;
+        }
+        words.push(word.into());
+    }
+    Ok(words)
+}
+
+fn length(line: &Line, mark: u8) -> Option<usize> {
+    integer(line.text.strip_prefix(&[mark])?)?.try_into().ok()
+}
+
+/// The database that a command selects.
+pub(super) fn selected(words: &[Bytes]) -> Option<i64> {
+    match words {
+        [name, number] if name.eq_ignore_ascii_case(b"select") => integer(number),
+        _ => None,
+    }
+}
+
+/// What a command does. Only those are known that may be repeated.
+pub(super) fn records(line: u64, words: &[Bytes]) -> Result<Vec<Record>, String> {
+    let Some((name, arguments)) = words.split_first() else {
+        return Ok(Vec::new());
+    };
+    let set = |value: &Bytes, lifetime| Change::Set(value.clone(), lifetime);
+    let upper = name.to_ascii_uppercase();
+    let changes: Vec<(&Bytes, Change)> = match (&upper[..], arguments) {
+        (b"SET", [key, value]) => vec![(key, set(value, Lifetime::Unlimited))],
+        (b"SET", [key, value, unit, time]) => vec![(key, set(value, lifetime(unit, time)?))],
+        (b"SET", _) => return Err(SET.into()),
+        (b"SETEX", [key, time, value]) => vec![(key, set(value, lifetime(b"EX", time)?))],
+        (b"PSETEX", [key, time, value]) => vec![(key, set(value, lifetime(b"PX", time)?))],
+        (b"MSET", [_, ..]) if arguments.len().is_multiple_of(2) => {
+            let pairs = arguments.chunks(2);
+            pairs
+                .map(|pair| (&pair[0], set(&pair[1], Lifetime::Unlimited)))
+                .collect()
+        }
+        (b"DEL" | b"UNLINK", [_, ..]) => {
+            arguments.iter().map(|key| (key, Change::Delete)).collect()
+        }
+        (b"EXPIRE", [key, time]) => vec![(key, Change::Expire(lifetime(b"EX", time)?))],
+        (b"PEXPIRE", [key, time]) => vec![(key, Change::Expire(lifetime(b"PX", time)?))],
+        (b"EXPIREAT", [key, time]) => vec![(key, Change::Expire(lifetime(b"EXAT", time)?))],
+        (b"PEXPIREAT", [key, time]) => vec![(key, Change::Expire(lifetime(b"PXAT", time)?))],
+        (b"RESTORE", [key, time, payload, replace, absolute @ ..])
+            if replace.eq_ignore_ascii_case(b"replace")
+                && absolute
+                    .iter()
+                    .all(|word| word.eq_ignore_ascii_case(b"absttl")) =>
+        {
+            let lifetime = match absolute {
+                _ if time == "0" => Lifetime::Unlimited,
+                [] => lifetime(b"PX", time)?,
+                _ => lifetime(b"PXAT", time)?,
+            };
+            vec![(key, Change::of_payload(payload.clone(), lifetime)?)]
+        }
+        (b"PERSIST", [key]) => vec![(key, Change::Expire(Lifetime::Unlimited))],
+        _ => {
+            return Err(format!(
+                "found {} with {}; expected {KNOWN} with their plain arguments, or a file of JSON \
+                 lines such as {{\"key\":\"a\",\"value\":\"b\"}}",
+                shown(name),
+                super::counted(arguments.len() as u64, "argument"),
+            ));
+        }
+    };
+    let record = |(key, change): (&Bytes, Change)| Record::new(line, key.clone(), change);
+    changes.into_iter().map(record).collect()
+}
+
+const SET: &str = "expected SET KEY VALUE, perhaps with EX, PX, EXAT or PXAT and a number; a value \
+                   with spaces needs quotes";
+
+fn lifetime(unit: &[u8], time: &[u8]) -> Result<Lifetime, String> {
+    let number = || integer(time).ok_or_else(|| format!("{} is not a whole number", shown(time)));
+    match &unit.to_ascii_uppercase()[..] {
+        b"EX" => limited(number()?.saturating_mul(1000)),
+        b"PX" => limited(number()?),
+        b"EXAT" => until(number()?.saturating_mul(1000)),
+        b"PXAT" => until(number()?),
+        _ => Err(SET.into()),
+    }
+}
+
+fn shown(word: &[u8]) -> String {
+    format!("`{}`", shown_bytes(&word[..word.len().min(SHOWN)]))
+}

@@ -1,0 +1,137 @@
+//! A file as the source of an import. Its first line with content tells its format.
+
+use super::input::{Input, Line};
+use super::queue::{Item, Left, Sender, Stop};
+use super::record::{Record, database};
+use super::{commands, json};
+use crate::args::{Format, Import};
+use crate::data::usage;
+use crate::{Failure, exit};
+use kv_client::api::{MAX_BATCH_BYTES, MAX_VALUE};
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+
+/// Longest line: a longest key and value, of which JSON spells every byte as `\u0000`. A longer one
+/// is a bad line.
+const MAX_LINE: usize = 6 * MAX_BATCH_BYTES + 1024;
+
+pub(super) struct Source {
+    bytes: Box<dyn Read + Send>,
+    from_line: u64,
+    skips_bad: bool,
+}
+
+impl Source {
+    pub fn new(args: &Import) -> Result<Source, Failure> {
+        let bytes: Box<dyn Read + Send> = match &args.file {
+            None if io::stdin().is_terminal() => {
+                return Err(usage(
+                    "expected FILE, --redis URL, or keys on standard input",
+                ));
+            }
+            // It may have a password, and is not repeated.
+            Some(path) if path.to_string_lossy().contains("://") => {
+                return Err(usage(
+                    "expected a file; the URL of a server goes after --redis",
+                ));
+            }
+            Some(path) if path.as_os_str() != "-" => Box::new(
+                File::open(path)
+                    .map_err(|e| Failure::no(format!("cannot read {}: {e}", path.display())))?,
+            ),
+            _ => Box::new(io::stdin()),
+        };
+        Ok(Source {
+            bytes,
+            from_line: args.from_line.unwrap_or(1),
+            skips_bad: args.skip_bad,
+        })
+    }
+
+    pub fn read(self, queue: &Sender) -> Result<(), Stop> {
+        self.read_into(&mut |item| queue.send(item))
+    }
+
+    fn read_into(self, send: &mut dyn FnMut(Item)) -> Result<(), Stop> {
+        let stop = |line, why| Stop {
+            line,
+            why,
+            code: exit::NO,
+        };
+        let unreadable = |line, error| stop(line, format!("cannot read the input: {error}"));
+        let mut input = Input::new(self.bytes).map_err(|error| unreadable(None, error))?;
+        let (mut format, mut selected) = (None, 0);
+        loop {
+            let number = input.line;
+            let line = input.read_line(MAX_LINE);
+            let Some(line) = line.map_err(|error| unreadable(Some(number), error))? else {
+                break;
+            };
+            let parsed = parse(number, &line, (&mut format, &mut selected), &mut input);
+            match parsed.map_err(|why| stop(Some(number), why))? {
+                _ if number < self.from_line => {}
+                Ok(records) => records.into_iter().map(Item::Record).for_each(&mut *send),
+                Err(why) if self.skips_bad => send(Item::Left(Left::Line(number, why))),
+                Err(why) => return Err(stop(Some(number), why)),
+            }
+        }
+        if input.line == 1 {
+            send(Item::Left(Left::Doubt("the input is empty".into())));
+        }
+        match input.line < self.from_line {
+            true => Err(stop(
+                None,
+                format!("the input has only {} lines", input.line - 1),
+            )),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The records of the entry that begins with `line`, or what is wrong with it. After the outer
+/// error nothing more can be imported.
+fn parse(
+    number: u64,
+    line: &Line,
+    (format, selected): (&mut Option<Format>, &mut u8),
+    input: &mut Input,
+) -> Result<Result<Vec<Record>, String>, String> {
+    if line.is_cut {
+        return Ok(Err(format!(
+            "the line has more than {MAX_LINE} bytes: the limit of a value is {MAX_VALUE}"
+        )));
+    }
+    let words = match (line.text.trim_ascii(), *format) {
+        // 0x1a ends a file of DOS.
+        ([] | [0x1a] | [b'#', ..] | [b'/', b'/', ..], _) => return Ok(Ok(Vec::new())),
+        ([b'[', ..], None) => {
+            return Err("expected an object per line: pipe an array through `jq -c '.[]'`".into());
+        }
+        ([b'{', ..], None) | (_, Some(Format::Jsonl)) => {
+            *format = Some(Format::Jsonl);
+            return Ok(json::parse(number, &line.text).map(|record| vec![record]));
+        }
+        ([b'*', ..], _) => commands::read_array(line, input)?,
+        (text, _) => match kv_redis::request::words(text).filter(|_| !text.contains(&0)) {
+            Some(words) => words,
+            None => return Ok(Err("expected a command whose quotes are closed".into())),
+        },
+    };
+    let records = match commands::selected(&words) {
+        Some(number) => {
+            // To skip it would mix the keys of two databases.
+            *selected = database(number)?;
+            Ok(Vec::new())
+        }
+        None => commands::records(number, &words)
+            .map(|all| all.into_iter().map(|one| one.within(*selected)).collect()),
+    };
+    // A title above JSON lines is one bad line, and decides nothing.
+    if records.is_ok() {
+        *format = Some(Format::Resp);
+    }
+    Ok(records)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,130 @@
+//! Where the source is, and how to log in there. No error repeats the URL or the password.
+
+use crate::Failure;
+use crate::args::{RedisSource, Url};
+use crate::data::usage;
+use redis::{
+    Client, ClientTlsConfig, Connection, ConnectionAddr, ConnectionInfo, IntoConnectionInfo,
+    ProtocolVersion, RedisResult, TlsCertificates,
+};
+use std::path::Path;
+use std::time::Duration;
+
+/// The variable with the password. `REDISCLI_AUTH` is not read: it often has that of this cluster,
+/// which must not go to another server.
+const VARIABLE: &str = "KV_REDIS_PASSWORD";
+
+pub(super) struct Login {
+    info: ConnectionInfo,
+    timeout: Duration,
+}
+
+impl Login {
+    pub fn new(url: &Url, args: &RedisSource, timeout: Duration) -> Result<Login, Failure> {
+        let info = parse(&url.0).ok_or_else(|| {
+            usage(
+                "--redis: expected redis://USER@HOST:PORT/DB, rediss://… or unix:///PATH. Put a \
+                 password into KV_REDIS_PASSWORD or --redis-password-file",
+            )
+        })?;
+        let mut settings = info
+            .redis_settings()
+            .clone()
+            .set_protocol(ProtocolVersion::RESP2);
+        let password = match &args.redis_password_file {
+            Some(path) => Some(first_line(&read(path)?)),
+            None if settings.password().is_some() => None,
+            None => std::env::var(VARIABLE).ok().filter(|text| !text.is_empty()),
+        };
+        if let Some(password) = password {
+            settings = settings.set_password(password);
+        }
+        if settings.username().is_some() && settings.password().is_none() {
+            return Err(usage(
+                "--redis names a user: expected a password in KV_REDIS_PASSWORD or \
+                 --redis-password-file",
+            ));
+        }
+        let info = with_certificates(info.set_redis_settings(settings), args)?;
+        Ok(Login { info, timeout })
+    }
+
+    pub fn address(&self) -> ConnectionAddr {
+        self.info.addr().clone()
+    }
+
+    pub fn database(&self) -> i64 {
+        self.info.redis_settings().db()
+    }
+
+    pub fn connect(&self, address: ConnectionAddr) -> RedisResult<Connection> {
+        let client = Client::open(self.info.clone().set_addr(address))?;
+        let connection = client.get_connection_with_timeout(self.timeout)?;
+        connection.set_read_timeout(Some(self.timeout))?;
+        connection.set_write_timeout(Some(self.timeout))?;
+        Ok(connection)
+    }
+
+    /// A server's words without the password: one that does not know `AUTH` repeats it.
+    pub fn hide_password(&self, text: &str) -> String {
+        let text = text.split(", with args beginning").next().unwrap_or(text);
+        match self.info.redis_settings().password() {
+            Some(password) if !password.is_empty() => text.replace(password, "…"),
+            _ => text.to_owned(),
+        }
+    }
+}
+
+fn parse(url: &str) -> Option<ConnectionInfo> {
+    let (scheme, rest) = url
+        .trim()
+        .split_once("://")
+        .unwrap_or(("redis", url.trim()));
+    // With one of these in a password, a part of it would be taken for the host, and printed.
+    let login = rest.rsplit_once('@').map_or("", |(login, _)| login);
+    if login.contains(['/', '?', '#']) && !scheme.ends_with("unix") {
+        return None;
+    }
+    let host = if rest.starts_with(':') && login.is_empty() {
+        "127.0.0.1"
+    } else {
+        ""
+    };
+    format!("{scheme}://{host}{rest}")
+        .into_connection_info()
+        .ok()
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    std::fs::read(path).map_err(|e| usage(&format!("cannot read {}: {e}", path.display())))
+}
+
+fn first_line(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let line = text.trim_start_matches('\u{feff}').lines().next();
+    line.unwrap_or_default().to_owned()
+}
+
+fn with_certificates(info: ConnectionInfo, args: &RedisSource) -> Result<ConnectionInfo, Failure> {
+    let root_cert = args.redis_ca.as_deref().map(read).transpose()?;
+    let client_tls = match (&args.redis_cert, &args.redis_key) {
+        (Some(cert), Some(key)) => Some(ClientTlsConfig {
+            client_cert: read(cert)?,
+            client_key: read(key)?,
+        }),
+        _ if root_cert.is_none() => return Ok(info),
+        _ => None,
+    };
+    if !matches!(info.addr(), ConnectionAddr::TcpTls { .. }) {
+        return Err(usage(
+            "--redis-ca and --redis-cert need a URL with rediss://",
+        ));
+    }
+    let certificates = TlsCertificates {
+        client_tls,
+        root_cert,
+    };
+    let client = Client::build_with_tls(info, certificates)
+        .map_err(|error| usage(&format!("the certificates for --redis: {error}")))?;
+    Ok(client.get_connection_info().clone())
+}

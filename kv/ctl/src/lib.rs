@@ -1,0 +1,262 @@
+//! The commands of kvctl that talk to a cluster, their output and exit codes. `up`, which starts
+//! processes, is in the program itself; only its plan of servers is here.
+
+pub mod args;
+pub mod backup;
+pub mod batch;
+pub mod bench;
+pub mod certs;
+pub mod data;
+#[doc(hidden)]
+pub mod directories;
+pub mod doctor;
+pub mod downgrade;
+mod export;
+pub mod groups;
+pub mod histogram;
+mod import;
+mod leave;
+mod lifetime;
+mod lines;
+pub mod login;
+mod members;
+pub mod plan;
+pub mod query;
+mod reach;
+pub mod recover;
+mod scan;
+mod script;
+pub mod status;
+pub mod transfer;
+pub mod txn;
+mod upgrade;
+pub mod users;
+mod values;
+mod watch;
+
+pub use kv_admin::{ask, served};
+use world::Boxed;
+
+use args::{Command, Common};
+use kv_admin::{table, unexpected};
+use kv_client::api::Op;
+use kv_client::{BuildError, Client, ReadError, WriteError};
+use startup::wildcard_hint;
+use std::fmt::Display;
+use std::io::Write;
+use std::time::Duration;
+use world::net::Hello;
+
+/// Exit codes besides 0 (done).
+pub mod exit {
+    /// The answer is no, or the request was refused: an absent key, another value, an unknown
+    /// group.
+    pub const NO: i32 = 1;
+    /// The command line is wrong.
+    pub const USAGE: i32 = 2;
+    /// Not done in time, and it never will be.
+    pub const UNAVAILABLE: i32 = 3;
+    /// Not known whether it took effect.
+    pub const UNKNOWN: i32 = 4;
+    /// The result of a read could not be printed. A change that was made never ends with this.
+    pub const OUTPUT: i32 = 5;
+}
+
+/// Why a command did not succeed.
+#[derive(Debug)]
+pub struct Failure {
+    /// The message for standard error; empty if the output has said it already.
+    pub message: String,
+    /// The exit code.
+    pub code: i32,
+}
+
+impl Failure {
+    /// A failure with the exit code [`exit::NO`].
+    pub fn no(message: impl Into<String>) -> Failure {
+        Failure {
+            message: message.into(),
+            code: exit::NO,
+        }
+    }
+}
+
+impl From<WriteError> for Failure {
+    fn from(error: WriteError) -> Failure {
+        let code = match error {
+            WriteError::Invalid(_) | WriteError::Full(_) => exit::NO,
+            WriteError::Unavailable(_) => exit::UNAVAILABLE,
+            WriteError::Unknown(_) => exit::UNKNOWN,
+        };
+        Failure {
+            message: error.to_string(),
+            code,
+        }
+    }
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Failure {
+        WriteError::from(error).into()
+    }
+}
+
+impl From<BuildError> for Failure {
+    fn from(error: BuildError) -> Failure {
+        Failure {
+            message: error.to_string(),
+            code: exit::USAGE,
+        }
+    }
+}
+
+impl From<ctrler_client::ClientError> for Failure {
+    fn from(error: ctrler_client::ClientError) -> Failure {
+        use ctrler_client::ClientError::*;
+        let code = match error {
+            Invalid(_) | Full(_) => exit::NO,
+            Unavailable(_) => exit::UNAVAILABLE,
+            Unknown(_) => exit::UNKNOWN,
+        };
+        Failure {
+            message: error.to_string(),
+            code,
+        }
+    }
+}
+
+/// Standard output cannot be written. A closed pipe is no error: the reader has seen enough (`|
+/// head -1`).
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Failure {
+        if error.kind() == std::io::ErrorKind::BrokenPipe {
+            return Failure {
+                message: String::new(),
+                code: 0,
+            };
+        }
+        Failure {
+            message: format!("cannot print the answer: {error}"),
+            code: exit::OUTPUT,
+        }
+    }
+}
+
+/// Where a command writes. Results go to `out`; progress and warnings to `err`.
+pub struct Io<'a> {
+    /// Standard output.
+    pub out: &'a mut (dyn Write + Send),
+    /// Standard error.
+    pub err: &'a mut (dyn Write + Send),
+}
+
+impl Io<'_> {
+    /// Prints a line about a change that was made. If that fails, the change is made all the same:
+    /// the line goes to standard error, with the reason, and the command succeeds.
+    pub fn done(&mut self, line: impl Display) {
+        if let Err(error) = writeln!(self.out, "{line}").and_then(|()| self.out.flush()) {
+            self.note(format_args!(
+                "warning: done, but standard output cannot be written ({error}): {line}"
+            ));
+        }
+    }
+
+    /// Prints a result as JSON.
+    pub fn json(&mut self, result: &serde_json::Value) -> std::io::Result<()> {
+        writeln!(self.out, "{result:#}")?;
+        self.out.flush()
+    }
+
+    /// Prints progress or a warning to standard error. Failures are ignored.
+    pub fn note(&mut self, line: impl Display) {
+        let _ = writeln!(self.err, "{line}");
+    }
+}
+
+/// Time limit for closing the client's sessions. Servers drop those that stay open after an hour.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Runs one command. `before`: the common flags before its name. `ops`: the operations of a
+/// `batch`.
+pub fn run<'a>(
+    before: &'a Common,
+    command: &'a Command,
+    ops: Vec<Op>,
+    io: &'a mut Io<'_>,
+) -> Boxed<'a, Result<(), Failure>> {
+    Box::pin(dispatch(before, command, ops, io))
+}
+
+async fn dispatch(
+    before: &Common,
+    command: &Command,
+    ops: Vec<Op>,
+    io: &mut Io<'_>,
+) -> Result<(), Failure> {
+    if let Command::Backup(with) = command
+        && let Some(args::backup::BackupCommand::Verify(args)) = &with.own.instead
+    {
+        return backup::verify(args, io).await;
+    }
+    let common = command.common(before);
+    let client = Client::builder(common.ctrlers.0.clone())
+        .timeout(common.deadline())
+        .hello(Hello::operator)
+        .build()?;
+    if let Command::Cas(with) = command {
+        data::old_and_new(&with.own)?;
+    }
+    if let Command::Import(with) = command
+        && with.own.dry_run
+    {
+        return import::import(None, common.deadline(), &with.own, io).await;
+    }
+    for hint in command.members().into_iter().filter_map(wildcard_hint) {
+        io.note(format_args!("warning: {hint}"));
+    }
+    let was_admitted = reach::controllers(&client, &common).await?;
+    let result = match command {
+        Command::Get(with) => data::get(&client, &with.own, io).await,
+        Command::Mget(with) => data::mget(&client, &with.own, io).await,
+        Command::Batch(with) => batch::batch(&client, &with.own, ops, io).await,
+        Command::Txn(with) => txn::txn(&client, &with.own, io).await,
+        Command::Watch(with) => watch::watch(&client, &with.own, io).await,
+        Command::Put(with) => data::put(&client, &with.own, io).await,
+        Command::Append(with) => data::append(&client, &with.own, io).await,
+        Command::Delete(with) => data::delete(&client, &with.own, io).await,
+        Command::Cas(with) => data::cas(&client, &with.own, io).await,
+        Command::Incr(with) => data::incr(&client, &with.own, io).await,
+        Command::Ttl(with) => lifetime::ttl(&client, &with.own, io).await,
+        Command::Expire(with) => lifetime::expire(&client, &with.own, io).await,
+        Command::Persist(with) => lifetime::persist(&client, &with.own, io).await,
+        Command::Scan(with) => scan::scan(&client, &with.own, io).await,
+        Command::Count(with) => scan::count(&client, &with.own, io).await,
+        Command::Export(with) => export::export(&client, &with.own, io).await,
+        Command::Import(with) => {
+            import::import(Some(&client), common.deadline(), &with.own, io).await
+        }
+        Command::Join(with) => groups::join(&client, common.deadline(), &with.own, io).await,
+        Command::Leave(with) => leave::leave(&client, common.deadline(), &with.own, io).await,
+        Command::Move(with) => groups::move_shard(&client, common.deadline(), &with.own, io).await,
+        Command::Unpin(with) => groups::unpin(&client, common.deadline(), &with.own, io).await,
+        Command::Transfer(with) => {
+            transfer::transfer(&client, common.deadline(), &with.own, io).await
+        }
+        Command::Member(command) => members::run(&client, common.deadline(), command, io).await,
+        Command::User(command) => {
+            users::run(client.ctrlers(), common.deadline(), command, io).await
+        }
+        Command::Upgrade(command) => upgrade::run(&client, common.deadline(), command, io).await,
+        Command::Backup(with) => backup::back_up(&client, common.deadline(), &with.own, io).await,
+        Command::Restore(with) => backup::restore(&client, common.deadline(), &with.own, io).await,
+        Command::Query(with) => query::query(&client, common.deadline(), &with.own, io).await,
+        Command::Status(with) => status::status(&client, &common, &with.own, io).await,
+        Command::Doctor(with) => doctor::doctor(&common, &with.own, io).await,
+        Command::Bench(with) => bench::bench(&client, &with.own, io).await,
+    };
+    client.close(CLOSE_TIMEOUT).await;
+    match result {
+        Err(failure) => Err(reach::explain(&client, failure, was_admitted).await),
+        result => result,
+    }
+}

@@ -1,0 +1,232 @@
+//! The text of `status`: a headline, the configuration, and a table of members per group.
+
+use super::{Picture, Said, leads, role, speaker};
+use crate::served::headline;
+use crate::table::{Table, count, folded, ranges, shards, size};
+use crate::{Io, query};
+use ctrler_client::config::GroupId;
+use kv_client::api::{KvStatus, ShardState, ShardStatus};
+use raft::replica::ReplicaStatus;
+use std::collections::BTreeMap;
+use std::io::Result;
+
+pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
+    if let Some(line) = headline(&picture.not_served()) {
+        writeln!(io.out, "{}\n", folded("", &line))?;
+    }
+    if let Ok(config) = &picture.config {
+        writeln!(
+            io.out,
+            "configuration {}: {}, {}",
+            config.num,
+            count(config.shards.len(), "shard"),
+            count(config.groups.len(), "group")
+        )?;
+        writeln!(io.out, "{}", folded("", &picture.builds.headline()))?;
+        let nobody: Vec<u32> = query::owned(config, None).collect();
+        if !nobody.is_empty() {
+            print_note(&format!("shards without an owner: {}", ranges(nobody)), io)?;
+        }
+        query::print_pins(config, io)?;
+    }
+    writeln!(io.out, "\ncontrollers")?;
+    print_members(&picture.ctrlers, |page| page, picture, io)?;
+    if picture.outdated {
+        let note = "set --ctrlers or KV_CTRLERS to these addresses: the controllers have changed";
+        print_note(note, io)?;
+    }
+    for (group, members) in &picture.groups {
+        print_group(*group, members, picture, io)?;
+    }
+    Ok(())
+}
+
+fn print_group(
+    group: GroupId,
+    members: &[Said<KvStatus>],
+    picture: &Picture,
+    io: &mut Io<'_>,
+) -> Result<()> {
+    let speaker = speaker(members);
+    let mut facts = Vec::new();
+    if let Some(page) = speaker {
+        facts.push(format!("in configuration {}", page.config));
+    }
+    if let Some(record) = picture.records.get(&group) {
+        facts.push(format!("moves complete through {}", record.settled));
+        if let Some(left) = record.left {
+            facts.push(format!("left in {left} and still holds data"));
+        }
+    }
+    writeln!(io.out, "\ngroup {group}  {}", facts.join(", "))?;
+    print_members(members, |page| &page.replica, picture, io)?;
+    for learner in picture.learners.get(&group).into_iter().flatten() {
+        let (node, at) = (learner.node, learner.address.as_deref().unwrap_or("?"));
+        let note = format!("node {node} at {at} is a learner; see `kvctl member list {group}`");
+        print_note(&note, io)?;
+    }
+    print_redis_ports(members, io)?;
+    let Some(page) = speaker else {
+        let note = "start its members; no member answers: its shards are not served";
+        return print_note(note, io);
+    };
+    if !leads(page) {
+        let note = "start a majority of the members; no leader answers: its shards are not served";
+        print_note(note, io)?;
+    }
+    print_shards(page, io)?;
+    let quota = picture.report(group).and_then(|report| report.quota);
+    if let Some(quota) = quota.filter(|quota| quota.is_near()) {
+        let taken = kv_admin::diagnosis::taken(quota);
+        print_note(&format!("warning: it has {taken}; see `kvctl doctor`"), io)?;
+    }
+    if let Some(lock) = picture.old_lock(group) {
+        print_note(&lock.to_string(), io)?;
+    }
+    let mut copying = picture.copying(group).into_iter();
+    copying.try_for_each(|shard| print_note(&shard.to_string(), io))
+}
+
+/// Prints where clients of Redis reach the members, if they do.
+fn print_redis_ports(members: &[Said<KvStatus>], io: &mut Io<'_>) -> Result<()> {
+    let pages = || members.iter().filter_map(|(_, page)| page.as_ref().ok());
+    let cluster: Vec<&str> = pages().filter_map(|page| page.redis.as_deref()).collect();
+    let proxy = pages().filter_map(|page| page.redis_proxy.as_deref());
+    let proxy: Vec<&str> = proxy.collect();
+    for (clients, ports) in [
+        ("clients of Redis Cluster", cluster),
+        ("any Redis client", proxy),
+    ] {
+        if !ports.is_empty() {
+            print_note(&format!("for {clients}: {}", ports.join(", ")), io)?;
+        }
+    }
+    Ok(())
+}
+
+/// Prints the shards of a group, one line for those in the same state.
+fn print_shards(page: &KvStatus, io: &mut Io<'_>) -> Result<()> {
+    let mut by_state: BTreeMap<String, Vec<&ShardStatus>> = BTreeMap::new();
+    for shard in page.shards.iter().filter(|s| s.state != ShardState::Absent) {
+        by_state.entry(describe(shard)).or_default().push(shard);
+    }
+    for (state, list) in by_state {
+        let keys: u64 = list.iter().map(|s| s.keys).sum();
+        let bytes: u64 = list.iter().map(|s| s.bytes).sum();
+        let line = format!(
+            "{}: {state}, {}, {}",
+            shards(list.iter().map(|s| s.shard)),
+            count(keys as usize, "key"),
+            size(bytes)
+        );
+        print_note(&line, io)?;
+    }
+    if page.sweeping > 0 {
+        writeln!(
+            io.out,
+            "  {} of shards that were handed off are still to be deleted",
+            size(page.sweeping)
+        )?;
+    }
+    Ok(())
+}
+
+fn describe(shard: &ShardStatus) -> String {
+    let peer = shard
+        .peer
+        .map_or("another group".into(), |peer| format!("group {peer}"));
+    let since = shard.incarnation;
+    match shard.state {
+        ShardState::Absent => "absent".into(),
+        ShardState::Serving => format!("serving since configuration {since}"),
+        ShardState::Arriving => format!("arriving from {peer} for configuration {since}"),
+        ShardState::Leaving if shard.frozen => format!("leaving to {peer}, no longer served here"),
+        ShardState::Leaving => format!("leaving to {peer}, still served here"),
+        ShardState::Held => "held until it has an owner".into(),
+    }
+}
+
+/// Prints a table of members, then its warnings, errors and builds: as cells, they would widen the
+/// table.
+fn print_members<T>(
+    members: &[Said<T>],
+    replica: impl Fn(&T) -> &ReplicaStatus,
+    picture: &Picture,
+    io: &mut Io<'_>,
+) -> Result<()> {
+    let pages = members.iter().filter_map(|(_, page)| page.as_ref().ok());
+    let newest = pages.map(|page| replica(page).commit).max().unwrap_or(0);
+    let mut table = Table::new(&[
+        "NODE", "ADDRESS", "ROLE", "TERM", "LOG", "COMMIT", "APPLIED", "LAG", "DISK", "FREE",
+    ]);
+    let mut notes = Vec::new();
+    for (at, page) in members {
+        match page {
+            Ok(page) => {
+                table.row(row(at, replica(page), newest));
+                notes.extend(warnings(replica(page)));
+            }
+            Err(error) => {
+                table.row(vec!["?".into(), at.clone(), "no answer".into()]);
+                notes.push(match error.contains(at.as_str()) {
+                    true => error.clone(),
+                    false => format!("{at}: {error}"),
+                });
+            }
+        }
+    }
+    table.print(io.out, "  ")?;
+    let answered = members.iter().filter_map(|(at, page)| {
+        let node = replica(page.as_ref().ok()?).node;
+        Some((node, at.as_str()))
+    });
+    let answered: Vec<_> = answered.collect();
+    notes.extend(picture.exposure.lines(&answered));
+    notes.extend(picture.builds.lines(answered.into_iter()));
+    for note in notes {
+        print_note(&note, io)?;
+    }
+    Ok(())
+}
+
+fn print_note(note: &str, io: &mut Io<'_>) -> Result<()> {
+    writeln!(io.out, "{}", folded("  ", note))
+}
+
+/// A member's row. `newest`: the highest commit index among the members, from which its lag is
+/// counted.
+fn row(at: &str, page: &ReplicaStatus, newest: u64) -> Vec<String> {
+    let role = match &page.not_voting {
+        Some(_) => format!("{}, no vote", role(page)),
+        None => role(page),
+    };
+    let mut row = vec![page.node.to_string(), at.to_owned(), role];
+    let lag = newest.saturating_sub(page.applied);
+    let numbers = [page.term, page.last, page.commit, page.applied, lag];
+    row.extend(numbers.map(|n| n.to_string()));
+    row.push(size(page.disk_bytes));
+    row.push(match page.free_bytes {
+        u64::MAX => "?".into(),
+        free => size(free),
+    });
+    row
+}
+
+/// What an operator has to know or do about a member.
+fn warnings(page: &ReplicaStatus) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Some(why) = &page.not_voting {
+        warnings.push(format!("node {} does not vote: {why}", page.node));
+    }
+    if page.disk_short {
+        warnings.push(format!(
+            "free some space: the disk of node {} has only {} free",
+            page.node,
+            size(page.free_bytes)
+        ));
+    }
+    if let Some(why) = &page.writes_limited {
+        warnings.push(format!("writes are {why}"));
+    }
+    warnings
+}

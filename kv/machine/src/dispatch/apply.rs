@@ -1,0 +1,125 @@
+//! Hands each command to its feature.
+
+use super::machine::KvMachine;
+use crate::features::moves::config;
+use crate::formats::command::Command;
+use crate::formats::reply::Reply;
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+
+impl KvMachine {
+    /// Carries out a command in the time of the copy that it changes, and keeps its journal.
+    pub(super) fn carry_out_on_copy(
+        &mut self,
+        rows: &mut Rows,
+        mut at: LogPosition,
+        command: Command,
+    ) -> Result<Reply, StoreError> {
+        let here = |shard| Some((shard, self.shards.get(shard)?));
+        let Some((shard, here)) = command.changes().and_then(here) else {
+            return self.carry_out(rows, at, command);
+        };
+        at.time_ms = here.time(at.time_ms);
+        if !here.has_journal() {
+            return self.carry_out(rows, at, command);
+        }
+        let generation = here.generation();
+        let (reply, changed) = rows.noting(|rows| self.carry_out(rows, at, command));
+        let reply = reply?;
+        self.moves.journal(
+            &mut self.shards,
+            &self.keys,
+            &mut self.tombstones,
+            rows,
+            (shard, generation),
+            &changed,
+        )?;
+        Ok(reply)
+    }
+
+    /// Applies a command that the group's level allows.
+    pub(super) fn carry_out(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        command: Command,
+    ) -> Result<Reply, StoreError> {
+        let ack = match command {
+            Command::Write { shard, seq, ops } => return self.write(rows, at, shard, seq, &ops),
+            Command::Step { shard, seq, step } => {
+                return self.journaling(rows, |machine, rows| {
+                    machine.step(rows, at, shard, seq, &step)
+                });
+            }
+            Command::Open { shard } => {
+                return Ok(self.sessions.open(&self.shards, rows, at, shard)?.into());
+            }
+            Command::Close { shard, session } => {
+                return Ok(self
+                    .sessions
+                    .close(&self.shards, rows, shard, session)?
+                    .into());
+            }
+            Command::Execute { shard, ops } => {
+                if let Some(keys) = self.txns.awaited(&self.shards, shard, &ops) {
+                    return Ok(Reply::Locked(Command::Execute { shard, ops }.into(), keys));
+                }
+                return Ok(self.execute(rows, at, shard, &ops)?.into());
+            }
+            Command::Notice { shard, id, notice } => {
+                let (shards, keys, feeds) = (&self.shards, &mut self.keys, &mut self.feeds);
+                let (place, notice) = ((shard, at.time_ms), (id, &notice));
+                let response = self.txns.notice(shards, keys, feeds, rows, place, notice)?;
+                return Ok(response.into());
+            }
+            Command::Feed(errand) => {
+                return self.journaling(rows, |machine, rows| {
+                    machine
+                        .feeds
+                        .run_errand(&machine.shards, rows, at, &errand)
+                        .map(Reply::from)
+                });
+            }
+            Command::Trim => self.journaling(rows, |machine, rows| {
+                machine
+                    .feeds
+                    .trim(&machine.shards, &machine.space, rows, at.time_ms)
+            })?,
+            Command::EndFeeds => {
+                self.journaling(rows, |machine, rows| machine.feeds.end_feeds(rows))?
+            }
+            Command::Backup(step) => return self.backup_step(rows, at, step).map(Reply::Backup),
+            Command::Bootstrap { id } => self.shards.bootstrap(rows, id)?,
+            Command::Level { level } => self.shards.raise_level(rows, level)?,
+            Command::Enter(enter) => self.enter(rows, at, &enter)?,
+            Command::Skip(skip) => config::skip(&mut self.shards, rows, at, &skip)?,
+            Command::Freeze { shard, num } => self.freeze(rows, at, shard, num)?,
+            Command::FreezePlain { shard, num } => self.freeze_plain(rows, at, shard, num)?,
+            Command::Install {
+                shard,
+                num,
+                from,
+                chunk,
+            } => self.install(rows, at, (shard, num), &from, &chunk)?,
+            Command::Turn(turn) => self.turn(rows, at, turn)?,
+            Command::Update { shard, num, delta } => self.update(rows, at, (shard, num, &delta))?,
+            Command::Salvage { shard, num } => self.salvage(rows, at, shard, num)?,
+            Command::Quota { disks } => self.space.set_quota(rows, disks)?,
+            Command::Reserve { shard, num, bytes } => {
+                self.space.reserve(&self.shards, rows, shard, num, bytes)?
+            }
+            Command::Release { shard, num } => self.release(rows, at, shard, num)?,
+            Command::Sweep { shard, incarnation } => {
+                self.tombstones
+                    .sweep(&self.shards, rows, shard, incarnation)?
+            }
+            Command::Expire { shard } => {
+                let locked = self.txns.locked(shard);
+                self.keys
+                    .expire(&self.shards, &mut self.feeds, rows, at, shard, locked)?
+            }
+            Command::Dated { .. } => return Err(StoreError::Unreadable { index: at.index }),
+        };
+        Ok(Reply::Ack(ack))
+    }
+}

@@ -1,0 +1,102 @@
+//! The steps of backups and restores.
+
+use super::machine::KvMachine;
+use crate::features::backups::restore;
+use crate::formats::backup::{Load, Step, Stepped};
+use crate::formats::record::Record;
+use raft::LogPosition;
+use raft::session::{Refusal, Verdict};
+use raft::store::{Rows, StoreError};
+use world::codec::{decode, encode};
+
+impl KvMachine {
+    /// Carries out a step of a backup or of a restore.
+    pub(super) fn backup_step(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        step: Step,
+    ) -> Result<Stepped, StoreError> {
+        let stepped = match step {
+            Step::Prepare {
+                shard,
+                floor,
+                renumber,
+            } => {
+                return restore::prepare(
+                    &mut self.shards,
+                    &mut self.sessions,
+                    rows,
+                    at,
+                    shard,
+                    (floor, renumber),
+                );
+            }
+            Step::Load(load) => return self.load_records(rows, at, &load),
+            Step::Hold {
+                id,
+                unix_ms,
+                limit_ms,
+            } => {
+                let hold = (id, unix_ms, limit_ms);
+                self.backups
+                    .begin_hold(&self.shards, &self.keys, &self.txns, rows, at, hold)
+            }
+            Step::Resume { id, index } => self.backups.resume(id, index),
+            Step::End { id, finished_ms } => self.backups.end_backup(id, finished_ms),
+            Step::Restoring(backup) => self.backups.restoring(backup),
+        };
+        self.backups.put(rows)?;
+        Ok(stepped)
+    }
+
+    /// Stores keys from a backup, exactly once.
+    fn load_records(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        load: &Load,
+    ) -> Result<Stepped, StoreError> {
+        let shard = load.shard;
+        if let Some(refusal) = restore::not_here(&self.shards, shard) {
+            return Ok(refusal);
+        }
+        if let Err(reason) = restore::check_load(load, self.shards.total()) {
+            return Ok(Stepped::Invalid(reason));
+        }
+        match self
+            .sessions
+            .table(&self.shards, shard)
+            .judge(rows, at, load.seq)?
+        {
+            Verdict::Execute => {}
+            Verdict::Repeat(stored) => return Ok(decode(&stored).unwrap_or(Stepped::NoSession)),
+            Verdict::Refused(Refusal::SessionExpired) => return Ok(Stepped::NoSession),
+            Verdict::Refused(Refusal::Busy) => return Ok(Stepped::Busy),
+            Verdict::Refused(refusal) => return Ok(Stepped::Invalid(refusal.to_string())),
+        }
+        if self
+            .txns
+            .locked(shard)
+            .has_any(load.records.iter().map(|record| &record.key))
+        {
+            return Ok(Stepped::Busy);
+        }
+        let bytes: usize = load.records.iter().map(Record::bytes).sum();
+        if let Some(reason) = self.space.lacks_space(rows, bytes as u64) {
+            return Ok(Stepped::Invalid(reason));
+        }
+        let mut expiries = load.records.iter().filter_map(|record| record.expiry);
+        if expiries.any(|expiry| expiry.dated) {
+            self.shards.advance(rows, load.unix_ms)?;
+        }
+        let here = &self.shards[shard];
+        let target = self
+            .shards
+            .target(shard, here, at.time_ms, here.change(at.index));
+        let stepped = restore::store_records(&mut self.keys, &mut self.feeds, rows, target, load)?;
+        let table = self.sessions.table(&self.shards, shard);
+        table.store(rows, at, load.seq, &encode(&stepped))?;
+        Ok(stepped)
+    }
+}

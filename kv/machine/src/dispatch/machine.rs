@@ -1,0 +1,75 @@
+//! The machine, and how it is loaded.
+
+use crate::features::backups::Backups;
+use crate::features::feeds::Feeds;
+use crate::features::keys::Keys;
+use crate::features::moves::Moves;
+use crate::features::quota::Space;
+use crate::features::sessions::Sessions;
+use crate::features::shards::Shards;
+use crate::features::tombstones::Tombstones;
+use crate::features::transactions::Transactions;
+use crate::shared::wakeup::Wakeup;
+use ctrler_client::config::GroupId;
+use kv_client::api::ShardState;
+use raft::store::{Rows, StoreError};
+use std::sync::Arc;
+
+/// The state machine. All its state is in the rows; the features have caches that `load` rebuilds.
+pub struct KvMachine {
+    pub(super) shards: Shards,
+    pub(super) sessions: Sessions,
+    pub(super) tombstones: Tombstones,
+    pub(super) space: Space,
+    pub(super) feeds: Feeds,
+    pub(super) keys: Keys,
+    pub(super) txns: Transactions,
+    pub(super) moves: Moves,
+    pub(super) backups: Backups,
+}
+
+impl KvMachine {
+    /// The machine of a member of a group, which notifies `wakeup` when there may be new work.
+    pub fn new(group: GroupId, wakeup: Arc<Wakeup>) -> KvMachine {
+        KvMachine {
+            shards: Shards::new(group, wakeup.clone()),
+            sessions: Sessions::default(),
+            tombstones: Tombstones::new(wakeup.clone()),
+            space: Space::new(group),
+            feeds: Feeds::new(wakeup.clone()),
+            keys: Keys::new(wakeup.clone()),
+            txns: Transactions::new(wakeup.clone()),
+            moves: Moves::new(wakeup.clone()),
+            backups: Backups::new(wakeup),
+        }
+    }
+
+    /// Lowers the limit for the chunks of a moving shard, which is [`crate::chunk::CHUNK_BYTES`].
+    pub fn with_chunk_bytes(mut self, bytes: usize) -> KvMachine {
+        self.moves.limit_chunks(bytes);
+        self
+    }
+
+    /// Has all features read their rows, at a start and after a snapshot.
+    pub(super) fn rebuild(&mut self, rows: &Rows) -> Result<(), StoreError> {
+        self.shards.load_group(rows)?;
+        self.backups.load(rows)?;
+        self.space.load(rows)?;
+        self.sessions = Sessions::default();
+        self.txns.clear();
+        self.feeds.clear();
+        self.keys.clear();
+        self.shards.load_copies(rows)?;
+        for (&shard, here) in self.shards.iter() {
+            self.keys.load(rows, shard)?;
+            let is_complete = here.state != ShardState::Arriving;
+            if is_complete && self.shards.level() >= 3 {
+                self.txns.load(&self.shards, rows, shard)?;
+            }
+            self.feeds.follow_shard(&self.shards, rows, shard)?;
+        }
+        self.tombstones.load(rows)?;
+        self.moves.load(&self.shards);
+        Ok(())
+    }
+}

@@ -1,0 +1,14 @@
+//! The top floor: [`machine::KvMachine`] has the features. It hands each command and query to the
+//! one that it concerns, and puts in order what concerns several. It keeps no state of its own.
+
+mod apply;
+mod backups;
+pub mod inspect;
+mod level_1;
+pub(crate) mod machine;
+mod moves;
+mod read;
+mod replica;
+mod step;
+pub(crate) mod upgrade;
+mod writes;

@@ -1,0 +1,200 @@
+//! What a move means for the other features, and what their changes mean for a move.
+
+use super::machine::KvMachine;
+use crate::features::moves::{answers, config, handover, journal, receive, salvage};
+use crate::formats::chunk::Chunk;
+use crate::formats::command::{Ack, Enter, refused};
+use crate::formats::rounds::{Delta, Turn};
+use crate::formats::state::Cursor;
+use ctrler_client::config::{ConfigNum, ShardId};
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+
+impl KvMachine {
+    /// Enters the next configuration, and changes the shards as it says.
+    pub(super) fn enter(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        enter: &Enter,
+    ) -> Result<Ack, StoreError> {
+        let changes = match self
+            .moves
+            .enter(&mut self.shards, &self.tombstones, rows, at, enter)?
+        {
+            Ok(changes) => changes,
+            Err(reason) => return refused(reason),
+        };
+        for (shard, change) in changes {
+            config::change(
+                &mut self.shards,
+                &mut self.keys,
+                &self.tombstones,
+                rows,
+                at,
+                shard,
+                change,
+            )?;
+            self.put_shard(rows, at, shard)?;
+        }
+        Ok(Ack::Done)
+    }
+
+    pub(super) fn freeze(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        num: ConfigNum,
+    ) -> Result<Ack, StoreError> {
+        let ack = handover::freeze(&mut self.shards, &mut self.tombstones, rows, at, shard, num)?;
+        self.stored(rows, at, shard, ack)
+    }
+
+    /// What a look at the state has allowed may have changed before this entry. A frozen shard
+    /// that its new owner cannot fetch would be served by nobody.
+    pub(super) fn freeze_plain(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        num: ConfigNum,
+    ) -> Result<Ack, StoreError> {
+        match self.shards.get(shard) {
+            Some(row) if answers::needs_rounds(&self.txns, rows, shard, row)? => {
+                refused("it has what only rounds carry")
+            }
+            _ => self.freeze(rows, at, shard, num),
+        }
+    }
+
+    pub(super) fn turn(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        turn: Turn,
+    ) -> Result<Ack, StoreError> {
+        let ack = journal::turn(&mut self.shards, at, turn)?;
+        self.stored(rows, at, turn.shard, ack)
+    }
+
+    pub(super) fn install(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        (shard, num): (ShardId, ConfigNum),
+        from: &Cursor,
+        chunk: &Chunk,
+    ) -> Result<Ack, StoreError> {
+        let (shards, keys, before) = (&mut self.shards, &mut self.keys, rows.bytes());
+        let ack = handover::install(shards, keys, rows, at, (shard, num), from, chunk)?;
+        self.brought(rows, at, (shard, before), ack)
+    }
+
+    pub(super) fn update(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        update @ (shard, ..): (ShardId, ConfigNum, &Delta),
+    ) -> Result<Ack, StoreError> {
+        let (shards, keys, before) = (&mut self.shards, &mut self.keys, rows.bytes());
+        let (tombstones, txns) = (&mut self.tombstones, &mut self.txns);
+        let ack = receive::update(shards, keys, tombstones, txns, rows, at, update)?;
+        self.brought(rows, at, (shard, before), ack)
+    }
+
+    pub(super) fn salvage(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        num: ConfigNum,
+    ) -> Result<Ack, StoreError> {
+        let (shards, keys, before) = (&mut self.shards, &mut self.keys, rows.bytes());
+        let (sessions, txns) = (&mut self.sessions, &mut self.txns);
+        let ack = salvage::salvage(shards, keys, sessions, txns, rows, shard, num)?;
+        self.brought(rows, at, (shard, before), ack)
+    }
+
+    pub(super) fn release(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        num: ConfigNum,
+    ) -> Result<Ack, StoreError> {
+        let ack = handover::release(
+            &mut self.shards,
+            &mut self.keys,
+            &mut self.sessions,
+            &mut self.tombstones,
+            &mut self.txns,
+            rows,
+            (shard, num),
+        )?;
+        if ack == Ack::Done {
+            self.moves
+                .shard_changed(&self.shards, &self.keys, at, shard);
+        }
+        Ok(ack)
+    }
+
+    /// Ends a command that brings rows of a shard to a group that had `before` bytes. They take the
+    /// place of its reservation.
+    fn brought(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        (shard, before): (ShardId, u64),
+        ack: Ack,
+    ) -> Result<Ack, StoreError> {
+        let ack = self.stored(rows, at, shard, ack)?;
+        self.space.arrived(&self.shards, rows, shard, before)?;
+        Ok(ack)
+    }
+
+    /// Stores the row of a shard after a command of its move, unless that was refused.
+    pub(super) fn stored(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        ack: Ack,
+    ) -> Result<Ack, StoreError> {
+        if ack == Ack::Done {
+            self.put_shard(rows, at, shard)?;
+        }
+        Ok(ack)
+    }
+
+    /// Stores the row of a shard, lets its feed follow, and notifies the mover.
+    fn put_shard(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+    ) -> Result<(), StoreError> {
+        self.shards.put(rows, shard)?;
+        self.feeds.follow_shard(&self.shards, rows, shard)?;
+        self.moves
+            .shard_changed(&self.shards, &self.keys, at, shard);
+        Ok(())
+    }
+
+    /// Runs a command that may change any shards, and flushes none. Keeps their journals.
+    pub(super) fn journaling<T>(
+        &mut self,
+        rows: &mut Rows,
+        command: impl FnOnce(&mut KvMachine, &mut Rows) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        if self.moves.settled() {
+            return command(self, rows);
+        }
+        let (reply, changed) = rows.noting(|rows| command(self, rows));
+        let reply = reply?;
+        let (shards, tombstones) = (&mut self.shards, &mut self.tombstones);
+        self.moves
+            .journal_all(shards, &self.keys, tombstones, rows, &changed)?;
+        Ok(reply)
+    }
+}

@@ -1,0 +1,192 @@
+//! Hands each query to its feature. Each answer comes from one state of the rows.
+
+use super::level_1;
+use super::machine::KvMachine;
+use crate::features::keys::listing;
+use crate::features::keys::reading::{self, only_string, within};
+use crate::features::level_1::convert;
+use crate::features::moves::answers;
+use crate::formats::keys::{DATES, DEADLINES};
+use crate::formats::query::{Answer, Page, Query};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::api::{Response, ShardStatus, Sieve};
+use kv_redis::Reply;
+use raft::store::{Rows, StoreError};
+
+impl KvMachine {
+    pub(super) fn answer(
+        &self,
+        rows: &Rows,
+        now_ms: u64,
+        query: &Query,
+    ) -> Result<Answer, StoreError> {
+        if self.shards.is_at_level_1()
+            && let Some(refusal) = level_1::refusal(query)
+        {
+            return Ok(refusal);
+        }
+        let scan = |shard, from, count, sieve| {
+            listing::scan(&self.shards, rows, now_ms, shard, from, count, sieve)
+                .map(Answer::Response)
+        };
+        let locked = |shard| self.txns.locked(shard);
+        Ok(match *query {
+            Query::Converted => Answer::Size(convert::converted(rows)?),
+            Query::Get { shard, ref key } => {
+                let get = [
+                    kv_redis::Read::Type(key.clone()),
+                    kv_redis::Read::Get(key.clone()),
+                ];
+                self.read_free(rows, now_ms, shard, (&get, u64::MAX), only_string)?
+            }
+            Query::Read {
+                shard,
+                ref reads,
+                limit,
+            } => self.read_free(rows, now_ms, shard, (reads, limit), |replies| {
+                within(replies, limit)
+            })?,
+            Query::Gets { ref keys, limit } => {
+                let get = |(shard, key): &(ShardId, Bytes)| {
+                    let get = [kv_redis::Read::Get(key.clone())];
+                    let respond = |replies| within(replies, limit);
+                    match self.read_free(rows, now_ms, *shard, (&get, limit), respond) {
+                        Err(error) if error.is_cold() => Ok(None),
+                        answer => answer.map(Some),
+                    }
+                };
+                Answer::Each(keys.iter().map(get).collect::<Result<_, _>>()?)
+            }
+            Query::Scan { shard, from, count } => scan(shard, from, count, Sieve::default())?,
+            Query::Sift(shard, from, count, sieve) => scan(shard, from, count, sieve)?,
+            Query::Pages(shard, ref asked) => {
+                Answer::Response(reading::fetch_pages(&self.shards, rows, shard, asked)?)
+            }
+            Query::Presence(shard, ref key) => {
+                Answer::Response(reading::presence(&self.shards, rows, shard, key)?)
+            }
+            Query::Deadline => {
+                Answer::Deadline(
+                    self.keys
+                        .next_deadline(&self.shards, rows, DEADLINES, locked)?,
+                )
+            }
+            Query::Date => {
+                Answer::Deadline(self.keys.next_deadline(&self.shards, rows, DATES, locked)?)
+            }
+            Query::Sizes { shard } => {
+                Answer::Response(self.keys.sizes(&self.shards, rows, shard)?)
+            }
+            Query::PendingWork => {
+                Answer::PendingWork(self.moves.pending_work(&self.shards, &self.tombstones))
+            }
+            Query::Backups => Answer::Backups(self.backups.history()),
+            Query::Page => Answer::Page(self.page()),
+            Query::Pull {
+                shard,
+                num,
+                ref from,
+                by,
+                level,
+            } => Answer::Pull(self.moves.pull(
+                &self.shards,
+                &self.txns,
+                rows,
+                (shard, num),
+                from,
+                (by, level),
+            )?),
+            Query::Copy {
+                shard,
+                num,
+                ref from,
+                by,
+            } => Answer::Pull(match answers::asked_for(&self.shards, shard, num, by) {
+                Ok(row) => self
+                    .moves
+                    .send(&self.shards, rows, now_ms, shard, row, from)?,
+                Err(refusal) => refusal,
+            }),
+            Query::Arrivals => Answer::Arrivals(answers::arrivals(&self.shards, now_ms)),
+            Query::Installed { ref shards, num } => {
+                let mut shards = shards.clone();
+                shards.retain(|shard| answers::installed(&self.shards, *shard, num));
+                Answer::Shards(shards)
+            }
+            Query::Leaving {
+                ref shards,
+                num,
+                to,
+            } => {
+                let mut shards = shards.clone();
+                shards.retain(|shard| answers::leaving_to(&self.shards, *shard, num, to).is_some());
+                Answer::Shards(shards)
+            }
+            Query::Size { shard } => Answer::Size(self.shards.row_bytes(rows, shard)),
+            Query::Usage => Answer::Usage(self.space.usage(rows)),
+            Query::Look {
+                shard,
+                holder,
+                ref claim,
+                room,
+            } => self.txns.look_at(
+                &self.shards,
+                &self.feeds,
+                rows,
+                (shard, now_ms),
+                holder,
+                (claim, room),
+            )?,
+            Query::Record(id) => Answer::Response(self.txns.has_record(&self.shards, id)),
+            Query::Chores(log_ms) => Answer::Chores(self.txns.chores(&self.shards, log_ms)),
+            Query::Backlog(log_ms) => {
+                Answer::Backlog(self.txns.backlog(&self.shards, log_ms.unwrap_or(now_ms)))
+            }
+            Query::Feed(ref errand) => {
+                Answer::Response(self.feeds.read_feeds(&self.shards, rows, errand)?)
+            }
+            Query::Feeds(log_ms) => {
+                Answer::Feeds(self.feeds.summary(&self.shards, &self.space, log_ms))
+            }
+            Query::Parts(id) => Answer::Parts(self.txns.parts(id)),
+            Query::Unlocked(ref query) => match self.txns.locked_for(&self.shards, query) {
+                keys if keys.is_empty() => self.answer(rows, now_ms, query)?,
+                keys => Answer::Locked(keys),
+            },
+        })
+    }
+
+    /// Executes reads on one state, unless one of their keys is locked.
+    fn read_free(
+        &self,
+        rows: &Rows,
+        now_ms: u64,
+        shard: ShardId,
+        reads: (&[kv_redis::Read], u64),
+        respond: impl FnOnce(Vec<Reply>) -> Response,
+    ) -> Result<Answer, StoreError> {
+        let locked = self.txns.locked(shard);
+        self.keys
+            .read_keys(&self.shards, rows, (shard, now_ms), locked, reads, respond)
+    }
+
+    fn page(&self) -> Page {
+        let shards = self.shards.iter().map(|(shard, here)| ShardStatus {
+            shard: *shard,
+            state: here.state,
+            incarnation: here.incarnation,
+            frozen: here.frozen,
+            peer: here.peer,
+            keys: self.keys.counters(*shard).keys,
+            bytes: self.keys.counters(*shard).bytes,
+        });
+        Page {
+            uid: self.shards.uid(),
+            config: self.shards.config(),
+            shards: shards.collect(),
+            sweeping: self.tombstones.bytes(),
+            dead: self.tombstones.prefixes().len() as u64,
+        }
+    }
+}

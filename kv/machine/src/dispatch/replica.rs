@@ -1,0 +1,118 @@
+//! The machine as a replica calls it.
+
+use super::machine::KvMachine;
+use crate::features::keys::reading;
+use crate::formats::command::{Command, LEAST_LEVEL};
+use crate::formats::query::{Answer, Query};
+use crate::formats::reply::Reply;
+use crate::formats::row::encoded_len;
+use bytes::Bytes;
+use kv_client::api::Response;
+use raft::store::{Rows, StoreError};
+use raft::{LogPosition, Machine, TypedMachine};
+use world::codec::{decode, encode};
+
+impl Machine for KvMachine {
+    fn start(&mut self, node: u64) {
+        self.shards.start(node);
+    }
+
+    fn load(&mut self, rows: &Rows) -> Result<(), StoreError> {
+        self.rebuild(rows)
+    }
+
+    fn feature_level(&self) -> u32 {
+        self.shards.level()
+    }
+
+    fn is_of_first_release(&self, commands: &[Bytes]) -> bool {
+        // Only a leader whose first entry is committed proposes this command.
+        let begins =
+            |bytes: &Bytes| matches!(Command::from_bytes(bytes), Some(Command::Bootstrap { .. }));
+        self.shards.is_at_level_1() || self.shards.uid().is_none() && commands.iter().any(begins)
+    }
+
+    fn first_release(&mut self) {
+        self.shards.first_release();
+    }
+
+    fn apply(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        command: &[u8],
+    ) -> Result<Bytes, StoreError> {
+        self.apply_typed(rows, at, command).map(Reply::into_bytes)
+    }
+
+    fn read(&self, rows: &Rows, time_ms: u64, query: &[u8]) -> Result<Bytes, StoreError> {
+        Ok(match decode(query) {
+            Some(query) => encode(&self.answer(rows, time_ms, &query)?),
+            None => encode(&Response::Malformed(
+                "not a query of this version".to_owned(),
+            )),
+        })
+    }
+
+    fn least_answer(&self, rows: &Rows, query: &[u8]) -> Result<usize, StoreError> {
+        decode(query).map_or(Ok(0), |query| {
+            reading::value_bytes(&self.shards, rows, &query)
+        })
+    }
+}
+
+impl TypedMachine for KvMachine {
+    type Reply = Reply;
+    type Query = Query;
+    type Answer = Answer;
+
+    fn apply_typed(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        command: &[u8],
+    ) -> Result<Reply, StoreError> {
+        if self.shards.is_at_level_1() {
+            return self.apply_at_level_1(rows, at, command);
+        }
+        // A group has no level until it is bootstrapped: that command sets it.
+        let level = self.shards.level().max(LEAST_LEVEL);
+        let command = match Command::from_bytes(command) {
+            None => return Err(StoreError::Unreadable { index: at.index }),
+            // No leader proposes one. Released builds answer it in this way, and go on.
+            Some(command) if command.level() > level => {
+                return Ok(Response::Malformed("not a command of this version".to_owned()).into());
+            }
+            Some(Command::Dated { unix_ms, command }) => {
+                if self.shards.unix_ms() > 0 || command.names_time_of_day() {
+                    self.shards.advance(rows, unix_ms)?;
+                }
+                *command
+            }
+            Some(command) => command,
+        };
+        if let Some(refusal) = self.backups.held_back(rows, at, &command)? {
+            return Ok(refusal);
+        }
+        let reply = self.carry_out_on_copy(rows, at, command)?;
+        if self.feeds.has_grown() {
+            self.journaling(rows, |machine, rows| {
+                machine.feeds.shed(&machine.space, rows)
+            })?;
+        }
+        Ok(reply)
+    }
+
+    fn read_typed(&self, rows: &Rows, time_ms: u64, query: &Query) -> Result<Answer, StoreError> {
+        self.answer(rows, time_ms, query)
+    }
+
+    fn least_answer_typed(&self, rows: &Rows, query: &Query) -> Result<usize, StoreError> {
+        reading::value_bytes(&self.shards, rows, query)
+    }
+
+    /// What it has when it is sent.
+    fn answer_bytes(answer: &Answer) -> usize {
+        encoded_len(answer)
+    }
+}

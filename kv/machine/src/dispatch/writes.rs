@@ -1,0 +1,120 @@
+//! The writes of clients, with a session and without one. Each passes ownership, limits, its
+//! session, the quota and the locks before it changes keys.
+
+use super::machine::KvMachine;
+use crate::features::keys::write::{self, Allowance};
+use crate::features::level_1::replay;
+use crate::formats::command::Command;
+use crate::formats::reply::Reply;
+use ctrler_client::config::ShardId;
+use kv_client::api::{Op, Outcome, Response, ShardState, check_write};
+use raft::LogPosition;
+use raft::session::Seq;
+use raft::store::{Rows, StoreError};
+
+impl KvMachine {
+    /// Executes a write exactly once. Ownership and limits are checked before the session, and the
+    /// quota after it: the write's own first attempt may have filled that. A refusal uses up no
+    /// number, and is not stored.
+    pub(super) fn write(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        seq: Seq,
+        ops: &[Op],
+    ) -> Result<Reply, StoreError> {
+        if let Some(refusal) = self.shards.refusal(shard) {
+            return Ok(refusal.into());
+        }
+        if let Err(reason) = self.check(shard, ops) {
+            return Ok(Response::Invalid(reason).into());
+        }
+        if let Some(instead) = self
+            .sessions
+            .judge_number(&self.shards, rows, at, shard, seq)?
+        {
+            return Ok(instead);
+        }
+        if let Some(reason) = self.space.lacks_space_for(rows, self.shards.level(), ops) {
+            return Ok(Response::Full(reason).into());
+        }
+        if let Some(keys) = self.txns.awaited(&self.shards, shard, ops) {
+            let ops = ops.to_vec();
+            return Ok(Reply::Locked(
+                Command::Write { shard, seq, ops }.into(),
+                keys,
+            ));
+        }
+        let outcomes = self.run(rows, at, shard, ops, &mut Allowance::default())?;
+        let forgotten = |_: &Response| Response::Written(vec![Outcome::Forgotten; ops.len()]);
+        self.sessions.store_reply(
+            &self.shards,
+            rows,
+            at,
+            (shard, seq),
+            Response::Written(outcomes),
+            forgotten,
+        )
+    }
+
+    /// Executes operations without a session, as often as the command is in the log.
+    pub(super) fn execute(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        ops: &[Op],
+    ) -> Result<Response, StoreError> {
+        if let Some(refusal) = self.shards.refusal(shard) {
+            return Ok(refusal);
+        }
+        if let Err(reason) = self.check(shard, ops) {
+            return Ok(Response::Invalid(reason));
+        }
+        if let Some(reason) = self.space.lacks_space_for(rows, self.shards.level(), ops) {
+            return Ok(Response::Full(reason));
+        }
+        let outcomes = self.run(rows, at, shard, ops, &mut Allowance::default())?;
+        self.shards.observe_execute(at, shard);
+        Ok(Response::Written(outcomes))
+    }
+
+    /// Executes operations on a shard that is served here.
+    pub(super) fn run(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        ops: &[Op],
+        allowance: &mut Allowance,
+    ) -> Result<Vec<Outcome>, StoreError> {
+        if self.shards.is_at_level_1() {
+            return replay::execute(&self.shards, &mut self.keys, rows, shard, ops);
+        }
+        let here = &self.shards[shard];
+        if here.state == ShardState::Leaving {
+            world::mark!("shard: written while it leaves, before the freeze");
+        }
+        if write::is_flush(ops) {
+            return Ok(vec![Outcome::Reply(self.keys.flush_for(
+                &mut self.shards,
+                &mut self.tombstones,
+                &mut self.feeds,
+                rows,
+                (at, shard),
+                &ops[0],
+            )?)]);
+        }
+        let target = self
+            .shards
+            .target(shard, here, at.time_ms, here.change(at.index));
+        self.keys
+            .write(&mut self.feeds, rows, target, ops, allowance)
+    }
+
+    fn check(&self, shard: ShardId, ops: &[Op]) -> Result<(), String> {
+        check_write(ops)?;
+        write::check_shard(ops, shard, self.shards.total())
+    }
+}

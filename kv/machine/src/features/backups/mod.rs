@@ -1,0 +1,182 @@
+//! Backups and restores, and the hold: a pause of all changes.
+//!
+//! ```text
+//!          Hold            Resume
+//!   ───────────▶ Holding ──────────▶ Resumed     nothing was changed in between
+//!                   │
+//!                   └──────────────▶ Broken      End; or a change that came after the hold's
+//!                                                time, or from a later leader
+//! ```
+//!
+//! No command is needed to end a hold, so a backup or a leader that dies stops nothing.
+
+pub(crate) mod restore;
+
+use crate::features::keys::Keys;
+use crate::features::shards::Shards;
+use crate::features::transactions::Transactions;
+use crate::formats::backup::{
+    BackupsRow, Held, History, Hold, HoldState, MAX_HOLD_MS, ShardCopy, Step, Stepped,
+};
+use crate::formats::command::{Ack, Command};
+use crate::formats::keys;
+use crate::formats::record::Moment;
+use crate::formats::reply::Reply;
+use crate::formats::row::Row;
+use crate::shared::kept::KeptState;
+use crate::shared::wakeup::Wakeup;
+use ctrler_client::config::ShardId;
+use kv_client::api::{Response, ShardState};
+use kv_redis::Now;
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+use std::sync::Arc;
+
+/// The last hold, backup and restore of a group. The caller of a step stores them.
+pub(crate) struct Backups {
+    row: BackupsRow,
+    wakeup: Arc<Wakeup>,
+}
+
+impl Backups {
+    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Backups {
+        Backups {
+            row: BackupsRow::default(),
+            wakeup,
+        }
+    }
+
+    pub(crate) fn load(&mut self, rows: &Rows) -> Result<(), StoreError> {
+        self.row = match rows.get(keys::BACKUPS)? {
+            Some(row) => BackupsRow::from_row(&row)?,
+            None => BackupsRow::default(),
+        };
+        Ok(())
+    }
+
+    pub(crate) fn put(&self, rows: &mut Rows) -> Result<(), StoreError> {
+        rows.put(keys::BACKUPS, &self.row.to_row())
+    }
+
+    pub(crate) fn history(&self) -> History {
+        self.row.history
+    }
+
+    /// Notes the backup that the cluster is being filled from.
+    pub(crate) fn restoring(&mut self, backup: Option<u128>) -> Stepped {
+        self.row.history.restoring = backup;
+        Stepped::Done
+    }
+
+    /// The reply to a command that a hold refuses. `None`: it may be carried out.
+    pub(crate) fn held_back(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        command: &Command,
+    ) -> Result<Option<Reply>, StoreError> {
+        let hold = self.row.hold.as_mut();
+        let Some(hold) = hold.filter(|hold| hold.state == HoldState::Holding) else {
+            return Ok(None);
+        };
+        let refusal = match command {
+            Command::Backup(Step::Resume { .. } | Step::End { .. } | Step::Restoring(_)) => {
+                return Ok(None);
+            }
+            Command::Backup(_) => Reply::Backup(Stepped::Busy),
+            Command::Open { .. }
+            | Command::Close { .. }
+            | Command::Write { .. }
+            | Command::Step { .. }
+            | Command::Notice { .. }
+            | Command::Feed(_)
+            | Command::Execute { .. } => Response::Busy.into(),
+            _ => Reply::Ack(Ack::Refused("the group holds for a backup".to_owned())),
+        };
+        if at.term == hold.term && at.time_ms < hold.until_ms {
+            world::mark!("backup: a hold refuses a command");
+            return Ok(Some(refusal));
+        }
+        world::mark!("backup: a hold ends by itself");
+        hold.state = HoldState::Broken;
+        self.put(rows)?;
+        Ok(None)
+    }
+
+    /// Refuses all changes from here on, and keeps the present state.
+    pub(crate) fn begin_hold(
+        &mut self,
+        shards: &Shards,
+        keys: &Keys,
+        txns: &Transactions,
+        rows: &mut Rows,
+        at: LogPosition,
+        (id, unix_ms, limit_ms): (u128, u64, u64),
+    ) -> Stepped {
+        if self.row.hold.is_some_and(|last| last.id == id) {
+            return Stepped::Invalid("this backup has had its hold".to_owned());
+        }
+        self.row.hold = Some(Hold {
+            id,
+            index: at.index,
+            term: at.term,
+            until_ms: at.time_ms.saturating_add(limit_ms.min(MAX_HOLD_MS)),
+            state: HoldState::Holding,
+        });
+        let copies = shards.iter().map(|(shard, here)| ShardCopy {
+            shard: *shard,
+            incarnation: here.incarnation,
+            complete: here.state != ShardState::Arriving,
+            peer: here.peer,
+            version: here.change(at.index),
+            keys: keys.counters(*shard).keys.max(txns.has(*shard).into()),
+            bytes: keys.counters(*shard).bytes,
+        });
+        let copies: Vec<ShardCopy> = copies.collect();
+        let complete = copies.iter().filter(|copy| copy.complete);
+        let row = |shard: ShardId| (shard, shards[shard].clone());
+        let now = Now {
+            log_ms: at.time_ms,
+            unix_ms: shards.unix_ms(),
+        };
+        let state = KeptState {
+            pin: rows.pin(),
+            unfinished: txns.unfinished(shards, at.time_ms, unix_ms),
+            moment: Moment { now, unix_ms },
+            shards: complete.map(|copy| row(copy.shard)).collect(),
+        };
+        self.wakeup.kept().add(id, at.index, state);
+        Stepped::Held(Held {
+            index: at.index,
+            unix_ms,
+            copies,
+        })
+    }
+
+    /// Ends a hold, and says whether it was unbroken.
+    pub(crate) fn resume(&mut self, id: u128, index: u64) -> Stepped {
+        match &mut self.row.hold {
+            Some(hold) if (hold.id, hold.index) == (id, index) => {
+                if hold.state == HoldState::Broken {
+                    return Stepped::Broken;
+                }
+                hold.state = HoldState::Resumed;
+                Stepped::Done
+            }
+            _ => Stepped::Broken,
+        }
+    }
+
+    /// Ends the hold of a backup if that lasts, and the state that is kept for it.
+    pub(crate) fn end_backup(&mut self, id: u128, finished_ms: Option<u64>) -> Stepped {
+        if let Some(hold) = &mut self.row.hold
+            && (hold.id, hold.state) == (id, HoldState::Holding)
+        {
+            hold.state = HoldState::Broken;
+        }
+        let last = &mut self.row.history.last_backup_ms;
+        *last = finished_ms.max(*last);
+        self.wakeup.kept().end(id);
+        Stepped::Done
+    }
+}

@@ -1,0 +1,237 @@
+//! Answers an [`Errand`] for those of its shards that are served here.
+
+use super::Feeds;
+use super::queue::Room;
+use super::table::{Feed, Subscription, weight};
+use super::trim::MAX_WEIGHT;
+use crate::features::shards::Shards;
+use crate::formats::feed::Lease;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::api::Response;
+use kv_client::feed::{Call, Entry, Errand, MAX_NAMES, Position, Told, Topic, sources};
+use kv_client::slot;
+use kv_redis::channels::{Filter, Kind};
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+
+type Asked = Vec<(ShardId, Option<Position>)>;
+
+fn misplaced() -> Result<Response, StoreError> {
+    Ok(Response::Invalid("not a request of this kind".to_owned()))
+}
+
+/// The shards of an errand that are served here. Without any, the refusal of the first.
+fn asked_here(shards: &Shards, errand: &Errand) -> Result<Asked, Response> {
+    errand.check().map_err(Response::Invalid)?;
+    let mut asked = errand.shards.clone();
+    asked.retain(|(shard, _)| shards.serves(*shard));
+    match asked.is_empty() {
+        true => Err(shards.refusal(errand.shards[0].0).unwrap_or(Response::Busy)),
+        false => Ok(asked),
+    }
+}
+
+impl Feeds {
+    fn subscription(&self, shard: ShardId, topic: &Topic) -> Option<(u64, &Subscription)> {
+        self.copies.get(&shard)?.find(topic)
+    }
+
+    /// The subscription that has all entries from a position on.
+    fn reaching(&self, shard: ShardId, topic: &Topic, from: Position) -> Option<&Subscription> {
+        let (since, found) = self.subscription(shard, topic)?;
+        (since == from.since && found.queue.reaches(from.ordinal)).then_some(found)
+    }
+
+    /// Carries out an errand that [changes](Errand::changes) something.
+    pub(crate) fn run_errand(
+        &mut self,
+        shards: &Shards,
+        rows: &mut Rows,
+        at: LogPosition,
+        errand: &Errand,
+    ) -> Result<Response, StoreError> {
+        let asked = asked_here(shards, errand);
+        let asked = match asked.and_then(|asked| self.with_room(shards, &errand.call, asked)) {
+            Ok(asked) => asked,
+            Err(refusal) => return Ok(refusal),
+        };
+        let mut all = Vec::with_capacity(asked.len());
+        for (shard, from) in asked {
+            let row = &shards[shard];
+            let (place, version) = ((shard, row.time(at.time_ms)), row.change(at.index));
+            let told = match &errand.call {
+                Call::Join(topic) => self.join(shards, rows, place, version, topic, from)?,
+                Call::Listen {
+                    server,
+                    number,
+                    counts,
+                } => self.listen(shards, rows, place, *server, *number, counts)?,
+                Call::Set(setting) => {
+                    self.open_feed(shards, shard).raise(rows, *setting)?;
+                    Told::Done
+                }
+                Call::Pull(_) | Call::Count(..) | Call::Setting => return misplaced(),
+            };
+            all.push((shard, told));
+        }
+        Ok(Response::Fed(all))
+    }
+
+    /// Refuses new subscriptions of watchers that the group has no room for.
+    fn with_room(&self, shards: &Shards, call: &Call, asked: Asked) -> Result<Asked, Response> {
+        let Call::Join(topic @ (Topic::Key(_) | Topic::Prefix(_))) = call else {
+            return Ok(asked);
+        };
+        let new = asked
+            .iter()
+            .filter(|(shard, from)| from.is_none() && self.subscription(*shard, topic).is_none());
+        match new.count() * weight(topic) {
+            more @ 1.. if self.totals.weight + more > MAX_WEIGHT => {
+                Err(Response::Invalid(format!(
+                    "too many keys and prefixes are watched in group {}: the limit is {MAX_WEIGHT} \
+                 bytes; those that nobody reads lapse within minutes",
+                    shards.group()
+                )))
+            }
+            _ => Ok(asked),
+        }
+    }
+
+    fn open_feed(&mut self, shards: &Shards, shard: ShardId) -> &mut Feed {
+        let new = || Feed::new(shard, shards[shard].incarnation);
+        self.copies.entry(shard).or_insert_with(new)
+    }
+
+    fn join(
+        &mut self,
+        shards: &Shards,
+        rows: &mut Rows,
+        (shard, now_ms): (ShardId, u64),
+        version: u64,
+        topic: &Topic,
+        from: Option<Position>,
+    ) -> Result<Told, StoreError> {
+        let (since, ordinal) = match (from, self.subscription(shard, topic)) {
+            (Some(from), _) if self.reaching(shard, topic, from).is_none() => {
+                return Ok(Told::Compacted);
+            }
+            (Some(from), _) => (from.since, from.ordinal),
+            (None, Some((since, shared))) => (since, shared.queue.end()),
+            (None, None) => {
+                let lease = Lease {
+                    topic: topic.clone(),
+                    renewed_ms: Some(now_ms),
+                    listened: 0,
+                };
+                self.open_feed(shards, shard).insert(version, lease);
+                let new = &self.copies[&shard].subscriptions[&version];
+                self.totals.add((shard, version), new);
+                // Its reader replaces the pull that it has here.
+                self.wakeup.bells().ring(topic);
+                (version, 0)
+            }
+        };
+        self.change((shard, since), |subscription| {
+            subscription.lease.renewed_ms = Some(now_ms);
+            subscription.store_lease(rows)
+        })?;
+        Ok(Told::At(Position { since, ordinal }))
+    }
+
+    fn listen(
+        &mut self,
+        shards: &Shards,
+        rows: &mut Rows,
+        (shard, now_ms): (ShardId, u64),
+        server: u64,
+        number: u64,
+        counts: &[(Filter, u64)],
+    ) -> Result<Told, StoreError> {
+        let since = match self.subscription(shard, &Topic::Messages(server)) {
+            None => return Ok(Told::Compacted),
+            Some((_, found)) if number <= found.lease.listened => return Ok(Told::Done),
+            Some((since, _)) => since,
+        };
+        let total = shards.total();
+        self.change((shard, since), |subscription| {
+            for (filter, count) in counts {
+                if sources(filter, total).is_none_or(|sources| sources.contains(&shard)) {
+                    subscription.listen(rows, filter, *count)?;
+                }
+            }
+            subscription.lease.listened = number;
+            subscription.store_lease(rows)
+        })?;
+        self.announce(
+            rows,
+            (shard, now_ms),
+            vec![(vec![since], Entry::Listening(number))],
+        )?;
+        Ok(Told::Done)
+    }
+
+    /// Answers an errand that changes nothing.
+    pub(crate) fn read_feeds(
+        &self,
+        shards: &Shards,
+        rows: &Rows,
+        errand: &Errand,
+    ) -> Result<Response, StoreError> {
+        let asked = match asked_here(shards, errand) {
+            Ok(asked) => asked,
+            Err(refusal) => return Ok(refusal),
+        };
+        let (mut all, mut room, mut names) = (Vec::with_capacity(asked.len()), Room::default(), 0);
+        for (shard, from) in asked {
+            let feed = self.copies.get(&shard);
+            let told = match (&errand.call, from) {
+                (Call::Pull(topic), Some(from)) => match self.reaching(shard, topic, from) {
+                    Some(found) => {
+                        Told::Entries(found.queue.read(rows, from.ordinal, &mut room)?)
+                    }
+                    None => Told::Compacted,
+                },
+                (Call::Setting, _) => Told::Setting(feed.map(|of| of.setting).unwrap_or_default()),
+                (Call::Count(kind, these), _) => {
+                    let mut counts =
+                        feed.map_or(Vec::new(), |of| count(of, *kind, these.as_deref()));
+                    counts.retain(|(name, _)| slot::shard(name, shards.total()) == shard);
+                    names += counts.iter().map(|(name, _)| name.len() + 8).sum::<usize>();
+                    if names > MAX_NAMES {
+                        let reason = format!("a group's channels have more than {MAX_NAMES} bytes");
+                        return Ok(Response::Invalid(reason));
+                    }
+                    Told::Counts(counts)
+                }
+                _ => return misplaced(),
+            };
+            all.push((shard, told));
+        }
+        Ok(Response::Fed(all))
+    }
+}
+
+fn count(feed: &Feed, kind: Kind, names: Option<&[Bytes]>) -> Vec<(Bytes, u64)> {
+    let mut counts = Vec::new();
+    for filters in feed
+        .servers
+        .values()
+        .map(|since| &feed.subscriptions[since].filters)
+    {
+        let named = |name: &Bytes| {
+            filters.get_key_value(&Filter {
+                kind,
+                name: name.clone(),
+            })
+        };
+        match names {
+            Some(names) => counts.extend(names.iter().filter_map(named)),
+            None => counts.extend(filters.iter().filter(|(filter, _)| filter.kind == kind)),
+        }
+    }
+    counts
+        .into_iter()
+        .map(|(filter, count)| (filter.name.clone(), *count))
+        .collect()
+}

@@ -1,0 +1,118 @@
+//! Collects what a command does in one shard, as far as somebody has subscribed to it.
+
+use super::table::Feed;
+use bytes::Bytes;
+use kv_client::feed::{Entry, Event, TransactionId};
+use kv_client::txn::Audience;
+use kv_redis::channels::{Classes, Message, Note};
+use std::ops::RangeInclusive;
+
+/// An entry, and the subscriptions that take it.
+pub(crate) type Addressed = (Vec<u64>, Entry);
+
+/// The entries of a command in one shard. Without a feed there, every method returns at once.
+#[derive(Default)]
+pub struct Report<'a> {
+    pub(crate) hearers: Hearers<'a>,
+    pub(crate) transaction: Option<TransactionId>,
+    pub(crate) entries: Vec<Addressed>,
+    /// The collections that have changed, for commands that block.
+    pub(crate) collections: Vec<Bytes>,
+}
+
+/// Who has subscribed in a shard.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Hearers<'a>(Option<&'a Feed>);
+
+impl Hearers<'_> {
+    /// The keyspace notifications that somebody may listen to.
+    pub(crate) fn classes(self) -> Classes {
+        let heard = self.0.filter(|feed| !feed.servers.is_empty());
+        heard.map(|feed| feed.setting.classes).unwrap_or_default()
+    }
+
+    pub(crate) fn subscribers(self, channel: &Bytes, sharded: bool) -> u64 {
+        let servers = self
+            .0
+            .iter()
+            .flat_map(|feed| feed.listeners(channel, sharded));
+        servers.map(|(_, count)| count).fold(0, u64::saturating_add)
+    }
+
+    pub(crate) fn of(self, key: &Bytes) -> Audience {
+        Audience {
+            watched: self.0.is_some_and(|feed| !feed.watchers(key).is_empty()),
+            subscribers: [false, true].map(|sharded| self.subscribers(key, sharded)),
+        }
+    }
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn new(feed: Option<&'a Feed>) -> Report<'a> {
+        Report {
+            hearers: Hearers(feed),
+            ..Report::default()
+        }
+    }
+
+    pub(crate) fn is_heard(&self) -> bool {
+        self.hearers.0.is_some()
+    }
+
+    /// A key has changed. `event` gets the key.
+    pub(crate) fn changed(&mut self, key: &[u8], event: impl FnOnce(Bytes) -> Event) {
+        let readers = self.hearers.0.map(|feed| feed.watchers(key));
+        self.add(readers, || {
+            Entry::Changed(event(Bytes::copy_from_slice(key)))
+        });
+    }
+
+    /// A key with this version has expired.
+    pub(crate) fn expired(&mut self, key: &[u8], version: u64) {
+        self.changed(key, |key| Event::Expire { key, version });
+        self.happened(Classes::EXPIRED, "expired", key);
+    }
+
+    pub(crate) fn flushed(&mut self, slots: RangeInclusive<u32>, version: u64) {
+        let all = |feed: &Feed| {
+            feed.keys
+                .values()
+                .chain(feed.prefixes.values())
+                .copied()
+                .collect()
+        };
+        self.add(self.hearers.0.map(all), || {
+            Entry::Changed(Event::Flush { slots, version })
+        });
+    }
+
+    pub(crate) fn happened(&mut self, class: Classes, event: &str, key: &[u8]) {
+        for message in self.hearers.classes().messages(class, event, key) {
+            self.published(&message, kv_redis::database::name(key));
+        }
+    }
+
+    pub(crate) fn note(&mut self, note: &Note) {
+        match note {
+            Note::Published(message) => self.published(message, &message.channel),
+            Note::Happened(class, event, key) => self.happened(*class, event, key),
+        }
+    }
+
+    fn published(&mut self, message: &Message, subject: &[u8]) {
+        let servers = self
+            .hearers
+            .0
+            .map(|feed| feed.listeners(&message.channel, message.sharded));
+        let readers = servers.map(|servers| servers.map(|(since, _)| since).collect());
+        self.add(readers, || {
+            Entry::Published(message.clone(), Bytes::copy_from_slice(subject))
+        });
+    }
+
+    fn add(&mut self, readers: Option<Vec<u64>>, entry: impl FnOnce() -> Entry) {
+        if let Some(readers) = readers.filter(|readers| !readers.is_empty()) {
+            self.entries.push((readers, entry()));
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! The keys of a shard during a write.
+
+use super::budget::{Budget, Failure};
+use super::touched::{Touched, Value, client_key};
+use super::view::join;
+use crate::features::feeds::report::Hearers;
+use crate::formats::absence;
+use crate::formats::target::Target;
+use crate::formats::value::{self, PIECE_BYTES, Stored, pieces, span};
+use bytes::{Bytes, BytesMut};
+use kv_redis::channels::{Classes, Message, Note};
+use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Patch, Stat};
+use raft::store::Rows;
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The keys of a copy of a shard during a write. The write sees its own changes. Nothing is stored
+/// before [`Changes::store`], so a write that fails has no effect.
+pub struct Changes<'a> {
+    pub(super) rows: &'a mut Rows,
+    pub(super) target: Target,
+    budget: Budget,
+    pub(super) touched: SmallVec<[Touched; 1]>,
+    /// Where each key but the first is in `touched`. Most writes have one, and allocate nothing.
+    positions: BTreeMap<Bytes, usize>,
+    hearers: Hearers<'a>,
+    pub(super) notes: Vec<Note>,
+}
+
+impl<'a> Changes<'a> {
+    /// No changes yet.
+    pub fn new(rows: &'a mut Rows, target: Target) -> Changes<'a> {
+        Changes {
+            rows,
+            target,
+            budget: Budget::new(target.level),
+            touched: SmallVec::new(),
+            positions: BTreeMap::new(),
+            hearers: Hearers::default(),
+            notes: Vec::new(),
+        }
+    }
+
+    /// Commands reach these subscribers.
+    pub(crate) fn heard_by(mut self, hearers: Hearers<'a>) -> Changes<'a> {
+        self.hearers = hearers;
+        self
+    }
+
+    /// The work of its log entry so far, that of earlier writes included.
+    pub(crate) fn work(&mut self) -> &mut u64 {
+        &mut self.budget.work
+    }
+
+    fn touch(&mut self, key: &Bytes) -> Result<&mut Touched, Failure> {
+        let position = self.position(key)?;
+        Ok(&mut self.touched[position])
+    }
+
+    /// Where a key is in `touched`. The first access reads its row.
+    fn position(&mut self, key: &Bytes) -> Result<usize, Failure> {
+        if self
+            .touched
+            .first()
+            .is_some_and(|first| client_key(&first.data) == key)
+        {
+            return Ok(0);
+        }
+        if let Some(position) = self.positions.get(key) {
+            return Ok(*position);
+        }
+        self.budget.key()?;
+        let data = self.target.data(key);
+        let row = self.rows.get(&data)?;
+        let before = match &row {
+            Some(row) => Some(value::head(self.rows, row)?),
+            None => None,
+        };
+        let living = before.as_ref().filter(|head| head.lives(self.target.now));
+        if let Some(Stored::Whole(value)) = living.map(|head| &head.value) {
+            self.budget.bytes(value.len())?;
+        }
+        let position = self.touched.len();
+        self.touched.push(Touched {
+            now: living.map(Value::stored),
+            data,
+            row,
+            before,
+            changed: false,
+            created: false,
+        });
+        if position > 0 {
+            self.positions.insert(key.clone(), position);
+        }
+        Ok(position)
+    }
+
+    /// Replaces the whole value of a key, and returns whether it existed. The old value counts
+    /// against the limit: its pieces will be deleted, and the digest, a sum over all rows, needs
+    /// their contents.
+    fn replace(&mut self, key: &Bytes, value: Option<Value>) -> Result<bool, Failure> {
+        let touched = self.touch(key)?;
+        touched.changed = true;
+        touched.created |= touched.now.is_none() && value.is_some();
+        let before = std::mem::replace(&mut touched.now, value);
+        let dropped = before.as_ref().map_or(0, |before| before.kept);
+        self.budget.bytes(dropped)?;
+        Ok(before.is_some())
+    }
+
+    /// Whether a key is as it was when it had this version, which may be that of an absent key.
+    ///
+    /// # Errors
+    /// The disk failed, or the write exceeds a limit.
+    pub fn is_unchanged(&mut self, key: &Bytes, version: Option<u64>) -> Result<bool, Failure> {
+        let found = self.stat(key)?.map(|stat| stat.version);
+        match (found, version) {
+            (None, Some(seen @ absence::ABSENT..)) if self.target.level >= 3 => {
+                let position = self.position(key)?;
+                let Touched {
+                    before, changed, ..
+                } = &self.touched[position];
+                let last = absence::last_version(self.rows, &self.target, key, before.as_ref())?;
+                Ok(!changed && last <= seen - absence::ABSENT)
+            }
+            _ => Ok(found == version),
+        }
+    }
+}
+
+impl Keyspace for Changes<'_> {
+    type Error = Failure;
+
+    fn now(&self) -> Now {
+        self.target.now
+    }
+
+    fn level(&self) -> u32 {
+        self.target.level
+    }
+
+    fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Failure> {
+        let change = self.target.change;
+        let touched = self.touch(key)?;
+        let before = touched.before.as_ref().map_or(0, |before| before.change);
+        let version = if touched.changed { change } else { before };
+        Ok(touched.now.as_ref().map(|now| Stat {
+            kind: now.kind,
+            len: now.len,
+            deadline: now.deadline,
+            version,
+        }))
+    }
+
+    fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, Failure> {
+        let position = self.position(key)?;
+        self.budget.bytes(range.len())?;
+        let Some(now) = &self.touched[position].now else {
+            return Ok(Bytes::new());
+        };
+        let (rows, target) = (&*self.rows, self.target);
+        Ok(join(range, |number| match now.changed(number) {
+            Ok(at) => Ok(now.pieces[at].1.clone()),
+            Err(_) => target.stored_piece(rows, key, number, now.kept),
+        })?)
+    }
+
+    fn page(&mut self, key: &Bytes, number: u64) -> Result<Option<Bytes>, Failure> {
+        let position = self.position(key)?;
+        let Some(now) = &self.touched[position].now else {
+            return Ok(None);
+        };
+        match now.pages.get(&number) {
+            Some(changed) => Ok(changed.clone()),
+            None => Ok(self
+                .rows
+                .get(&self.target.pages().row(now.collection, number))?),
+        }
+    }
+
+    fn spend(&mut self, work: u64) -> Result<(), Failure> {
+        self.budget.work(work)
+    }
+
+    fn roam(&mut self) -> Result<(), Failure> {
+        Err(Failure::heavy())
+    }
+}
+
+impl KeyspaceMut for Changes<'_> {
+    fn set(
+        &mut self,
+        key: &Bytes,
+        value: Bytes,
+        deadline: Option<Deadline>,
+    ) -> Result<(), Failure> {
+        check_length(value.len())?;
+        self.replace(key, Some(Value::new(value, deadline)))?;
+        Ok(())
+    }
+
+    fn write(&mut self, key: &Bytes, offset: usize, bytes: &[u8]) -> Result<(), Failure> {
+        let end = offset + bytes.len();
+        check_length(end)?;
+        let target = self.target;
+        let position = self.position(key)?;
+        let rows = &*self.rows;
+        let touched = &mut self.touched[position];
+        touched.changed = true;
+        touched.created |= touched.now.is_none();
+        let now = touched.now.get_or_insert_default();
+        let (before, len) = (now.len, now.len.max(end));
+        now.len = len;
+        // A value that grows also changes its former last piece, which was not full.
+        let from = if len > before {
+            before.min(offset)
+        } else {
+            offset
+        };
+        let first = from / PIECE_BYTES;
+        let mut found = 0;
+        for number in first as u32..pieces(end) {
+            let span = span(number, len);
+            let (from, to) = (offset.max(span.start), end.min(span.end));
+            let known = now.changed(number);
+            let old = match known {
+                // Taken out of the list, so that it can grow without a copy.
+                Ok(at) => std::mem::take(&mut now.pieces[at].1),
+                Err(_) if span.start >= before || (from, to) == (span.start, span.end) => {
+                    Bytes::new()
+                }
+                Err(_) => {
+                    let piece = target.stored_piece(rows, key, number, now.kept)?;
+                    found += piece.len();
+                    piece
+                }
+            };
+            let mut piece = BytesMut::from(old);
+            piece.resize(span.len(), 0);
+            if from < to {
+                let within = from - span.start..to - span.start;
+                piece[within].copy_from_slice(&bytes[from - offset..to - offset]);
+            }
+            match known {
+                Ok(at) => now.pieces[at].1 = piece.freeze(),
+                Err(at) => now.pieces.insert(at, (number, piece.freeze())),
+            }
+        }
+        self.budget.bytes(found)
+    }
+
+    fn patch(&mut self, key: &Bytes, patch: Patch) -> Result<(), Failure> {
+        if patch.head.len() > PIECE_BYTES {
+            return Err(Failure::TooLarge(
+                "the head of the collection is too long".into(),
+            ));
+        }
+        let before = self.touch(key)?.now.as_mut();
+        let mut value = Value::new(patch.head, before.as_ref().and_then(|of| of.deadline));
+        if let Some(before) = before.filter(|_| !patch.fresh) {
+            (value.collection, value.pages) =
+                (before.collection, std::mem::take(&mut before.pages));
+        }
+        value.kind = patch.kind;
+        value.pages.extend(patch.pages);
+        self.replace(key, Some(value)).map(drop)
+    }
+
+    fn relink(&mut self, from: &Bytes, to: &Bytes) -> Result<bool, Failure> {
+        let source = self.touch(from)?;
+        source.changed = true;
+        let value = source.now.take();
+        self.replace(to, value).map(|_| true)
+    }
+
+    fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), Failure> {
+        let touched = self.touch(key)?;
+        if let Some(now) = &mut touched.now {
+            now.deadline = deadline;
+            touched.changed = true;
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &Bytes) -> Result<bool, Failure> {
+        if self.touch(key)?.now.is_none() {
+            return Ok(false);
+        }
+        self.replace(key, None)
+    }
+
+    fn notify(&mut self, class: Classes, event: &'static str, key: &Bytes) {
+        if self.hearers.classes().has(class) {
+            self.notes
+                .push(Note::Happened(class, event.into(), key.clone()));
+        }
+    }
+
+    fn publish(&mut self, message: &Message) -> u64 {
+        self.notes.push(Note::Published(message.clone()));
+        self.hearers.subscribers(&message.channel, message.sharded)
+    }
+}
+
+/// The limit of a value.
+fn check_length(len: usize) -> Result<(), Failure> {
+    kv_client::execute::check_length(len).map_err(Failure::TooLarge)
+}

@@ -1,0 +1,174 @@
+//! Deletes the rows of expired keys in bounded steps. For reads and writes a key does not exist
+//! from its deadline on, whether its rows are deleted or not.
+
+use super::Keys;
+use crate::features::feeds::Feeds;
+use crate::features::feeds::report::Report;
+use crate::features::shards::Shards;
+use crate::formats::command::Ack;
+use crate::formats::keys::{self, DATES, DEADLINES};
+use crate::formats::pages::Pages;
+use crate::formats::query::Deadline;
+use crate::formats::row::Row;
+use crate::formats::state::Counters;
+use crate::formats::target::Target;
+use crate::formats::txn::Locked;
+use crate::formats::{absence, value};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+
+/// Most keys that one command deletes.
+const EXPIRE_KEYS: usize = 256;
+/// A command that has deleted this many pieces of long values deletes no further key.
+const EXPIRE_PIECES: u32 = 64;
+
+impl Keys {
+    /// Deletes expired keys of a shard, the earliest deadline first, and pages that no key has.
+    pub(crate) fn expire(
+        &mut self,
+        shards: &Shards,
+        feeds: &mut Feeds,
+        rows: &mut Rows,
+        at: LogPosition,
+        shard: ShardId,
+        locked: Locked<'_>,
+    ) -> Result<Ack, StoreError> {
+        let Some(here) = shards.get(shard).filter(|s| s.accepts()) else {
+            return Ok(Ack::Refused("the shard is not served here".to_owned()));
+        };
+        let (target, mut counters) = (
+            shards.target(shard, here, at.time_ms, 0),
+            self.counters(shard),
+        );
+        let due = |index, until_ms| {
+            let (from, to) = keys::deadlines(shard, target.generation, index, until_ms);
+            free_deadlines(rows, locked, (&from, &to), EXPIRE_KEYS)
+        };
+        let mut expired = due(DEADLINES, at.time_ms)?;
+        if expired.is_empty() && shards.unix_ms() > 0 {
+            expired = due(DATES, shards.unix_ms())?;
+        }
+        target.pages().reap(rows, &mut counters)?;
+        let is_unchanged = expired.is_empty() && counters == self.counters(shard);
+        self.stock(shard).reaped_ms = at.time_ms;
+        if is_unchanged {
+            return Ok(Ack::Done);
+        }
+        let (mut dropped, mut report) = (0, feeds.report(shard));
+        for (row, _) in expired {
+            if dropped >= EXPIRE_PIECES {
+                break;
+            }
+            let Some((_, key)) = keys::deadline_in(&row) else {
+                return Err(rows.damaged("the row of a deadline is too short"));
+            };
+            world::mark!("expiry: rows of keys that have expired are deleted");
+            dropped += delete(rows, &target, key, &mut counters, &mut report)?;
+            self.wakeup.expired.add(1);
+        }
+        feeds.announce(rows, (shard, at.time_ms), report.entries)?;
+        rows.put(&keys::counters(shard), &counters.to_row())?;
+        self.stock(shard).counters = counters;
+        Ok(Ack::Done)
+    }
+
+    /// The earliest time in an index of deadlines ([`DEADLINES`] or [`DATES`]), of all shards that
+    /// are served here. Pages that no key has are due since the last were deleted, so a queue
+    /// that leaves some all the time takes turns with the other shards.
+    pub(crate) fn next_deadline<'a>(
+        &self,
+        shards: &Shards,
+        rows: &Rows,
+        index: u8,
+        locked: impl Fn(ShardId) -> Locked<'a>,
+    ) -> Result<Option<Deadline>, StoreError> {
+        let mut next: Option<Deadline> = None;
+        let mut offer = |shard, deadline| {
+            if next.is_none_or(|(_, earliest)| deadline < earliest) {
+                next = Some((shard, deadline));
+            }
+        };
+        for (shard, here) in shards.all_served() {
+            let stock = &self.copies[shard];
+            if !stock.may_expire.get() || (index == DATES && shards.unix_ms() == 0) {
+                continue;
+            }
+            if index == DEADLINES && !Pages(*shard, here.generation()).graves(rows, 1)?.is_empty() {
+                offer(*shard, stock.reaped_ms);
+                continue;
+            }
+            let (from, to) = keys::deadlines(*shard, here.generation(), index, u64::MAX);
+            let first = free_deadlines(rows, locked(*shard), (&from, &to), 1)?.pop();
+            // Every key that expires is in this index.
+            if index == DEADLINES {
+                stock
+                    .may_expire
+                    .set(first.is_some() || locked(*shard).count() > 0);
+            }
+            let Some((deadline, _)) = first.as_ref().and_then(|(row, _)| keys::deadline_in(row))
+            else {
+                continue;
+            };
+            let deadline = match index {
+                DEADLINES => here.log_time(deadline),
+                _ => deadline,
+            };
+            offer(*shard, deadline);
+        }
+        Ok(next)
+    }
+}
+
+/// The first rows in a range of deadlines. A locked key does not expire: its transaction may
+/// have seen it.
+fn free_deadlines(
+    rows: &Rows,
+    locked: Locked<'_>,
+    (from, to): (&[u8], &[u8]),
+    count: usize,
+) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+    let mut found = rows.range(from, to, count + locked.count(), usize::MAX)?;
+    found.retain(|(row, _)| {
+        let key = keys::deadline_in(row).map(|(_, key)| row.slice_ref(key));
+        !locked.has_any(key.iter())
+    });
+    found.truncate(count);
+    Ok(found)
+}
+
+/// Deletes all rows of an expired key. Returns the number of its pieces.
+fn delete(
+    rows: &mut Rows,
+    target: &Target,
+    key: &[u8],
+    counters: &mut Counters,
+    report: &mut Report<'_>,
+) -> Result<u32, StoreError> {
+    let data = keys::data(target.shard, target.generation, key);
+    let Some(row) = rows.take(&data)? else {
+        return Err(rows.damaged("a deadline of a key that does not exist"));
+    };
+    let head = value::head(rows, &row)?;
+    for number in 0..head.value.pieces() {
+        rows.delete(&keys::piece(target.shard, target.generation, key, number))?;
+    }
+    let Some(deadline) = head.expires() else {
+        return Err(rows.damaged("a deadline of a key that has none"));
+    };
+    for row in keys::indices(deadline, &data) {
+        rows.delete(&row)?;
+    }
+    counters.remove((key.len() + head.value.len()) as u64, true);
+    if target.level >= 3 {
+        let copy = (target.shard, target.incarnation);
+        absence::deleted(rows, copy, absence::bucket(key), head.change)?;
+        target.ledger().count(rows, key, [Some(true), None])?;
+    }
+    if let Some(collection) = head.value.paged() {
+        target.pages().dig(rows, collection, 0)?;
+    }
+    report.expired(key, head.change);
+    Ok(head.value.pieces())
+}

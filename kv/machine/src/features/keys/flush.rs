@@ -1,0 +1,114 @@
+//! Deletes all keys of a shard in one command, from level 3 on.
+//!
+//! The copy begins a new generation of keys, and the store drops the rows of the old one unread.
+//! Sessions, loaded scripts and the counter of versions continue. A move in rounds begins anew.
+
+use super::Keys;
+use crate::features::feeds::Feeds;
+use crate::features::shards::Shards;
+use crate::features::tombstones::Tombstones;
+use crate::formats::chunk::replace;
+use crate::formats::ledger::Ledger;
+use crate::formats::pages::Pages;
+use crate::formats::state::Counters;
+use crate::formats::{absence, keys, value};
+use ctrler_client::config::ShardId;
+use kv_client::api::Op;
+use kv_client::slot;
+use kv_redis::{Reply, Write, database};
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+
+impl Keys {
+    /// Carries out a flush of a shard that is served here.
+    pub(crate) fn flush_for(
+        &mut self,
+        shards: &mut Shards,
+        tombstones: &mut Tombstones,
+        feeds: &mut Feeds,
+        rows: &mut Rows,
+        (at, shard): (LogPosition, ShardId),
+        op: &Op,
+    ) -> Result<Reply, StoreError> {
+        let here = &shards[shard];
+        let others = Ledger(shard, here.incarnation).databases(rows)?;
+        let has_first = self.counters(shard).keys > others.iter().map(|(_, (keys, _))| keys).sum();
+        let mut used = others
+            .iter()
+            .map(|(database, _)| *database)
+            .chain(has_first.then_some(0));
+        if let Op::Redis(kv_redis::Op::Write(Write::FlushDatabase(only))) = op
+            && used.any(|used| used != *only && used != database::CODE)
+        {
+            return Ok(Reply::Integer(0));
+        }
+        self.flush(shards, tombstones, feeds, rows, (at, shard), has_first)
+            .map(|()| Reply::ok())
+    }
+
+    /// `is_seen`: it deletes keys of database 0, which may be watched.
+    fn flush(
+        &mut self,
+        shards: &mut Shards,
+        tombstones: &mut Tombstones,
+        feeds: &mut Feeds,
+        rows: &mut Rows,
+        (at, shard): (LogPosition, ShardId),
+        is_seen: bool,
+    ) -> Result<(), StoreError> {
+        let before = self.counters(shard);
+        if before.keys == 0 {
+            return Ok(());
+        }
+        let (level, here) = (shards.level(), shards.row_mut(shard));
+        let old = here.generation();
+        here.flushed = Some(keys::generation(at.index));
+        let counters = self.counters_mut(shard);
+        *counters = Counters::empty(level);
+        counters.more.created = before.more.created;
+        let ledger = Ledger(shard, here.incarnation);
+        ledger.clear(rows)?;
+        keep_libraries(rows, ledger, [old, here.generation()], counters)?;
+        self.wakeup.waits().ring_all();
+        shards.put_again(rows, shard)?;
+        self.put_counters(rows, shard)?;
+        // A key that was absent when it was watched, and is deleted here, was created since.
+        let copy = (shard, shards[shard].incarnation);
+        absence::deleted(rows, copy, absence::ALL_KEYS, before.more.created)?;
+        tombstones.bury(rows, shard, old, before.bytes)?;
+        tombstones.sweep(shards, rows, shard, old)?;
+        self.wakeup.changed();
+        let ((first, last), mut report) = (slot::slots(shard, shards.total()), feeds.report(shard));
+        if is_seen {
+            report.flushed(first..=last, shards[shard].change(at.index));
+        }
+        feeds.announce(rows, (shard, at.time_ms), report.entries)
+    }
+}
+
+/// Copies the loaded scripts and functions, whose size has a limit, into a new generation.
+fn keep_libraries(
+    rows: &mut Rows,
+    ledger @ Ledger(shard, _): Ledger,
+    [old, new]: [u64; 2],
+    counters: &mut Counters,
+) -> Result<(), StoreError> {
+    for name in database::LIBRARIES {
+        let key = database::key(database::CODE, &name.into());
+        let Some(row) = rows.get(&keys::data(shard, old, &key))? else {
+            continue;
+        };
+        let head = value::head(rows, &row)?;
+        if head.value.kind() != kv_redis::Kind::Hash {
+            continue;
+        }
+        let collection = head.value.paged().unwrap_or(0);
+        let pages =
+            Pages(shard, old).range(rows, collection, 0..=u64::MAX, (usize::MAX, usize::MAX))?;
+        let pages = pages.into_iter().map(|(number, page)| (number, Some(page)));
+        Pages(shard, new).store(rows, collection, pages.collect(), counters)?;
+        replace(rows, &keys::data(shard, new, &key), Some(row), counters)?;
+        ledger.count(rows, &key, [None, Some(head.deadline.is_some())])?;
+    }
+    Ok(())
+}

@@ -1,0 +1,135 @@
+//! The keys of clients: reads and writes, scans, expiry and flushes.
+//!
+//! Commands see them through [`view::View`] and [`changes::Changes`]. Both implement the traits of
+//! the crate `kv_redis` on the rows of one copy of a shard, within limits. A key whose deadline has
+//! passed does not exist for them, even if its rows do.
+
+pub(crate) mod budget;
+pub(crate) mod changes;
+mod expiry;
+mod flush;
+pub(crate) mod listing;
+pub(crate) mod reading;
+mod storing;
+mod touched;
+pub(crate) mod view;
+pub(crate) mod write;
+
+use crate::features::feeds::Feeds;
+use crate::features::feeds::report::Report;
+use crate::formats::keys;
+use crate::formats::row::Row;
+use crate::formats::state::Counters;
+use crate::formats::target::Target;
+use crate::shared::wakeup::Wakeup;
+use ctrler_client::config::ShardId;
+use kv_client::feed::Topic;
+use raft::store::{Rows, StoreError};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The keys of the shards that are not Absent.
+pub(crate) struct Keys {
+    copies: BTreeMap<ShardId, Stock>,
+    wakeup: Arc<Wakeup>,
+}
+
+/// What is known of the keys of one copy without reading them.
+struct Stock {
+    counters: Counters,
+    /// False once the index of deadlines was found empty, until a key gets a deadline. The leader
+    /// asks for the next one every second, and reading a range sorts all changed rows.
+    may_expire: Cell<bool>,
+    /// The log time at which graves were last looked at. Only a leader's choice depends on it.
+    reaped_ms: u64,
+}
+
+impl Keys {
+    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Keys {
+        Keys {
+            copies: BTreeMap::new(),
+            wakeup,
+        }
+    }
+
+    /// Forgets all copies, before they are read anew. Commands that block look again.
+    pub(crate) fn clear(&mut self) {
+        self.wakeup.waits().ring_all();
+        self.copies.clear();
+    }
+
+    /// Reads the size of a copy from its row.
+    pub(crate) fn load(&mut self, rows: &Rows, shard: ShardId) -> Result<(), StoreError> {
+        let counters = match rows.get(&keys::counters(shard))? {
+            Some(row) => Counters::from_row(&row)?,
+            None => Counters::default(),
+        };
+        self.insert(shard, counters);
+        Ok(())
+    }
+
+    /// Begins a copy with this size. The caller stores it.
+    pub(crate) fn insert(&mut self, shard: ShardId, counters: Counters) {
+        let stock = Stock {
+            counters,
+            may_expire: Cell::new(true),
+            reaped_ms: 0,
+        };
+        self.copies.insert(shard, stock);
+    }
+
+    /// Forgets a copy that is given up. The caller buries its keys.
+    pub(crate) fn remove(&mut self, rows: &mut Rows, shard: ShardId) -> Result<(), StoreError> {
+        self.copies.remove(&shard);
+        rows.delete(&keys::counters(shard)).map(drop)
+    }
+
+    /// The size of a shard. An Absent one has no keys.
+    pub(crate) fn counters(&self, shard: ShardId) -> Counters {
+        self.copies
+            .get(&shard)
+            .map(|stock| stock.counters)
+            .unwrap_or_default()
+    }
+
+    /// The size of a shard that is here, for those who write its rows themselves. They store it.
+    pub(crate) fn counters_mut(&mut self, shard: ShardId) -> &mut Counters {
+        &mut self.stock(shard).counters
+    }
+
+    /// Stores the size of a shard.
+    pub(crate) fn put_counters(&self, rows: &mut Rows, shard: ShardId) -> Result<(), StoreError> {
+        rows.put(&keys::counters(shard), &self.counters(shard).to_row())
+    }
+
+    fn stock(&mut self, shard: ShardId) -> &mut Stock {
+        self.copies.get_mut(&shard).expect("ownership was judged")
+    }
+
+    /// Changes keys of a served shard, stores its new size, and feeds its subscriptions. `change`
+    /// also returns whether a key expires earlier than before.
+    pub(crate) fn changing<T>(
+        &mut self,
+        feeds: &mut Feeds,
+        rows: &mut Rows,
+        Target { shard, now, .. }: Target,
+        change: impl FnOnce(&mut Rows, &mut Counters, &mut Report) -> Result<(T, bool), StoreError>,
+    ) -> Result<T, StoreError> {
+        let here = self.stock(shard);
+        let (before, mut report) = (here.counters, feeds.report(shard));
+        let (changed, expires) = change(rows, &mut here.counters, &mut report)?;
+        *here.may_expire.get_mut() |= expires;
+        if here.counters != before {
+            rows.put_hot(&keys::counters(shard), &here.counters.to_row())?;
+        }
+        if expires {
+            self.wakeup.expires();
+        }
+        for key in report.collections {
+            self.wakeup.waits().ring(&Topic::Key(key));
+        }
+        feeds.announce(rows, (shard, now.log_ms), report.entries)?;
+        Ok(changed)
+    }
+}

@@ -1,0 +1,156 @@
+//! Reads of keys. Each answer comes from one state of the rows.
+
+use super::Keys;
+use super::budget::Failure;
+use super::view::View;
+use crate::features::shards::Shards;
+use crate::formats::pages::Pages;
+use crate::formats::query::{Answer, Query};
+use crate::formats::txn::Locked;
+use crate::formats::{keys, value};
+use ctrler_client::config::ShardId;
+use kv_client::api::Response;
+use kv_client::slot;
+use kv_client::step::Stepped;
+use kv_client::txn::{Fetch, MAX_FETCH};
+use kv_redis::{Keyspace, Kind, Reply};
+use raft::store::{Rows, StoreError};
+use world::{Event, observe};
+
+/// The response to reads whose replies may have `limit` bytes together.
+pub(crate) fn within(replies: Vec<Reply>, limit: u64) -> Response {
+    let bytes = replies.iter().map(Reply::size).sum::<usize>() as u64;
+    match bytes <= limit {
+        true => Response::Replies(replies),
+        false => Response::Long(bytes),
+    }
+}
+
+/// The response to a native Get, from the replies to `TYPE` and `GET`.
+pub(crate) fn only_string(mut replies: Vec<Reply>) -> Response {
+    match (replies.pop(), replies.pop()) {
+        (Some(Reply::Bulk(value)), _) => Response::Value(Some(value)),
+        (_, Some(Reply::Simple(kind))) => {
+            match Kind::named(kind.as_bytes()).map(Kind::expect_string) {
+                Some(Err(reason)) => Response::Invalid(reason),
+                _ => Response::Value(None),
+            }
+        }
+        _ => Response::Value(None),
+    }
+}
+
+impl Keys {
+    /// Executes reads on one state. `respond` makes the response from their replies. A single
+    /// value of more than `limit` bytes is not read.
+    pub(crate) fn read_keys(
+        &self,
+        shards: &Shards,
+        rows: &Rows,
+        (shard, now_ms): (ShardId, u64),
+        locked: Locked<'_>,
+        (reads, limit): (&[kv_redis::Read], u64),
+        respond: impl FnOnce(Vec<Reply>) -> Response,
+    ) -> Result<Answer, StoreError> {
+        let refused = |response| Ok(Answer::Timed(None, response));
+        let here = match shards.served_for_read(shard) {
+            Ok(here) => here,
+            Err(refusal) => return refused(refusal),
+        };
+        for key in reads.iter().flat_map(kv_redis::Read::key_list) {
+            let of = slot::shard(key, shards.total());
+            if of != shard {
+                let reason = format!("a key of shard {of} in a read from shard {shard}");
+                return refused(Response::Invalid(reason));
+            }
+        }
+        let keys = || reads.iter().flat_map(kv_redis::Read::key_list);
+        if locked.has_any(keys()) {
+            return Ok(Answer::Locked(keys().cloned().collect()));
+        }
+        let now_ms = here.time(now_ms);
+        let target = shards.target(shard, here, now_ms, self.counters(shard).more.created);
+        let mut view = View::of(rows, target);
+        if let [kv_redis::Read::Get(key)] = reads {
+            match view.stat(key) {
+                Ok(Some(stat)) if stat.len as u64 > limit => {
+                    let bytes = Reply::Null.size() + stat.len;
+                    return refused(Response::Long(bytes as u64));
+                }
+                Err(Failure::Store(error)) => return Err(error),
+                _ => {}
+            }
+        }
+        let mut replies = Vec::with_capacity(reads.len());
+        for read in reads {
+            match read.execute(&mut view) {
+                Ok(reply) => replies.push(reply),
+                Err(Failure::TooLarge(reason)) => return refused(Response::Invalid(reason)),
+                Err(Failure::Store(error)) => return Err(error),
+            }
+        }
+        if let Some(deadline) = view.deadline() {
+            let event = Event::Deadline {
+                at: deadline.log_ms,
+                time: now_ms,
+            };
+            observe(shards.site(), event);
+        }
+        let deadline = view.deadline().map(|at| here.log_deadline(at));
+        Ok(Answer::Timed(deadline, respond(replies)))
+    }
+}
+
+/// Length of the value that a query asks for, bytes. 0 for queries that do not ask for one.
+pub(crate) fn value_bytes(
+    shards: &Shards,
+    rows: &Rows,
+    query: &Query,
+) -> Result<usize, StoreError> {
+    let Query::Get { shard, ref key } = *query else {
+        return Ok(0);
+    };
+    let Some(here) = shards.get(shard).filter(|_| !shards.is_at_level_1()) else {
+        return Ok(0);
+    };
+    let row = rows.get(&keys::data(shard, here.generation(), key))?;
+    let head = row.map(|row| value::head(rows, &row)).transpose()?;
+    Ok(head.map_or(0, |head| head.value.len()))
+}
+
+/// The answer to [`kv_client::txn::Call::Pages`].
+pub(crate) fn fetch_pages(
+    shards: &Shards,
+    rows: &Rows,
+    shard: ShardId,
+    asked: &Fetch,
+) -> Result<Response, StoreError> {
+    if asked.numbers.len() > MAX_FETCH {
+        return Ok(Response::Invalid(format!(
+            "more than {MAX_FETCH} pages in one request"
+        )));
+    }
+    match shards.served_for_read(shard) {
+        Ok(here) => Pages(shard, here.generation())
+            .fetch(rows, asked)
+            .map(Response::Stepped),
+        Err(refusal) => Ok(refusal),
+    }
+}
+
+/// What [`kv_client::txn::Call::Await`] waits for. It is a hint, and may be of an older state.
+pub(crate) fn presence(
+    shards: &Shards,
+    rows: &Rows,
+    shard: ShardId,
+    key: &[u8],
+) -> Result<Response, StoreError> {
+    if let Some(refusal) = shards.refusal(shard) {
+        return Ok(refusal);
+    }
+    let head = Pages(shard, shards[shard].generation()).head(rows, key)?;
+    let seen = head.map(|head| (head.change, head.value.kind()));
+    Ok(Response::Stepped(Stepped::Seen(
+        seen.filter(|(_, kind)| *kind != Kind::String),
+    )))
+}

@@ -1,0 +1,221 @@
+//! Makes rows of the changes of a write.
+
+use super::changes::Changes;
+use super::touched::{Touched, client_key};
+use crate::features::feeds::report::Report;
+use crate::formats::state::Counters;
+use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces};
+use crate::formats::{absence, keys};
+use bytes::Bytes;
+use kv_redis::{Deadline, Kind};
+use raft::store::StoreError;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// A key that expires at a time of day has a deadline in log time too, in case the clocks stop.
+/// From level 4 on that is this much later, so that keys with one time of day vanish together.
+const BEHIND_THE_DATE_MS: u64 = 250;
+
+impl Changes<'_> {
+    /// Stores and reports all changes, and updates the size of the shard. Returns whether a key now
+    /// expires earlier than before, or pages are to be deleted.
+    ///
+    /// # Errors
+    /// The disk failed, or its data are damaged.
+    pub fn store(
+        mut self,
+        counters: &mut Counters,
+        report: &mut Report<'_>,
+    ) -> Result<bool, StoreError> {
+        let mut expires = self.dig_graves()?;
+        for mut touched in std::mem::take(&mut self.touched) {
+            if touched.changed {
+                count(counters, client_key(&touched.data), &touched);
+                let before = touched.before.as_ref().and_then(Head::expires);
+                if let Some(new) = touched.now.as_mut().and_then(|now| now.deadline.as_mut())
+                    && new.unix_ms.is_some()
+                    && Some(*new) != before
+                    && self.target.level >= 4
+                {
+                    new.log_ms = new.log_ms.saturating_add(BEHIND_THE_DATE_MS);
+                }
+                let now = touched.now.as_ref().and_then(|now| now.deadline);
+                let left = |of: Option<Deadline>| of.map_or(u64::MAX, |at| at.log_ms);
+                expires |= left(now) < left(before);
+                if self.target.level >= 3 {
+                    self.store_existence(&touched, counters)?;
+                    self.store_pages(&mut touched, counters, report)?;
+                }
+                if report.is_heard() {
+                    touched.report(&self.target, report);
+                }
+                self.store_key(touched)?;
+            }
+        }
+        self.notes.iter().for_each(|note| report.note(note));
+        Ok(expires)
+    }
+
+    /// Gives up the pages that no key has any more. Returns whether there are any.
+    fn dig_graves(&mut self) -> Result<bool, StoreError> {
+        let changed = || self.touched.iter().filter(|touched| touched.changed);
+        let mut dead = BTreeSet::new();
+        dead.extend(changed().filter_map(|touched| touched.before.as_ref()?.value.paged()));
+        for now in changed().filter_map(|touched| touched.now.as_ref()) {
+            dead.remove(&now.collection);
+        }
+        dead.iter()
+            .try_for_each(|collection| self.target.pages().dig(self.rows, *collection, 0))?;
+        Ok(!dead.is_empty())
+    }
+
+    /// Stores the pages of a key, and its share in the ledger.
+    fn store_pages(
+        &mut self,
+        touched: &mut Touched,
+        counters: &mut Counters,
+        report: &mut Report<'_>,
+    ) -> Result<(), StoreError> {
+        let (key, before, ledger) = (
+            client_key(&touched.data),
+            touched.before.as_ref(),
+            self.target.ledger(),
+        );
+        let deadlines = [
+            before.map(|of| of.deadline.is_some()),
+            touched.now.as_ref().map(|of| of.deadline.is_some()),
+        ];
+        ledger.count(self.rows, key, deadlines)?;
+        let was_one = before.is_some_and(|before| before.value.kind() != Kind::String);
+        let now = touched.now.as_mut().filter(|now| now.kind != Kind::String);
+        if was_one || now.is_some() {
+            report.collections.push(Bytes::copy_from_slice(key));
+        }
+        let Some(now) = now else {
+            return Ok(());
+        };
+        if now.collection == 0 && !now.pages.is_empty() {
+            now.collection = ledger.next_number(self.rows)?;
+        } else if !was_one {
+            ledger.open(self.rows)?;
+        }
+        self.target.pages().store(
+            self.rows,
+            now.collection,
+            std::mem::take(&mut now.pages),
+            counters,
+        )
+    }
+
+    /// Records that a key was created or deleted, for those who watch it while it is absent.
+    fn store_existence(
+        &mut self,
+        touched: &Touched,
+        counters: &mut Counters,
+    ) -> Result<(), StoreError> {
+        let mut version = touched.before.as_ref().map_or(0, |before| before.change);
+        if touched.created {
+            version = self.target.change;
+            // A transaction has the version of its lock, which other changes may have passed.
+            counters.more.created = version.max(counters.more.created);
+        }
+        if touched.now.is_some() {
+            return Ok(());
+        }
+        let copy = (self.target.shard, self.target.incarnation);
+        let bucket = absence::bucket(client_key(&touched.data));
+        absence::deleted(self.rows, copy, bucket, version)
+    }
+
+    fn store_key(&mut self, touched: Touched) -> Result<(), StoreError> {
+        let Touched {
+            data,
+            row,
+            before,
+            now,
+            ..
+        } = touched;
+        let key = client_key(&data);
+        let deadline = now.as_ref().and_then(|now| now.deadline);
+        self.store_deadline(&data, before.as_ref().and_then(Head::expires), deadline)?;
+        let old = before.as_ref().map_or(0, |before| before.value.pieces());
+        let head = self.rows.known(&data, row);
+        let Some(mut now) = now else {
+            head.remove();
+            return self.drop_pieces(key, 0..old);
+        };
+        let whole = now.len <= PIECE_BYTES;
+        let value = match now.pieces.first_mut() {
+            Some((_, head)) if now.kind != Kind::String => {
+                Stored::Collection(now.kind, now.collection, std::mem::take(head))
+            }
+            Some((_, piece)) if whole => Stored::Whole(std::mem::take(piece)),
+            None if whole => Stored::Whole(Bytes::new()),
+            _ => Stored::Pieces(now.len),
+        };
+        let change = self.target.change;
+        let row = Head {
+            change,
+            deadline: deadline.map(|at| at.log_ms),
+            unix_ms: deadline.and_then(|at| at.unix_ms),
+            value,
+        };
+        head.set(row.to_row());
+        if whole {
+            return self.drop_pieces(key, 0..old);
+        }
+        for (number, piece) in now.pieces {
+            // Copied, because the slice would keep the whole request in memory.
+            let piece = Bytes::copy_from_slice(&piece);
+            let row = &self.target.piece(key, number);
+            match number < old {
+                true => self.rows.entry(row)?.set(piece),
+                false => self.rows.known(row, None).set(piece),
+            }
+        }
+        self.drop_pieces(key, pieces(now.len)..old)
+    }
+
+    /// Replaces the rows in the indices of deadlines.
+    fn store_deadline(
+        &mut self,
+        data: &[u8],
+        before: Option<Deadline>,
+        now: Option<Deadline>,
+    ) -> Result<(), StoreError> {
+        if before == now {
+            return Ok(());
+        }
+        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {
+            if !self.rows.delete(&row)? {
+                return Err(self.rows.damaged("the row of a key's deadline is missing"));
+            }
+        }
+        for row in now.into_iter().flat_map(|at| keys::indices(at, data)) {
+            self.rows.known(&row, None).set(Bytes::new());
+        }
+        Ok(())
+    }
+
+    fn drop_pieces(&mut self, key: &[u8], numbers: Range<u32>) -> Result<(), StoreError> {
+        for number in numbers {
+            if !self.rows.delete(&self.target.piece(key, number))? {
+                let missing = format_args!("piece {number} of a value is missing");
+                return Err(self.rows.damaged(missing));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Updates the size of a shard for one changed key. An expired key counts until its rows are
+/// deleted.
+fn count(counters: &mut Counters, key: &[u8], touched: &Touched) {
+    if let Some(before) = &touched.before {
+        let bytes = key.len() + before.value.len();
+        counters.remove(bytes as u64, before.deadline.is_some());
+    }
+    if let Some(now) = &touched.now {
+        counters.add((key.len() + now.len) as u64, now.deadline.is_some());
+    }
+}

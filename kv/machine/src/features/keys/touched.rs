@@ -1,0 +1,126 @@
+//! One key during a write: its row before, and its value so far.
+
+use crate::features::feeds::report::Report;
+use crate::formats::keys;
+use crate::formats::target::Target;
+use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces, span};
+use bytes::Bytes;
+use kv_client::feed::Event;
+use kv_redis::channels::Classes;
+use kv_redis::{Deadline, Kind};
+use raft::store::Key;
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+
+/// A value that a write may have changed.
+#[derive(Default)]
+pub(super) struct Value {
+    pub(super) len: usize,
+    pub(super) deadline: Option<Deadline>,
+    /// Length of the stored value whose pieces this value still uses, or 0 if it uses none. Such a
+    /// piece is read from its row unless it is in `pieces`.
+    pub(super) kept: usize,
+    /// Pieces that differ from the stored ones, in the order of their numbers.
+    pub(super) pieces: SmallVec<[(u32, Bytes); 1]>,
+    /// Of a collection, all that is its head.
+    pub(super) kind: Kind,
+    /// The number under which its stored pages are, or 0.
+    pub(super) collection: u64,
+    /// Pages that differ from those.
+    pub(super) pages: BTreeMap<u64, Option<Bytes>>,
+}
+
+impl Value {
+    pub(super) fn new(value: Bytes, deadline: Option<Deadline>) -> Value {
+        let len = value.len();
+        let pieces = match pieces(len) {
+            1 => [(0, value)].into(),
+            all => (0..all).map(|n| (n, value.slice(span(n, len)))).collect(),
+        };
+        Value {
+            len,
+            deadline,
+            pieces,
+            ..Value::default()
+        }
+    }
+
+    pub(super) fn stored(head: &Head) -> Value {
+        match &head.value {
+            Stored::Whole(value) => Value::new(value.clone(), head.expires()),
+            Stored::Pieces(len) => Value {
+                len: *len,
+                deadline: head.expires(),
+                kept: *len,
+                ..Value::default()
+            },
+            Stored::Collection(kind, collection, own) => Value {
+                kind: *kind,
+                collection: *collection,
+                ..Value::new(own.clone(), head.expires())
+            },
+        }
+    }
+
+    /// Where a piece is in `pieces`, or where it belongs.
+    pub(super) fn changed(&self, number: u32) -> Result<usize, usize> {
+        self.pieces.binary_search_by_key(&number, |(n, _)| *n)
+    }
+}
+
+/// A key that a write has accessed.
+pub(super) struct Touched {
+    /// The key of its row.
+    pub(super) data: Key,
+    /// Its row before the write.
+    pub(super) row: Option<Bytes>,
+    /// That row, decoded. The key may have expired.
+    pub(super) before: Option<Head>,
+    /// Its value with the changes so far. `None`: it does not exist, or has expired.
+    pub(super) now: Option<Value>,
+    pub(super) changed: bool,
+    /// The write has given it a value while it had none.
+    pub(super) created: bool,
+}
+
+impl Touched {
+    /// Reports what a write has made of it.
+    pub(super) fn report(&self, target: &Target, report: &mut Report<'_>) {
+        let (key, version, transaction) =
+            (client_key(&self.data), target.change, report.transaction);
+        let existed = self
+            .before
+            .as_ref()
+            .is_some_and(|head| head.lives(target.now));
+        if let Some(expired) = self.before.as_ref().filter(|_| !existed) {
+            report.expired(key, expired.change);
+        }
+        if self.created {
+            report.happened(Classes::NEW, "new", key);
+        }
+        match &self.now {
+            Some(now) => report.changed(key, |key| {
+                let first = now.pieces.first().map(|(_, piece)| piece.clone());
+                let value = (now.len <= PIECE_BYTES && now.kind == Kind::String)
+                    .then(|| first.unwrap_or_default());
+                Event::Put {
+                    key,
+                    value,
+                    version,
+                    transaction,
+                }
+            }),
+            None if existed => report.changed(key, |key| Event::Delete {
+                key,
+                version,
+                transaction,
+            }),
+            None => {}
+        }
+    }
+}
+
+/// The client's key in the key of its row.
+pub(super) fn client_key(data: &[u8]) -> &[u8] {
+    &data[keys::DATA_PREFIX_LEN..]
+}

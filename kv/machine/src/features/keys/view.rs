@@ -1,0 +1,187 @@
+//! The keys of a shard during a read.
+
+use super::budget::{Budget, Failure};
+use crate::formats::absence;
+use crate::formats::command::{LEAST_LEVEL, LEVEL};
+use crate::formats::target::Target;
+use crate::formats::value::{self, Head, PIECE_BYTES, Stored};
+use bytes::{Bytes, BytesMut};
+use ctrler_client::config::{ConfigNum, ShardId};
+use kv_redis::{Deadline, Keyspace, Now, Stat};
+use raft::store::{Rows, StoreError};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// A part of a piece. A short one is copied: in a reply that waits, it would keep the whole piece
+/// in memory and count only with its own length.
+fn part(piece: &Bytes, range: Range<usize>) -> Bytes {
+    if range.len() < piece.len() / 2 {
+        Bytes::copy_from_slice(&piece[range])
+    } else {
+        piece.slice(range)
+    }
+}
+
+/// Joins the bytes of a range from pieces.
+pub(super) fn join(
+    range: Range<usize>,
+    mut piece: impl FnMut(u32) -> Result<Bytes, StoreError>,
+) -> Result<Bytes, StoreError> {
+    if range.is_empty() {
+        return Ok(Bytes::new());
+    }
+    let (first, last) = (range.start / PIECE_BYTES, (range.end - 1) / PIECE_BYTES);
+    let within = |number: usize| {
+        let start = number * PIECE_BYTES;
+        range.start.saturating_sub(start)..(range.end - start).min(PIECE_BYTES)
+    };
+    if first == last {
+        return Ok(part(&piece(first as u32)?, within(first)));
+    }
+    let mut whole = BytesMut::with_capacity(range.len());
+    for number in first..=last {
+        whole.extend_from_slice(&piece(number as u32)?[within(number)]);
+    }
+    Ok(whole.freeze())
+}
+
+/// The keys of a copy of a shard, read-only, at one log time.
+pub struct View<'a> {
+    rows: &'a Rows,
+    target: Target,
+    budget: Budget,
+    /// The last key looked up, which may have expired. Most commands need its length first, then
+    /// its value.
+    last: Option<(Bytes, Option<Head>)>,
+    /// The numbers of the collections whose pages were read.
+    paged: BTreeMap<Bytes, u64>,
+    /// See [`View::deadline`].
+    deadline: Option<Deadline>,
+}
+
+impl<'a> View<'a> {
+    /// The keys of a copy that was never flushed, at `now_ms` of log time.
+    pub fn new(rows: &'a Rows, shard: ShardId, incarnation: ConfigNum, now_ms: u64) -> View<'a> {
+        let target = Target {
+            shard,
+            incarnation,
+            generation: incarnation,
+            change: 0,
+            now: Now {
+                log_ms: now_ms,
+                unix_ms: 0,
+            },
+            level: LEAST_LEVEL,
+        };
+        View::of(rows, target)
+    }
+
+    /// The keys of a copy of a shard.
+    pub fn of(rows: &'a Rows, target: Target) -> View<'a> {
+        View {
+            rows,
+            target,
+            budget: Budget::new(target.level),
+            last: None,
+            paged: BTreeMap::new(),
+            deadline: None,
+        }
+    }
+
+    /// The earliest log time, and the earliest time of day, at which a key read so far expires:
+    /// until then the replies are valid.
+    pub fn deadline(&self) -> Option<Deadline> {
+        self.deadline
+    }
+
+    /// The row of a key, even if it has expired.
+    fn row(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
+        if self.last.as_ref().is_none_or(|(last, _)| last != key) {
+            self.budget.key()?;
+            let head = match self.rows.get(&self.target.data(key))? {
+                Some(row) => Some(value::head(self.rows, &row)?),
+                None => None,
+            };
+            let living = head.as_ref().filter(|head| head.lives(self.target.now));
+            if let Some(own) = living.and_then(Head::expires) {
+                let all = self.deadline.get_or_insert(own);
+                all.log_ms = all.log_ms.min(own.log_ms);
+                all.unix_ms = [all.unix_ms, own.unix_ms].into_iter().flatten().min();
+            }
+            self.last = Some((key.clone(), head));
+        }
+        Ok(self.last.as_ref().and_then(|(_, head)| head.as_ref()))
+    }
+
+    /// The highest version that an absent key may have had.
+    pub(crate) fn last_version(&mut self, key: &Bytes) -> Result<u64, Failure> {
+        let (rows, target) = (self.rows, self.target);
+        Ok(absence::last_version(rows, &target, key, self.row(key)?)?)
+    }
+
+    fn head(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
+        let now = self.target.now;
+        Ok(self.row(key)?.filter(|head| head.lives(now)))
+    }
+}
+
+impl Keyspace for View<'_> {
+    type Error = Failure;
+
+    fn now(&self) -> Now {
+        self.target.now
+    }
+
+    /// No other member repeats a read, so it has the newest behaviour at every level.
+    fn level(&self) -> u32 {
+        LEVEL
+    }
+
+    fn absence(&mut self, key: &Bytes) -> Result<Option<u64>, Failure> {
+        let target = self.target;
+        if target.level < 3 {
+            return Ok(None);
+        }
+        let last = self.last_version(key)?;
+        Ok(Some(absence::ABSENT | last.max(target.change)))
+    }
+
+    fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Failure> {
+        Ok(self.head(key)?.map(|head| Stat {
+            kind: head.value.kind(),
+            len: head.value.len(),
+            deadline: head.expires(),
+            version: head.change,
+        }))
+    }
+
+    fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, Failure> {
+        self.budget.bytes(range.len())?;
+        let (rows, target) = (self.rows, self.target);
+        Ok(match self.head(key)?.map(|head| head.value.clone()) {
+            Some(Stored::Whole(value) | Stored::Collection(.., value)) => part(&value, range),
+            Some(Stored::Pieces(len)) => {
+                join(range, |number| target.stored_piece(rows, key, number, len))?
+            }
+            None => Bytes::new(),
+        })
+    }
+
+    fn page(&mut self, key: &Bytes, number: u64) -> Result<Option<Bytes>, Failure> {
+        if !self.paged.contains_key(key) {
+            let collection = self.head(key)?.and_then(|head| head.value.paged());
+            self.paged.insert(key.clone(), collection.unwrap_or(0));
+        }
+        Ok(self
+            .rows
+            .get(&self.target.pages().row(self.paged[key], number))?)
+    }
+
+    fn spend(&mut self, work: u64) -> Result<(), Failure> {
+        self.budget.work(work)
+    }
+
+    fn roam(&mut self) -> Result<(), Failure> {
+        Err(Failure::heavy())
+    }
+}

@@ -1,0 +1,27 @@
+//! The middle floor. A feature keeps its state in a struct of its own, loaded from its rows. It
+//! gets the other features that it needs as its first parameters, and needs only those that come
+//! before it here:
+//!
+//! | feature | state | needs |
+//! |---|---|---|
+//! | [`shards`] | level, configuration, time of day, the row of each shard | |
+//! | [`sessions`] | a table of sessions for each shard | shards |
+//! | [`tombstones`] | prefixes whose rows are to be deleted | shards |
+//! | [`quota`] | the limit, and what is reserved | shards |
+//! | [`feeds`] | subscriptions and their queues | shards, quota |
+//! | [`keys`] | the size of each shard, and whether keys may expire | shards, tombstones, feeds |
+//! | [`transactions`] | locks and records | shards, quota, feeds, keys |
+//! | [`moves`] | the shards on the move | shards, sessions, tombstones, keys, transactions |
+//! | [`backups`] | the last hold and restore | shards, sessions, feeds, keys, transactions |
+//! | [`level_1`] | a row with the progress of the conversion | shards, keys |
+
+pub(crate) mod backups;
+pub(crate) mod feeds;
+pub(crate) mod keys;
+pub(crate) mod level_1;
+pub(crate) mod moves;
+pub(crate) mod quota;
+pub(crate) mod sessions;
+pub(crate) mod shards;
+pub(crate) mod tombstones;
+pub(crate) mod transactions;

@@ -1,0 +1,121 @@
+//! The old owner's journal: which rows have changed in which round.
+
+use super::Moves;
+use crate::features::keys::Keys;
+use crate::features::shards::Shards;
+use crate::features::tombstones::Tombstones;
+use crate::formats::command::{Ack, refused};
+use crate::formats::keys;
+use crate::formats::rounds::{LEAST_JOURNAL_LIMIT, MAX_ATTEMPTS, MAX_ROUNDS, Turn};
+use crate::formats::row::{Row, number};
+use crate::formats::state::ShardRow;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::api::ShardState;
+use raft::LogPosition;
+use raft::store::{Key, Rows, StoreError};
+use std::collections::BTreeSet;
+
+/// Ends a round, if it is the one that takes the changes.
+pub(crate) fn turn(shards: &mut Shards, at: LogPosition, turn: Turn) -> Result<Ack, StoreError> {
+    let Some(here) = shards.fenced(turn.shard, turn.num, ShardState::Leaving) else {
+        return refused("not leaving in this configuration");
+    };
+    let rounds = &mut here.rounds;
+    if here.frozen || (rounds.attempt, rounds.round) != (turn.attempt, turn.round) {
+        return refused("the round has ended");
+    }
+    match (turn.round, turn.last) {
+        (0, false) if rounds.attempt < MAX_ATTEMPTS => {
+            rounds.attempt += 1;
+            rounds.round = 1;
+        }
+        (1..MAX_ROUNDS, false) => {
+            world::mark!("round: a further one");
+            rounds.round += 1;
+        }
+        (1.., true) => {
+            world::mark!("round: frozen for the last");
+            here.freeze(at);
+        }
+        _ => return refused("no such round"),
+    }
+    Ok(Ack::Done)
+}
+
+impl Moves {
+    /// Notes the rows that a command has changed in any shards. It has flushed none.
+    pub(crate) fn journal_all(
+        &self,
+        shards: &mut Shards,
+        keys: &Keys,
+        tombstones: &mut Tombstones,
+        rows: &mut Rows,
+        changed: &BTreeSet<Key>,
+    ) -> Result<(), StoreError> {
+        let touched: BTreeSet<_> = changed
+            .iter()
+            .filter_map(|key| keys::shard_of(key))
+            .collect();
+        for shard in touched {
+            if let Some(here) = shards.get(shard).filter(|here| here.has_journal()) {
+                let copy = (shard, here.generation());
+                self.journal(shards, keys, tombstones, rows, copy, changed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes the rows that a command has changed. `generation` is that of the keys before it.
+    pub(crate) fn journal(
+        &self,
+        shards: &mut Shards,
+        keys: &Keys,
+        tombstones: &mut Tombstones,
+        rows: &mut Rows,
+        (shard, generation): (ShardId, u64),
+        changed: &BTreeSet<Key>,
+    ) -> Result<(), StoreError> {
+        let here = &shards[shard];
+        let journal = keys::journal(shards.config(), here.rounds.attempt);
+        let size = keys::journal_bytes(shard, journal);
+        let before = number(rows, &size)?;
+        let mut bytes = before;
+        for (prefix, row) in changed.iter().filter_map(|key| key.split_first_chunk()) {
+            if here.prefix_of(shard, row) == Some(*prefix) {
+                let note = keys::changed(shard, journal, here.rounds.round, row);
+                let entry = rows.entry(&note)?;
+                if entry.get().is_none() {
+                    entry.set(Bytes::new());
+                    bytes += note.len() as u64;
+                }
+            }
+        }
+        if bytes > before {
+            rows.put_hot(&size, &bytes.to_row())?;
+        }
+        let is_flushed = here.generation() != generation;
+        if is_flushed || bytes > keys.counters(shard).bytes.max(LEAST_JOURNAL_LIMIT) {
+            drop_journal(shards, tombstones, rows, shard)?;
+            shards.put_again(rows, shard)?;
+            self.wakeup.changed();
+        }
+        Ok(())
+    }
+}
+
+/// Ends the attempt of a shard that has a journal. The caller stores the shard's row.
+pub(crate) fn drop_journal(
+    shards: &mut Shards,
+    tombstones: &mut Tombstones,
+    rows: &mut Rows,
+    shard: ShardId,
+) -> Result<(), StoreError> {
+    if !shards.get(shard).is_some_and(ShardRow::has_journal) {
+        return Ok(());
+    }
+    let (config, here) = (shards.config(), shards.row_mut(shard));
+    here.rounds.round = 0;
+    let journal = keys::journal(config, here.rounds.attempt);
+    tombstones.bury(rows, shard, journal, 0)
+}

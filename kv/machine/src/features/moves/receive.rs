@@ -1,0 +1,167 @@
+//! The new owner applies the rows of the rounds, in their order.
+
+use crate::features::keys::Keys;
+use crate::features::shards::Shards;
+use crate::features::tombstones::{SWEEP_BYTES, SWEEP_ROWS, Tombstones};
+use crate::features::transactions::Transactions;
+use crate::formats::chunk::{CopiedRow, MAX_CHANGES, check_row, replace};
+use crate::formats::command::{Ack, refused};
+use crate::formats::rounds::{Delta, Next, Position};
+use crate::formats::state::{Counters, Rounds, ShardRow};
+use crate::formats::{absence, feed, keys};
+use bytes::Bytes;
+use ctrler_client::config::{ConfigNum, ShardId};
+use kv_client::api::ShardState;
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+
+/// Latest time that is accepted from another group. Times must still be able to rise.
+const MAX_TIME_MS: u64 = 1 << 62;
+
+/// Applies a delta that begins at the shard's position, or begins a later attempt. With the
+/// last one the shard is served.
+pub(crate) fn update(
+    shards: &mut Shards,
+    keys: &mut Keys,
+    tombstones: &mut Tombstones,
+    txns: &mut Transactions,
+    rows: &mut Rows,
+    at: LogPosition,
+    (shard, num, delta): (ShardId, ConfigNum, &Delta),
+) -> Result<Ack, StoreError> {
+    let Some(here) = shards.fenced(shard, num, ShardState::Arriving) else {
+        return refused("not arriving in this configuration");
+    };
+    let (from, position) = (&delta.from, here.position());
+    let begins = from.attempt > position.attempt && *from == Position::start(from.attempt, 0);
+    if !begins && *from != position {
+        return refused("not at the position of the shard");
+    }
+    if let Err(reason) = check(shard, here, delta) {
+        return refused(reason);
+    }
+    if begins {
+        begin_attempt(shards, keys, tombstones, rows, at, shard, from.attempt)?;
+    }
+    let here = shards.row_mut(shard);
+    for (key, value) in &delta.rows {
+        let prefix = here.prefix_of(shard, key).expect("it was checked");
+        // Copied, because the slice would keep the whole delta in memory.
+        let value = value.as_deref().map(Bytes::copy_from_slice);
+        let key = [&prefix[..], key].concat();
+        replace(rows, &key, value, keys.counters_mut(shard))?;
+    }
+    here.clock = delta.time_ms as i64 - at.time_ms as i64;
+    here.rounds.received += delta.bytes() as u64;
+    match delta.next {
+        Next::At(ref next) => {
+            (here.rounds.round, here.cursor) = (next.round, next.cursor.clone());
+            keys.put_counters(rows, shard)?;
+        }
+        Next::End { changes, unix_ms } => {
+            complete(shards, keys, txns, rows, shard, changes)?;
+            shards.advance(rows, unix_ms)?;
+        }
+    }
+    Ok(Ack::Done)
+}
+
+/// Empties an Arriving shard.
+fn begin_attempt(
+    shards: &mut Shards,
+    keys: &mut Keys,
+    tombstones: &mut Tombstones,
+    rows: &mut Rows,
+    at: LogPosition,
+    shard: ShardId,
+    attempt: u8,
+) -> Result<(), StoreError> {
+    let empty = Counters::empty(shards.level());
+    let here = shards.row_mut(shard);
+    here.rounds = Rounds {
+        attempt,
+        began_ms: at.time_ms,
+        ..Rounds::default()
+    };
+    let (old, incarnation) = (here.generation(), here.incarnation);
+    let before = std::mem::replace(keys.counters_mut(shard), empty);
+    if before.keys > 0 || before.bytes > 0 {
+        world::mark!("round: the copy begins anew");
+        here.flushed = Some(keys::generation(at.index));
+        tombstones.bury(rows, shard, old, before.bytes)?;
+    }
+    feed::discard(rows, shard, incarnation);
+    let end = keys::copy_end(shard, incarnation);
+    each_row(
+        rows,
+        keys::sessions(shard, incarnation),
+        &end,
+        |rows, key, _| rows.delete(key).map(drop),
+    )
+}
+
+/// Serves a shard whose keys have versions up to `changes`. The caller stores its row.
+pub(super) fn complete(
+    shards: &mut Shards,
+    keys: &mut Keys,
+    txns: &mut Transactions,
+    rows: &mut Rows,
+    shard: ShardId,
+    changes: u64,
+) -> Result<(), StoreError> {
+    let here = shards.row_mut(shard);
+    here.changes = changes;
+    keys.counters_mut(shard).more.created = changes;
+    // A shard from before level 3 has no such row: any key may have been deleted then.
+    let (incarnation, all) = (here.incarnation, absence::ALL_KEYS);
+    let flushes = rows.get(&keys::deletions(shard, incarnation, all))?;
+    if flushes.is_none() {
+        absence::deleted(rows, (shard, incarnation), all, changes)?;
+    }
+    *here = here.served();
+    keys.put_counters(rows, shard)?;
+    txns.load(shards, rows, shard)
+}
+
+/// Checks that a delta can be applied. The error says what is wrong with it.
+fn check(shard: ShardId, here: &ShardRow, delta: &Delta) -> Result<(), String> {
+    let from = &delta.from;
+    let (is_sound, changes) = match &delta.next {
+        Next::At(next) => (next.attempt == from.attempt && next > from, MAX_CHANGES),
+        Next::End { changes, unix_ms } => {
+            (*changes <= MAX_CHANGES && *unix_ms <= MAX_TIME_MS, *changes)
+        }
+    };
+    if !is_sound || from.attempt == 0 || delta.time_ms > MAX_TIME_MS {
+        return Err("a position, a version or a time that cannot be".to_owned());
+    }
+    for (key, value) in &delta.rows {
+        if here.prefix_of(shard, key).is_none() {
+            return Err("a row of no known kind".to_owned());
+        }
+        if let Some(value) = value.clone() {
+            let key = key.clone();
+            check_row(&CopiedRow { key, value }, changes, 0, 3)?;
+        }
+    }
+    Ok(())
+}
+
+/// Visits the rows of a range, which `visit` may change.
+pub(super) fn each_row(
+    rows: &mut Rows,
+    mut from: Vec<u8>,
+    to: &[u8],
+    mut visit: impl FnMut(&mut Rows, &[u8], &Bytes) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    loop {
+        let found = rows.range(&from, to, SWEEP_ROWS, SWEEP_BYTES)?;
+        let Some((last, _)) = found.last() else {
+            return Ok(());
+        };
+        from = [&last[..], &[0]].concat();
+        for (key, value) in &found {
+            visit(rows, key, value)?;
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! What is left of a shard whose last rounds were lost with the majority of its new owner.
+//!
+//! The rows of such a copy are of different moments. A key in one row is one that existed. The rows
+//! of a long value, a large collection, a session, a transaction or a feed may not fit together,
+//! so those are dropped.
+
+use super::receive::{complete, each_row};
+use crate::features::keys::Keys;
+use crate::features::sessions::Sessions;
+use crate::features::shards::Shards;
+use crate::features::transactions::Transactions;
+use crate::formats::chunk::replace;
+use crate::formats::command::{Ack, refused};
+use crate::formats::keys::{self, COPY_LEN, DATA, SESSIONS, TRANSACTIONS};
+use crate::formats::ledger::Ledger;
+use crate::formats::rounds::LOST_CHANGES;
+use crate::formats::{absence, feed, value};
+use ctrler_client::config::{ConfigNum, ShardId};
+use kv_client::api::ShardState;
+use raft::store::{Rows, StoreError};
+
+/// Reads the whole copy in one command. The group serves nothing at that time.
+pub(crate) fn salvage(
+    shards: &mut Shards,
+    keys: &mut Keys,
+    sessions: &mut Sessions,
+    txns: &mut Transactions,
+    rows: &mut Rows,
+    shard: ShardId,
+    num: ConfigNum,
+) -> Result<Ack, StoreError> {
+    let Some(here) = shards.fenced(shard, num, ShardState::Arriving) else {
+        return refused("not arriving in this configuration");
+    };
+    let (generation, incarnation) = (here.generation(), here.incarnation);
+    let (mut changes, ledger) = (LOST_CHANGES, Ledger(shard, incarnation));
+    ledger.clear(rows)?;
+    for (number, first, end) in [
+        (generation, DATA, SESSIONS),
+        (incarnation, SESSIONS, TRANSACTIONS + 1),
+    ] {
+        let key = |kind| [&keys::copy(shard, number)[..], &[kind]].concat();
+        each_row(rows, key(first), &key(end), |rows, key, row| {
+            if key[COPY_LEN] == DATA {
+                let head = value::head(rows, row)?;
+                changes = changes.max(head.change.saturating_add(LOST_CHANGES));
+                if head.value.pieces() == 0 && head.value.paged().is_none() {
+                    if head.value.kind() != kv_redis::Kind::String {
+                        ledger.open(rows)?;
+                    }
+                    return ledger.count(
+                        rows,
+                        &key[keys::DATA_PREFIX_LEN..],
+                        [None, Some(head.deadline.is_some())],
+                    );
+                }
+            }
+            replace(rows, key, None, keys.counters_mut(shard))
+        })?;
+    }
+    feed::discard(rows, shard, incarnation);
+    absence::deleted(rows, (shard, incarnation), absence::ALL_KEYS, changes)?;
+    complete(shards, keys, txns, rows, shard, changes)?;
+    sessions.table(shards, shard).renumber(rows, changes)?;
+    Ok(Ack::Done)
+}

@@ -1,0 +1,145 @@
+//! The old owner reads the rows of a round, and decides when a round is the last.
+
+use super::Moves;
+use crate::features::shards::Shards;
+use crate::formats::chunk::{CHUNK_ROWS, sent_rows};
+use crate::formats::keys::{self, COPY_LEN};
+use crate::formats::query::PullReply;
+use crate::formats::rounds::{
+    Delta, FROZEN_FIRST, MAX_ATTEMPTS, MAX_ROUNDS, Next, Position, Turn, row_bytes,
+};
+use crate::formats::row::number;
+use crate::formats::state::{Cursor, Rounds, ShardRow};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use raft::store::{Rows, StoreError};
+
+/// Rows of a round, and the first one that follows them in it.
+type Found = (Vec<(Bytes, Option<Bytes>)>, Option<Cursor>);
+
+fn behind(row: &[u8]) -> Cursor {
+    let key = [row, &[0]].concat().into();
+    Cursor { key }
+}
+
+impl Moves {
+    /// The answer to a new owner that is at `asked`. If that is not of the present attempt, it gets
+    /// the first rows of this one.
+    pub(crate) fn send(
+        &self,
+        shards: &Shards,
+        rows: &Rows,
+        now_ms: u64,
+        shard: ShardId,
+        row: &ShardRow,
+        asked: &Position,
+    ) -> Result<PullReply, StoreError> {
+        if shards.level() < 3 {
+            return Ok(PullReply::NoRounds);
+        }
+        let Rounds { attempt, round, .. } = row.rounds;
+        let present = match (round, row.frozen) {
+            (0, true) => Some(FROZEN_FIRST),
+            (0, false) => None,
+            _ => Some(attempt),
+        };
+        let from = match present == Some(asked.attempt) && asked.round <= round {
+            true => asked.clone(),
+            false => Position::start(present.unwrap_or(attempt), 0),
+        };
+        let (found, rest) = match from.round {
+            0 => self.all_rows(shards, rows, shard, row, &from.cursor)?,
+            _ => self.changed_rows(shards, rows, shard, row, &from)?,
+        };
+        if from.round == round && !row.frozen {
+            // The shard is frozen when one delta has all that is missing.
+            let is_short = rest.is_none();
+            return Ok(match round {
+                0 if is_short || attempt >= MAX_ATTEMPTS => PullReply::Freeze,
+                _ => PullReply::Turn(Turn {
+                    shard,
+                    num: shards.config(),
+                    attempt,
+                    round,
+                    last: is_short || round >= MAX_ROUNDS,
+                }),
+            });
+        }
+        let next = match rest {
+            Some(cursor) => Next::At(Position { cursor, ..from }),
+            None if from.round < round => Next::At(Position::start(from.attempt, from.round + 1)),
+            None => Next::End {
+                changes: row.changes,
+                unix_ms: number(rows, &keys::frozen_at(shard, row.incarnation))?,
+            },
+        };
+        Ok(PullReply::Delta(Delta {
+            from,
+            rows: found,
+            time_ms: match row.frozen {
+                true => row.frozen_ms,
+                false => row.time(now_ms),
+            },
+            next,
+        }))
+    }
+
+    /// Rows of round 0.
+    fn all_rows(
+        &self,
+        shards: &Shards,
+        rows: &Rows,
+        shard: ShardId,
+        row: &ShardRow,
+        from: &Cursor,
+    ) -> Result<Found, StoreError> {
+        let copy = (shard, row, shards.level());
+        let found = sent_rows(rows, copy, &from.key, CHUNK_ROWS, self.chunk_bytes)?;
+        let mut rest = found.last().map(|(key, _)| behind(&key[COPY_LEN..]));
+        if let Some(next) = &rest
+            && sent_rows(rows, copy, &next.key, 1, 1)?.is_empty()
+        {
+            rest = None;
+        }
+        let found = found.into_iter();
+        let found = found.map(|(key, value)| (key.slice(COPY_LEN..), Some(value)));
+        let copied = found.filter(|(key, _)| row.prefix_of(shard, key).is_some());
+        Ok((copied.collect(), rest))
+    }
+
+    /// Rows of a later round, as they are now.
+    fn changed_rows(
+        &self,
+        shards: &Shards,
+        rows: &Rows,
+        shard: ShardId,
+        row: &ShardRow,
+        from: &Position,
+    ) -> Result<Found, StoreError> {
+        let journal = keys::journal(shards.config(), from.attempt);
+        let note = |cursor: &Cursor| keys::changed(shard, journal, from.round, &cursor.key);
+        let end = keys::changed(shard, journal, from.round + 1, &[]);
+        let notes = rows.range(&note(&from.cursor), &end, CHUNK_ROWS, self.chunk_bytes)?;
+        let (mut found, mut bytes) = (Vec::with_capacity(notes.len()), 0);
+        for (note, _) in notes {
+            let key = note.slice(COPY_LEN + 1..);
+            let Some(prefix) = row.prefix_of(shard, &key) else {
+                return Err(rows.damaged(format_args!("the journal of a move has {note:02x?}")));
+            };
+            let value = rows.get(&[&prefix[..], &key].concat())?;
+            let changed = (key, value);
+            bytes += row_bytes(&changed);
+            if bytes > self.chunk_bytes && !found.is_empty() {
+                break;
+            }
+            found.push(changed);
+        }
+        let mut rest = found.last().map(|(key, _)| behind(key));
+        if let Some(next) = &rest
+            && rows.range(&note(next), &end, 1, 1)?.is_empty()
+        {
+            rest = None;
+        }
+        Ok((found, rest))
+    }
+}

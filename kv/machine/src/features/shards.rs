@@ -1,0 +1,385 @@
+//! The table of shards: the level, configuration and time of day of the group, and the state of
+//! each shard in it.
+//!
+//! ```text
+//!              never had an owner: starts empty
+//!   Absent ──────────────────────────────────▶ Serving ────────────▶ Leaving ──────▶ deleted
+//!    │                                         ▲ │ ▲    new owner       ▲  the new owner
+//!    │ another group has it                    │ │ │                    │  has all rows
+//!    └────────────────────▶ Arriving ──────────┘ │ │ same owner         │
+//!                         all rows installed     ▼ │ again              │ new owner
+//!                                     no owner   Held ──────────────────┘
+//! ```
+//!
+//! Ownership is judged here: for a command at its position in the log, and for a read in the same
+//! state that is read.
+
+use crate::formats::command::{Ack, LEAST_LEVEL, LEVEL};
+use crate::formats::keys;
+use crate::formats::level_1::{LEVEL_1, decode_shard, encode_shard};
+use crate::formats::row::{Row, number, scan};
+use crate::formats::state::{Layout, Meta, ShardRow};
+use crate::formats::target::Target;
+use crate::shared::wakeup::Wakeup;
+use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use kv_client::api::{Response, ShardState};
+use kv_redis::Now;
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+use std::collections::BTreeMap;
+use std::ops::Index;
+use std::sync::Arc;
+use world::{Event, Site, observe};
+
+/// The group, its configuration, and the rows of the shards that it has.
+pub(crate) struct Shards {
+    group: GroupId,
+    site: Site,
+    wakeup: Arc<Wakeup>,
+    /// The level at which the log begins. It is that of the release that began it, and not of this
+    /// build: all members must store the same.
+    first_level: u32,
+    meta: Meta,
+    layout: Layout,
+    /// The time of day, milliseconds since 1970. It is kept from the first command on that names
+    /// one, and 0 until then.
+    unix_ms: u64,
+    /// Shards that are not Absent.
+    copies: BTreeMap<ShardId, ShardRow>,
+}
+
+/// The row of a shard that the command has found here.
+impl Index<ShardId> for Shards {
+    type Output = ShardRow;
+
+    fn index(&self, shard: ShardId) -> &ShardRow {
+        &self.copies[&shard]
+    }
+}
+
+impl Shards {
+    pub(crate) fn new(group: GroupId, wakeup: Arc<Wakeup>) -> Shards {
+        Shards {
+            group,
+            site: Site { group, node: 0 },
+            wakeup,
+            first_level: LEAST_LEVEL,
+            meta: Meta::default(),
+            layout: Layout::default(),
+            unix_ms: 0,
+            copies: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn start(&mut self, node: u64) {
+        self.site.node = node;
+    }
+
+    /// Takes in that the first release began the log.
+    pub(crate) fn first_release(&mut self) {
+        self.first_level = LEVEL_1;
+    }
+
+    /// Reads the rows of the whole group. The formats of all others depend on its level.
+    pub(crate) fn load_group(&mut self, rows: &Rows) -> Result<(), StoreError> {
+        self.meta = match rows.get(keys::META)? {
+            Some(row) => Meta::from_row(&row)?,
+            None => Meta::default(),
+        };
+        if self.meta.uid.is_some() {
+            StoreError::check_level(self.meta.level, LEVEL_1..=LEVEL)?;
+        }
+        self.layout = match rows.get(keys::LAYOUT)? {
+            Some(row) => Layout::from_row(&row)?,
+            None => Layout::default(),
+        };
+        self.wakeup.set_level(self.meta.level);
+        self.wakeup.set_shards(self.total());
+        self.unix_ms = number(rows, keys::TIME_OF_DAY)?;
+        Ok(())
+    }
+
+    /// Reads the rows of the shards.
+    pub(crate) fn load_copies(&mut self, rows: &Rows) -> Result<(), StoreError> {
+        self.copies.clear();
+        let (from, to) = keys::all_shards();
+        for (key, value) in scan(rows, &from, &to)? {
+            if let Some(shard) = keys::shard_of(&key) {
+                self.copies
+                    .insert(shard, decode_shard(self.meta.level, rows, &value)?);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// Who reports events to the simulation.
+    pub(crate) fn site(&self) -> Site {
+        self.site
+    }
+
+    /// The bootstrap id. `None`: the group is not bootstrapped.
+    pub(crate) fn uid(&self) -> Option<u128> {
+        self.meta.uid
+    }
+
+    pub(crate) fn level(&self) -> u32 {
+        self.meta.level
+    }
+
+    pub(crate) fn config(&self) -> ConfigNum {
+        self.meta.config
+    }
+
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// The time of day; 0 while the group does not keep it.
+    pub(crate) fn unix_ms(&self) -> u64 {
+        self.unix_ms
+    }
+
+    /// The cluster's number of shards.
+    pub(crate) fn total(&self) -> u32 {
+        self.layout.owners.len() as u32
+    }
+
+    /// Whether the rows are those of level 1.
+    pub(crate) fn is_at_level_1(&self) -> bool {
+        self.meta.level == LEVEL_1
+    }
+
+    /// Whether all shards are Absent.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.copies.is_empty()
+    }
+
+    /// The shards that are not Absent.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ShardId, &ShardRow)> {
+        self.copies.iter()
+    }
+
+    /// The shards that are served here.
+    pub(crate) fn all_served(&self) -> impl Iterator<Item = (&ShardId, &ShardRow)> {
+        self.copies.iter().filter(|(_, here)| here.accepts())
+    }
+
+    pub(crate) fn get(&self, shard: ShardId) -> Option<&ShardRow> {
+        self.copies.get(&shard)
+    }
+
+    /// The row of a shard that the command has found here. The caller stores it.
+    pub(crate) fn row_mut(&mut self, shard: ShardId) -> &mut ShardRow {
+        self.copies.get_mut(&shard).expect("ownership was judged")
+    }
+
+    /// Whether a shard is here, and accepts reads and writes.
+    pub(crate) fn serves(&self, shard: ShardId) -> bool {
+        self.get(shard).is_some_and(ShardRow::accepts)
+    }
+
+    /// The row of a shard that is served here, or why it is not.
+    fn served(&self, shard: ShardId) -> Result<&ShardRow, Response> {
+        if self.meta.uid.is_none() {
+            return Err(Response::Busy);
+        }
+        let owner = match self.copies.get(&shard) {
+            Some(here) if here.accepts() => return Ok(here),
+            // Arriving: the old owner. Frozen: the new one. Held: none.
+            Some(here) => {
+                if here.state == ShardState::Arriving {
+                    world::mark!("shard: asked for while it arrives");
+                }
+                here.peer
+            }
+            None => self.layout.owners.get(shard as usize).copied().flatten(),
+        };
+        observe(
+            self.site,
+            Event::WrongGroup {
+                shard: shard.into(),
+            },
+        );
+        Err(Response::WrongGroup {
+            config: self.meta.config,
+            owner,
+        })
+    }
+
+    /// Why a shard is not served here, or `None` if it is.
+    pub(crate) fn refusal(&self, shard: ShardId) -> Option<Response> {
+        self.served(shard).err()
+    }
+
+    /// The shard, if it is served here in the same state that is read.
+    pub(crate) fn served_for_read(&self, shard: ShardId) -> Result<&ShardRow, Response> {
+        let here = self.served(shard)?;
+        let event = Event::Read {
+            shard: u64::from(shard),
+            config: self.meta.config,
+            incarnation: here.incarnation,
+        };
+        observe(self.site, event);
+        Ok(here)
+    }
+
+    /// The shard, if it is in this state and the group is in exactly this configuration.
+    pub(crate) fn fenced(
+        &mut self,
+        shard: ShardId,
+        num: ConfigNum,
+        state: ShardState,
+    ) -> Option<&mut ShardRow> {
+        if self.meta.config != num {
+            return None;
+        }
+        self.copies
+            .get_mut(&shard)
+            .filter(|here| here.state == state)
+    }
+
+    /// The keys of a shard at a [time](ShardRow::time) of its copy. For `change`, see [`Target`].
+    pub(crate) fn target(
+        &self,
+        shard: ShardId,
+        here: &ShardRow,
+        log_ms: u64,
+        change: u64,
+    ) -> Target {
+        let unix_ms = self.unix_ms;
+        Target {
+            shard,
+            incarnation: here.incarnation,
+            generation: here.generation(),
+            change,
+            now: Now { log_ms, unix_ms },
+            level: self.meta.level,
+        }
+    }
+
+    /// A shard that is served here, for a change at a position of the group's log.
+    pub(crate) fn target_at(&self, shard: ShardId, at: LogPosition) -> Target {
+        let here = &self[shard];
+        self.target(shard, here, here.time(at.time_ms), here.change(at.index))
+    }
+
+    /// A position of the log in the time of a copy that is here.
+    pub(crate) fn time_in(&self, shard: ShardId, at: LogPosition) -> LogPosition {
+        let time_ms = self[shard].time(at.time_ms);
+        LogPosition { time_ms, ..at }
+    }
+
+    /// Reports to the simulation that a shard is written.
+    pub(crate) fn observe_execute(&self, at: LogPosition, shard: ShardId) {
+        let event = Event::Execute {
+            shard: shard.into(),
+            incarnation: self[shard].incarnation,
+            index: at.index,
+        };
+        observe(self.site, event);
+    }
+
+    /// Bytes of the rows of a shard; 0 if it is not here.
+    pub(crate) fn row_bytes(&self, rows: &Rows, shard: ShardId) -> u64 {
+        let Some(row) = self.get(shard) else {
+            return 0;
+        };
+        let prefixes = std::iter::once(row.incarnation).chain(row.flushed);
+        let families = |n| rows.families(&keys::copy(shard, n), &keys::copy_end(shard, n));
+        prefixes.flat_map(families).map(|(_, bytes)| bytes).sum()
+    }
+
+    pub(crate) fn bootstrap(&mut self, rows: &mut Rows, id: u128) -> Result<Ack, StoreError> {
+        if self.meta.uid.is_some() {
+            return Ok(Ack::Refused("already bootstrapped".to_owned()));
+        }
+        self.meta = Meta {
+            uid: Some(id),
+            level: self.first_level,
+            config: 0,
+        };
+        self.put_meta(rows)?;
+        Ok(Ack::Done)
+    }
+
+    /// Raises the feature level. A build that does not know the level stops here with an error: it
+    /// may not be able to read the entries that follow.
+    pub(crate) fn raise_level(&mut self, rows: &mut Rows, level: u32) -> Result<Ack, StoreError> {
+        StoreError::check_level(level, 0..=LEVEL)?;
+        if self.meta.uid.is_none() || level <= self.meta.level {
+            return Ok(Ack::Refused(format!("the level is {}", self.meta.level)));
+        }
+        self.meta.level = level;
+        self.put_meta(rows)?;
+        let (level, first) = (level.into(), false);
+        observe(self.site, Event::Level { level, first });
+        Ok(Ack::Done)
+    }
+
+    /// Raises the level to the first that serves, at the end of the conversion from level 1.
+    pub(crate) fn leave_level_1(&mut self, rows: &mut Rows) -> Result<(), StoreError> {
+        self.meta.level = LEAST_LEVEL;
+        self.put_meta(rows)
+    }
+
+    pub(crate) fn put_config(
+        &mut self,
+        rows: &mut Rows,
+        num: ConfigNum,
+        layout: Layout,
+    ) -> Result<(), StoreError> {
+        self.layout = layout;
+        self.wakeup.set_shards(self.total());
+        rows.put(keys::LAYOUT, &self.layout.to_row())?;
+        self.meta.config = num;
+        self.put_meta(rows)
+    }
+
+    /// Advances the time of day. It never goes back.
+    pub(crate) fn advance(&mut self, rows: &mut Rows, unix_ms: u64) -> Result<(), StoreError> {
+        if unix_ms > self.unix_ms {
+            self.unix_ms = unix_ms;
+            rows.put_hot(keys::TIME_OF_DAY, &unix_ms.to_row())?;
+        }
+        Ok(())
+    }
+
+    fn put_meta(&mut self, rows: &mut Rows) -> Result<(), StoreError> {
+        rows.put(keys::META, &self.meta.to_row())?;
+        self.wakeup.set_level(self.meta.level);
+        self.wakeup.changed();
+        Ok(())
+    }
+
+    /// Adds a shard that was Absent. The caller stores its row.
+    pub(crate) fn insert(&mut self, shard: ShardId, row: ShardRow) {
+        self.copies.insert(shard, row);
+    }
+
+    /// Stores the row of a shard whose state or position has changed.
+    pub(crate) fn put(&self, rows: &mut Rows, shard: ShardId) -> Result<(), StoreError> {
+        let here = &self[shard];
+        rows.put(&keys::shard(shard), &encode_shard(self.meta.level, here))?;
+        // The row of a frozen copy is stored once.
+        if here.frozen && self.unix_ms > 0 {
+            let frozen_at = keys::frozen_at(shard, here.incarnation);
+            rows.put(&frozen_at, &self.unix_ms.to_row())?;
+        }
+        Ok(())
+    }
+
+    /// Stores the row of a shard that stays in its state, in the format of the levels from 2 on.
+    pub(crate) fn put_again(&self, rows: &mut Rows, shard: ShardId) -> Result<(), StoreError> {
+        rows.put(&keys::shard(shard), &self[shard].to_row())
+    }
+
+    /// Makes a shard Absent.
+    pub(crate) fn remove(&mut self, rows: &mut Rows, shard: ShardId) -> Result<(), StoreError> {
+        self.copies.remove(&shard);
+        rows.delete(&keys::shard(shard)).map(drop)
+    }
+}

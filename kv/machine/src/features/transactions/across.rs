@@ -1,0 +1,101 @@
+//! A write whose keys are in several shards of this group. It is one entry, and takes no locks.
+
+use super::values::{look_to_change, store_part};
+use crate::features::feeds::Feeds;
+use crate::features::keys::Keys;
+use crate::features::keys::budget::Failure;
+use crate::features::keys::view::View;
+use crate::features::keys::write::Allowance;
+use crate::features::shards::Shards;
+use kv_client::api::{MAX_FOUND_BYTES, Op, Outcome};
+use kv_client::execute::{LIGHT_WORK, failed, is_heavy};
+use kv_client::feed::TransactionId;
+use kv_client::txn::scratch::{Lack, Scratch};
+use kv_client::txn::{Claims, Parts, check_keys};
+use kv_redis::Keyspace;
+use kv_redis::collection::ROW_WORK;
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+
+/// The work of running a write again because it has lacked a page.
+const RERUN_WORK: u64 = 256 << 10;
+
+/// Executes a write whose keys are free, and in several shards that are served here.
+pub(crate) fn run_across(
+    shards: &Shards,
+    keys: &mut Keys,
+    feeds: &mut Feeds,
+    rows: &mut Rows,
+    at: LogPosition,
+    (claims, ops): (&Claims, &[Op]),
+    allowance: &mut Allowance,
+) -> Result<Vec<Outcome>, StoreError> {
+    let (outcomes, parts) = match compute(shards, feeds, rows, at, claims, ops, allowance) {
+        Ok(computed) => computed,
+        Err(failure) => return Ok(failed(ops.len(), 0, Outcome::TooLarge(failure.limit()?))),
+    };
+    let mut first = None;
+    for (shard, part) in parts {
+        let target = shards.target_at(shard, at);
+        let id = *first.get_or_insert(TransactionId {
+            shard,
+            version: target.change,
+        });
+        store_part(keys, feeds, rows, target, (id, &part), |_| true)?;
+        shards.observe_execute(at, shard);
+    }
+    Ok(outcomes)
+}
+
+fn compute(
+    shards: &Shards,
+    feeds: &Feeds,
+    rows: &Rows,
+    at: LogPosition,
+    claims: &Claims,
+    ops: &[Op],
+    allowance: &mut Allowance,
+) -> Result<(Vec<Outcome>, Parts), Failure> {
+    check_keys(claims.values().flat_map(|claim| claim.keys.keys())).map_err(Failure::TooLarge)?;
+    let (mut scratch, mut left) = (Scratch::new(shards.level()), MAX_FOUND_BYTES as u64);
+    for (shard, claim) in claims {
+        let look = look_to_change(
+            feeds,
+            rows,
+            shards.target_at(*shard, at),
+            claim,
+            left,
+            &mut left,
+        )?;
+        scratch.add(*shard, claim, look);
+    }
+    loop {
+        let mut run = scratch.clone();
+        run.work = LIGHT_WORK.saturating_sub(allowance.work).max(1);
+        let outcomes = run.run(ops);
+        allowance.work = LIGHT_WORK - run.work;
+        let lacking = match run.lack() {
+            Some(Lack::Pages(pages)) if run.work > ROW_WORK * run.count_lacking_pages() as u64 => {
+                pages
+            }
+            None => {
+                let (outcomes, parts) = (allowance.judge(outcomes), run.into_parts());
+                return match is_heavy(&outcomes) || parts.values().any(|part| part.check().is_err())
+                {
+                    true => Err(Failure::heavy()),
+                    false => Ok((outcomes, parts)),
+                };
+            }
+            Some(_) => return Err(Failure::heavy()),
+        };
+        // Commands on strings count no work of their own, and run again too.
+        allowance.work += RERUN_WORK + 256 * (scratch.found().count() + 4 * run.spent) as u64;
+        for (shard, asked) in lacking {
+            let (mut view, mut pages) = (View::of(rows, shards.target_at(shard, at)), Vec::new());
+            for &number in &asked.numbers {
+                pages.extend(view.page(&asked.key, number)?.map(|page| (number, page)));
+            }
+            scratch.supply(&asked, pages);
+        }
+    }
+}

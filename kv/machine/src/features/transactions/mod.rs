@@ -1,0 +1,157 @@
+//! Transactions over several groups: the locks of keys, and the one record that decides.
+//! `kv/docs/internals.md` has the protocol and its reasons.
+//!
+//! ```text
+//!              Begin          Commit               Forget
+//!   record:  ───────▶ open ─────────▶ committed ──────────▶ none, forever
+//!                       └──────────────────────────────────▶
+//!                                       Abort
+//! ```
+
+pub(crate) mod across;
+mod chores;
+pub(crate) mod protocol;
+mod table;
+mod values;
+
+use crate::features::keys::write::is_flush;
+use crate::features::shards::Shards;
+use crate::formats::query::Query;
+use crate::formats::target::Target;
+use crate::formats::txn::Locked;
+use crate::shared::wakeup::Wakeup;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::api::Op;
+use kv_client::step::Obstacle;
+use kv_client::txn::TxnId;
+use raft::store::{Rows, StoreError};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use table::Table;
+
+/// The locks and records of the complete copies that have any.
+pub(crate) struct Transactions {
+    tables: BTreeMap<ShardId, Table>,
+    wakeup: Arc<Wakeup>,
+}
+
+impl Transactions {
+    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Transactions {
+        Transactions {
+            tables: BTreeMap::new(),
+            wakeup,
+        }
+    }
+
+    /// Forgets all transactions, before they are read anew.
+    pub(crate) fn clear(&mut self) {
+        while let Some(shard) = self.tables.keys().next() {
+            self.forget(*shard);
+        }
+    }
+
+    /// Reads the transactions of a complete copy from its rows.
+    pub(crate) fn load(
+        &mut self,
+        shards: &Shards,
+        rows: &Rows,
+        shard: ShardId,
+    ) -> Result<(), StoreError> {
+        self.with_table(shards, shard, |table| table.load(rows))?;
+        if self.tables.contains_key(&shard) {
+            world::mark!("txn: locks or records are read from their rows");
+        }
+        self.wakeup.line().lock(self.locked(shard).keys());
+        self.wakeup.has_chores();
+        Ok(())
+    }
+
+    /// Forgets the transactions of a copy that is given up.
+    pub(crate) fn forget(&mut self, shard: ShardId) {
+        self.wakeup.line().unlock(self.locked(shard).keys());
+        self.tables.remove(&shard);
+    }
+
+    /// Whether a shard has locks or records.
+    pub(crate) fn has(&self, shard: ShardId) -> bool {
+        self.tables.contains_key(&shard)
+    }
+
+    /// The locked keys of a shard.
+    pub(crate) fn locked(&self, shard: ShardId) -> Locked<'_> {
+        Locked(self.tables.get(&shard).map(|table| &table.keys))
+    }
+
+    /// The keys that a write to a served shard has to wait for, if one of them is locked.
+    pub(crate) fn awaited(
+        &self,
+        shards: &Shards,
+        shard: ShardId,
+        ops: &[Op],
+    ) -> Option<Vec<Bytes>> {
+        let locked = self.locked(shard);
+        if locked.count() == 0 || !shards[shard].accepts() {
+            return None;
+        }
+        if is_flush(ops) {
+            return Some(locked.keys().cloned().collect());
+        }
+        let keys = || ops.iter().flat_map(Op::key_list);
+        locked.has_any(keys()).then(|| keys().cloned().collect())
+    }
+
+    /// What keeps a write from these keys of a shard.
+    pub(crate) fn obstacle<'a>(
+        &self,
+        shards: &Shards,
+        shard: ShardId,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) -> Option<Obstacle> {
+        if !shards.serves(shard) {
+            world::mark!("step: one of its shards is elsewhere");
+            return Some(Obstacle::Split);
+        }
+        self.locked(shard)
+            .has_any(keys)
+            .then_some(Obstacle::Locked(shard))
+    }
+
+    /// The locked keys in the served shards that a scan or a count looks at.
+    pub(crate) fn locked_for(&self, shards: &Shards, query: &Query) -> Vec<Bytes> {
+        let range = match *query {
+            Query::Scan { shard, .. } | Query::Sift(shard, ..) => shard..=shard,
+            _ => 0..=ShardId::MAX,
+        };
+        let with_locks = self.tables.range(range).map(|(shard, _)| *shard);
+        let served = with_locks.filter(|shard| shards[*shard].accepts());
+        served
+            .flat_map(|shard| self.locked(shard).keys())
+            .cloned()
+            .collect()
+    }
+
+    /// A shard that is served here, as it was when a transaction locked its keys.
+    fn target_of(&self, shards: &Shards, shard: ShardId, id: TxnId) -> Option<Target> {
+        let (lock, _) = self.tables.get(&shard)?.locks.get(&id)?;
+        let target = shards.target(shard, &shards[shard], 0, lock.version);
+        let now = lock.now();
+        Some(Target { now, ..target })
+    }
+
+    /// Changes the table of a shard that is here. An empty one is not kept.
+    fn with_table<T>(
+        &mut self,
+        shards: &Shards,
+        shard: ShardId,
+        change: impl FnOnce(&mut Table) -> T,
+    ) -> T {
+        let new = || Table::new(shard, shards[shard].incarnation);
+        let table = self.tables.entry(shard).or_insert_with(new);
+        let changed = change(table);
+        if table.is_empty() {
+            self.tables.remove(&shard);
+        }
+        changed
+    }
+}

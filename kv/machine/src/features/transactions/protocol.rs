@@ -1,0 +1,250 @@
+//! The steps and notices of a transaction: it locks keys, is decided in its home, and finishes.
+
+use super::Transactions;
+use super::table::LOCK_BYTES;
+use super::values::{check_claim, look_to_change, store_part};
+use crate::features::feeds::Feeds;
+use crate::features::keys::Keys;
+use crate::features::quota::Space;
+use crate::features::shards::Shards;
+use crate::formats::target::Target;
+use crate::formats::txn::{Lock, Record};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::api::{MAX_FOUND_BYTES, Response};
+use kv_client::step::{Obstacle, Stepped};
+use kv_client::txn::{Claim, Notice, Part, Parts, SHORT_VALUES, TxnId, check_parts};
+use raft::store::{Rows, StoreError};
+
+/// Most records of a group. Shards that arrive may bring more.
+pub const MAX_RECORDS: usize = 4096;
+/// Most bytes of the locks and records of a group. Shards that arrive may bring more.
+pub const MAX_BYTES: usize = 32 << 20;
+
+impl Transactions {
+    fn is_crowded(&self, more_bytes: usize) -> bool {
+        self.tables.values().map(|table| table.bytes).sum::<usize>() + more_bytes > MAX_BYTES
+    }
+
+    /// Nothing else creates a record, so a transaction without one is over.
+    pub(crate) fn begin_txn(
+        &mut self,
+        shards: &Shards,
+        feeds: &Feeds,
+        space: &Space,
+        rows: &mut Rows,
+        (target, secret): (Target, u64),
+        claim: &Claim,
+    ) -> Result<Stepped, StoreError> {
+        if self
+            .tables
+            .values()
+            .map(|table| table.records.len())
+            .sum::<usize>()
+            >= MAX_RECORDS
+        {
+            return Ok(Stepped::Stopped(Obstacle::Crowded));
+        }
+        let (home, version, now_ms) = (target.shard, target.change, target.now.log_ms);
+        let id = TxnId {
+            home,
+            version,
+            secret,
+        };
+        let answer = self.lock_keys(shards, feeds, space, rows, (target, id), claim)?;
+        if matches!(answer, Stepped::Granted(..)) {
+            let record = Record {
+                id,
+                begun_ms: now_ms,
+                renewed_ms: now_ms,
+                committed: None,
+            };
+            self.with_table(shards, home, |table| table.put(rows, record))?;
+        }
+        Ok(answer)
+    }
+
+    /// Locks the first keys of a transaction in a shard.
+    pub(crate) fn lock_keys(
+        &mut self,
+        shards: &Shards,
+        feeds: &Feeds,
+        space: &Space,
+        rows: &mut Rows,
+        (target, id): (Target, TxnId),
+        claim: &Claim,
+    ) -> Result<Stepped, StoreError> {
+        let shard = target.shard;
+        if id.home > shard || self.target_of(shards, shard, id).is_some() {
+            return Ok(Stepped::Invalid("a lock out of its order".to_owned()));
+        }
+        self.take_locks(shards, feeds, space, rows, (target, id), claim)
+    }
+
+    /// Locks all keys of a claim, or none, in the place of those that the transaction holds in the
+    /// shard. Here the shard judges its limits.
+    pub(crate) fn take_locks(
+        &mut self,
+        shards: &Shards,
+        feeds: &Feeds,
+        space: &Space,
+        rows: &mut Rows,
+        (target, id): (Target, TxnId),
+        claim: &Claim,
+    ) -> Result<Stepped, StoreError> {
+        let shard = target.shard;
+        if let Err(reason) = check_claim(shards, shard, claim) {
+            return Ok(Stepped::Invalid(reason));
+        }
+        let holder = |key| self.tables.get(&shard)?.keys.get(key);
+        if claim
+            .keys
+            .keys()
+            .filter_map(holder)
+            .any(|holder| *holder != id)
+        {
+            return Ok(Stepped::Stopped(Obstacle::Locked(shard)));
+        }
+        if self.is_crowded(claim.keys.keys().map(|key| key.len() + LOCK_BYTES).sum()) {
+            return Ok(Stepped::Stopped(Obstacle::Crowded));
+        }
+        if let Some(reason) = claim
+            .stores
+            .and_then(|bytes| space.lacks_space_to(rows, target.level, bytes, bytes > 0))
+        {
+            return Ok(Stepped::Full(reason));
+        }
+        let mut left = MAX_FOUND_BYTES as u64;
+        let look = match look_to_change(feeds, rows, target, claim, SHORT_VALUES, &mut left) {
+            Ok(look) => look,
+            Err(failure) => return failure.limit().map(Stepped::Invalid),
+        };
+        let (version, since) = (target.change, (target.now.log_ms, target.now.unix_ms));
+        let lock = Lock { id, version, since };
+        if self.target_of(shards, shard, id).is_some() {
+            let held = self.with_table(shards, shard, |table| table.unlock(rows, id))?;
+            self.wakeup
+                .line()
+                .unlock(held.iter().filter(|key| !claim.keys.contains_key(*key)));
+        }
+        self.with_table(shards, shard, |table| {
+            claim
+                .keys
+                .keys()
+                .for_each(|key| table.lock(rows, key, lock))
+        });
+        self.wakeup.line().lock(claim.keys.keys());
+        Ok(Stepped::Granted(id, look))
+    }
+
+    /// Decides a transaction: changes the home, and keeps the other changes in the record.
+    pub(crate) fn commit_txn(
+        &mut self,
+        shards: &Shards,
+        keys: &mut Keys,
+        feeds: &mut Feeds,
+        (space, adds): (&Space, bool),
+        rows: &mut Rows,
+        (home, id, parts): (ShardId, TxnId, &Parts),
+    ) -> Result<Stepped, StoreError> {
+        if self.open_record(home, id).is_none() {
+            world::mark!("txn: a commit finds no open record");
+            return Ok(Stepped::Over);
+        }
+        if !parts.keys().all(|shard| *shard < shards.total()) {
+            return Ok(Stepped::Invalid(
+                "a change in a shard that cannot be locked".to_owned(),
+            ));
+        }
+        let stored = parts
+            .values()
+            .filter(|part| part.stores())
+            .map(|part| part.bytes() as u64);
+        if let Some(reason) = stored
+            .reduce(|a, b| a + b)
+            .and_then(|n| space.lacks_space_to(rows, shards.level(), n, adds))
+        {
+            return Ok(Stepped::Full(reason));
+        }
+        let mut others = parts.clone();
+        let own = others.remove(&home).unwrap_or_default();
+        if self.is_crowded(others.values().map(|part| part.bytes()).sum()) {
+            return Ok(Stepped::Stopped(Obstacle::Crowded));
+        }
+        self.finish_txn(shards, keys, feeds, rows, (home, id), &own)?;
+        self.with_table(shards, home, |table| table.decide(rows, id, others));
+        self.wakeup.has_chores();
+        Ok(Stepped::Done)
+    }
+
+    fn open_record(&self, home: ShardId, id: TxnId) -> Option<&Record> {
+        self.tables.get(&home)?.open(id)
+    }
+
+    /// Changes the keys that a transaction holds in a shard, and frees them.
+    fn finish_txn(
+        &mut self,
+        shards: &Shards,
+        keys: &mut Keys,
+        feeds: &mut Feeds,
+        rows: &mut Rows,
+        (shard, id): (ShardId, TxnId),
+        part: &Part,
+    ) -> Result<(), StoreError> {
+        let Some(target) = self.target_of(shards, shard, id) else {
+            return Ok(());
+        };
+        let held = self.with_table(shards, shard, |table| table.unlock(rows, id))?;
+        // They were locked, and are loaded, in their order.
+        let holds = |key: &Bytes| held.binary_search(key).is_ok();
+        store_part(keys, feeds, rows, target, (id.into(), part), holds)?;
+        self.wakeup.line().unlock(held.iter());
+        Ok(())
+    }
+
+    /// Takes in a notice, at a time of the shard's copy. Only a served copy confirms it.
+    pub(crate) fn notice(
+        &mut self,
+        shards: &Shards,
+        keys: &mut Keys,
+        feeds: &mut Feeds,
+        rows: &mut Rows,
+        (shard, now_ms): (ShardId, u64),
+        (id, notice): (TxnId, &Notice),
+    ) -> Result<Response, StoreError> {
+        if let Some(refusal) = shards.refusal(shard) {
+            return Ok(refusal);
+        }
+        match (notice, self.open_record(shard, id).cloned()) {
+            (Notice::Renew, Some(mut record)) => {
+                record.renewed_ms = now_ms;
+                self.with_table(shards, shard, |table| table.put(rows, record))?;
+            }
+            (Notice::Abort, Some(_)) | (Notice::Forget, None) => {
+                self.finish_txn(shards, keys, feeds, rows, (shard, id), &Part::default())?;
+                self.with_table(shards, shard, |table| table.remove(rows, id))?;
+            }
+            (Notice::Release, None) => {
+                self.finish_txn(shards, keys, feeds, rows, (shard, id), &Part::default())?
+            }
+            (Notice::Finish(part), None) => match check_parts(std::iter::once(part)) {
+                Ok(()) => self.finish_txn(shards, keys, feeds, rows, (shard, id), part)?,
+                Err(reason) => return Ok(Response::Invalid(reason)),
+            },
+            _ => {}
+        }
+        Ok(Response::Stepped(Stepped::Done))
+    }
+
+    /// The answer to [`kv_client::txn::Call::Ask`]. A home that is not served here knows nothing.
+    pub(crate) fn has_record(&self, shards: &Shards, id: TxnId) -> Response {
+        let table = self.tables.get(&id.home);
+        match shards.served_for_read(id.home) {
+            Err(refusal) => refusal,
+            Ok(_) if table.is_some_and(|table| table.records.contains_key(&id)) => {
+                Response::Stepped(Stepped::Done)
+            }
+            Ok(_) => Response::Stepped(Stepped::Over),
+        }
+    }
+}

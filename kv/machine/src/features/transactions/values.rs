@@ -1,0 +1,181 @@
+//! Reads and changes the keys of a transaction.
+
+use super::Transactions;
+use crate::features::feeds::Feeds;
+use crate::features::feeds::report::Hearers;
+use crate::features::keys::Keys;
+use crate::features::keys::budget::Failure;
+use crate::features::keys::changes::Changes;
+use crate::features::keys::view::View;
+use crate::features::shards::Shards;
+use crate::formats::query::Answer;
+use crate::formats::target::Target;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::api::{MAX_FOUND_BYTES, MAX_VALUE, Response};
+use kv_client::feed::TransactionId;
+use kv_client::slot;
+use kv_client::step::Stepped;
+use kv_client::txn::scratch::too_many_values;
+use kv_client::txn::{ABSENT, Change, Claim, Found, Look, Part, Remaining, TxnId};
+use kv_redis::{Keyspace, KeyspaceMut};
+use raft::store::{Rows, StoreError};
+
+pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Result<(), String> {
+    if shards.level() < 3 {
+        let (group, level) = (shards.group(), shards.level());
+        let reason = format!("it needs feature level 3, and group {group} has {level}");
+        return Err(kv_client::older::refusal(&reason));
+    }
+    let is_own = |key: &Bytes| slot::shard(key, shards.total()) == shard;
+    match !claim.keys.is_empty() && claim.keys.keys().all(is_own) {
+        true => Ok(()),
+        false => Err(format!("expected keys of shard {shard}")),
+    }
+}
+
+/// Looks at keys, with up to `room` bytes of their values. Changes will get `version`.
+fn look(
+    view: &mut View<'_>,
+    hearers: Hearers<'_>,
+    claim: &Claim,
+    version: u64,
+    mut room: u64,
+) -> Result<Look, Failure> {
+    let (now, mut found) = (view.now(), Vec::with_capacity(claim.keys.len()));
+    for (key, needed) in &claim.keys {
+        let stat = view.stat(key)?;
+        let (len, mut value) = (stat.map_or(0, |stat| stat.len as u64), None);
+        if *needed && len <= room {
+            (room, value) = (room - len, view.get(key)?);
+        }
+        found.push(Found {
+            version: match stat {
+                Some(stat) => stat.version,
+                None => ABSENT | view.last_version(key)?,
+            },
+            expires: stat
+                .and_then(|stat| stat.deadline)
+                .map(|at| Remaining::of(at, now)),
+            len,
+            value,
+            audience: hearers.of(key),
+            kind: stat.map(|stat| stat.kind).unwrap_or_default(),
+        });
+    }
+    let unix_ms = now.unix_ms;
+    Ok(Look {
+        version,
+        unix_ms,
+        found,
+        classes: hearers.classes(),
+    })
+}
+
+/// Looks at keys that may be changed, which reads their old values. `left` is how many bytes of
+/// those the entry may still have.
+pub(super) fn look_to_change(
+    feeds: &Feeds,
+    rows: &Rows,
+    target: Target,
+    claim: &Claim,
+    room: u64,
+    left: &mut u64,
+) -> Result<Look, Failure> {
+    let hearers = feeds.report(target.shard).hearers;
+    let look = look(
+        &mut View::of(rows, target),
+        hearers,
+        claim,
+        target.change,
+        room,
+    )?;
+    let bytes: u64 = look.found.iter().map(|found| found.len).sum();
+    let all = MAX_FOUND_BYTES - *left as usize + bytes as usize;
+    let too_many = || Failure::TooLarge(too_many_values(all, target.level));
+    *left = left.checked_sub(bytes).ok_or_else(too_many)?;
+    Ok(look)
+}
+
+/// Stores a part of a transaction, for the keys that it `holds`. No limit refuses that.
+pub(super) fn store_part(
+    keys: &mut Keys,
+    feeds: &mut Feeds,
+    rows: &mut Rows,
+    target: Target,
+    (id, part): (TransactionId, &Part),
+    holds: impl Fn(&Bytes) -> bool,
+) -> Result<(), StoreError> {
+    keys.changing(feeds, rows, target, |rows, counters, report| {
+        let mut expires = false;
+        report.transaction = Some(id);
+        for (key, change) in part.changes.iter().filter(|(key, _)| holds(key)) {
+            let mut changes = Changes::new(rows, target);
+            let deadline = change.expires().map(|left| left.after(target.now));
+            let changed = match change {
+                Change::Delete => changes.delete(key).map(drop),
+                Change::Set(value, _) => changes.set(key, value.clone(), deadline),
+                Change::Patch(patch, _) => changes
+                    .patch(key, patch.clone())
+                    .and_then(|()| changes.set_deadline(key, deadline)),
+            };
+            if let Err(failure) = changed {
+                drop(changes);
+                return Err(rows.damaged(failure.limit()?));
+            }
+            expires |= changes.store(counters, report)?;
+        }
+        let notes = part.notes.iter().filter(|note| holds(note.subject()));
+        notes.for_each(|note| report.note(note));
+        Ok(((), expires))
+    })
+}
+
+impl Transactions {
+    /// The answer to [`kv_client::txn::Call::Look`].
+    pub(crate) fn look_at(
+        &self,
+        shards: &Shards,
+        feeds: &Feeds,
+        rows: &Rows,
+        (shard, now_ms): (ShardId, u64),
+        holder: Option<TxnId>,
+        (claim, room): (&Claim, u64),
+    ) -> Result<Answer, StoreError> {
+        let answer = |stepped| Ok(Answer::Timed(None, Response::Stepped(stepped)));
+        let here = match shards.served_for_read(shard) {
+            Ok(here) => here,
+            Err(refusal) => return Ok(Answer::Timed(None, refusal)),
+        };
+        if let Err(reason) = check_claim(shards, shard, claim) {
+            return answer(Stepped::Invalid(reason));
+        }
+        let target = match holder.map(|id| self.target_of(shards, shard, id)) {
+            Some(Some(target)) => target,
+            Some(None) => return answer(Stepped::Over),
+            None if self.locked(shard).has_any(claim.keys.keys()) => {
+                return Ok(Answer::Locked(claim.keys.keys().cloned().collect()));
+            }
+            None => shards.target(shard, here, here.time(now_ms), 0),
+        };
+        let mut view = View::of(rows, target);
+        let hearers = feeds.report(shard).hearers;
+        match look(
+            &mut view,
+            hearers,
+            claim,
+            target.change,
+            room.min(MAX_VALUE as u64),
+        ) {
+            Ok(look) => {
+                let deadline = view.deadline().filter(|_| holder.is_none());
+                let deadline = deadline.map(|at| here.log_deadline(at));
+                Ok(Answer::Timed(
+                    deadline,
+                    Response::Stepped(Stepped::Looked(look)),
+                ))
+            }
+            Err(failure) => answer(Stepped::Invalid(failure.limit()?)),
+        }
+    }
+}

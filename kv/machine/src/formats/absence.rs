@@ -1,0 +1,61 @@
+//! Versions of absent keys, from level 3 on: whether a key was set and deleted since it was
+//! watched.
+//!
+//! A deleted key leaves no row. Instead the keys of a shard are divided into [`BUCKETS`], and each
+//! bucket keeps the highest version that a deleted key of it had. One more bucket does so for the
+//! flushes. A key that is absent at two moments has not existed in between if neither bucket has
+//! risen above what the shard had seen at the first moment.
+//!
+//! The reverse does not hold: another key of the bucket may have been written and deleted. Then a
+//! transaction is aborted without need.
+
+use super::keys::{self, Place};
+use super::row::{Row, number};
+use super::target::Target;
+use super::value::Head;
+use ctrler_client::config::{ConfigNum, ShardId};
+use raft::store::{Rows, StoreError};
+
+/// Buckets of a shard. Part of the format.
+pub const BUCKETS: u16 = 1024;
+/// The bucket that all keys share.
+pub const ALL_KEYS: u16 = BUCKETS;
+/// Marks the version of an absent key. That of a key that exists is lower.
+pub const ABSENT: u64 = kv_client::txn::ABSENT;
+
+/// The bucket of a key.
+pub fn bucket(key: &[u8]) -> u16 {
+    (Place::of(key).hash % u32::from(BUCKETS)) as u16
+}
+
+/// Records that keys of a bucket were deleted, with versions up to this one.
+pub fn deleted(
+    rows: &mut Rows,
+    (shard, incarnation): (ShardId, ConfigNum),
+    bucket: u16,
+    version: u64,
+) -> Result<(), StoreError> {
+    let key = keys::deletions(shard, incarnation, bucket);
+    let before = rows.get(&key)?;
+    if before.as_deref().map(u64::from_row).transpose()? < Some(version) {
+        rows.known(&key, before).set(version.to_row().into());
+    }
+    Ok(())
+}
+
+/// The highest version that an absent key may have had. `expired` is its row, if it still has one.
+pub fn last_version(
+    rows: &Rows,
+    target: &Target,
+    key: &[u8],
+    expired: Option<&Head>,
+) -> Result<u64, StoreError> {
+    let of = |bucket| {
+        number(
+            rows,
+            &keys::deletions(target.shard, target.incarnation, bucket),
+        )
+    };
+    let deleted = of(bucket(key))?.max(of(ALL_KEYS)?);
+    Ok(deleted.max(expired.map_or(0, |head| head.change)))
+}

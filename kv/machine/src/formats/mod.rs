@@ -1,0 +1,23 @@
+//! The bottom floor: rows and their keys, commands, queries, replies and messages, with the
+//! functions that only read and write rows. Nothing here keeps state between two commands.
+
+pub mod absence;
+pub mod backup;
+pub mod chunk;
+pub mod command;
+pub(crate) mod feed;
+pub mod keys;
+pub(crate) mod ledger;
+pub(crate) mod level_1;
+pub(crate) mod pages;
+pub mod query;
+pub mod quota;
+pub mod record;
+pub mod reply;
+pub mod rounds;
+pub(crate) mod row;
+pub(crate) mod state;
+pub(crate) mod target;
+pub(crate) mod txn;
+pub mod value;
+pub mod wire;

@@ -1,0 +1,149 @@
+//! The pages of [collections](kv_redis::collection) as rows, from level 3 on.
+//!
+//! They stand under a number that the shard never gives twice, not under their key: a rename
+//! rewrites one row, and a key that is made again does not see old pages. A collection that is
+//! deleted leaves a *grave*. Its pages go in bounded steps, with the keys that have expired.
+
+use super::keys::{self, GRAVES, PAGES};
+use super::row::Row;
+use super::state::Counters;
+use super::value::{self, Head};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::step::Stepped;
+use kv_client::txn::Fetch;
+use raft::store::{Key, Rows, StoreError};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+/// Most rows, and about the most bytes, that one step deletes or one range reads.
+const STEP: (usize, usize) = (2048, 1 << 20);
+/// Most graves of one step.
+const GRAVES_AT_ONCE: usize = 256;
+
+/// The pages of the generation with this shard and number.
+#[derive(Clone, Copy)]
+pub(crate) struct Pages(pub(crate) ShardId, pub(crate) u64);
+
+impl Pages {
+    pub(crate) fn row(self, collection: u64, page: u64) -> Key {
+        keys::numbered(self.0, self.1, PAGES, &[collection, page])
+    }
+
+    /// The first pages with these numbers: at most `limits` of rows, and about of bytes.
+    pub(crate) fn range(
+        self,
+        rows: &Rows,
+        collection: u64,
+        numbers: RangeInclusive<u64>,
+        limits: (usize, usize),
+    ) -> Result<Vec<(u64, Bytes)>, StoreError> {
+        let end = [&self.row(collection, *numbers.end())[..], &[0]].concat();
+        let found = rows.range(
+            &self.row(collection, *numbers.start()),
+            &end,
+            limits.0,
+            limits.1,
+        )?;
+        Ok(found
+            .into_iter()
+            .map(|(row, page)| (keys::last_number(&row), page))
+            .collect())
+    }
+
+    pub(crate) fn store(
+        self,
+        rows: &mut Rows,
+        collection: u64,
+        pages: BTreeMap<u64, Option<Bytes>>,
+        counters: &mut Counters,
+    ) -> Result<(), StoreError> {
+        for (number, page) in pages {
+            let row = self.row(collection, number);
+            let entry = rows.entry(&row)?;
+            counters.bytes += page.as_ref().map_or(0, Bytes::len) as u64;
+            counters.bytes -= entry.get().map_or(0, <[u8]>::len) as u64;
+            match page {
+                Some(page) => entry.set(page),
+                None => drop(entry.remove()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that the pages of a collection from this one on are to be deleted.
+    pub(crate) fn dig(self, rows: &mut Rows, collection: u64, from: u64) -> Result<(), StoreError> {
+        rows.put(
+            &keys::numbered(self.0, self.1, GRAVES, &[collection]),
+            &from.to_row(),
+        )
+    }
+
+    pub(crate) fn graves(
+        self,
+        rows: &Rows,
+        count: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+        let [from, to] = [GRAVES, GRAVES + 1].map(|kind| keys::numbered(self.0, self.1, kind, &[]));
+        rows.range(&from, &to, count, usize::MAX)
+    }
+
+    /// Deletes some pages of the oldest graves.
+    pub(crate) fn reap(self, rows: &mut Rows, counters: &mut Counters) -> Result<(), StoreError> {
+        let mut left = STEP;
+        for (grave, from) in self.graves(rows, GRAVES_AT_ONCE)? {
+            world::mark!("expiry: pages of a deleted collection are deleted");
+            let (collection, mut from) = (keys::last_number(&grave), u64::from_row(&from)?);
+            loop {
+                if left.0 == 0 || left.1 == 0 {
+                    return self.dig(rows, collection, from);
+                }
+                let pages = self.range(rows, collection, from..=u64::MAX, left)?;
+                if pages.is_empty() {
+                    break;
+                }
+                for (number, page) in pages {
+                    (from, left) = (number, (left.0 - 1, left.1.saturating_sub(page.len())));
+                    counters.bytes -= page.len() as u64;
+                    rows.known(&self.row(collection, number), Some(page))
+                        .remove();
+                }
+            }
+            rows.delete(&grave)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn head(self, rows: &Rows, key: &[u8]) -> Result<Option<Head>, StoreError> {
+        let row = rows.get(&keys::data(self.0, self.1, key))?;
+        row.map(|row| value::head(rows, &row)).transpose()
+    }
+
+    pub(crate) fn fetch(self, rows: &Rows, asked: &Fetch) -> Result<Stepped, StoreError> {
+        let head = self.head(rows, &asked.key)?;
+        let Some(head) = head.filter(|head| head.change == asked.version) else {
+            return Ok(Stepped::Over);
+        };
+        let (collection, mut pages) = (head.value.paged().unwrap_or(0), Vec::new());
+        for &number in &asked.numbers {
+            pages.extend(
+                rows.get(&self.row(collection, number))?
+                    .map(|page| (number, page)),
+            );
+        }
+        let [(number, ref page), ..] = pages[..] else {
+            return Ok(Stepped::Pages(pages));
+        };
+        let mask = asked
+            .width
+            .min(1 << (STEP.1 / page.len().max(1)).ilog2())
+            .saturating_sub(1);
+        if mask == 0 {
+            return Ok(Stepped::Pages(pages));
+        }
+        let before = self.range(rows, collection, number & !mask..=number, STEP)?;
+        let behind = self.range(rows, collection, number..=number | mask, STEP)?;
+        let all = BTreeMap::from_iter([pages, before, behind].into_iter().flatten());
+        Ok(Stepped::Pages(all.into_iter().collect()))
+    }
+}

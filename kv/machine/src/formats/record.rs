@@ -1,0 +1,187 @@
+//! A key as a backup has it: independent of rows, shards and log time.
+
+use super::keys;
+use super::pages::Pages;
+use super::value::{self, Stored};
+use bytes::{Bytes, BytesMut};
+use ctrler_client::config::ShardId;
+use kv_redis::{Kind, Now};
+use raft::store::{Rows, StoreError};
+use serde::{Deserialize, Serialize};
+
+/// Most records of one [`Batch`].
+pub const BATCH_RECORDS: usize = 1024;
+/// A [`Batch`] ends with the record that brings its keys and values to this many bytes.
+pub const BATCH_BYTES: usize = 256 << 10;
+
+/// A key with all that belongs to it, or one of the pages that come before that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// The key.
+    pub key: Bytes,
+    /// The version that it had.
+    pub version: u64,
+    /// When it expires.
+    pub expiry: Option<Expiry>,
+    /// Its value.
+    pub value: Value,
+}
+
+/// A value, by its kind. Logs contain it, so variants are only appended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Value {
+    /// A string of bytes.
+    String(Bytes),
+    /// The head of a [collection](kv_redis::collection).
+    Head(Kind, Bytes),
+    /// A page of one, with its number.
+    Page(u64, Bytes),
+}
+
+impl Value {
+    /// Its bytes.
+    pub fn bytes(&self) -> &Bytes {
+        let (Value::String(bytes) | Value::Head(_, bytes) | Value::Page(_, bytes)) = self;
+        bytes
+    }
+}
+
+/// The place of a record in its shard: its key, and the number of its page or [`WHOLE`].
+pub type Mark = (Bytes, u64);
+/// Stands in the [`Mark`] of the last record of a key.
+pub const WHOLE: u64 = u64::MAX;
+
+/// When a key expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    /// The time of day, milliseconds since 1970.
+    pub unix_ms: u64,
+    /// A client has named this time of day, and not a time to live.
+    pub dated: bool,
+}
+
+impl Record {
+    /// Bytes of its key and its value.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.value.bytes().len()
+    }
+
+    /// Whether another record of its key follows.
+    pub fn is_page(&self) -> bool {
+        matches!(self.value, Value::Page(..))
+    }
+
+    /// Its place.
+    pub fn mark(&self) -> Mark {
+        match self.value {
+            Value::Page(number, _) => (self.key.clone(), number),
+            _ => (self.key.clone(), WHOLE),
+        }
+    }
+}
+
+/// Consecutive keys of a shard, without those that have expired.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    /// The keys, in the order of their rows.
+    pub records: Vec<Record>,
+    /// The place after which the next batch begins. `None`: this is the last.
+    pub next: Option<Mark>,
+}
+
+/// The clocks of a group at one position of its log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Moment {
+    /// Those by which keys expire.
+    pub(crate) now: Now,
+    /// The time of day, even in a group that does not keep it.
+    pub(crate) unix_ms: u64,
+}
+
+/// Reads the keys of a generation of a shard that follow `after`. A collection that `is_locked`
+/// counts even if it has expired: its transaction may have given it more time.
+pub(crate) fn batch(
+    rows: &Rows,
+    (shard, generation): (ShardId, u64),
+    moment: Moment,
+    after: Option<&Mark>,
+    is_locked: impl Fn(&Bytes) -> bool,
+) -> Result<Batch, StoreError> {
+    let behind = |key: &[u8]| [&keys::data(shard, generation, key)[..], &[0]].concat();
+    let from = match after {
+        None => keys::data_from(shard, generation, keys::Place::default()),
+        Some((key, WHOLE)) => behind(key),
+        Some((key, _)) => keys::data(shard, generation, key).to_vec(),
+    };
+    let end = keys::data_end(shard, generation);
+    let (mut batch, mut bytes) = (Batch::default(), 0);
+    for (row, stored) in rows.range(&from, &end, BATCH_RECORDS, BATCH_BYTES)? {
+        let key = row.slice(keys::DATA_PREFIX_LEN.min(row.len())..);
+        batch.next = Some((key.clone(), WHOLE));
+        let head = value::head(rows, &stored)?;
+        if !(head.lives(moment.now) || head.value.paged().is_some() && is_locked(&key)) {
+            continue;
+        }
+        let expiry = head.expires().map(|at| Expiry {
+            unix_ms: at.unix_ms.unwrap_or_else(|| {
+                let left = at.remaining(moment.now);
+                moment.unix_ms.saturating_add(left)
+            }),
+            dated: at.unix_ms.is_some(),
+        });
+        // Returns whether the batch is full.
+        let mut push = |value| {
+            let (key, version) = (key.clone(), head.change);
+            let expiry = expiry.filter(|_| !matches!(value, Value::Page(..)));
+            let record = Record {
+                key,
+                version,
+                expiry,
+                value,
+            };
+            (bytes, batch.next) = (bytes + record.bytes(), Some(record.mark()));
+            batch.records.push(record);
+            bytes >= BATCH_BYTES || batch.records.len() == BATCH_RECORDS
+        };
+        let mut next = after
+            .filter(|after| after.0 == key)
+            .map_or(0, |after| after.1 + 1);
+        while let Some(collection) = head.value.paged()
+            && let pages = Pages(shard, generation).range(
+                rows,
+                collection,
+                next..=WHOLE - 1,
+                (64, BATCH_BYTES),
+            )?
+            && !pages.is_empty()
+        {
+            for (number, page) in pages {
+                next = number + 1;
+                if push(Value::Page(number, page)) {
+                    return Ok(batch);
+                }
+            }
+        }
+        let value = match head.value {
+            Stored::Whole(value) => Value::String(value),
+            Stored::Collection(kind, _, head) => Value::Head(kind, head),
+            Stored::Pieces(len) => {
+                let mut whole = BytesMut::with_capacity(len);
+                for number in 0..value::pieces(len) {
+                    let piece = value::piece(rows, (shard, generation), &key, number, len)?;
+                    whole.extend_from_slice(&piece);
+                }
+                Value::String(whole.freeze())
+            }
+        };
+        if push(value) {
+            break;
+        }
+    }
+    if let Some((last, _)) = &batch.next
+        && rows.range(&behind(last), &end, 1, 1)?.is_empty()
+    {
+        batch.next = None;
+    }
+    Ok(batch)
+}

@@ -1,0 +1,55 @@
+//! The copy of a shard that a command works on, and the keys of its rows.
+
+use super::ledger::Ledger;
+use super::pages::Pages;
+use super::{keys, value};
+use bytes::Bytes;
+use ctrler_client::config::{ConfigNum, ShardId};
+use kv_redis::Now;
+use raft::store::{Key, Rows, StoreError};
+
+/// What a command works on: a copy of a shard, at a position of the log.
+#[derive(Clone, Copy, Debug)]
+pub struct Target {
+    /// The shard.
+    pub shard: ShardId,
+    /// The configuration with which the copy came to this group.
+    pub incarnation: ConfigNum,
+    /// The number in the prefix of its keys.
+    pub generation: u64,
+    /// The version that changed keys get. For a read: the highest with which a key was created.
+    pub change: u64,
+    /// Log time and time of day.
+    pub now: Now,
+    /// The feature level of the group.
+    pub level: u32,
+}
+
+impl Target {
+    pub(crate) fn pages(&self) -> Pages {
+        Pages(self.shard, self.generation)
+    }
+
+    pub(crate) fn ledger(&self) -> Ledger {
+        Ledger(self.shard, self.incarnation)
+    }
+
+    pub(crate) fn data(&self, key: &[u8]) -> Key {
+        keys::data(self.shard, self.generation, key)
+    }
+
+    pub(crate) fn piece(&self, key: &[u8], number: u32) -> Vec<u8> {
+        keys::piece(self.shard, self.generation, key, number)
+    }
+
+    /// Reads a piece of a value of `len` bytes from its row.
+    pub(crate) fn stored_piece(
+        &self,
+        rows: &Rows,
+        key: &[u8],
+        number: u32,
+        len: usize,
+    ) -> Result<Bytes, StoreError> {
+        value::piece(rows, (self.shard, self.generation), key, number, len)
+    }
+}

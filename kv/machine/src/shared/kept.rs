@@ -1,0 +1,156 @@
+//! The states that this member keeps for backups. They are not replicated and not durable: every
+//! member pins its own rows when it applies a hold.
+
+use crate::formats::record::{self, Batch, Mark, Moment};
+use crate::formats::state::ShardRow;
+use crate::formats::txn::Unfinished;
+use ctrler_client::config::ShardId;
+use raft::store::{Pin, StoreError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Notify;
+use world::clock::{Instant, now, timeout};
+use world::disk::Disk;
+use world::sync::lock;
+
+/// Most states that a member keeps. Another one replaces the oldest.
+pub const MAX_KEPT: usize = 2;
+/// A state is given up when no backup has asked for it for this long.
+pub const LEASE: Duration = Duration::from_secs(300);
+/// No state is kept for longer, whoever asks for it.
+pub const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
+/// How often both are checked while a state is kept.
+const CHECK: Duration = Duration::from_secs(10);
+
+/// The state of a group at a hold.
+pub struct KeptState {
+    pub(crate) pin: Pin,
+    pub(crate) moment: Moment,
+    /// The row of each complete copy.
+    pub(crate) shards: BTreeMap<ShardId, ShardRow>,
+    pub(crate) unfinished: Vec<Unfinished>,
+}
+
+impl KeptState {
+    /// What it knows of transactions, from this place on: a batch's bytes, or one longer item.
+    pub fn unfinished(&self, from: usize) -> Vec<Unfinished> {
+        let mut bytes = 0;
+        let fits = |item: &&Unfinished| {
+            let is_first = bytes == 0;
+            bytes += item.bytes();
+            is_first || bytes <= record::BATCH_BYTES
+        };
+        self.unfinished
+            .iter()
+            .skip(from)
+            .take_while(fits)
+            .cloned()
+            .collect()
+    }
+
+    /// The keys of a shard that follow `after`. `None`: the store has closed the state, or
+    /// it has no complete copy of the shard. Blocks.
+    pub fn batch(&self, shard: ShardId, after: Option<&Mark>) -> Option<Result<Batch, StoreError>> {
+        let row = self.shards.get(&shard)?;
+        let (copy, mut moment) = ((shard, row.generation()), self.moment);
+        // The next owner continues the time of a frozen copy, so its keys do not age here.
+        moment.now.log_ms = match row.frozen {
+            true => row.frozen_ms,
+            false => row.time(moment.now.log_ms),
+        };
+        let is_locked = |key: &_| {
+            let holds = |item: &_| matches!(item, Unfinished::Locks { keys, .. } if keys.binary_search(key).is_ok());
+            self.unfinished.iter().any(holds)
+        };
+        self.pin
+            .read(|rows| record::batch(rows, copy, moment, after, is_locked))
+    }
+}
+
+struct Lease {
+    /// The id of the backup, and the log index of its hold.
+    name: (u128, u64),
+    state: Arc<KeptState>,
+    /// When the lease began, and when it was renewed. `apply` reads no clock, so the next check
+    /// sets them.
+    since: Option<Instant>,
+    renewed: Option<Instant>,
+    ended: bool,
+}
+
+impl Lease {
+    fn is_over(&mut self, now: Instant) -> bool {
+        let age = now.saturating_duration_since(*self.since.get_or_insert(now));
+        let idle = now.saturating_duration_since(*self.renewed.get_or_insert(now));
+        self.ended || idle >= LEASE || age >= MAX_AGE || self.state.pin.is_closed()
+    }
+}
+
+/// The kept states of one member.
+#[derive(Default)]
+pub struct Kept {
+    leases: Mutex<Vec<Lease>>,
+    changed: Notify,
+}
+
+impl std::fmt::Debug for Kept {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Kept({})", lock(&self.leases).len())
+    }
+}
+
+impl Kept {
+    pub(crate) fn add(&self, id: u128, index: u64, state: KeptState) {
+        let mut leases = lock(&self.leases);
+        if leases.len() >= MAX_KEPT {
+            let first = leases.iter().position(|lease| lease.ended);
+            leases.remove(first.unwrap_or(0));
+        }
+        leases.push(Lease {
+            name: (id, index),
+            state: Arc::new(state),
+            since: None,
+            renewed: None,
+            ended: false,
+        });
+        self.changed.notify_one();
+    }
+
+    /// Gives up the state of a backup.
+    pub(crate) fn end(&self, id: u128) {
+        for lease in lock(&self.leases).iter_mut() {
+            lease.ended |= lease.name.0 == id;
+        }
+        self.changed.notify_one();
+    }
+
+    /// The state of a backup whose hold has this log index. Renews its lease.
+    pub fn get(&self, id: u128, index: u64) -> Option<Arc<KeptState>> {
+        let mut leases = lock(&self.leases);
+        let lease = leases.iter_mut().find(|lease| lease.name == (id, index))?;
+        lease.renewed = None;
+        (!lease.ended && !lease.state.pin.is_closed()).then(|| lease.state.clone())
+    }
+
+    /// Removes the states whose leases are over at `now`, and returns them.
+    pub fn take_expired(&self, now: Instant) -> Vec<Arc<KeptState>> {
+        let mut leases = lock(&self.leases);
+        let over = leases.extract_if(.., |lease| lease.is_over(now));
+        over.map(|lease| lease.state).collect()
+    }
+
+    /// Frees the states whose leases are over, until the future is dropped.
+    pub async fn run(&self, disk: Disk) {
+        loop {
+            if lock(&self.leases).is_empty() {
+                self.changed.notified().await;
+            } else {
+                let _ = timeout(CHECK, self.changed.notified()).await;
+            }
+            for state in self.take_expired(now()) {
+                disk.job(move || state.pin.close()).await;
+            }
+        }
+    }
+}

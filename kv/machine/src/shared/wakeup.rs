@@ -1,0 +1,134 @@
+//! Notifications of new work, from the state machine and the server's port to the background tasks.
+//! They are not part of the state. A lost one delays the work until the next poll. The same
+//! parties share what this member has for backups, and the brake of moves.
+
+use super::bells::Bells;
+use super::brake::Brake;
+use super::door::Door;
+use super::kept::Kept;
+use super::line::Line;
+use std::sync::atomic::{AtomicU32, Ordering};
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+
+/// The notifications of one server.
+#[derive(Debug, Default)]
+pub struct Wakeup {
+    work: Notify,
+    configuration: Notify,
+    arrived: Notify,
+    deadline: Notify,
+    level: AtomicU32,
+    shards: AtomicU32,
+    /// Keys that were deleted because they had expired, for INFO.
+    pub expired: raft::measure::Counter,
+    kept: Kept,
+    door: Door,
+    brake: Brake,
+    line: Line,
+    bells: Bells,
+    waits: Bells,
+    chores: Notify,
+}
+
+impl Wakeup {
+    /// The states that this member keeps for backups.
+    pub fn kept(&self) -> &Kept {
+        &self.kept
+    }
+
+    /// Where changes wait during a hold.
+    pub fn door(&self) -> &Door {
+        &self.door
+    }
+
+    /// Where the writers of a shard wait for its move.
+    pub fn brake(&self) -> &Brake {
+        &self.brake
+    }
+
+    /// Where requests wait for locked keys.
+    pub fn line(&self) -> &Line {
+        &self.line
+    }
+
+    /// Where pulls wait for entries.
+    pub fn bells(&self) -> &Bells {
+        &self.bells
+    }
+
+    /// Where blocking commands wait for a change of a collection.
+    pub fn waits(&self) -> &Bells {
+        &self.waits
+    }
+
+    /// Notifies that a committed transaction may have to be finished.
+    pub(crate) fn has_chores(&self) {
+        self.chores.notify_one();
+    }
+
+    /// Waits for `has_chores`. Returns at once if it was called since the last wait.
+    pub async fn until_chores(&self) {
+        self.chores.notified().await;
+    }
+
+    /// Notifies of the group's feature level.
+    pub fn set_level(&self, level: u32) {
+        self.level.store(level, Ordering::Relaxed);
+    }
+
+    /// The feature level of the group, as far as this member has applied the log. It only rises.
+    pub fn level(&self) -> u32 {
+        self.level.load(Ordering::Relaxed)
+    }
+
+    /// Notifies of the cluster's number of shards.
+    pub(crate) fn set_shards(&self, shards: u32) {
+        self.shards.store(shards, Ordering::Relaxed);
+    }
+
+    /// The cluster's number of shards; 0 before the group's first configuration.
+    pub fn shards(&self) -> u32 {
+        self.shards.load(Ordering::Relaxed)
+    }
+
+    /// Notifies that shards, the configuration or the copies to delete have changed.
+    pub fn changed(&self) {
+        self.work.notify_one();
+    }
+
+    /// Waits for [`Wakeup::changed`]. Returns at once if it was called since the last wait.
+    pub async fn until_changed(&self) {
+        self.work.notified().await;
+    }
+
+    /// Notifies that another group reports the arrival of a shard that was handed off.
+    pub fn arrived(&self) {
+        self.arrived.notify_waiters();
+    }
+
+    /// Resolves at the next [`Wakeup::arrived`] after this call, even if it is polled only later.
+    pub fn next_arrival(&self) -> Notified<'_> {
+        self.arrived.notified()
+    }
+
+    /// Notifies that a key expires earlier than before.
+    pub fn expires(&self) {
+        self.deadline.notify_one();
+    }
+
+    /// Waits for [`Wakeup::expires`]. Returns at once if it was called since the last wait.
+    pub async fn until_deadline(&self) {
+        self.deadline.notified().await;
+    }
+
+    /// Notifies that another group is in a newer configuration.
+    pub fn newer(&self) {
+        self.configuration.notify_one();
+    }
+
+    /// Waits for [`Wakeup::newer`]. Returns at once if it was called since the last wait.
+    pub async fn until_newer(&self) {
+        self.configuration.notified().await;
+    }
+}

@@ -1,0 +1,115 @@
+//! A fixed log with every logged command does what it did in release 0.3.0, at feature level 3.
+//!
+//! `level-3.bin` has the entries as that release encoded them. `level-3.txt` has a line for each:
+//! the digests of all rows and of the reply on that release, the entry's level, and the beginnings
+//! of its command and its reply. Both were recorded from [`source`], and never change. If a test
+//! here fails, the change needs a new level: see `kv/docs/adding-a-command.md`.
+
+mod groups;
+mod source;
+mod variants;
+
+use groups::{Entry, Groups};
+use kv_machine::command::Command;
+use kv_redis::table::{self, Action};
+use variants::Variants;
+
+/// The level of the release.
+const RELEASED: u32 = 3;
+
+/// A command for each variant that the release does not have.
+fn later_commands() -> Vec<Command> {
+    let (shard, seq, version, secret) = (0, None, 0, 0);
+    let id = kv_client::txn::TxnId {
+        home: shard,
+        version,
+        secret,
+    };
+    let step = kv_client::step::Step::Overdraw(id, Default::default()).into();
+    vec![
+        Command::FreezePlain { shard, num: 1 },
+        Command::Step { shard, seq, step },
+    ]
+}
+
+/// The entries, each with its pinned effect and its description.
+fn log() -> impl Iterator<Item = (Entry, (&'static str, &'static str))> {
+    let entries: Vec<Entry> = postcard::from_bytes(include_bytes!("level-3.bin")).expect("a log");
+    let lines = include_str!("level-3.txt").lines();
+    assert_eq!(entries.len(), lines.clone().count());
+    let columns = lines.map(|line| line.split_once('\t').expect("two columns"));
+    entries.into_iter().zip(columns)
+}
+
+fn replay(restarts_before: impl Fn(usize, &Entry) -> bool) {
+    let mut groups = Groups::default();
+    for (line, (entry, (pinned, text))) in (1..).zip(log()) {
+        if restarts_before(line, &entry) {
+            groups.member(entry.group).restart();
+        }
+        let applied = groups.apply(&entry);
+        let applied = applied.unwrap_or_else(|error| panic!("level-3.txt:{line}: {text}: {error}"));
+        assert_eq!(
+            applied.effect,
+            pinned,
+            "rows, reply and level of level-3.txt:{line}: {text}\nthe reply is now {:.1000}",
+            applied.shown()
+        );
+    }
+}
+
+#[test]
+fn every_entry_does_what_it_did_in_the_release() {
+    replay(|_, _| false);
+}
+
+#[test]
+fn a_member_that_restarts_between_entries_does_the_same() {
+    replay(|line, entry| entry.group != source::REDIS_GROUP || line % 16 == 0);
+}
+
+#[test]
+fn every_entry_keeps_its_bytes() {
+    for (line, (entry, (_, text))) in (1..).zip(log()) {
+        let again = Command::from_bytes(&entry.command).map(|command| command.to_bytes());
+        assert!(again == Some(entry.command), "level-3.txt:{line}: {text}");
+    }
+}
+
+#[test]
+fn every_row_of_a_released_level_is_in_the_log() {
+    let texts: Vec<&str> = log().map(|(_, (_, text))| text).collect();
+    for row in table::rows() {
+        if matches!(row.action, Action::Parse(parser) if parser.level() <= RELEASED) {
+            let name = row.name.replace('|', " ") + " ";
+            let is_logged = texts.iter().any(|text| text.starts_with(&name));
+            assert!(is_logged, "{name}is new, and claims a released level");
+        }
+    }
+}
+
+#[test]
+fn every_variant_of_a_released_level_is_in_the_log() {
+    /// The number of `Read::Family` and of `Write::Family`.
+    const FAMILY: u8 = 23;
+    let mut variants = Variants::default();
+    for (entry, (_, text)) in log() {
+        assert!(variants.decode::<Command>(&entry.command), "{text}");
+    }
+    for command in later_commands() {
+        assert!(command.level() > RELEASED, "{command:?}");
+        assert!(variants.decode::<Command>(&command.to_bytes()));
+    }
+    // No entry can name a family without operations. These bytes end in front of the operation,
+    // so the family counts as seen, and all its operations as declared.
+    for family in 0..128 {
+        for read_or_write in [0, 1] {
+            variants.decode::<kv_redis::Op>(&[read_or_write, FAMILY, family]);
+        }
+    }
+    let missing = variants.missing();
+    assert!(
+        missing.is_empty(),
+        "{missing:?} need a level above {RELEASED}, and an example in `later_commands`"
+    );
+}

@@ -1,0 +1,132 @@
+//! Logs a backup of one group, and its restore into another.
+
+use super::recorder::{Recorder, claim, seq};
+use kv_client::feed::Call;
+use kv_machine::backup::{Load, Step, Stepped};
+use kv_machine::command::{Command, LEVEL};
+use kv_machine::record::Record;
+use world::codec::decode;
+
+pub fn record(log: &mut Recorder) {
+    log.start(3, LEVEL, &[3, 3, 19]);
+    log.fill();
+    let records = backup(log);
+    broken_holds(log);
+    log.start(4, LEVEL, &[4, 4, 19]);
+    log.subscribe();
+    restore(log, &records);
+}
+
+fn step(log: &mut Recorder, step: Step) -> Stepped {
+    decode(&log.log(Command::Backup(step))).expect("a reply to a step")
+}
+
+/// Returns the index of the hold, unless it is refused.
+fn hold(log: &mut Recorder, id: u128) -> Option<u64> {
+    let (unix_ms, limit_ms) = (log.unix_ms(), 5000);
+    match step(
+        log,
+        Step::Hold {
+            id,
+            unix_ms,
+            limit_ms,
+        },
+    ) {
+        Stepped::Held(held) => Some(held.index),
+        _ => None,
+    }
+}
+
+fn backup(log: &mut Recorder) -> Vec<Record> {
+    log.lock(1, kv_client::step::Step::Begin(1, claim("incr {c}n")));
+    let (id, index) = (1, hold(log, 1).expect("the first"));
+    log.redis(0, "incr {b}k1");
+    log.log(Command::Open { shard: 0 });
+    log.log(Command::Expire { shard: 0 });
+    log.feed(Call::Setting);
+    hold(log, 2);
+    for index in [index + 1, index, index] {
+        step(log, Step::Resume { id, index });
+    }
+    hold(log, id);
+    let state = log
+        .member()
+        .wakeup
+        .kept()
+        .get(id, index)
+        .expect("it is kept");
+    let batch = state.batch(0, None).expect("a shard").expect("rows");
+    assert_eq!(batch.next, None);
+    let finished_ms = Some(log.unix_ms());
+    step(log, Step::End { id, finished_ms });
+    batch.records
+}
+
+fn broken_holds(log: &mut Recorder) {
+    for id in 2..6 {
+        let (index, finished_ms) = (hold(log, id).expect("the last is over"), None);
+        match id {
+            2 => log.elapsed_ms += 1998,
+            3 => log.elapsed_ms += 1999,
+            4 => log.term += 1,
+            _ => _ = step(log, Step::End { id, finished_ms }),
+        }
+        log.redis(0, "incr {b}k1");
+        step(log, Step::Resume { id, index });
+    }
+}
+
+fn restore(log: &mut Recorder, records: &[Record]) {
+    step(log, Step::Restoring(Some(1 << 100)));
+    let prepare = |shard, floor, renumber| Step::Prepare {
+        shard,
+        floor,
+        renumber,
+    };
+    step(log, prepare(2, 1, false));
+    step(log, prepare(0, u64::MAX, false));
+    step(log, prepare(0, 1000, false));
+    let Stepped::Session(session) = step(log, prepare(0, 1 << 50, true)) else {
+        panic!("the shard is served");
+    };
+    let load = |log: &mut Recorder, shard, seq, keep_existing, records: &[Record]| {
+        let (unix_ms, records) = (log.unix_ms(), records.to_vec());
+        step(
+            log,
+            Step::Load(Load {
+                shard,
+                seq,
+                unix_ms,
+                keep_existing,
+                records,
+            }),
+        );
+    };
+    let page = records.iter().position(Record::is_page).expect("a list");
+    let (front, back) = records.split_at(page + 1);
+    let heads = records
+        .iter()
+        .filter(|one| !one.is_page() && one.bytes() < 1000);
+    let heads: Vec<Record> = heads.cloned().collect();
+    load(log, 0, seq(session, 1), false, front);
+    load(log, 0, seq(session, 2), false, back);
+    log.read_back();
+    for (shard, number, keeps) in [
+        (0, 3, true),
+        (0, 3, false),
+        (0, 4, false),
+        (0, 9, true),
+        (1, 5, true),
+        (2, 5, true),
+    ] {
+        load(log, shard, seq(session, number), keeps, &heads);
+    }
+    load(log, 0, seq(1, 1), false, &heads);
+    log.log(Command::Quota {
+        disks: [(1, 1)].into(),
+    });
+    load(log, 0, seq(session, 5), false, &heads);
+    log.lock(0, kv_client::step::Step::Begin(1, claim("get {b}k1")));
+    load(log, 0, seq(session, 5), false, &heads);
+    step(log, Step::Restoring(None));
+}

@@ -1,0 +1,26 @@
+//! The source of a fixed log. A release keeps the two files that [`record`] writes.
+
+mod backups;
+mod clients;
+mod moves;
+mod recorder;
+mod redis;
+mod requests;
+
+pub use redis::GROUP as REDIS_GROUP;
+
+use kv_machine::command::LEVEL;
+use recorder::Recorder;
+
+/// The source still yields a log, which does the same again on new groups. It is left in the
+/// directory `tmp` of the build.
+#[test]
+fn record() {
+    let log = &mut Recorder::default();
+    redis::record(log);
+    clients::record(log);
+    backups::record(log);
+    moves::record(log);
+    log.check_replay();
+    log.save(&format!("{}/level-{LEVEL}", env!("CARGO_TARGET_TMPDIR")));
+}

@@ -1,0 +1,363 @@
+//! Feeds beside expiry, flushes, trimming, restarts and moves in rounds.
+
+use super::cluster::{Cluster, done};
+use super::group::Group;
+use kv_client::api::{Op, Response};
+use kv_client::feed::{Call, Entry, Errand, Event, Position, Setting, Told, Topic};
+use kv_machine::command::Command;
+use kv_machine::query::Query;
+use kv_redis::Reply;
+use kv_redis::channels::{Classes, Filter, Kind};
+use world::codec::decode;
+
+const HOUR_MS: u64 = 3_600_000;
+
+fn respond(group: &mut Group, call: Call, from: Option<Position>) -> Response {
+    let errand = Errand {
+        call,
+        shards: vec![(0, from)],
+    };
+    match errand.changes() {
+        true => decode(&group.commit(&Command::Feed(errand.into()), 1)).unwrap(),
+        false => group.ask(&Query::Feed(errand.into())),
+    }
+}
+
+/// `None`: the shard is not served there.
+fn tell(group: &mut Group, call: Call, from: Option<Position>) -> Option<Told> {
+    match respond(group, call, from) {
+        Response::Fed(mut told) => Some(told.remove(0).1),
+        Response::WrongGroup { .. } => None,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn shown(entry: Entry) -> String {
+    let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
+    match entry {
+        Entry::Changed(Event::Put { key, value, .. }) => {
+            format!("{}={}", text(&key), text(value.as_deref().unwrap_or(b"?")))
+        }
+        Entry::Changed(Event::Delete { key, .. }) => format!("delete {}", text(&key)),
+        Entry::Changed(Event::Expire { key, .. }) => format!("expire {}", text(&key)),
+        Entry::Changed(Event::Flush { slots, .. }) => format!("flush {slots:?}"),
+        Entry::Published(message, _) => text(&message.payload),
+        other => format!("{other:?}"),
+    }
+}
+
+#[derive(Clone)]
+struct Reader(Topic, Position);
+
+impl Reader {
+    fn join(group: &mut Group, topic: Topic) -> Reader {
+        match tell(group, Call::Join(topic.clone()), None) {
+            Some(Told::At(position)) => Reader(topic, position),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn of(cluster: &mut Cluster, prefix: &'static str) -> Reader {
+        Reader::join(cluster.owner(), Topic::Prefix(prefix.into()))
+    }
+
+    fn renew(&self, group: &mut Group) -> Option<Told> {
+        tell(group, Call::Join(self.0.clone()), Some(self.1))
+    }
+
+    /// All that a group has for it.
+    fn read(&mut self, group: &mut Group) -> Vec<String> {
+        let mut all = Vec::new();
+        loop {
+            match tell(group, Call::Pull(self.0.clone()), Some(self.1)) {
+                Some(Told::Entries(entries)) if !entries.is_empty() => {
+                    for (entry, ordinal) in entries {
+                        self.1.ordinal = ordinal;
+                        all.push(shown(decode(&entry).unwrap()));
+                    }
+                }
+                Some(Told::Compacted) => return vec!["compacted".into()],
+                _ => return all,
+            }
+        }
+    }
+}
+
+fn run(cluster: &mut Cluster, lines: &str) {
+    for line in lines.split("; ") {
+        let reply = cluster.redis(Some(1), line);
+        assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
+    }
+}
+
+fn listen(cluster: &mut Cluster, number: u64, pattern: &'static str, count: u64) {
+    let counts = vec![(
+        Filter {
+            kind: Kind::Pattern,
+            name: pattern.into(),
+        },
+        count,
+    )];
+    let call = Call::Listen {
+        server: 7,
+        number,
+        counts,
+    };
+    assert_eq!(tell(cluster.owner(), call, None), Some(Told::Done));
+}
+
+#[test]
+fn every_way_in_which_a_key_changes_is_an_event() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    run(&mut cluster, "set a0 before");
+    let mut prefix = Reader::of(&mut cluster, "a");
+    let mut key = Reader::join(cluster.owner(), Topic::Key("a".into()));
+    run(
+        &mut cluster,
+        "mset a 1 b 2 ab 3; append a x; setnx a 0; del ab ac; rename b ab",
+    );
+    assert_eq!(
+        prefix.read(cluster.owner()),
+        ["a=1", "ab=3", "a=1x", "delete ab", "ab=2"]
+    );
+    assert_eq!(key.read(cluster.owner()), ["a=1", "a=1x"]);
+    run(&mut cluster, "set a 2 px 1; set a 3 px 1");
+    cluster.owner().commit(&Command::Expire { shard: 0 }, 5);
+    run(&mut cluster, "setrange a 16384 x");
+    cluster.execute(None, Op::Redis(kv_redis::Op::Write(kv_redis::Write::Flush)));
+    run(&mut cluster, "set a 4");
+    let expected = [
+        "a=2",
+        "expire a",
+        "a=3",
+        "expire a",
+        "a=?",
+        "flush 0..=16383",
+        "a=4",
+    ];
+    assert_eq!(prefix.read(cluster.owner()), expected);
+    assert_eq!(key.read(cluster.owner()), expected);
+}
+
+/// All schedules of six steps, from each of several places in a move that copies row by row.
+#[test]
+fn a_reader_gets_each_change_once_whenever_the_shard_moves() {
+    const STEPS: u32 = 6;
+    for (copied, schedule) in (0..6).flat_map(|n| (0..4u32.pow(STEPS)).map(move |s| (n, s))) {
+        let mut cluster = Cluster::new(&[3, 3], 1);
+        let mut reader = Reader::of(&mut cluster, "");
+        let (mut written, mut seen) = (vec!["k=0".to_owned()], Vec::new());
+        run(&mut cluster, "set k 0");
+        cluster.enter(1);
+        (0..copied).for_each(|_| _ = cluster.step(1));
+        for step in (0..STEPS).map(|n| schedule >> (2 * n) & 3) {
+            if step == 0 {
+                cluster.step(1);
+            }
+            for (group, _) in &mut cluster.groups {
+                match step {
+                    1 if group.accepts() == [0] => {
+                        let ops = vec![Op::Put {
+                            key: "k".into(),
+                            value: written.len().to_string().into(),
+                        }];
+                        group.commit(&Command::Execute { shard: 0, ops }, 1);
+                        written.push(format!("k={}", written.len()));
+                    }
+                    2 => {
+                        assert_ne!(reader.renew(group), Some(Told::Compacted));
+                        seen.extend(reader.read(group));
+                    }
+                    3 => group.restart(0),
+                    _ => {}
+                }
+            }
+        }
+        cluster.hand_over(1);
+        seen.extend(reader.read(cluster.owner()));
+        assert_eq!(seen, written, "schedule {schedule} after {copied} rows");
+    }
+}
+
+#[test]
+fn a_frozen_copy_sends_its_readers_to_the_next_owner() {
+    let mut cluster = Cluster::new(&[3, 3], usize::MAX);
+    let Reader(topic, from) = Reader::of(&mut cluster, "");
+    cluster.enter(1);
+    while cluster.step(1) {}
+    assert_eq!(tell(cluster.owner(), Call::Pull(topic), Some(from)), None);
+}
+
+#[test]
+fn a_reader_that_joins_again_keeps_its_position() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    let reader = Reader::of(&mut cluster, "");
+    run(&mut cluster, "set k unread");
+    assert_eq!(reader.renew(cluster.owner()), Some(Told::At(reader.1)));
+}
+
+#[test]
+fn a_subscription_that_begins_between_the_rounds_of_a_move_arrives() {
+    let mut cluster = Cluster::new(&[3, 3], 1);
+    run(&mut cluster, "mset a 1 b 2");
+    cluster.enter(1);
+    assert!(cluster.step(1));
+    run(&mut cluster, "mset a 2 b 3");
+    while cluster.groups[1].0.row(0).rounds.round == 0 {
+        assert!(cluster.step(1));
+    }
+    let mut reader = Reader::of(&mut cluster, "");
+    cluster.hand_over(1);
+    run(&mut cluster, "set a 3");
+    assert_eq!(reader.read(cluster.owner()), ["a=3"]);
+}
+
+#[test]
+fn a_lapse_leaves_no_row_and_no_unseen_gap() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    run(&mut cluster, "set a 0");
+    let rows = cluster.owner().members[0].rows.len();
+    let mut old = Reader::of(&mut cluster, "a");
+    (0..3000).for_each(|_| run(&mut cluster, "set a 1"));
+    cluster.owner().commit(&Command::Trim, HOUR_MS);
+    cluster.owner().restart(0);
+    assert_eq!(old.renew(cluster.owner()), Some(Told::Compacted));
+    done(cluster.owner(), &Command::Trim);
+    run(&mut cluster, "set a unseen");
+    assert_eq!(cluster.owner().members[0].rows.len(), rows);
+    let mut new = Reader::of(&mut cluster, "a");
+    run(&mut cluster, "set a 2");
+    assert_eq!(old.read(cluster.owner()), ["compacted"]);
+    assert_eq!(new.read(cluster.owner()), ["a=2"]);
+    done(cluster.owner(), &Command::EndFeeds);
+    assert_eq!(new.read(cluster.owner()), ["compacted"]);
+}
+
+#[test]
+fn old_events_go_while_the_subscription_is_renewed() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    let mut slow = Reader::of(&mut cluster, "a");
+    let mut quick = slow.clone();
+    for (round, kept) in [(0, "a=0"), (1, "compacted"), (2, "compacted")] {
+        run(&mut cluster, &format!("set a {round}"));
+        let group = cluster.owner();
+        group.commit(&Command::Trim, HOUR_MS * 3 / 4);
+        assert_eq!(quick.read(group), [format!("a={round}")]);
+        assert_eq!(slow.clone().read(group), [kept]);
+        quick.renew(group);
+    }
+    assert_eq!(slow.read(cluster.owner()), ["compacted"]);
+}
+
+#[test]
+fn the_longest_queue_makes_room_and_no_write_is_refused() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    done(
+        cluster.owner(),
+        &Command::Quota {
+            disks: [(1, 160_000)].into(),
+        },
+    );
+    let (mut quiet, mut slow) = (Reader::of(&mut cluster, "q"), Reader::of(&mut cluster, "b"));
+    let mut quick = slow.clone();
+    run(&mut cluster, "set q 1");
+    for n in 0..500 {
+        run(&mut cluster, &format!("set b {n:0500}"));
+        assert_eq!(quick.read(cluster.owner()), [format!("b={n:0500}")]);
+        assert!(cluster.owner().members[0].rows.bytes() < 11_000);
+    }
+    assert_eq!(quiet.read(cluster.owner()), ["q=1"]);
+    assert_eq!(slow.read(cluster.owner()), ["compacted"]);
+}
+
+#[test]
+fn too_many_topics_are_refused_until_unread_ones_lapse() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    let join = |group: &mut Group, n| {
+        let call = Call::Join(Topic::Key(format!("{n:65024}").into()));
+        matches!(respond(group, call, None), Response::Fed(_))
+    };
+    let group = cluster.owner();
+    assert_eq!((0..1000).find(|n| !join(group, *n)), Some(512));
+    assert!(join(group, 0), "it shares a subscription");
+    group.commit(&Command::Trim, 300_001);
+    assert!(join(group, 512));
+}
+
+#[test]
+fn a_message_is_kept_whole_and_only_if_its_write_takes_effect() {
+    let mut cluster = Cluster::new(&[3, 3], usize::MAX);
+    let mut server = Reader::join(cluster.owner(), Topic::Messages(7));
+    listen(&mut cluster, 2, "c*", 3);
+    // A late copy.
+    listen(&mut cluster, 1, "c*", 0);
+    let long = "x".repeat(2 << 20);
+    for (line, count) in [
+        ("publish c1 short", 3),
+        ("publish d no", 0),
+        ("spublish c1 no", 0),
+        (&format!("publish c2 {long}"), 3),
+    ] {
+        assert_eq!(cluster.redis(None, line), Reply::Integer(count));
+    }
+    let message = kv_redis::channels::Message {
+        channel: "c".into(),
+        payload: "aborted".into(),
+        sharded: false,
+    };
+    let ops = vec![
+        Op::Redis(message.into()),
+        Op::Expect {
+            key: "k".into(),
+            version: Some(1),
+        },
+    ];
+    cluster
+        .owner()
+        .commit(&Command::Execute { shard: 0, ops }, 1);
+    cluster.move_to(1);
+    assert_eq!(cluster.redis(None, "publish c moved"), Reply::Integer(3));
+    assert!(server.read(cluster.owner()) == ["Listening(2)", "short", &long, "moved"]);
+    cluster.owner().commit(&Command::Trim, 30_001);
+    assert_eq!(cluster.redis(None, "publish c lapsed"), Reply::Integer(0));
+}
+
+#[test]
+fn notifications_have_the_names_and_the_order_of_redis() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    let mut server = Reader::join(cluster.owner(), Topic::Messages(7));
+    listen(&mut cluster, 1, "__keyspace@0__:*", 1);
+    for (stamp, letters) in [(2, "KAn"), (1, "")] {
+        let classes = Classes::parse(letters.as_bytes()).unwrap();
+        tell(cluster.owner(), Call::Set(Setting { stamp, classes }), None);
+    }
+    cluster.owner().restart(0);
+    server.read(cluster.owner());
+    for (lines, events) in [
+        (
+            "set a 1 ex 9; set a 2 nx; set a 2 keepttl",
+            "new set expire set",
+        ),
+        (
+            "decr a; incrbyfloat a 1; append a x; setrange a 0 y",
+            "incrby incrbyfloat append setrange",
+        ),
+        (
+            "persist a; persist a; getex a ex 5; getex a persist",
+            "persist expire persist",
+        ),
+        (
+            "rename a b; copy b a; del b c; getdel a",
+            "new rename_from rename_to new copy_to del del",
+        ),
+        (
+            "setbit a 1 1; bitfield a set u8 0 3; bitop not a a",
+            "new setbit setbit set",
+        ),
+        ("expire a 0; pfadd a x; pfadd a x", "del new pfadd"),
+        ("pexpire a 1; mset a 1", "expire expired new set"),
+    ] {
+        run(&mut cluster, lines);
+        assert_eq!(server.read(cluster.owner()).join(" "), events, "{lines}");
+    }
+}

@@ -1,0 +1,25 @@
+//! Migrations of shards between groups: named schedules, and a random walk.
+//!
+//! The state machines and the decisions of the mover (`kv_machine::plan`) are real. The network,
+//! the controllers and the consensus within a group are models (`world`, `group`).
+
+mod ages;
+mod catch_up;
+mod chunks;
+mod client;
+mod cluster;
+mod collections;
+mod feeds;
+mod group;
+mod known_bugs;
+mod late;
+mod levels;
+mod locks;
+mod quota;
+mod rounds;
+mod rules;
+mod runs;
+mod steps;
+mod tasks;
+mod walk;
+mod world;

@@ -1,0 +1,68 @@
+//! Writes of several shards in one entry.
+
+use super::cluster::{Cluster, done};
+use super::group::Group;
+use bytes::Bytes;
+use kv_client::api::{Op, Outcome, Request, Response};
+use kv_client::slot;
+use kv_client::step::{Batch, Obstacle, Step, Stepped};
+use kv_machine::command::{Command, Enter};
+use kv_machine::state::to_runs;
+use kv_redis::Reply;
+use raft::session::Seq;
+
+/// A key of a shard, in a cluster of three.
+fn key(shard: u32) -> Bytes {
+    let mut keys = (0..).map(|n| Bytes::from(format!("key{n}")));
+    keys.find(|key| slot::shard(key, 3) == shard).unwrap()
+}
+
+fn append(key: Bytes) -> Batch {
+    let value = "x".into();
+    Batch(vec![Op::Append { key, value }])
+}
+
+fn run(group: &mut Group, seq: Option<Seq>, writes: Vec<Batch>) -> Response {
+    let (shard, step) = (0, Step::Run(writes).into());
+    postcard::from_bytes(&group.commit(&Command::Step { shard, seq, step }, 1)).unwrap()
+}
+
+#[test]
+fn a_run_stops_at_a_shard_that_is_elsewhere_and_a_repeat_changes_nothing() {
+    let mut group = Group::new(1, 1, 0);
+    group.set(3, usize::MAX);
+    let (num, owners) = (1, to_runs(&[Some(1), Some(1), Some(2)]));
+    let uids = vec![(1, 1), (2, 2)];
+    done(&mut group, &Command::Enter(Enter { num, owners, uids }));
+    let Response::Session(session) = group.serve(Request::Open { shard: 0 }, 1) else {
+        panic!("no session");
+    };
+    let seq = Some(Seq {
+        session,
+        seq: 1,
+        acked: 0,
+    });
+    let writes = [0, 1, 0, 2, 1].map(key).map(append).to_vec();
+    let written = [1, 1, 2].map(|len| Ok(vec![Outcome::Written { len }]));
+    let ran = Response::Stepped(Stepped::Ran(written.into(), Some(Obstacle::Split)));
+    assert_eq!(run(&mut group, seq, writes.clone()), ran);
+    assert_eq!(run(&mut group, seq, writes), ran);
+    for (shard, value) in [(0, "xx"), (1, "x")] {
+        let key = key(shard);
+        let found = group.serve(Request::Get { shard, key }, 1);
+        assert_eq!(found, Response::Value(Some(value.into())));
+    }
+}
+
+#[test]
+fn what_a_run_changes_between_the_rounds_of_a_move_arrives() {
+    let mut cluster = Cluster::new(&[3, 3], 1);
+    run(cluster.owner(), None, [0, 1, 2].map(key).map(append).into());
+    cluster.enter(1);
+    while cluster.groups[1].0.row(0).rounds.round == 0 {
+        assert!(cluster.step(1));
+    }
+    run(cluster.owner(), None, vec![append("late".into())]);
+    cluster.hand_over(1);
+    assert_eq!(cluster.redis(None, "get late"), Reply::bulk("x"));
+}

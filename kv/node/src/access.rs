@@ -1,0 +1,91 @@
+//! The rights that an operation on keys needs. The server's own port and both Redis ports ask here.
+//! A right on a key holds in all databases.
+
+use ctrler::access::Rights;
+use ctrler_client::users::Right;
+use kv_client::api::Op;
+use kv_client::feed::{self, Topic};
+use kv_client::step::Step;
+use kv_client::txn::{Call, Fetch, Notice};
+use kv_redis::database::name;
+use kv_redis::{KeyList, Read, Words};
+
+/// Checks an operation of a write.
+pub(crate) fn check(rights: &Rights, op: &Op) -> Result<(), String> {
+    match op {
+        Op::Redis(op) => check_redis(rights, op),
+        Op::Expect { key, .. } => rights.check(Right::Read, name(key)),
+        op => check_keys(rights, Right::Write, op.key_list()),
+    }
+}
+
+/// Checks a step. Whoever may read a key may lock it: reads of hot keys need that.
+pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
+    match step {
+        Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
+            check_keys(rights, Right::Read, claim.keys.keys().collect())
+        }
+        Step::Commit(_, parts) | Step::Overdraw(_, parts) => {
+            let mut keys = parts.values().flat_map(|part| part.subjects());
+            keys.try_for_each(|key| rights.check(Right::Write, name(key)))
+        }
+        Step::Run(_) | Step::Nothing | Step::Yield => {
+            step.ops().try_for_each(|op| check(rights, op))
+        }
+    }
+}
+
+/// Checks a request about a transaction. Only its coordinator and the servers know its name.
+pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
+    match call {
+        Call::Look { claim, .. } => check_keys(rights, Right::Read, claim.keys.keys().collect()),
+        Call::Wait { keys, .. } => check_keys(rights, Right::Read, keys.iter().collect()),
+        Call::Pages(Fetch { key, .. }) | Call::Await(key, _) => {
+            rights.check(Right::Read, name(key))
+        }
+        Call::Tell(_, Notice::Finish(_) | Notice::Forget) => rights.check(Right::Write, b""),
+        Call::Tell(_, Notice::Renew | Notice::Abort | Notice::Release) | Call::Ask(_) => Ok(()),
+    }
+}
+
+/// Checks a request about feeds. Those about channels come from servers.
+pub(crate) fn check_feed(rights: &Rights, call: &feed::Call) -> Result<(), String> {
+    use feed::Call::{Join, Pull};
+    match call {
+        Join(topic) | Pull(topic) if !matches!(topic, Topic::Messages(_)) => {
+            rights.check(Right::Read, topic.name())
+        }
+        _ => rights.check(Right::Admin, b""),
+    }
+}
+
+/// Checks a command of Redis. One that writes needs that right on all its keys.
+pub(crate) fn check_redis(rights: &Rights, op: &kv_redis::Op) -> Result<(), String> {
+    match op {
+        // Without making a list of its keys.
+        _ if rights.may(Right::Write, b"") => Ok(()),
+        _ if op.words().is_some_and(Words::roams) && !rights.may(Right::Read, b"") => {
+            rights.check(Right::Read, b"")
+        }
+        kv_redis::Op::Read(read) => check_read(rights, read),
+        op => check_keys(rights, Right::Write, op.key_list()),
+    }
+}
+
+/// Checks a read. Everybody may know how many keys there are.
+pub(crate) fn check_read(rights: &Rights, read: &Read) -> Result<(), String> {
+    match read {
+        Read::Sizes => Ok(()),
+        read => check_keys(rights, Right::Read, read.key_list()),
+    }
+}
+
+/// An operation that names no key, such as a flush, is about all of them.
+fn check_keys(rights: &Rights, right: Right, keys: KeyList<'_>) -> Result<(), String> {
+    match keys.is_empty() {
+        true => rights.check(right, b""),
+        false => keys
+            .iter()
+            .try_for_each(|key| rights.check(right, name(key))),
+    }
+}

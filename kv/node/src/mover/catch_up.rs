@@ -1,0 +1,89 @@
+//! After a group has continued without a majority ([`raft::replica::unsafe_recovery`]): it enters
+//! every configuration that the lost members may have entered, and serves nothing until then.
+//!
+//! The member that is left may lack the last entries of the log. It could serve a shard that the
+//! group had handed off, or wait for one that had arrived. The controllers' record does not say how
+//! far the others were, because groups report late. But nobody was ahead of the newest
+//! configuration.
+
+use super::wire::MoveReply;
+use super::{Mover, plan};
+use ctrler_client::config::{ConfigNum, GroupId};
+use kv_machine::command::{Ack, Command};
+use std::time::Duration;
+use tracing::info;
+
+/// Pause between two looks at the controllers' record.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Time limit for one request to the controllers.
+const CONTROL: Duration = Duration::from_secs(5);
+
+impl Mover {
+    /// Returns once nothing is missing that the group may have settled with others.
+    pub async fn catch_up(&self) {
+        let mut target = None;
+        while self.replica.is_catching_up() {
+            if target.is_none() {
+                target = self.newest_entered().await;
+            }
+            if let Some(target) = target
+                && self.replica.is_leader()
+                && self.has_caught_up(target).await
+            {
+                info!(group = self.group, "caught up: this group serves again");
+                self.replica.caught_up().await;
+            }
+            world::clock::sleep(PAUSE).await;
+        }
+    }
+
+    /// The newest configuration that a member of this group may have entered. `None`: the
+    /// controllers do not answer.
+    async fn newest_entered(&self) -> Option<ConfigNum> {
+        let record = self.ctrlers.record(self.group, CONTROL).await.ok()?;
+        let (_, _, latest) = self.ctrlers.cluster(CONTROL).await.ok()?;
+        // A group that never joined enters none.
+        Some(record.map_or(0, |_| latest))
+    }
+
+    /// Proposes what is missing and not under way.
+    async fn has_caught_up(&self, target: ConfigNum) -> bool {
+        let Some(pending_work) = self.pending_work().await else {
+            return false;
+        };
+        let Some(commands) = plan::missing(&pending_work, target) else {
+            // Watchers may have seen entries that are lost, and whose ordinals will be used again.
+            return self.wakeup.level() < 3
+                || self.propose(Command::EndFeeds).await == Ok(Ack::Done);
+        };
+        for command in commands {
+            let _ = self.propose(command).await;
+        }
+        false
+    }
+
+    /// Whether the rows of a shard had arrived here and are lost, by the answer of its old owner,
+    /// which gives a shard up only then.
+    pub(super) async fn is_lost(
+        &self,
+        answer: &Result<MoveReply, String>,
+        from: GroupId,
+        num: ConfigNum,
+    ) -> bool {
+        if !self.replica.is_catching_up() {
+            return false;
+        }
+        let gone = match answer {
+            Ok(answer) => *answer == MoveReply::Gone,
+            // It may have left the cluster since.
+            Err(_) => {
+                let record = self.peers.record(from, true).await;
+                record.is_ok_and(|record| plan::recorded(&record, num))
+            }
+        };
+        if gone {
+            world::mark!("mover: a shard that had arrived is lost");
+        }
+        gone
+    }
+}

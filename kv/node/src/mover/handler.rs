@@ -1,0 +1,167 @@
+//! Answers the requests of other groups about migrations.
+
+use super::plan::{self, Step};
+use super::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
+use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use kv_machine::KvMachine;
+use kv_machine::command::Command;
+use kv_machine::inspect::inspect;
+use kv_machine::query::{Answer, PendingWork, PullReply, Query};
+use kv_machine::wakeup::Wakeup;
+use raft::Replica;
+use raft::protocol::NodeId;
+use raft::replica::ProposeError;
+use std::time::Duration;
+use world::clock::{sleep, timeout};
+
+/// Time limit for the command that a request may require.
+const PROPOSE: Duration = Duration::from_secs(2);
+/// Longest time for which the changes of the group wait for each step of a freeze.
+const CLOSED: Duration = Duration::from_secs(1);
+/// Pause between two looks meanwhile.
+const PAUSE: Duration = Duration::from_millis(1);
+
+/// What a member needs to answer requests of other groups.
+pub struct MoveHandler<'a> {
+    /// This group.
+    pub group: GroupId,
+    /// The replica.
+    pub replica: &'a Replica<KvMachine>,
+    /// Notified when another group is in a newer configuration, or reports an arrival.
+    pub wakeup: &'a Wakeup,
+}
+
+impl MoveHandler<'_> {
+    /// Answers an encoded [`MoveCall`].
+    pub async fn answer(&self, body: &[u8]) -> MoveReply {
+        let Some(ask) = MoveCall::from_bytes(body) else {
+            return MoveReply::Malformed;
+        };
+        let answer = self.serve(&ask).await.unwrap_or_else(|answer| answer);
+        // A follower may lag. What it does know is true: rows of a frozen copy, sizes, and
+        // arrivals. Every other answer must come from the leader. That includes the rows of a
+        // round, because the leader has the brake.
+        let known = match (&answer, &ask.request) {
+            (MoveReply::Rows(_) | MoveReply::Size(_), _) => true,
+            (MoveReply::Installed(found), MoveRequest::Installed { shards }) => {
+                found.len() == shards.len()
+            }
+            _ => false,
+        };
+        let leads = self.replica.is_leader();
+        if known && !leads {
+            world::mark!("mover: a member that does not lead answers");
+        }
+        if let (MoveReply::Delta(delta), MoveRequest::Copy { shard, .. }) = (&answer, &ask.request)
+        {
+            self.wakeup.brake().sent(*shard, delta);
+        }
+        if known || leads {
+            return answer;
+        }
+        self.leader(self.replica.leader().0)
+    }
+
+    fn leader(&self, leader: Option<NodeId>) -> MoveReply {
+        MoveReply::NotLeader(leader.and_then(|node| self.replica.address(node)))
+    }
+
+    async fn query<T: TryFrom<Answer>>(&self, query: &Query) -> Result<T, MoveReply> {
+        let answer = inspect(self.replica, query.clone()).await;
+        answer.ok_or(MoveReply::Busy)
+    }
+
+    /// `Err` is an answer, too: it ends the processing early.
+    async fn serve(&self, ask: &MoveCall) -> Result<MoveReply, MoveReply> {
+        let pending_work: PendingWork = self.query(&Query::PendingWork).await?;
+        let me = pending_work.uid.map(|uid| GroupRef {
+            group: self.group,
+            uid,
+        });
+        if ask.num > pending_work.config {
+            world::mark!("mover: asked by a group that is ahead");
+            self.wakeup.newer();
+        }
+        let query = match plan::judge(ask, me) {
+            Step::MoveReply(answer) => return Ok(answer),
+            Step::Query(query) => query,
+        };
+        match &ask.request {
+            MoveRequest::Installed { .. } => Ok(MoveReply::Installed(self.query(&query).await?)),
+            MoveRequest::Size { .. } => Ok(MoveReply::Size(self.query(&query).await?)),
+            MoveRequest::Pull { shard, .. }
+            | MoveRequest::PullAt { shard, .. }
+            | MoveRequest::Copy { shard, .. } => {
+                let reply: PullReply = self.query(&query).await?;
+                let command = match plan::pulled(reply, *shard, ask.num) {
+                    Ok(answer) => return Ok(answer),
+                    // The journal may lack changes that the new owner has from lost members. The
+                    // group is about to freeze the shard, which drops the journal.
+                    Err(Command::Turn(_)) if self.replica.is_catching_up() => {
+                        return Ok(MoveReply::Busy);
+                    }
+                    Err(command) => command,
+                };
+                match (command, &ask.request) {
+                    (command, MoveRequest::Copy { .. }) => self.propose(command).await?,
+                    _ => self.freeze_plain(*shard, ask.num, &query).await?,
+                }
+                let reply: PullReply = self.query(&query).await?;
+                plan::pulled(reply, *shard, ask.num).map_err(|_| MoveReply::Busy)
+            }
+            MoveRequest::Arrived { .. } => {
+                // Nothing is deleted because of this message: without TLS anybody can send it. It
+                // only makes the mover ask the new owner, at the address that the controllers have.
+                let leaving: Vec<ShardId> = self.query(&query).await?;
+                if !leaving.is_empty() {
+                    self.wakeup.arrived();
+                }
+                Ok(MoveReply::Noted)
+            }
+        }
+    }
+
+    /// Freezes a shard for a new owner that cannot copy in rounds, unless it has got what only
+    /// rounds carry since `pull` was answered.
+    async fn freeze_plain(
+        &self,
+        shard: ShardId,
+        num: ConfigNum,
+        pull: &Query,
+    ) -> Result<(), MoveReply> {
+        if self.wakeup.level() >= 4 {
+            return self.propose(Command::FreezePlain { shard, num }).await;
+        }
+        // No entry of this level judges that. So none may come between the look and the freeze.
+        let (door, id) = (self.wakeup.door(), world::random::random_u64().into());
+        let term = self.replica.leader().1;
+        if !self.replica.is_leader() || !door.close(id, CLOSED).await {
+            return Err(MoveReply::Busy);
+        }
+        let frozen = async {
+            // A change whose time ran out has left the door, and may still be committed.
+            let last = self.replica.status().last;
+            while self.replica.status().applied < last {
+                sleep(PAUSE).await;
+            }
+            let is_plain = self.query::<PullReply>(pull).await? == PullReply::Freeze;
+            match is_plain && self.replica.leader().1 == term && door.keep_closed(id, CLOSED) {
+                true => self.propose(Command::Freeze { shard, num }).await,
+                false => Ok(()),
+            }
+        };
+        let frozen = timeout(CLOSED, frozen).await;
+        door.open(id);
+        frozen.unwrap_or(Err(MoveReply::Busy))
+    }
+
+    /// Commits a command. It may be refused because an earlier one has done the same: the caller
+    /// looks at the state again.
+    async fn propose(&self, command: Command) -> Result<(), MoveReply> {
+        match self.replica.propose_own(command.to_bytes(), PROPOSE).await {
+            Ok(_) => Ok(()),
+            Err(ProposeError::NotLeader { leader }) => Err(self.leader(leader)),
+            Err(_) => Err(MoveReply::Busy),
+        }
+    }
+}

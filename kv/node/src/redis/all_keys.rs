@@ -1,0 +1,331 @@
+//! Commands on all keys of a port: SCAN, KEYS, RANDOMKEY, DBSIZE and FLUSHALL. None is atomic, and
+//! none returns a part without an error. A cluster may have 16 384 shards: they are asked side by
+//! side.
+
+use super::errors::not_an_integer;
+use super::store::{Kind, Store, in_part};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use kv_client::api::Sieve;
+use kv_client::slot::shard_of;
+use kv_client::{Client, ShardSize, slot};
+use kv_redis::table::AllKeys;
+use kv_redis::{Reply, glob, number};
+use std::collections::BTreeMap;
+
+/// Keys that SCAN looks at when the client names no number.
+const SCAN_COUNT: i64 = 10;
+/// Keys looked at in one step of KEYS, and at most in one SCAN.
+const STEP: usize = 1000;
+/// Most shards that one command asks at once. The others wait.
+const WIDTH: usize = 256;
+/// Most rounds of one step. It then returns what it has, and a cursor.
+const ROUNDS: usize = 16;
+/// Bytes of the keys that KEYS returns, each with the memory of its place in the reply.
+const MAX_KEYS_BYTES: usize = 8 << 20;
+/// Longest pattern, bytes: matching takes up to its length times that of a key.
+const MAX_PATTERN: usize = 1 << 10;
+
+/// Answers one of these commands.
+pub(super) async fn answer(store: &Store, database: u8, asked: AllKeys, args: &[Bytes]) -> Reply {
+    let (sieve, flushed) = (
+        Sieve {
+            database,
+            kind: None,
+        },
+        (asked == AllKeys::FlushDatabase).then_some(database),
+    );
+    let result = match asked {
+        AllKeys::Scan => scan(store, sieve, args).await,
+        AllKeys::Keys => keys(store, sieve, &args[0])
+            .await
+            .map(|all| Reply::Array(all.into_iter().map(Reply::Bulk).collect())),
+        AllKeys::Size => size(store)
+            .await
+            .map(|all| Reply::Integer(all.get(&database).map_or(0, |(keys, _)| *keys as i64))),
+        AllKeys::Random => random_key(store, sieve).await,
+        AllKeys::Flush | AllKeys::FlushDatabase => match args {
+            [] => flush(store, flushed).await,
+            [mode] if mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async") => {
+                flush(store, flushed).await
+            }
+            _ => Err(Reply::error("syntax error")),
+        },
+    };
+    result.unwrap_or_else(|error| error)
+}
+
+/// The shards whose keys a port lists. A cursor is a place in the order of all keys: hash slot,
+/// then a hash of the key.
+struct Listed<'a> {
+    store: &'a Store,
+    /// In their order. On the cluster port those of this group.
+    shards: Vec<ShardId>,
+    /// Number of shards of the cluster.
+    total: u32,
+    sieve: Sieve,
+}
+
+impl<'a> Listed<'a> {
+    async fn of(store: &'a Store, sieve: Sieve) -> Result<Listed<'a>, Reply> {
+        let total = store.shards().await?;
+        let shards = match store.kind() {
+            Kind::Proxy => (0..total).collect(),
+            Kind::Cluster => store
+                .own_sizes()
+                .await?
+                .iter()
+                .filter(|size| size.database == 0)
+                .map(|size| size.shard)
+                .collect(),
+        };
+        Ok(Listed {
+            store,
+            shards,
+            total,
+            sieve,
+        })
+    }
+
+    /// The cursor before all keys of a shard.
+    fn start(&self, shard: ShardId) -> u64 {
+        u64::from(slot::slots(shard, self.total).0) << 32
+    }
+
+    /// About `count` keys from a cursor on, and the next cursor unless they were the last. Each
+    /// round that finds too few asks twice as many shards.
+    async fn step(&self, cursor: u64, count: usize) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
+        let slot = (cursor >> 32).min(slot::SLOTS.into()) as u32;
+        let first = shard_of(slot, self.total);
+        let mut rest = &self.shards[self.shards.partition_point(|shard| *shard < first)..];
+        let (mut found, mut from, mut width) = (Vec::new(), cursor, 1);
+        for round in 0..ROUNDS {
+            let asked = &rest[..width.min(rest.len())];
+            let each = (count - found.len()).div_ceil(width).max(count.min(4)) as u32;
+            let scan = |shard: &ShardId| {
+                self.store
+                    .scan(*shard, from.max(self.start(*shard)), each, self.sieve)
+            };
+            let answers = join_all(asked.iter().map(scan)).await;
+            width = (2 * width).min(WIDTH);
+            for answer in answers {
+                let (keys, behind) = match answer {
+                    Ok(answer) => answer,
+                    Err(error) if round == 0 => return Err(error),
+                    // The next step begins at this shard, and reports it.
+                    Err(_) => return Ok((found, Some(from.max(self.start(rest[0]))))),
+                };
+                found.extend(keys);
+                match behind {
+                    Some(behind) => (from, width) = (behind, width.div_ceil(4)),
+                    None => rest = &rest[1..],
+                }
+                if behind.is_some() || found.len() >= count {
+                    break;
+                }
+            }
+            if rest.is_empty() || found.len() >= count {
+                break;
+            }
+        }
+        Ok((
+            found,
+            rest.first().map(|shard| from.max(self.start(*shard))),
+        ))
+    }
+}
+
+/// The arguments of `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
+pub(super) struct Scan<'a> {
+    cursor: u64,
+    count: usize,
+    pub(super) pattern: Option<&'a Bytes>,
+    /// `None`: the type is unknown.
+    pub(super) sieve: Option<Sieve>,
+}
+
+pub(super) fn parse_scan(mut sieve: Sieve, args: &[Bytes]) -> Result<Scan<'_>, Reply> {
+    let invalid = || Reply::error("invalid cursor");
+    let cursor = number::integer(&args[0]).and_then(|c| u64::try_from(c).ok());
+    let cursor = cursor.ok_or_else(invalid)?;
+    let (mut pattern, mut count, mut of_kind) = (None, SCAN_COUNT, true);
+    for option in args[1..].chunks(2) {
+        match (&option[0].to_ascii_lowercase()[..], option.get(1)) {
+            (b"match", Some(given)) => pattern = Some(check_pattern(given)?),
+            (b"count", Some(given)) => {
+                count = number::integer(given).ok_or_else(not_an_integer)?;
+                if count < 1 {
+                    return Err(Reply::error("syntax error"));
+                }
+            }
+            (b"type", Some(given)) => {
+                sieve.kind = kv_redis::Kind::named(given);
+                of_kind = sieve.kind.is_some();
+            }
+            _ => return Err(Reply::error("syntax error")),
+        }
+    }
+    let (count, sieve) = (count.min(STEP as i64) as usize, of_kind.then_some(sieve));
+    Ok(Scan {
+        cursor,
+        count,
+        pattern,
+        sieve,
+    })
+}
+
+async fn scan(store: &Store, all: Sieve, args: &[Bytes]) -> Result<Reply, Reply> {
+    let Scan {
+        cursor,
+        count,
+        pattern,
+        sieve,
+    } = parse_scan(all, args)?;
+    let (mut found, next) = Listed::of(store, sieve.unwrap_or(all))
+        .await?
+        .step(cursor, count)
+        .await?;
+    found.retain(|key| sieve.is_some() && pattern.is_none_or(|p| glob::matches(p, key, false)));
+    let keys = found.into_iter().map(Reply::Bulk).collect();
+    Ok(Reply::Array(vec![
+        Reply::bulk(next.unwrap_or(0).to_string()),
+        Reply::Array(keys),
+    ]))
+}
+
+fn check_pattern(pattern: &Bytes) -> Result<&Bytes, Reply> {
+    match pattern.len() {
+        0..=MAX_PATTERN => Ok(pattern),
+        len => Err(Reply::error(format_args!(
+            "a pattern of {len} bytes: the limit is {MAX_PATTERN}"
+        ))),
+    }
+}
+
+pub(super) async fn keys(
+    store: &Store,
+    sieve: Sieve,
+    pattern: &Bytes,
+) -> Result<Vec<Bytes>, Reply> {
+    let pattern = check_pattern(pattern)?;
+    let listed = Listed::of(store, sieve).await?;
+    let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(0));
+    while let Some(from) = cursor {
+        let (mut keys, next) = listed.step(from, STEP).await?;
+        keys.retain(|key| glob::matches(pattern, key, false));
+        bytes += keys
+            .iter()
+            .map(|key| key.len() + size_of::<Reply>())
+            .sum::<usize>();
+        if bytes > MAX_KEYS_BYTES {
+            return Err(Reply::error(format_args!(
+                "too many keys for one reply: at least {bytes} bytes, with {} on top of each key, and the \
+                 limit is {MAX_KEYS_BYTES}; use SCAN",
+                size_of::<Reply>()
+            )));
+        }
+        found.extend(keys);
+        cursor = next;
+        tokio::task::yield_now().await;
+    }
+    Ok(found)
+}
+
+/// Some keys of a slot.
+pub(super) async fn of_slot(store: &Store, slot: u32, count: usize) -> Result<Vec<Bytes>, Reply> {
+    let shard = shard_of(slot, store.shards().await?);
+    let (mut found, mut cursor) = (Vec::new(), Some(u64::from(slot) << 32));
+    while let Some(from) = cursor.filter(|from| (from >> 32) as u32 == slot)
+        && found.len() < count
+    {
+        // Most slots have few keys, and the step would read on into the next ones.
+        let step = (2 * found.len()).clamp(16, STEP);
+        let (keys, next) = store
+            .scan(shard, from, step as u32, Sieve::default())
+            .await?;
+        found.extend(keys.into_iter().filter(|key| slot::slot(key) == slot));
+        cursor = next;
+    }
+    found.truncate(count);
+    Ok(found)
+}
+
+/// The sizes of the shards of a port.
+async fn sizes(store: &Store) -> Result<Vec<ShardSize>, Reply> {
+    match store.kind() {
+        Kind::Cluster => store.own_sizes().await,
+        Kind::Proxy => store.sizes((0..store.shards().await?).collect()).await,
+    }
+}
+
+/// Of each database that has keys: their number, and that of those with a deadline. Keys that have
+/// expired count until they are deleted.
+pub(super) async fn size(store: &Store) -> Result<BTreeMap<u8, (u64, u64)>, Reply> {
+    let mut all = BTreeMap::<u8, (u64, u64)>::new();
+    for size in sizes(store).await?.iter().filter(|size| size.keys > 0) {
+        let sum = all.entry(size.database).or_default();
+        *sum = (sum.0 + size.keys, sum.1 + size.expiring);
+    }
+    Ok(all)
+}
+
+async fn random_key(store: &Store, sieve: Sieve) -> Result<Reply, Reply> {
+    let mut sizes = sizes(store).await?;
+    sizes.retain(|size| size.keys > 0 && size.database == sieve.database);
+    let total = store.shards().await?;
+    let drawn = world::random::random_u64();
+    let start = drawn as usize % sizes.len().max(1);
+    sizes.rotate_left(start);
+    for ShardSize { shard, .. } in sizes {
+        let (first, last) = slot::slots(shard, total);
+        let slots = u64::from(last - first + 1);
+        let place = (u64::from(first) + (drawn >> 32) % slots) << 32 | (drawn & 0xffff_ffff);
+        let shards = vec![shard];
+        let listed = Listed {
+            store,
+            shards,
+            total,
+            sieve,
+        };
+        // From a random place on, then from the beginning. Keys may have expired.
+        for mut cursor in [Some(place), Some(0)] {
+            let mut count = 1;
+            while let Some(from) = cursor {
+                let (keys, next) = listed.step(from, count).await?;
+                count = STEP;
+                if let Some(key) = keys.into_iter().next() {
+                    return Ok(Reply::Bulk(key));
+                }
+                cursor = next;
+            }
+        }
+    }
+    Ok(Reply::Null)
+}
+
+/// Empties the shards of a port, with one write for each that has keys. On the cluster port those
+/// that come or go count too: their writes follow them.
+async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
+    let shards = match store.kind() {
+        Kind::Proxy => (0..store.shards().await?).collect(),
+        Kind::Cluster => store.present_shards().await?,
+    };
+    // A shard that is empty now is left out, so no earlier write may be on its way there.
+    store.settle().await?;
+    let mut sizes = store.sizes(shards).await?;
+    sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));
+    sizes.dedup_by_key(|size| size.shard);
+    let several = sizes.len() > 1;
+    let flushes = sizes.into_iter().map(|ShardSize { shard, .. }| {
+        store.change(shard, move |client: Client| async move {
+            client.flush_database(shard, database).await
+        })
+    });
+    let mut flushes = futures_util::stream::iter(flushes).buffer_unordered(WIDTH);
+    while let Some(result) = flushes.next().await {
+        result.map_err(|error| if several { in_part(&error) } else { error })?;
+    }
+    Ok(Reply::ok())
+}

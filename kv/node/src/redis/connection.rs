@@ -1,0 +1,440 @@
+//! A connection: bytes in, commands in their order, replies out in the same order.
+//!
+//! The commands of a pipeline take effect one after the other. Consecutive writes go together,
+//! so that they share a log entry, and consecutive reads are served at one moment. Between a write
+//! and a read the connection waits. A read with a long reply takes effect when it is repeated, so
+//! nothing behind it begins before that.
+//!
+//! Many clients send a whole pipeline before they read a reply. While such a client takes none, no
+//! command is begun, and what it sends is kept as a backlog: requests are small where replies are
+//! large. When the backlog is full, every command that is not begun gets an error.
+
+mod ahead;
+mod inbox;
+mod intake;
+mod long;
+mod outbox;
+mod pending;
+mod pushes;
+mod watch;
+
+use super::port::Port;
+use super::pubsub::Announced;
+use super::session::{Begun, Done, LongRead, Phase, SHORT, Session, Shown};
+use super::stop::Running;
+use ahead::{Ahead, Request};
+use bytes::Bytes;
+use inbox::Inbox;
+use intake::Intake;
+use kv_redis::Reply;
+use outbox::Outbox;
+use pending::{Pending, Work};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::sync::OwnedSemaphorePermit;
+use watch::{Verdict, Watch};
+use world::clock::{Instant, now};
+use world::net::{BoxFuture, Connection, FLOOR, Incoming, Memory, Stream};
+use world::sync::uninterrupted;
+
+/// Commands of one connection that are under way at once. Beyond, no further one is begun.
+const MAX_PENDING: usize = 256;
+/// Bytes counted for a command under way besides its arguments and its reply.
+const COMMAND_BYTES: usize = 1 << 10;
+/// Commands, and KiB read, after which other tasks get a turn. The runtime must not decide that: it
+/// would reorder commands that were just begun.
+const TURN: usize = 512;
+/// Commands for which an idle connection keeps room in its queues.
+const IDLE_ROOM: usize = 4;
+
+/// Serves one connection to its end.
+pub(super) async fn serve(port: Arc<Port>, incoming: Incoming, running: Running) {
+    let accepted = tokio::select! {
+        biased;
+        accepted = Box::pin(incoming.accept()) => accepted,
+        () = running.stops() => None,
+    };
+    let Some(mut connection) = accepted else {
+        return;
+    };
+    {
+        let local = connection.stream.local_addr().ok();
+        let session = Session::new(port.clone(), connection.peer, local);
+        let killed = session.killed();
+        let mut served = Served::new(&port, session, &mut connection);
+        tokio::select! {
+            biased;
+            () = killed.notified() => {}
+            // Whatever ended it, the client sees that it is closed.
+            _ = uninterrupted(served.run(&running)) => {}
+        }
+    }
+    connection.close().await;
+}
+
+/// A long reply, and what it holds until it is in the outbox.
+type Long = (Shown, Option<OwnedSemaphorePermit>);
+
+/// The bytes of a command in its connection's account, and those that it has of
+/// [`Shared::executing`](super::port::Shared).
+type Size = (usize, Option<OwnedSemaphorePermit>);
+
+struct Served<'a> {
+    port: &'a Port,
+    session: Session,
+    socket: &'a mut Stream,
+    memory: &'a mut Memory,
+    inbox: Inbox,
+    outbox: Outbox,
+    watch: Watch,
+    intake: Intake,
+    /// Commands begun, in order.
+    pending: Pending,
+    /// Commands before those that are done, and wait for room in the outbox.
+    done: VecDeque<Done>,
+    /// Bytes counted for each command of `done`, `pending` and `next`, and for all.
+    sizes: VecDeque<Size>,
+    pending_bytes: usize,
+    /// Of the commands under way.
+    phase: Phase,
+    /// A command that waits until none is under way.
+    next: Option<(Phase, Work)>,
+    /// Requests that must not be begun before that.
+    ahead: Ahead,
+    /// On a new server: until it has heard who the users are, commands about keys wait for this.
+    hearing: Option<BoxFuture<()>>,
+    /// A long reply. It goes to the outbox when that is empty: a connection that waits for memory
+    /// with replies unsent would block others.
+    long: Option<Long>,
+    /// Requests behind all those that were refused, and the error that each is still to get.
+    refused: u64,
+    refusal: Reply,
+    /// What is left of its turn ([`TURN`]).
+    turn: usize,
+    /// The last attempt to read found no memory.
+    starved: bool,
+    /// It was one to read ahead; the backlog had no memory, or had reached its limit.
+    reads_ahead: bool,
+    backlog_starved: bool,
+    backlog_full: bool,
+}
+
+impl<'a> Served<'a> {
+    fn new(port: &'a Port, session: Session, connection: &'a mut Connection) -> Served<'a> {
+        Served {
+            port,
+            hearing: session.hearing(),
+            session,
+            socket: &mut connection.stream,
+            memory: &mut connection.memory,
+            inbox: Inbox::default(),
+            outbox: Outbox::default(),
+            watch: Watch::new(),
+            intake: Intake::Open,
+            pending: Pending::default(),
+            done: VecDeque::new(),
+            sizes: VecDeque::new(),
+            pending_bytes: 0,
+            phase: Phase::Any,
+            next: None,
+            ahead: Ahead::default(),
+            long: None,
+            refused: 0,
+            refusal: Reply::Null,
+            turn: TURN,
+            starved: false,
+            reads_ahead: false,
+            backlog_starved: false,
+            backlog_full: false,
+        }
+    }
+
+    async fn run(&mut self, running: &Running) -> io::Result<()> {
+        let mut stops = pin!(running.stops());
+        loop {
+            let poll = |cx: &mut Context<'_>| {
+                if self.watch.stops.is_none() && stops.as_mut().poll(cx).is_ready() {
+                    self.watch.stops = Some(now());
+                    self.session.hang_up();
+                }
+                self.poll(cx)
+            };
+            match poll_fn(poll).await? {
+                // In a box, so that an idle connection is small.
+                Some(read) => Box::pin(self.repeat(read)).await,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Does what can be done. Ready with a read whose long reply has its memory now, or with `None`
+    /// when the connection ends.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Box<LongRead>>>> {
+        self.turn = TURN;
+        (self.hearing).take_if(|hearing| hearing.as_mut().poll(cx).is_ready());
+        // Before a blocked command may pop: its client may be gone.
+        while self.session.is_blocked() && self.turn > TURN / 2 && self.read(cx)? {
+            self.turn = self.turn.saturating_sub(1);
+        }
+        loop {
+            // All replies that are ready leave in one write.
+            while self.turn > 0 && (self.collect(cx) | self.begin() | self.read(cx)?) {
+                self.turn = self.turn.saturating_sub(1);
+            }
+            if self.sizes.is_empty() && self.inbox.silent().is_some() && self.inbox.half().is_none()
+            {
+                self.session.caught_up();
+            }
+            if !self.feed(cx) || !self.deliver(cx) {
+                return Poll::Ready(Ok(None));
+            }
+            let (keep, stats) = (self.held_back(), &self.port.instruments.stats);
+            stats.note_buffers([0, self.outbox.held()]);
+            let written = self.outbox.write(self.socket, keep, cx)?;
+            let mut again = written > 0;
+            if again {
+                self.watch.active = now();
+                stats.tick(self.watch.active);
+                stats.sent.add(written as u64);
+            }
+            match self.poll_long(cx) {
+                Poll::Ready(Some(read)) => return Poll::Ready(Ok(Some(read))),
+                Poll::Ready(None) => again = true,
+                Poll::Pending => {}
+            }
+            if matches!(self.intake, Intake::Closed) && self.is_idle() {
+                return Poll::Ready(Ok(None));
+            }
+            match self.judge() {
+                Verdict::Continue => {}
+                Verdict::Changed => again = true,
+                Verdict::Close(limited) => {
+                    self.port.pressure.note(limited);
+                    return Poll::Ready(Ok(None));
+                }
+            }
+            if self.turn == 0 {
+                cx.waker().wake_by_ref();
+            }
+            if self.turn == 0 || !again {
+                self.rest(cx);
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Gives back what is not needed while the task sleeps.
+    fn rest(&mut self, cx: &mut Context<'_>) {
+        if self.sizes.is_empty() && self.sizes.capacity() > IDLE_ROOM {
+            self.pending = Pending::default();
+            (self.done, self.sizes) = Default::default();
+        }
+        let held = self.held();
+        self.memory.settle(held, self.inbox.backlog());
+        self.set_alarm(cx);
+    }
+
+    /// Bytes of memory that the connection takes, without its backlog.
+    fn held(&self) -> usize {
+        let requests = self.inbox.held() + self.ahead.held();
+        requests + self.pending_bytes + self.outbox.held() + self.session.held()
+    }
+
+    /// Whether nothing is under way, and all replies are sent.
+    fn is_idle(&self) -> bool {
+        self.is_answered() && self.ahead.is_empty() && self.refused == 0
+    }
+
+    /// Whether the replies to all commands that were begun are sent.
+    fn is_answered(&self) -> bool {
+        self.sizes.is_empty() && self.long.is_none() && self.outbox.is_empty()
+    }
+
+    fn is_under_way(&self) -> bool {
+        !self.pending.is_empty() || !self.done.is_empty() || self.repeats()
+    }
+
+    /// Whether the next reply can be taken in.
+    fn takes_reply(&self) -> bool {
+        self.long.is_none() && self.outbox.has_room()
+    }
+
+    /// Whether another command may be begun. One at a time always may, whatever others hold.
+    fn has_room(&mut self) -> bool {
+        let may = self.next.is_none() && self.phase != Phase::Alone;
+        let bytes = self.held() + COMMAND_BYTES + SHORT;
+        (may && self.sizes.len() < MAX_PENDING && self.takes_reply())
+            && (self.is_answered() || self.memory.try_hold(bytes))
+    }
+
+    /// Begins the commands that have arrived, as far as their order allows. Returns whether there
+    /// were any.
+    fn begin(&mut self) -> bool {
+        let mut began = false;
+        if !self.is_under_way() {
+            self.phase = Phase::Any;
+            if let Some((phase, command)) = self.next.take() {
+                self.push(phase, command);
+                began = true;
+            }
+        }
+        while self.turn > 0
+            && let Some(request) = self.next_request()
+        {
+            (self.turn, began) = (self.turn - 1, true);
+            match (request.words, &self.intake) {
+                (Ok(words), Intake::Open) => self.begin_one(words, request.announced),
+                (Ok(_), _) => self.refused += 1,
+                (Err(error), Intake::Open) => {
+                    self.close_intake();
+                    self.push_done(Done::reply(error));
+                }
+                (Err(_), _) => self.close_intake(),
+            }
+        }
+        self.look_ahead();
+        began
+    }
+
+    /// The next request, if it may be begun now.
+    fn next_request(&mut self) -> Option<Request> {
+        let open = match self.intake {
+            Intake::Closed => return None,
+            Intake::Refusing => false,
+            Intake::Open => true,
+        };
+        // Without bytes the parser is asked anyway: it finds that the connection must read.
+        let arrived = !self.ahead.is_empty() || self.inbox.has_bytes();
+        if open && arrived && !self.has_room() {
+            return None;
+        }
+        if let Some(first) = self.ahead.first() {
+            return match open && self.is_early(first) {
+                true => None,
+                false => self.ahead.pop(),
+            };
+        }
+        let request = self.parse()?;
+        if open && self.is_early(&request) {
+            self.ahead.push(request, &self.session);
+            return None;
+        }
+        Some(request)
+    }
+
+    /// Whether a request must wait before it is begun.
+    fn is_early(&self, request: &Request) -> bool {
+        request.words.as_ref().is_ok_and(|words| {
+            self.hearing.is_some() && Session::needs_users(words)
+                || self.is_under_way() && Session::changes_replies(words)
+        })
+    }
+
+    fn begin_one(&mut self, request: Vec<Bytes>, announced: Option<Announced>) {
+        let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
+        let size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
+        let held = self.session.held();
+        let begun = self.session.begin(request, announced);
+        // A transaction takes its memory along. Outside of the account while there is room: it may
+        // wait for others whose replies wait for this connection's memory.
+        let queued = held.saturating_sub(self.session.held());
+        let size = match self.port.shared.execute(queued) {
+            Some(permit) => (size, Some(permit)),
+            None => (size + queued, None),
+        };
+        match begun {
+            Begun::Now(done) => self.push_done(done),
+            Begun::Quit(done) => {
+                self.close_intake();
+                self.push_done(done);
+            }
+            Begun::Later(phase, command) => self.queue(phase, Work::Future(command), size),
+            Begun::Write(write) => {
+                self.queue(self.session.phase_of(&write.ops), Work::Write(write), size)
+            }
+            Begun::Read(read) => self.queue(Phase::Read, Work::Read(read), size),
+        }
+        let hoards = self.session.held() > FLOOR;
+        self.watch.hoards = hoards.then(|| self.watch.hoards.unwrap_or_else(now));
+    }
+
+    /// Lets a command of `size` bytes run, now or when those before it have ended.
+    fn queue(&mut self, phase: Phase, command: Work, (size, permit): Size) {
+        let goes = self.phase.goes_with(phase) || !self.is_under_way();
+        let reply = if matches!(command, Work::Write(_)) {
+            0
+        } else {
+            SHORT
+        };
+        self.count((size + reply, permit));
+        match goes {
+            true => self.push(phase, command),
+            false => self.next = Some((phase, command)),
+        }
+    }
+
+    fn count(&mut self, size: Size) {
+        self.pending_bytes += size.0;
+        self.sizes.push_back(size);
+    }
+
+    fn push(&mut self, phase: Phase, command: Work) {
+        self.phase = phase;
+        self.pending.push(command, &self.session);
+    }
+
+    fn push_done(&mut self, done: Done) {
+        if self.sizes.is_empty() && self.takes_reply() {
+            return self.finish(done, now());
+        }
+        self.count((COMMAND_BYTES + done.size(), None));
+        self.pending.push(Work::Ready(done), &self.session);
+    }
+
+    /// Drives the commands under way, and takes their replies in as far as there is room. Returns
+    /// whether there were any.
+    fn collect(&mut self, cx: &mut Context<'_>) -> bool {
+        let repeats = self.repeats();
+        (self.pending).drive(&self.session, (&mut self.done, repeats), cx);
+        let mut collected = None;
+        while self.takes_reply() {
+            if let Some(done) = self.done.pop_front() {
+                self.pending_bytes -= self.sizes.pop_front().map_or(0, |size| size.0);
+                self.finish(done, *collected.get_or_insert_with(now));
+            } else if self.refused > 0 && self.sizes.is_empty() {
+                self.refused -= 1;
+                let done = Done::reply(self.refusal.clone());
+                self.finish(done, *collected.get_or_insert_with(now));
+            } else {
+                break;
+            }
+        }
+        collected.is_some()
+    }
+
+    /// Takes a reply in, and puts it behind the others.
+    fn finish(&mut self, done: Done, at: Instant) {
+        if let Some(shown) = self.session.finish(done, at) {
+            self.show(shown);
+        }
+    }
+
+    fn show(&mut self, shown: Long) {
+        let is_short = shown.0.size() <= SHORT;
+        match shown {
+            (Shown::Reply(reply), _) if is_short => self.put(&reply),
+            (Shown::Pushes(lists), _) if is_short => {
+                self.outbox.push(&lists, self.session.protocol())
+            }
+            long => self.long = Some(long),
+        }
+    }
+
+    fn put(&mut self, reply: &Reply) {
+        self.outbox.put(reply, self.session.protocol());
+    }
+}

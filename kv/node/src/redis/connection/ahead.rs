@@ -1,0 +1,100 @@
+//! Requests that are parsed, and wait until those before them have ended.
+//!
+//! Mostly there is at most one. But clients such as redis-py send one SUBSCRIBE after the other,
+//! and publish without awaiting a confirmation. So a subscriber's requests are parsed ahead, for
+//! publishers to know of them.
+
+use super::{COMMAND_BYTES, Served};
+use crate::redis::pubsub::Announced;
+use crate::redis::session::{Phase, Session};
+use bytes::Bytes;
+use kv_redis::Reply;
+use std::collections::VecDeque;
+
+/// No more are parsed when those that wait have this many bytes.
+const MAX_BYTES: usize = 256 << 10;
+
+pub(super) struct Request {
+    /// The error is that of the protocol.
+    pub(super) words: Result<Vec<Bytes>, Reply>,
+    pub(super) announced: Option<Announced>,
+    /// Its bytes, if it subscribes or unsubscribes.
+    subscription: Option<usize>,
+}
+
+impl Request {
+    pub(super) fn new(words: Result<Vec<Bytes>, Reply>) -> Request {
+        Request {
+            words,
+            announced: None,
+            subscription: None,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Ahead {
+    requests: VecDeque<Request>,
+    bytes: usize,
+}
+
+impl Ahead {
+    pub(super) fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    /// Bytes of memory of the subscriptions among them.
+    pub(super) fn held(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn first(&self) -> Option<&Request> {
+        self.requests.front()
+    }
+
+    pub(super) fn push(&mut self, mut request: Request, session: &Session) {
+        if let Ok(words) = &request.words
+            && Session::changes_subscriptions(words)
+        {
+            let bytes = COMMAND_BYTES + words.iter().map(Bytes::len).sum::<usize>();
+            (request.subscription, self.bytes) = (Some(bytes), self.bytes + bytes);
+            request.announced = session.announce(words);
+        }
+        self.requests.push_back(request);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Request> {
+        let request = self.requests.pop_front()?;
+        self.bytes -= request.subscription.unwrap_or(0);
+        if self.requests.is_empty() {
+            self.requests = VecDeque::new();
+        }
+        Some(request)
+    }
+
+    /// Drops all, and returns their number.
+    pub(super) fn clear(&mut self) -> usize {
+        std::mem::take(self).requests.len()
+    }
+}
+
+impl Served<'_> {
+    /// Parses what follows a subscription, up to the first other request: that may be a PUBLISH,
+    /// which must not wait for what lies behind it.
+    pub(super) fn look_ahead(&mut self) {
+        while self.turn > 0 && self.may_look_ahead() {
+            let Some(request) = self.parse() else { break };
+            self.turn -= 1;
+            self.ahead.push(request, &self.session);
+        }
+    }
+
+    fn may_look_ahead(&mut self) -> bool {
+        let follows = match self.ahead.requests.back() {
+            Some(last) => last.subscription.is_some(),
+            None => self.phase == Phase::Alone && self.session.is_subscriber(),
+        };
+        (follows && self.is_open() && self.ahead.bytes < MAX_BYTES)
+            && self.memory.try_hold(self.held() + COMMAND_BYTES)
+    }
+}

@@ -1,0 +1,134 @@
+//! When a connection reads, and what it does with the requests.
+
+use super::Served;
+use super::ahead::Request;
+use super::inbox::Filled;
+use kv_redis::Reply;
+use kv_redis::request::ProtocolError::{LongArgument, LongInline, ManyArguments};
+use raft::measure::Limit;
+use std::fmt::Display;
+use std::io;
+use std::task::Context;
+use world::clock::now;
+
+/// What a connection does with requests.
+pub(super) enum Intake {
+    /// It executes them.
+    Open,
+    /// It answers each with an error, and ends when the client is silent. It executes none again:
+    /// the rest of a transaction must not take effect without its beginning.
+    Refusing,
+    /// It takes no more, and ends when all replies are sent.
+    Closed,
+}
+
+impl Served<'_> {
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.intake, Intake::Open)
+    }
+
+    pub(super) fn may_read_ahead(&self) -> bool {
+        self.is_open() && !self.inbox.is_closed()
+    }
+
+    /// The next request of the inbox, if it is complete.
+    pub(super) fn parse(&mut self) -> Option<Request> {
+        let words = self.inbox.next().transpose()?.map_err(|error| {
+            if matches!(error, ManyArguments(..) | LongArgument(..) | LongInline) {
+                self.port.instruments.measures().hit(Limit::RequestSize);
+            }
+            Reply::error(error)
+        });
+        Some(Request::new(words))
+    }
+
+    /// Reads once, if there is a use for it. Returns whether something has changed.
+    pub(super) fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        let (open, held) = (self.is_open(), self.held());
+        // The end of the stream may lie behind the requests that follow a blocked one.
+        let hides_end = self.session.is_blocked() && !self.inbox.is_dry();
+        self.reads_ahead = self.may_read_ahead() && (self.is_stalled() || hides_end);
+        let filled = match self.intake {
+            Intake::Closed if self.inbox.is_closed() => None,
+            Intake::Closed => Some(self.inbox.discard(self.socket, cx)?),
+            _ if self.reads_ahead => Some(self.inbox.read_ahead(self.socket, self.memory, cx)?),
+            _ if self.inbox.is_over() && !self.ahead.is_empty() => None,
+            // The client may have closed only its own direction: what it asked for is answered.
+            _ if self.inbox.is_over() => {
+                self.close_intake();
+                return Ok(true);
+            }
+            // A long reply asks for memory first.
+            Intake::Open if self.long.is_some() => None,
+            _ if !self.inbox.is_dry() => None,
+            Intake::Open => Some(self.inbox.fill(self.socket, self.memory, held, cx)?),
+            // It must read whatever its replies take, or the client never takes them.
+            Intake::Refusing => {
+                let held = self.inbox.held();
+                Some(self.inbox.fill(self.socket, self.memory, held, cx)?)
+            }
+        };
+        if self.inbox.is_closed() {
+            self.session.hang_up();
+        }
+        let (starved, full) = (
+            matches!(filled, Some(Filled::Starved)),
+            matches!(filled, Some(Filled::Full)),
+        );
+        self.starved = (starved || full) && !self.reads_ahead;
+        (self.backlog_starved, self.backlog_full) =
+            (starved && self.reads_ahead, full && self.reads_ahead);
+        let tried = matches!(filled, Some(Filled::Bytes(_) | Filled::Nothing));
+        if !tried {
+            self.inbox.forget_silence();
+        }
+        if !tried || self.reads_ahead {
+            self.watch.held_back = now();
+        }
+        match filled {
+            Some(Filled::Bytes(bytes)) => {
+                self.watch.active = now();
+                let stats = &self.port.instruments.stats;
+                stats.tick(self.watch.active);
+                stats.received.add(bytes as u64);
+                stats.note_buffers([self.inbox.held() + self.inbox.backlog(), 0]);
+                self.turn = self.turn.saturating_sub(bytes >> 10);
+                // A backlog has a limit, so this does not excuse a client forever.
+                if self.inbox.backlog() > 0 {
+                    self.outbox.moved(bytes);
+                }
+                Ok(true)
+            }
+            // It is the server that keeps the client from finishing its pipeline.
+            Some(Filled::Starved | Filled::Full) if self.reads_ahead => {
+                self.outbox.excuse();
+                Ok(false)
+            }
+            // Nothing is under way that would give memory back.
+            Some(Filled::Full) if open && self.is_answered() => {
+                self.refuse(format_args!(
+                    "a request, or a transaction, has more than {held} bytes: a connection may hold {}",
+                    self.memory.most()
+                ));
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Executes nothing that is not begun.
+    pub(super) fn refuse(&mut self, why: impl Display) {
+        self.refusal = Reply::error(format_args!("not executed: {why}"));
+        self.intake = Intake::Refusing;
+        self.refused = self.ahead.clear() as u64;
+        self.inbox.skip_requests();
+        self.outbox.excuse();
+    }
+
+    /// Takes no further request.
+    pub(super) fn close_intake(&mut self) {
+        self.intake = Intake::Closed;
+        self.ahead.clear();
+        self.inbox.clear();
+    }
+}

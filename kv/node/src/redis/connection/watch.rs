@@ -1,0 +1,217 @@
+//! What the clock decides about a connection: whether its client is too slow or idle, and when it
+//! is closed because the server stops.
+//!
+//! # Closing a connection that is in use
+//!
+//! A client that loses its connection sends its last pipeline again, whole. The protocol does not
+//! say where a pipeline ends, but a client that waits for a reply sends nothing. So a connection
+//! that is to end holds its last replies back until the client has been silent for [`QUIET`]. Then
+//! it takes no further request, and sends them and the end of the stream. What the client sends
+//! next is not executed, so it can be sent again.
+//!
+//! A client that sends without waiting is never silent. It sends again only what has no reply, so
+//! after [`STREAMING`] its connection ends between two requests. A pipeline that takes longer than
+//! [`REFUSE`] gets an error for each remaining command, on which clients do not send it again.
+
+use super::{Intake, Served};
+use std::pin::Pin;
+use std::task::Context;
+use std::time::Duration;
+use world::clock::{Instant, Sleep, now, sleep_until};
+use world::net::socket::READ_BYTES;
+use world::net::{FLOOR, Limited};
+
+/// How often a connection that is not idle is checked.
+const CHECK: Duration = Duration::from_secs(1);
+/// The same for one that is to end.
+const CHECK_LEAVING: Duration = Duration::from_millis(50);
+
+/// A client that has taken nothing for this time may be sending its whole pipeline first.
+const STALL: Duration = Duration::from_millis(20);
+/// One that has taken nothing for this time, and whose backlog is full, has the rest refused. It is
+/// less than the 5 s after which common clients give up.
+const STALL_FULL: Duration = Duration::from_secs(3);
+
+/// A client whose replies do not move for this time is disconnected, and one whose long request is
+/// not complete after it.
+const SLOW: Duration = Duration::from_secs(20);
+/// The same while others wait for the connection's memory.
+const SLOW_CONTENDED: Duration = Duration::from_secs(5);
+/// Least time for the rest of a request after the connection did not read.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// Silence after which a client is taken to have sent all of its pipeline.
+const QUIET: Duration = Duration::from_millis(250);
+/// Bytes of the last replies that are held back until then.
+const HELD_BACK: usize = 64 << 10;
+/// Time after a stop from which a connection ends as soon as it has caught up with its client.
+const STREAMING: Duration = Duration::from_secs(1);
+/// Time after a stop from which requests are refused.
+const REFUSE: Duration = Duration::from_secs(3);
+/// Time after a stop from which requests are not answered.
+const CUT: Duration = Duration::from_secs(6);
+
+/// What the clock has decided.
+pub(super) enum Verdict {
+    Continue,
+    /// The connection takes requests in another way now.
+    Changed,
+    /// It ends at once.
+    Close(Limited),
+}
+
+/// The times that a connection remembers.
+pub(super) struct Watch {
+    /// Since when the server stops.
+    pub(super) stops: Option<Instant>,
+    /// When bytes last passed.
+    pub(super) active: Instant,
+    /// When the connection last did not read, for reasons of its own.
+    pub(super) held_back: Instant,
+    /// Since when a transaction, or watched keys, take memory of the budget.
+    pub(super) hoards: Option<Instant>,
+    alarm: Option<(Instant, Pin<Box<Sleep>>)>,
+}
+
+impl Watch {
+    pub(super) fn new() -> Watch {
+        Watch {
+            stops: None,
+            active: now(),
+            held_back: now(),
+            hoards: None,
+            alarm: None,
+        }
+    }
+
+    /// Has the task woken at `due`, or before.
+    fn wake_by(&mut self, due: Instant, cx: &mut Context<'_>) {
+        self.alarm.take_if(|(set, _)| due < *set);
+        let (_, alarm) = (self.alarm).get_or_insert_with(|| (due, Box::pin(sleep_until(due))));
+        if alarm.as_mut().poll(cx).is_ready() {
+            self.alarm = None;
+            cx.waker().wake_by_ref();
+        }
+    }
+}
+
+fn longer(since: Option<Instant>, time: Duration) -> bool {
+    since.is_some_and(|since| since.elapsed() >= time)
+}
+
+impl Served<'_> {
+    /// Whether the client takes no replies, perhaps because it is still sending.
+    pub(super) fn is_stalled(&self) -> bool {
+        longer(self.outbox.blocked(), STALL)
+    }
+
+    /// Bytes of the last replies that are not sent yet.
+    pub(super) fn held_back(&self) -> usize {
+        let last = self.inbox.is_dry() && self.long.is_none() && !self.starved;
+        match self.is_leaving() && last && self.is_between_requests() {
+            true => HELD_BACK,
+            false => 0,
+        }
+    }
+
+    /// Whether the connection is to end, and still takes requests.
+    fn is_leaving(&self) -> bool {
+        match self.intake {
+            Intake::Open => self.watch.stops.is_some(),
+            Intake::Refusing => true,
+            Intake::Closed => false,
+        }
+    }
+
+    /// Whether the client could be at the end of a pipeline.
+    fn is_between_requests(&self) -> bool {
+        let open = matches!(self.intake, Intake::Open) && self.session.is_in_transaction();
+        !open && self.inbox.half().is_none() && self.ahead.is_empty()
+    }
+
+    pub(super) fn judge(&mut self) -> Verdict {
+        if self.is_leaving() && self.may_end() {
+            self.close_intake();
+            return Verdict::Changed;
+        }
+        if matches!(self.intake, Intake::Open) && longer(self.watch.stops, REFUSE) {
+            self.refuse("the server is stopping");
+            return Verdict::Changed;
+        }
+        if matches!(self.intake, Intake::Open) && self.has_overflowed() {
+            self.port.pressure.note(Limited::LongPipeline);
+            let most = self.port.limits.longest_backlog() >> 20;
+            self.refuse(format_args!(
+                "the pipeline is too long: a connection may send {most} MiB before it reads \
+                 replies, and less while other clients take the memory"
+            ));
+            return Verdict::Changed;
+        }
+        if self.is_stuck() {
+            return Verdict::Close(Limited::Slow);
+        }
+        let timeout = self.idle_timeout().filter(|_| self.is_idle());
+        match timeout.is_some_and(|timeout| self.watch.active.elapsed() >= timeout) {
+            true => Verdict::Close(Limited::Idle),
+            false => Verdict::Continue,
+        }
+    }
+
+    /// Whether a connection that is to end takes no further request from now on.
+    fn may_end(&self) -> bool {
+        let quiet = longer(self.inbox.silent(), QUIET);
+        let streams = longer(self.watch.stops, STREAMING) && self.inbox.is_caught_up();
+        longer(self.watch.stops, CUT)
+            || match self.intake {
+                Intake::Open => (quiet || streams) && self.is_between_requests(),
+                _ => quiet && self.refused == 0,
+            }
+    }
+
+    fn is_contended(&self) -> bool {
+        self.memory.is_contended() || self.session.is_contended()
+    }
+
+    /// Whether the client waits until it has sent everything, and the server cannot read that.
+    fn has_overflowed(&self) -> bool {
+        // A client that cannot send gives up as one that gets no reply does, and sends everything
+        // again. A quarter of the timeout is left for the next check.
+        let starved = longer(Some(self.watch.active), self.port.store.timeout() * 3 / 4);
+        (self.backlog_full && longer(self.outbox.blocked(), STALL_FULL))
+            || (self.backlog_starved && starved)
+    }
+
+    /// Whether the client leaves its replies, or does not finish a request or a transaction: what
+    /// they take is needed by others.
+    fn is_stuck(&self) -> bool {
+        let contended = self.is_contended();
+        let limit = if contended { SLOW_CONTENDED } else { SLOW };
+        let allowed = if contended { FLOOR } else { READ_BYTES };
+        let half = self.inbox.held() > allowed && longer(self.inbox.half(), limit);
+        let hoards = contended && longer(self.watch.hoards, SLOW);
+        let unfinished = (half || hoards) && self.watch.held_back.elapsed() >= GRACE;
+        unfinished || longer(self.outbox.unmoved(), limit)
+    }
+
+    /// Has the task woken when the clock may decide something. An idle connection is never woken,
+    /// unless it has a timeout.
+    pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
+        let at = now();
+        let stalls = self.outbox.blocked().map(|since| since + STALL);
+        let due =
+            if let Some(stalls) = stalls.filter(|_| self.may_read_ahead() && !self.reads_ahead) {
+                stalls
+            } else if self.is_leaving() {
+                at + CHECK_LEAVING
+            } else if !self.is_idle() || self.starved || self.held() > FLOOR {
+                at + CHECK
+            } else {
+                let timeout = self.idle_timeout();
+                let Some(due) = timeout.and_then(|time| self.watch.active.checked_add(time)) else {
+                    return;
+                };
+                due
+            };
+        self.watch.wake_by(due, cx);
+    }
+}

@@ -1,0 +1,20 @@
+//! Error replies that several commands share, in Redis's words.
+
+use kv_redis::Reply;
+use world::net::credentials::DENIED;
+
+pub(super) fn wrong_number(name: &str) -> Reply {
+    Reply::error(format_args!(
+        "wrong number of arguments for '{name}' command"
+    ))
+}
+
+pub(super) fn not_an_integer() -> Reply {
+    Reply::error("value is not an integer or out of range")
+}
+
+/// The reply to a request for which the user lacks a right.
+pub(super) fn noperm(why: String) -> Reply {
+    let why = why.strip_prefix(DENIED).unwrap_or(&why);
+    Reply::Error(format!("NOPERM {why}"))
+}

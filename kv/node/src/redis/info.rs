@@ -1,0 +1,230 @@
+//! What a server says of itself: INFO and CONFIG GET.
+
+use super::all_keys;
+use super::port::Port;
+use super::store::Kind;
+use bytes::Bytes;
+use kv_client::api::MAX_VALUE;
+use kv_redis::{Reply, glob};
+use std::sync::Arc;
+use std::time::Duration;
+use world::clock::{timeout, unix_ms};
+use world::{memory, process};
+
+/// The version of Redis whose replies are given.
+pub(super) const REDIS_VERSION: &str = "7.0.15";
+
+/// How long INFO waits for the groups to count their keys.
+const KEYSPACE_WAIT: Duration = Duration::from_secs(1);
+
+/// Settings that clients ask for, and that cannot be changed.
+const SETTINGS: &[(&str, &str)] = &[
+    ("appendfsync", "always"),
+    ("appendonly", "yes"),
+    ("databases", "16"),
+    ("latency-tracking", "yes"),
+    ("maxmemory", "0"),
+    ("maxmemory-policy", "noeviction"),
+    ("save", ""),
+];
+
+/// CONFIG GET pattern …. `classes`: the setting of notifications, if it was read.
+pub(super) fn config(port: &Port, patterns: &[Bytes], classes: Option<String>) -> Reply {
+    let longest = MAX_VALUE.to_string();
+    let settings = SETTINGS.iter().copied();
+    let settings = settings.chain([("proto-max-bulk-len", &longest[..])]);
+    let limits: Vec<_> = port
+        .settings()
+        .into_iter()
+        .chain(port.instruments.settings())
+        .chain(classes.map(|letters| (super::pubsub::setting::NAME, letters)))
+        .collect();
+    let settings = settings.chain(limits.iter().map(|(name, value)| (*name, &value[..])));
+    let pairs = settings.filter_map(|(name, value)| {
+        let mut patterns = patterns.iter();
+        let asked = patterns.find(|pattern| glob::matches(pattern, name.as_bytes(), true))?;
+        // A name is repeated as it was written.
+        let name = match asked.eq_ignore_ascii_case(name.as_bytes()) {
+            true => Reply::Bulk(Bytes::copy_from_slice(asked)),
+            false => Reply::bulk(name),
+        };
+        Some((name, Reply::bulk(value)))
+    });
+    Reply::Map(pairs.collect())
+}
+
+/// INFO [section …].
+pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
+    let wanted: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_ascii_lowercase()).collect();
+    let wants = |section: &str| {
+        let is_default = !matches!(section, "commandstats" | "latencystats");
+        let names = |word: &Vec<u8>| match &word[..] {
+            b"all" | b"everything" => true,
+            b"default" => is_default,
+            word => word == section.as_bytes(),
+        };
+        (wanted.is_empty() && is_default) || wanted.iter().any(names)
+    };
+    let keyspace = match wants("keyspace") {
+        true => keyspace(port).await,
+        false => Vec::new(),
+    };
+    let mut text = String::new();
+    let mut section = |name: &str, lines: &dyn Fn() -> Vec<String>| {
+        if wants(&name.to_lowercase()) {
+            if !text.is_empty() {
+                text += "\r\n";
+            }
+            text += &format!("# {name}\r\n");
+            for line in lines() {
+                text += &line;
+                text += "\r\n";
+            }
+        }
+    };
+    let status = port.store.status();
+    let cluster = port.kind == Kind::Cluster;
+    let mode = if cluster { "cluster" } else { "standalone" };
+    let leads = port.kind == Kind::Proxy || port.store.leads();
+    let followers = if leads { port.topology.followers() } else { 0 };
+    let stats = &port.instruments.stats;
+    section("Server", &|| server(port, mode));
+    section("Clients", &|| clients(port));
+    section("Memory", &|| used_memory(port));
+    section("Persistence", &|| {
+        vec!["loading:0".into(), "aof_enabled:1".into()]
+    });
+    let evicted = || vec!["evicted_keys:0".into(), "evicted_clients:0".into()];
+    section("Stats", &|| {
+        [port.total_lines(), stats.lines(), evicted(), channels(port)].concat()
+    });
+    section("Replication", &|| {
+        vec![
+            format!("role:{}", if leads { "master" } else { "slave" }),
+            format!("connected_slaves:{followers}"),
+            format!("master_repl_offset:{}", status.commit),
+        ]
+    });
+    section("CPU", &cpu);
+    section("Commandstats", &|| stats.command_lines());
+    section("Errorstats", &|| stats.error_lines());
+    section("Latencystats", &|| stats.latency_lines());
+    section("Raft", &|| {
+        vec![
+            format!("group:{}", status.group),
+            format!("node:{}", status.node),
+            format!("term:{}", status.term),
+            format!("leader:{}", status.leader.unwrap_or(0)),
+            format!("commit_index:{}", status.commit),
+            format!("applied_index:{}", status.applied),
+        ]
+    });
+    section("Cluster", &|| {
+        vec![format!("cluster_enabled:{}", i32::from(cluster))]
+    });
+    section("Keyspace", &|| keyspace.clone());
+    Reply::Text(text)
+}
+
+fn server(port: &Port, mode: &str) -> Vec<String> {
+    let uptime = port.started.elapsed().as_secs();
+    vec![
+        format!("redis_version:{REDIS_VERSION}"),
+        format!("redis_mode:{mode}"),
+        "server_name:holdfast".into(),
+        format!("holdfast_version:{}", env!("CARGO_PKG_VERSION")),
+        format!("os:{}", std::env::consts::OS),
+        format!("arch_bits:{}", usize::BITS),
+        format!("process_id:{}", std::process::id()),
+        format!("tcp_port:{}", port.number),
+        format!("server_time_usec:{}", unix_ms() * 1000),
+        format!("uptime_in_seconds:{uptime}"),
+        format!("uptime_in_days:{}", uptime / 86_400),
+    ]
+}
+
+fn channels(port: &Port) -> Vec<String> {
+    use kv_redis::channels::Kind::{Channel, Pattern, Sharded};
+    let kinds = [
+        ("pubsub_channels", Channel),
+        ("pubsub_patterns", Pattern),
+        ("pubsubshard_channels", Sharded),
+    ];
+    let registry = port.shared.hub.registry();
+    kinds
+        .map(|(name, kind)| format!("{name}:{}", registry.counts(kind).count()))
+        .into()
+}
+
+fn clients(port: &Port) -> Vec<String> {
+    let mut lines = vec![
+        format!("connected_clients:{}", port.clients.count()),
+        format!("maxclients:{}", port.limits.max_connections),
+    ];
+    lines.extend(port.instruments.stats.buffer_lines());
+    lines.extend([
+        format!("blocked_clients:{}", port.clients.blocked()),
+        "tracking_clients:0".into(),
+    ]);
+    lines
+}
+
+/// The memory of the whole process. The keys are on disk, so it does not grow with them.
+fn used_memory(port: &Port) -> Vec<String> {
+    let used = memory::resident().unwrap_or(0);
+    let sizes = [
+        ("used_memory", used),
+        ("used_memory_rss", used),
+        (
+            "used_memory_peak",
+            process::peak_memory().unwrap_or(0).max(used),
+        ),
+        ("total_system_memory", memory::available().unwrap_or(0)),
+        ("maxmemory", 0),
+    ];
+    let both = |(name, bytes)| {
+        [
+            format!("{name}:{bytes}"),
+            format!("{name}_human:{}", human(bytes)),
+        ]
+    };
+    let lines = sizes.into_iter().flat_map(both);
+    lines
+        .chain([
+            "maxmemory_policy:noeviction".into(),
+            format!("number_of_cached_scripts:{}", port.shared.scripts.cached()),
+        ])
+        .collect()
+}
+
+/// A size as Redis abbreviates it.
+fn human(bytes: u64) -> String {
+    let mut units = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')].into_iter();
+    match units.find(|(bits, _)| bytes >> bits > 0) {
+        Some((bits, unit)) => format!("{:.2}{unit}", bytes as f64 / (1u64 << bits) as f64),
+        None => format!("{bytes}B"),
+    }
+}
+
+fn cpu() -> Vec<String> {
+    process::cpu().map_or(Vec::new(), |(user, system)| {
+        vec![
+            format!("used_cpu_sys:{:.6}", system.as_secs_f64()),
+            format!("used_cpu_user:{:.6}", user.as_secs_f64()),
+        ]
+    })
+}
+
+/// Clients ask for this when they connect, so it does not wait long for a group. A part of the keys
+/// is not shown.
+async fn keyspace(port: &Port) -> Vec<String> {
+    match timeout(KEYSPACE_WAIT, all_keys::size(&port.store)).await {
+        Ok(Ok(sizes)) => {
+            let line = |(number, (keys, expires))| {
+                format!("db{number}:keys={keys},expires={expires},avg_ttl=0")
+            };
+            sizes.into_iter().map(line).collect()
+        }
+        _ => vec!["keyspace_unavailable:1".to_owned()],
+    }
+}

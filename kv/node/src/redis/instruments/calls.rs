@@ -1,0 +1,281 @@
+//! Follows the commands of one connection from their arrival to their replies, and tells the
+//! instruments.
+
+use super::Instruments;
+use super::secrets::redacted;
+use super::stats::{Row, Stats};
+use crate::redis::clients::Client;
+use bytes::Bytes;
+use kv_redis::Reply;
+use kv_redis::table::{self, Command};
+use raft::measure::{Kind, Outcome};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use world::clock::{Instant, now};
+use world::sync::lock;
+
+/// Commands for which an idle connection keeps room.
+const IDLE_ROOM: usize = 4;
+
+/// A command with its row. The words include its name.
+pub(in crate::redis) struct Request {
+    pub(in crate::redis) command: &'static Command,
+    pub(in crate::redis) words: Vec<Bytes>,
+}
+
+/// A command that has arrived.
+struct Call {
+    request: Request,
+    /// Of EXEC: the commands of its transaction.
+    queued: Vec<Request>,
+    began: Instant,
+}
+
+/// The commands of a connection.
+pub(in crate::redis) struct Calls {
+    instruments: Arc<Instruments>,
+    client: Arc<Client>,
+    /// Those that are under way, in the order of their replies.
+    under_way: VecDeque<Call>,
+    /// The commands that the EXEC which is being begun carries out.
+    transaction: Vec<Request>,
+}
+
+impl Calls {
+    pub(in crate::redis) fn new(instruments: Arc<Instruments>, client: Arc<Client>) -> Calls {
+        Calls {
+            instruments,
+            client,
+            under_way: VecDeque::new(),
+            transaction: Vec::new(),
+        }
+    }
+
+    /// The request that is being begun is an EXEC, and carries these out.
+    pub(in crate::redis) fn executes(&mut self, queued: Vec<Request>) {
+        self.transaction = queued;
+    }
+
+    /// Takes in a request that was taken at `began`. If it has no reply yet, [`Calls::end`]
+    /// follows.
+    pub(in crate::redis) fn begin(
+        &mut self,
+        words: Vec<Bytes>,
+        began: Instant,
+        reply: Option<&Reply>,
+    ) {
+        let queued = std::mem::take(&mut self.transaction);
+        let (instruments, measures) = (&self.instruments, self.instruments.measures());
+        // A command in a transaction counts when that is carried out.
+        if !measures.is_on() || matches!(reply, Some(Reply::Simple(word)) if word == "QUEUED") {
+            return;
+        }
+        let Some(command) = table::named(&words) else {
+            let (outcome, took) = (reply.map_or(Outcome::Invalid, outcome), began.elapsed());
+            return (measures.operations).add(instruments.port, Kind::Other, outcome, took);
+        };
+        let call = Call {
+            request: Request { command, words },
+            queued,
+            began,
+        };
+        if instruments.monitors.any() && !is_rejected(&call.request, reply) {
+            let database = lock(&self.client.shown).database;
+            let all = call.queued.iter().chain([&call.request]);
+            for Request { command, words } in all.filter(|one| !one.command.has("admin")) {
+                let words: Vec<Bytes> = redacted(command, words).cloned().collect();
+                instruments
+                    .monitors
+                    .show(database, self.client.peer(), &words);
+            }
+        }
+        match reply {
+            Some(reply) => self.record(&call, Some(reply), now()),
+            None => self.under_way.push_back(call),
+        }
+    }
+
+    /// The oldest command that was under way had its reply at `at`; `None`: a long one, which is
+    /// read later.
+    pub(in crate::redis) fn end(&mut self, reply: Option<&Reply>, at: Instant) {
+        if let Some(call) = self.under_way.pop_front() {
+            self.record(&call, reply, at);
+        }
+        if self.under_way.is_empty() {
+            self.under_way.shrink_to(IDLE_ROOM);
+        }
+    }
+
+    /// Counts the errors in a reply, whatever it answers.
+    pub(in crate::redis) fn count_errors(&self, reply: &Reply) {
+        let replies = match reply {
+            Reply::Array(replies) => replies,
+            one => std::slice::from_ref(one),
+        };
+        for word in replies.iter().filter_map(first_word) {
+            self.instruments.stats.error(word);
+        }
+    }
+
+    /// Counts the values in a long reply, now that it is read.
+    pub(in crate::redis) fn count_long(&self, read: &kv_redis::Read, reply: &Reply) {
+        use kv_redis::Read::{Dump, Get, GetAll, GetVersion};
+        let stats = &self.instruments.stats;
+        match read {
+            GetAll(keys) => count_lookups(stats, "mget", keys.len(), reply),
+            Get(_) | GetVersion(_) | Dump(_) => count_lookups(stats, "get", 1, reply),
+            _ => {}
+        }
+        self.count_errors(reply);
+    }
+
+    fn record(&self, call: &Call, reply: Option<&Reply>, at: Instant) {
+        let (instruments, measures) = (&self.instruments, self.instruments.measures());
+        let (stats, took) = (&instruments.stats, at.saturating_duration_since(call.began));
+        let row = stats.of(call.request.command);
+        let (kind, outcome) = (
+            self.kind(call, row.kind),
+            reply.map_or(Outcome::Ok, outcome),
+        );
+        (measures.operations).add(instruments.port, kind, outcome, took);
+        if measures.is_slow(took) {
+            self.log(call, outcome, took, at);
+        }
+        // A command that ran out of time is among those that an operator looks for.
+        let is_rejected = is_rejected(&call.request, reply);
+        if !is_rejected || outcome == Outcome::Unavailable {
+            measures.spikes.note(row.event, took);
+            if instruments.slowlog.wants(took) {
+                let name = lock(&self.client.shown).name.clone();
+                let client = (self.client.peer(), name);
+                instruments.slowlog.add(call.words(), took, client);
+            }
+        }
+        if is_rejected {
+            return row.rejected.add(1);
+        }
+        stats.tick(at);
+        count(stats, row, &call.request, reply, took);
+        if let Some(Reply::Array(replies)) = reply.filter(|_| !call.queued.is_empty()) {
+            // They are one write, so none has a time of its own.
+            let share = took / call.queued.len() as u32;
+            for (request, reply) in call.queued.iter().zip(replies) {
+                count(
+                    stats,
+                    stats.of(request.command),
+                    request,
+                    Some(reply),
+                    share,
+                );
+            }
+        }
+    }
+
+    /// The kind of a command whose row has `own`. A transaction has that of its commands.
+    fn kind(&self, call: &Call, own: Kind) -> Kind {
+        let has = |kind: &Kind| {
+            let mut queued = call.queued.iter();
+            queued.any(|one| self.instruments.stats.of(one.command).kind == *kind)
+        };
+        [Kind::Write, Kind::Read]
+            .into_iter()
+            .find(has)
+            .unwrap_or(own)
+    }
+
+    /// The line has neither keys nor values: more people read logs than may read data.
+    fn log(&self, call: &Call, outcome: Outcome, took: Duration, at: Instant) {
+        if let Some(unlogged) = self.instruments.slow_lines.admit(at) {
+            tracing::warn!(
+                port = self.instruments.port.name(),
+                command = call.request.command.name,
+                client = self.client.peer(),
+                outcome = outcome.name(),
+                total_ms = took.as_micros() as f64 / 1000.0,
+                unlogged,
+                "slow command"
+            );
+        }
+    }
+}
+
+impl Drop for Calls {
+    fn drop(&mut self) {
+        let instruments = &self.instruments;
+        for call in &self.under_way {
+            let kind = self.kind(call, instruments.stats.of(call.request.command).kind);
+            let (operations, took) = (&instruments.measures().operations, call.began.elapsed());
+            operations.add(instruments.port, kind, Outcome::Abandoned, took);
+        }
+    }
+}
+
+impl Call {
+    /// For the slow log: a transaction is one entry, from MULTI to EXEC.
+    fn words(&self) -> impl Iterator<Item = &Bytes> {
+        static MULTI: Bytes = Bytes::from_static(b"MULTI");
+        let multi = (!self.queued.is_empty()).then_some(&MULTI);
+        let requests = self.queued.iter().chain([&self.request]);
+        let words = requests.flat_map(|one| redacted(one.command, &one.words));
+        multi.into_iter().chain(words)
+    }
+}
+
+/// Counts a command that was carried out.
+fn count(stats: &Stats, row: &Row, request: &Request, reply: Option<&Reply>, took: Duration) {
+    stats.commands.add(1);
+    row.times.observe(took);
+    match reply {
+        Some(Reply::Error(_)) => row.failed.add(1),
+        Some(reply) => count_lookups(stats, request.command.name, request.words.len() - 1, reply),
+        None => {}
+    }
+}
+
+/// Counts the keys that a command has found and missed, if its reply tells.
+fn count_lookups(stats: &Stats, command: &str, keys: usize, reply: &Reply) {
+    let is_found = |reply: &Reply| !matches!(reply, Reply::Null | Reply::NullArray);
+    let (found, keys) = match (command, reply) {
+        (_, Reply::Error(_)) => return,
+        ("get" | "getv" | "getex" | "getdel" | "getset" | "dump", _) => (is_found(reply).into(), 1),
+        ("mget", Reply::Array(values)) => (values.iter().filter(|v| is_found(v)).count(), keys),
+        ("exists" | "touch", Reply::Integer(found)) => (*found as usize, keys),
+        ("type", Reply::Simple(name)) => ((name != "none").into(), 1),
+        ("ttl" | "pttl" | "expiretime" | "pexpiretime", _) => {
+            ((*reply != Reply::Integer(-2)).into(), 1)
+        }
+        _ => return,
+    };
+    stats.hits.add(found as u64);
+    stats.misses.add(keys.saturating_sub(found) as u64);
+}
+
+fn first_word(reply: &Reply) -> Option<&str> {
+    match reply {
+        Reply::Error(text) => text.split(' ').next(),
+        _ => None,
+    }
+}
+
+fn outcome(reply: &Reply) -> Outcome {
+    match first_word(reply) {
+        None => Outcome::Ok,
+        Some("MOVED") => Outcome::Redirected,
+        Some("NOAUTH" | "NOPERM" | "WRONGPASS") => Outcome::Denied,
+        Some("MISCONF") => Outcome::Full,
+        Some("TRYAGAIN" | "CLUSTERDOWN" | "UNAVAILABLE") => Outcome::Unavailable,
+        Some("UNKNOWN") => Outcome::Unknown,
+        Some(_) => Outcome::Invalid,
+    }
+}
+
+/// Whether a command was turned away before it could do anything, and did not merely fail.
+fn is_rejected(request: &Request, reply: Option<&Reply>) -> bool {
+    match reply.and_then(first_word) {
+        None => false,
+        Some("NOAUTH" | "NOPERM" | "MOVED" | "CROSSSLOT" | "MISCONF") => true,
+        Some("TRYAGAIN" | "CLUSTERDOWN" | "UNAVAILABLE") => true,
+        Some(_) => !request.command.takes(request.words.len()),
+    }
+}

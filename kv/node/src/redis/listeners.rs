@@ -1,0 +1,137 @@
+//! The ports of a server, from its flags to their end.
+
+use super::connection::serve;
+use super::options::RedisOptions;
+use super::port::{Port, Shared};
+use super::pubsub::Hub;
+use super::stop::Running;
+use super::store::Kind;
+use super::topology::Topology;
+use super::waits::Waits;
+use crate::server::local::Local;
+use crate::server::service::{KvService, PortAddresses};
+use kv_client::Client;
+use std::future::pending;
+use std::sync::Arc;
+use tracing::info;
+use world::net::{Hello, Limits, Refusals, Server, StreamPort};
+
+/// Sent to a connection that is not served.
+const REFUSALS: Refusals = Refusals {
+    full: b"-ERR max number of clients reached\r\n",
+    plain: b"-ERR this port takes only connections with TLS: use rediss:// or redis-cli --tls\r\n",
+};
+
+/// Ports that are bound.
+pub(crate) struct RedisPorts {
+    cluster: Option<StreamPort>,
+    proxy: Option<StreamPort>,
+    addresses: PortAddresses,
+    options: RedisOptions,
+    running: Running,
+}
+
+impl RedisPorts {
+    /// Binds the ports. `own`: the server's address as its peers reach it. The error names the
+    /// address.
+    pub(crate) async fn bind(
+        options: &RedisOptions,
+        server: &Server,
+        own: &str,
+        running: Running,
+    ) -> Result<RedisPorts, String> {
+        let bind = async |addr: &Option<String>| match addr {
+            Some(addr) => server
+                .stream_port(addr)
+                .await
+                .map(Some)
+                .map_err(|e| e.to_string()),
+            None => Ok(None),
+        };
+        let (cluster, proxy) = (bind(&options.cluster).await?, bind(&options.proxy).await?);
+        let reached = options.announce.as_deref().unwrap_or(own);
+        let host = reached.rsplit_once(':').map_or(reached, |(host, _)| host);
+        let at = |port: &Option<StreamPort>| {
+            let port = port.as_ref()?.local_addr().port();
+            Some(format!("{host}:{port}"))
+        };
+        let addresses = PortAddresses {
+            redis: match (&options.announce, &cluster) {
+                (Some(announced), Some(_)) => Some(announced.clone()),
+                _ => at(&cluster),
+            },
+            proxy: at(&proxy),
+        };
+        Ok(RedisPorts {
+            cluster,
+            proxy,
+            addresses,
+            options: options.clone(),
+            running,
+        })
+    }
+
+    /// The addresses on which they listen.
+    pub(crate) fn listening(&self) -> impl Iterator<Item = std::net::SocketAddr> {
+        let ports = self.cluster.iter().chain(&self.proxy);
+        ports.map(StreamPort::local_addr)
+    }
+
+    /// Where clients reach them.
+    pub(crate) fn addresses(&self) -> PortAddresses {
+        self.addresses.clone()
+    }
+
+    /// Serves until the future is dropped. When the server stops, it accepts no more.
+    pub(crate) async fn serve(self, service: KvService, ctrlers: Vec<String>, limits: Limits) {
+        if self.cluster.is_none() && self.proxy.is_none() {
+            drop(self.running);
+            return pending().await;
+        }
+        let PortAddresses { redis, proxy } = &self.addresses;
+        info!(redis, proxy, "Redis ports");
+        let local = Arc::new(Local::new(service.clone()));
+        let inside = Arc::downgrade(&local);
+        let build = || {
+            Client::builder(ctrlers.clone())
+                .hello(Hello::server)
+                .send_queue(limits.send_queue)
+                .build_inside(inside.clone())
+        };
+        let (Ok(client), Ok(waiting)) = (build(), build()) else {
+            return;
+        };
+        let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::server));
+        let topology = Topology::new(service.clone(), asking, limits);
+        let (running, hub) = (self.running, Arc::<Hub>::default());
+        let waits = Waits::new(waiting, client.clone());
+        let shared = Shared::new(hub.clone(), waits, &self.options);
+        let mut reading = Box::pin(hub.run(client.clone()));
+        let run = async |kind, listener: Option<StreamPort>| match listener {
+            Some(listener) => {
+                let port = Port::new(
+                    kind,
+                    service.clone(),
+                    client.clone(),
+                    topology.clone(),
+                    shared.clone(),
+                    &listener,
+                    &self.options,
+                );
+                let start = |connection| serve(port.clone(), connection, running.clone());
+                listener.serve(REFUSALS, start).await;
+            }
+            None => pending().await,
+        };
+        tokio::select! {
+            biased;
+            () = run(Kind::Cluster, self.cluster) => return,
+            () = run(Kind::Proxy, self.proxy) => return,
+            never = &mut reading => match never {},
+            // Last, so that connections which the kernel has completed are accepted and not reset.
+            () = running.stops() => {}
+        }
+        drop(running);
+        match reading.await {}
+    }
+}

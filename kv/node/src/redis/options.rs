@@ -1,0 +1,21 @@
+//! The settings of the Redis ports.
+
+use std::time::Duration;
+
+/// Which ports a server has for clients of Redis.
+#[derive(Clone, Debug, Default)]
+pub struct RedisOptions {
+    /// Address to listen on for clients that know where keys are ("host:port").
+    pub cluster: Option<String>,
+    /// Address to listen on for any client.
+    pub proxy: Option<String>,
+    /// Where clients reach the cluster port, when that is not the server's own host and port.
+    pub announce: Option<String>,
+    /// How long a command waits for other servers before it gets an error; by default 4 s.
+    pub timeout: Option<Duration>,
+    /// Time after which an idle connection is closed; by default, and with zero, it never is.
+    pub idle_timeout: Option<Duration>,
+    /// Bytes that the whole server may use, of which scripts and transactions get their shares. By
+    /// default there is enough for their full sizes.
+    pub memory: Option<u64>,
+}

@@ -1,0 +1,170 @@
+//! What the connections of a port share.
+
+use super::clients::Clients;
+use super::instruments::Instruments;
+use super::options::RedisOptions;
+use super::pubsub::Hub;
+use super::scripts::Scripts;
+use super::store::{Kind, Store};
+use super::timeouts::TIMEOUT;
+use super::topology::Topology;
+use super::waits::Waits;
+use crate::server::service::KvService;
+use kv_client::Client;
+use raft::measure;
+use std::sync::{Arc, Mutex};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use world::clock::{Duration, Instant, now};
+use world::net::socket::KEEPALIVE_AFTER;
+use world::net::{FLOOR, Limited, Limits, Pressure, StreamPort};
+use world::sync::lock;
+
+/// Most commands under way, on all connections of a port, that change keys and may return a long
+/// value (up to 8 MiB).
+const VALUES: usize = 16;
+
+/// What both ports of a server share.
+pub(super) struct Shared {
+    pub(super) hub: Arc<Hub>,
+    pub(super) waits: Arc<Waits>,
+    pub(super) scripts: Scripts,
+    /// Bytes for long transactions that are being carried out.
+    executing: Arc<Semaphore>,
+}
+
+impl Shared {
+    pub(super) fn new(hub: Arc<Hub>, waits: Arc<Waits>, options: &RedisOptions) -> Arc<Shared> {
+        let memory = options.memory.unwrap_or(u64::MAX).min(16 << 30);
+        Arc::new(Shared {
+            hub,
+            waits,
+            scripts: Scripts::new(memory),
+            executing: Arc::new(Semaphore::new((memory / 16) as usize)),
+        })
+    }
+
+    /// The memory of a long transaction while it is carried out, if that much is free.
+    pub(super) fn execute(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let bytes = Some(bytes).filter(|bytes| *bytes > FLOOR)?;
+        let free = self.executing.clone();
+        free.try_acquire_many_owned(bytes as u32).ok()
+    }
+}
+
+/// What the connections of a port share.
+pub(super) struct Port {
+    pub(super) kind: Kind,
+    pub(super) store: Store,
+    /// For what any server takes on either port: the keys as the proxy port sees them.
+    pub(super) relay: Store,
+    pub(super) shared: Arc<Shared>,
+    pub(super) topology: Arc<Topology>,
+    pub(super) clients: Clients,
+    /// Commands under way that change keys and may return a long value.
+    pub(super) values: Arc<Semaphore>,
+    pub(super) limits: Limits,
+    /// Time after which an idle connection is closed.
+    pub(super) idle_timeout: Option<Duration>,
+    /// How often the server's limits were met.
+    pub(super) pressure: Pressure,
+    pub(super) started: Instant,
+    /// The number of the port.
+    pub(super) number: u16,
+    pub(super) instruments: Arc<Instruments>,
+    /// What [`Port::totals`] were at the last CONFIG RESETSTAT.
+    reset: Mutex<[u64; 9]>,
+}
+
+impl Port {
+    /// A port of the server that `service` belongs to. `client` reaches all groups.
+    pub(super) fn new(
+        kind: Kind,
+        service: KvService,
+        client: Client,
+        topology: Arc<Topology>,
+        shared: Arc<Shared>,
+        listener: &StreamPort,
+        options: &RedisOptions,
+    ) -> Arc<Port> {
+        let measured = match kind {
+            Kind::Cluster => measure::Port::Redis,
+            Kind::Proxy => measure::Port::RedisProxy,
+        };
+        let instruments = Arc::new(Instruments::new(measured, service.replica.clone()));
+        let timeout = options.timeout.unwrap_or(TIMEOUT);
+        let store = |kind| {
+            Store::new(
+                kind,
+                service.clone(),
+                client.clone(),
+                topology.clone(),
+                timeout,
+            )
+        };
+        Arc::new(Port {
+            kind,
+            store: store(kind),
+            relay: store(Kind::Proxy),
+            shared,
+            topology,
+            clients: Clients::default(),
+            values: Arc::new(Semaphore::new(VALUES)),
+            limits: listener.limits().clone(),
+            idle_timeout: options.idle_timeout.filter(|time| !time.is_zero()),
+            pressure: listener.pressure(),
+            started: now(),
+            number: listener.local_addr().port(),
+            instruments,
+            reset: Mutex::default(),
+        })
+    }
+
+    /// The limits of connections, as CONFIG GET names them.
+    pub(super) fn settings(&self) -> [(&'static str, String); 4] {
+        let idle = self
+            .idle_timeout
+            .unwrap_or_default()
+            .as_millis()
+            .div_ceil(1000);
+        [
+            (
+                "client-query-buffer-limit",
+                self.limits.longest_backlog().to_string(),
+            ),
+            ("maxclients", self.limits.max_connections.to_string()),
+            ("tcp-keepalive", KEEPALIVE_AFTER.as_secs().to_string()),
+            ("timeout", idle.to_string()),
+        ]
+    }
+
+    /// The counts of INFO that others keep, and that cannot be cleared. The limits are those of all
+    /// ports of the server.
+    fn totals(&self) -> [(&'static str, u64); 9] {
+        let met = |limited| self.pressure.count(limited);
+        [
+            ("total_connections_received", self.clients.accepted()),
+            ("expired_keys", self.store.expired_keys()),
+            ("rejected_connections", met(Limited::Rejected)),
+            ("memory_waits", met(Limited::Memory)),
+            ("pipeline_waits", met(Limited::Pipeline)),
+            ("value_waits", met(Limited::Value)),
+            ("refused_pipelines", met(Limited::LongPipeline)),
+            ("slow_disconnections", met(Limited::Slow)),
+            ("idle_disconnections", met(Limited::Idle)),
+        ]
+    }
+
+    /// Their lines.
+    pub(super) fn total_lines(&self) -> Vec<String> {
+        let reset = *lock(&self.reset);
+        let line =
+            |((name, total), before): ((&str, u64), u64)| format!("{name}:{}", total - before);
+        self.totals().into_iter().zip(reset).map(line).collect()
+    }
+
+    /// CONFIG RESETSTAT. The server's metrics go on.
+    pub(super) fn reset_stats(&self) {
+        self.instruments.stats.clear();
+        *lock(&self.reset) = self.totals().map(|(_, total)| total);
+    }
+}

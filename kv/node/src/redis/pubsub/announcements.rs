@@ -1,0 +1,66 @@
+//! The SUBSCRIBEs that a server has read, and that are not in its registry yet.
+
+use kv_redis::channels::{Filter, Message, matching};
+use std::collections::BTreeMap;
+use world::clock::{Duration, Instant, now};
+
+/// How the names of the channels of keyspace notifications begin.
+pub(super) const NOTIFICATIONS: &[u8] = b"__key";
+
+struct Announcement {
+    since: Instant,
+    filters: BTreeMap<Filter, ()>,
+    is_about_keys: bool,
+}
+
+/// Each has a number. A command waits only for those before it, so nobody waits in a circle.
+#[derive(Default)]
+pub(in crate::redis) struct Announcements {
+    all: BTreeMap<u64, Announcement>,
+    last: u64,
+}
+
+impl Announcements {
+    pub(super) fn add(&mut self, filters: impl Iterator<Item = Filter>) -> u64 {
+        let filters: BTreeMap<_, _> = filters.map(|filter| (filter, ())).collect();
+        let announcement = Announcement {
+            since: now(),
+            is_about_keys: filters.keys().any(|of| of.name.starts_with(NOTIFICATIONS)),
+            filters,
+        };
+        self.last += 1;
+        self.all.insert(self.last, announcement);
+        self.last
+    }
+
+    pub(super) fn remove(&mut self, number: u64) {
+        self.all.remove(&number);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// The number of the newest.
+    pub(in crate::redis) fn last(&self) -> u64 {
+        self.last
+    }
+
+    fn recent(&self, (last, time): (u64, Duration)) -> impl Iterator<Item = &Announcement> {
+        let newest = self.all.range(..=last).rev().map(|(_, one)| one);
+        newest.take_while(move |one| one.since.elapsed() < time)
+    }
+
+    /// Whether one up to a number, and younger than a time, is for this message.
+    pub(in crate::redis) fn want(&self, among: (u64, Duration), message: &Message) -> bool {
+        self.recent(among).any(|one| {
+            let mut filters = matching(&one.filters, &message.channel, message.sharded);
+            filters.next().is_some()
+        })
+    }
+
+    /// Whether one of those is for keyspace notifications, or for `any` message.
+    pub(in crate::redis) fn want_some(&self, among: (u64, Duration), any: bool) -> bool {
+        self.recent(among).any(|one| any || one.is_about_keys)
+    }
+}

@@ -1,0 +1,393 @@
+//! Who listens to what on this server, and what the shards know of that.
+//!
+//! Each change has a number. A shard puts that number among its messages, so a subscriber gets
+//! exactly those that `PUBLISH` has counted it for.
+
+use super::announcements::{Announcements, NOTIFICATIONS};
+use super::mailbox::{Delivery, Mailbox, Unsent};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::feed::{Call, Entry, HOLD, sources};
+use kv_client::slot;
+use kv_redis::channels::{Filter, Kind, Message, matching};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use world::clock::{Duration, Instant, now};
+
+/// Most [weight](Registry::weight) of the filters of a server, and again of its changes that are
+/// under way. Beyond it, a subscription is refused.
+const MAX_WEIGHT: usize = 8 << 20;
+/// Most bytes of the filters of all its connections together. Beyond it, the same.
+const MAX_HELD: usize = 256 << 20;
+const FOREVER: u64 = u64::MAX;
+
+/// Resolves when all shards have a change. The error says why they never will.
+pub(in crate::redis) type Registered = oneshot::Receiver<Result<(), String>>;
+
+/// About the bytes of memory that a connection takes for these.
+fn held(filters: &[Filter]) -> usize {
+    filters.iter().map(|filter| filter.name.len() + 160).sum()
+}
+
+/// The subscribers of one filter.
+#[derive(Default)]
+struct Members {
+    /// By the numbers of their mailboxes, each with the changes between which it listens.
+    all: BTreeMap<u64, (Arc<Mailbox>, Range<u64>)>,
+    /// Those of them that are not leaving.
+    count: u64,
+    /// The last changes with which one has joined, and has left.
+    joined: u64,
+    left: u64,
+}
+
+/// A change that some shards lack.
+struct Change {
+    mailbox: u64,
+    filters: Vec<Filter>,
+    shards: BTreeSet<ShardId>,
+    done: oneshot::Sender<Result<(), String>>,
+}
+
+#[derive(Default)]
+pub(in crate::redis) struct Registry {
+    filters: BTreeMap<Filter, Members>,
+    changes: BTreeMap<u64, Change>,
+    /// The weights of both.
+    weights: (usize, usize),
+    /// The changes that add subscribers: when each began, and whether it is about keyspace
+    /// notifications.
+    joins: BTreeMap<u64, (Instant, bool)>,
+    pub(in crate::redis) announced: Announcements,
+    held: usize,
+    /// The last number of a change or of a mailbox.
+    last: u64,
+    changed: Option<Instant>,
+    /// Shards that must be sent a change.
+    pub(super) unsent: BTreeSet<ShardId>,
+    /// The last change among the messages that were read of each shard.
+    heard: BTreeMap<ShardId, u64>,
+    /// The number of shards of the cluster.
+    shards: u32,
+    messages: Unsent,
+}
+
+impl Registry {
+    pub(in crate::redis) fn mailbox(&mut self) -> Arc<Mailbox> {
+        self.last += 1;
+        Arc::new(Mailbox::new(self.last))
+    }
+
+    /// Its bytes. One that is in all shards counts once for each 16 of them.
+    fn weight(&self, filter: &Filter) -> usize {
+        let times = sources(filter, self.shards).map_or(self.shards.div_ceil(16), |_| 1);
+        (filter.name.len() + 32) * times as usize
+    }
+
+    /// Adds filters that a mailbox does not have. The error names the limit.
+    pub(in crate::redis) fn join(
+        &mut self,
+        mailbox: &Arc<Mailbox>,
+        filters: Vec<Filter>,
+        shards: u32,
+    ) -> Result<Registered, String> {
+        self.shards = shards;
+        let new = filters
+            .iter()
+            .filter(|filter| !self.filters.contains_key(filter));
+        let weight = self.weights.0 + new.map(|filter| self.weight(filter)).sum::<usize>();
+        let most = weight.max(self.weights.1);
+        if most > MAX_WEIGHT {
+            return Err(format!(
+                "the channels and patterns of a server may have {MAX_WEIGHT} bytes, not {most}"
+            ));
+        }
+        if self.held + held(&filters) > MAX_HELD {
+            return Err(format!(
+                "the subscribers of a server may hold {MAX_HELD} bytes, not {}",
+                self.held + held(&filters)
+            ));
+        }
+        (self.weights.0, self.held) = (weight, self.held + held(&filters));
+        for filter in &filters {
+            let members = self.filters.entry(filter.clone()).or_default();
+            members
+                .all
+                .insert(mailbox.id, (mailbox.clone(), self.last + 1..FOREVER));
+            (members.count, members.joined) = (members.count + 1, self.last + 1);
+        }
+        let notifies = |filter: &Filter| filter.name.starts_with(NOTIFICATIONS);
+        let join = (now(), filters.iter().any(notifies));
+        self.joins.insert(self.last + 1, join);
+        Ok(self.begin(mailbox, filters))
+    }
+
+    /// Takes those of these filters from a mailbox that it has.
+    pub(in crate::redis) fn leave(
+        &mut self,
+        mailbox: &Mailbox,
+        mut filters: Vec<Filter>,
+    ) -> Registered {
+        let mut leave = |filter: &Filter| {
+            let members = self.filters.get_mut(filter)?;
+            let (_, span) = members.all.get_mut(&mailbox.id)?;
+            (span.end == FOREVER).then(|| {
+                members.count -= 1;
+                (span.end, members.left) = (self.last + 1, self.last + 1);
+            })
+        };
+        filters.retain(|filter| leave(filter).is_some());
+        self.held -= held(&filters);
+        self.begin(mailbox, filters)
+    }
+
+    fn begin(&mut self, mailbox: &Mailbox, filters: Vec<Filter>) -> Registered {
+        let each: Option<Vec<_>> = filters
+            .iter()
+            .map(|filter| sources(filter, self.shards))
+            .collect();
+        let shards: BTreeSet<ShardId> = match each {
+            Some(each) => each.into_iter().flatten().collect(),
+            None => (0..self.shards).collect(),
+        };
+        self.weights.1 += filters
+            .iter()
+            .map(|filter| self.weight(filter))
+            .sum::<usize>();
+        self.unsent.extend(&shards);
+        (self.last, self.changed) = (self.last + 1, Some(now()));
+        let (mailbox, (done, registered)) = (mailbox.id, oneshot::channel());
+        let change = Change {
+            mailbox,
+            filters,
+            shards,
+            done,
+        };
+        match change.shards.is_empty() {
+            true => self.end(self.last, change),
+            false => drop(self.changes.insert(self.last, change)),
+        }
+        registered
+    }
+
+    fn end(&mut self, number: u64, change: Change) {
+        for filter in &change.filters {
+            let weight = self.weight(filter);
+            self.weights.1 -= weight;
+            if let Some(Members { all, .. }) = self.filters.get_mut(filter)
+                && all
+                    .get(&change.mailbox)
+                    .is_some_and(|(_, span)| span.end == number)
+            {
+                all.remove(&change.mailbox);
+                if all.is_empty() {
+                    self.filters.remove(filter);
+                    self.weights.0 -= weight;
+                }
+            }
+        }
+        self.joins.remove(&number);
+        let _ = change.done.send(Ok(()));
+    }
+
+    /// Whether the shards know all that this server knows of its subscribers.
+    pub(in crate::redis) fn is_settled(&self) -> bool {
+        self.announced.is_empty() && self.changes.is_empty()
+    }
+
+    /// The last changes that add a subscriber to a message, and take one from it.
+    pub(in crate::redis) fn last_changes(&self, message: &Message) -> [u64; 2] {
+        let all = matching(&self.filters, &message.channel, message.sharded);
+        all.fold([0, 0], |[joined, left], (_, of)| {
+            [joined.max(of.joined), left.max(of.left)]
+        })
+    }
+
+    /// Whether the shard of a message lacks a change.
+    pub(in crate::redis) fn lacks(&self, message: &Message, number: u64) -> bool {
+        let shard = || slot::shard(&message.channel, self.shards);
+        (self.changes.get(&number)).is_some_and(|change| change.shards.contains(&shard()))
+    }
+
+    /// Whether a shard lacks subscribers that began to join by a `moment`, and within the last
+    /// `time`. Unless `any` count, only those of keyspace notifications do.
+    pub(in crate::redis) fn is_joining(
+        &self,
+        (moment, time): (Instant, Duration),
+        any: bool,
+    ) -> bool {
+        let newest = self.joins.values().rev();
+        let mut recent = newest.take_while(|(since, _)| since.elapsed() < time);
+        recent.any(|(since, notifies)| *since <= moment && (any || *notifies))
+    }
+
+    /// The call that brings these shards up to date.
+    pub(super) fn listen(&self, server: u64, shards: &BTreeSet<ShardId>) -> Call {
+        let lacked = self
+            .changes
+            .values()
+            .filter(|change| !change.shards.is_disjoint(shards));
+        let filters: BTreeSet<&Filter> = lacked.flat_map(|change| &change.filters).collect();
+        let count = |filter: &Filter| {
+            (
+                filter.clone(),
+                self.filters.get(filter).map_or(0, |of| of.count),
+            )
+        };
+        Call::Listen {
+            server,
+            number: self.last,
+            counts: filters.into_iter().map(count).collect(),
+        }
+    }
+
+    pub(super) fn take_in(&mut self, entries: Vec<(ShardId, u64, Entry)>) {
+        for (shard, _, entry) in entries {
+            match entry {
+                Entry::Published(message, subject) => self.deliver(shard, message, subject),
+                Entry::Listening(number) => {
+                    self.heard.insert(shard, number);
+                    let ends = |_: &u64, change: &mut Change| {
+                        change.shards.remove(&shard) && change.shards.is_empty()
+                    };
+                    let ended: Vec<_> = self.changes.extract_if(..=number, ends).collect();
+                    ended
+                        .into_iter()
+                        .for_each(|(number, change)| self.end(number, change));
+                }
+                Entry::Changed(_) => {}
+            }
+        }
+    }
+
+    fn deliver(&self, shard: ShardId, message: Message, subject: Bytes) {
+        let heard = self.heard.get(&shard).copied().unwrap_or(0);
+        let (channel, sharded) = (message.channel.clone(), message.sharded);
+        let letter = self.messages.keep(message, subject);
+        for (filter, members) in matching(&self.filters, &channel, sharded) {
+            for (mailbox, _) in members
+                .all
+                .values()
+                .filter(|(_, span)| span.contains(&heard))
+            {
+                mailbox.put(Delivery {
+                    filter: filter.clone(),
+                    letter: letter.clone(),
+                });
+            }
+        }
+    }
+
+    /// Forgets everybody. Those who were told that they listen are disconnected.
+    pub(super) fn fail(&mut self, reason: &str) {
+        let members = std::mem::take(&mut self.filters)
+            .into_values()
+            .flat_map(|of| of.all.into_values());
+        members
+            .filter(|(_, span)| !self.changes.contains_key(&span.start))
+            .for_each(|(mailbox, _)| mailbox.close());
+        for change in std::mem::take(&mut self.changes).into_values() {
+            let _ = change.done.send(Err(reason.to_owned()));
+        }
+        (self.weights, self.held, self.unsent, self.joins) = Default::default();
+    }
+
+    /// Whether nobody has listened for a while.
+    pub(super) fn is_deserted(&self) -> bool {
+        self.filters.is_empty()
+            && self.changes.is_empty()
+            && self.changed.is_none_or(|at| at.elapsed() > HOLD)
+    }
+
+    /// The names of a kind that have subscribers, and their numbers.
+    pub(in crate::redis) fn counts(&self, kind: Kind) -> impl Iterator<Item = (Bytes, u64)> {
+        let heard = self
+            .filters
+            .iter()
+            .filter(move |(filter, of)| filter.kind == kind && of.count > 0);
+        heard.map(|(filter, of)| (filter.name.clone(), of.count))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::{Context, Waker};
+
+    fn channel(name: impl Into<Bytes>) -> Vec<Filter> {
+        vec![Filter {
+            kind: Kind::Channel,
+            name: name.into(),
+        }]
+    }
+
+    fn publish(registry: &mut Registry, payload: impl Into<Bytes>) {
+        let message = Message {
+            channel: "c".into(),
+            payload: payload.into(),
+            sharded: false,
+        };
+        registry.take_in(vec![(0, 0, Entry::Published(message, "c".into()))]);
+    }
+
+    fn confirm(registry: &mut Registry) {
+        registry.take_in(vec![(0, 0, Entry::Listening(registry.last))]);
+    }
+
+    fn is_open(mailbox: &Mailbox) -> bool {
+        mailbox.is_open(&Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn a_subscriber_gets_the_messages_between_its_two_changes() {
+        let mut registry = Registry::default();
+        let mailbox = registry.mailbox();
+        let mut joined = registry.join(&mailbox, channel("c"), 1).unwrap();
+        publish(&mut registry, "early");
+        assert!(joined.try_recv().is_err());
+        confirm(&mut registry);
+        assert_eq!(joined.try_recv(), Ok(Ok(())));
+        drop(registry.leave(&mailbox, channel("c")));
+        publish(&mut registry, "counted");
+        let next = Message {
+            channel: "c".into(),
+            payload: "".into(),
+            sharded: false,
+        };
+        let [joined, left] = registry.last_changes(&next);
+        assert!(!registry.lacks(&next, joined) && registry.lacks(&next, left));
+        confirm(&mut registry);
+        assert!(registry.is_settled() && !registry.lacks(&next, left));
+        publish(&mut registry, "late");
+        assert_eq!(mailbox.take().unwrap().letter.message.payload, "counted");
+        assert!(mailbox.take().is_none() && registry.filters.is_empty());
+        assert_eq!((registry.weights, registry.held), ((0, 0), 0));
+    }
+
+    #[test]
+    fn only_a_subscriber_that_would_miss_messages_is_disconnected() {
+        let mut registry = Registry::default();
+        let [slow, quick, new] = [(); 3].map(|()| registry.mailbox());
+        for mailbox in [&slow, &quick] {
+            drop(registry.join(mailbox, channel("c"), 1));
+        }
+        confirm(&mut registry);
+        for _ in 0..10 {
+            assert!(is_open(&slow));
+            publish(&mut registry, vec![0; 1 << 20]);
+            assert!(quick.take().is_some());
+        }
+        assert!(!is_open(&slow) && is_open(&quick));
+        assert!(
+            registry
+                .join(&new, channel(vec![0; MAX_WEIGHT]), 1)
+                .is_err()
+        );
+        let mut joined = registry.join(&new, channel("c"), 1).unwrap();
+        registry.fail("lost");
+        assert!(!is_open(&quick) && is_open(&new));
+        assert_eq!(joined.try_recv(), Ok(Err("lost".into())));
+    }
+}

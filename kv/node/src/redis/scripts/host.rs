@@ -1,0 +1,155 @@
+//! The commands of a script, on the copy of its keys and with the rights of its user.
+
+use super::listings::Listings;
+use crate::access;
+use crate::redis::all_keys::parse_scan;
+use crate::redis::errors::noperm;
+use bytes::Bytes;
+use ctrler::access::Rights;
+use ctrler_client::users::Right;
+use kv_client::api::Sieve;
+use kv_client::txn::scratch::Scratch;
+use kv_redis::blocking::Blocking;
+use kv_redis::parse::Clock;
+use kv_redis::table::{self, Action, AllKeys, Command, Local, Parser, Remote};
+use kv_redis::{Op, Protocol, Reply, database};
+use kv_script::Limits;
+use std::sync::OnceLock;
+use world::rng::Rng;
+
+pub(super) struct Host<'a> {
+    pub(super) keys: &'a mut Scratch,
+    pub(super) rights: &'a Rights,
+    pub(super) listings: &'a Listings,
+    pub(super) limits: &'a Limits,
+    /// Gets the first reason for which a command is denied.
+    pub(super) denied: &'a OnceLock<String>,
+    /// The feature level of this server's group.
+    pub(super) level: u32,
+    pub(super) database: u8,
+    pub(super) writes: bool,
+    /// The time of day of the whole run, microseconds since 1970.
+    pub(super) unix_us: i64,
+    pub(super) rng: Rng,
+}
+
+fn not_allowed() -> Reply {
+    Reply::error("This Redis command is not allowed from script")
+}
+
+fn row(request: &[Bytes]) -> Result<&'static Command, Reply> {
+    match table::named(request) {
+        None => Err(Reply::error("Unknown Redis command called from script")),
+        Some(row) if !row.takes(request.len()) => Err(Reply::error(
+            "Wrong number of args calling Redis command from script",
+        )),
+        Some(row) if row.has("noscript") => Err(not_allowed()),
+        Some(row) => Ok(row),
+    }
+}
+
+impl Host<'_> {
+    fn op(&self, row: &Command, parser: Parser, request: &[Bytes]) -> Result<Op, Reply> {
+        parser.parse(
+            &row.in_database(self.database, request),
+            Clock {
+                unix_ms: self.unix_us / 1000,
+            },
+        )
+    }
+
+    fn list(&mut self, sieve: Sieve, pattern: Bytes) -> Result<Reply, String> {
+        let names = self
+            .listings
+            .names(self.keys, (sieve, pattern))?
+            .into_iter();
+        let readable = names.filter(|name| self.rights.may(Right::Read, name));
+        Ok(Reply::Array(readable.map(Reply::Bulk).collect()))
+    }
+
+    /// Its first step finds all.
+    fn scan(&mut self, all: Sieve, args: &[Bytes]) -> Result<Reply, String> {
+        let found = match parse_scan(all, args).map(|scan| (scan.sieve, scan.pattern)) {
+            Ok((Some(sieve), pattern)) => {
+                self.list(sieve, pattern.cloned().unwrap_or("*".into()))?
+            }
+            Ok((None, _)) => Reply::Array(Vec::new()),
+            Err(error) => return Ok(error),
+        };
+        Ok(Reply::Array(vec![Reply::bulk("0"), found]))
+    }
+
+    /// The operation of a request, or else its reply.
+    fn admit_call(&mut self, row: &Command, request: &[Bytes]) -> Result<Op, Reply> {
+        let op = match row.action {
+            Action::Parse(parser) => self.op(row, parser, request)?.corrected(self.level),
+            Action::Answer(answer) => return Err(answer(row.args(request))),
+            Action::Local(Local::Time) => {
+                self.keys.shows_time = true;
+                let parts = [self.unix_us / 1_000_000, self.unix_us % 1_000_000];
+                return Err(Reply::Array(
+                    parts.map(|part| Reply::bulk(part.to_string())).into(),
+                ));
+            }
+            Action::Local(Local::Select) => {
+                self.database = database::parse(&request[1])?;
+                return Err(Reply::ok());
+            }
+            _ => return Err(not_allowed()),
+        };
+        if let Err(why) = access::check_redis(self.rights, &op) {
+            self.denied.get_or_init(|| why.clone());
+            return Err(noperm(why));
+        }
+        if !self.writes && matches!(op, Op::Write(_)) {
+            return Err(Reply::error(
+                "Write commands are not allowed from read-only scripts.",
+            ));
+        } else if Blocking::of(&op).is_some_and(|of| of.kind == kv_redis::Kind::Stream) {
+            return Err(Reply::error(format!(
+                "{} command is not allowed with BLOCK option from scripts",
+                row.name
+            )));
+        }
+        Ok(op)
+    }
+}
+
+impl kv_script::Host for Host<'_> {
+    fn call(&mut self, request: &[Bytes], protocol: Protocol) -> Result<Reply, String> {
+        let (row, all) = (
+            row(request),
+            Sieve {
+                database: self.database,
+                kind: None,
+            },
+        );
+        match row.as_ref().map(|row| row.action) {
+            Ok(Action::Remote(Remote::AllKeys(AllKeys::Keys))) => {
+                return self.list(all, request[1].clone());
+            }
+            Ok(Action::Remote(Remote::AllKeys(AllKeys::Scan))) => {
+                return self.scan(all, &request[1..]);
+            }
+            _ => {}
+        }
+        let op = match row.and_then(|row| self.admit_call(row, request)) {
+            Ok(op) => op.for_client(protocol, || self.rng.next_u64()),
+            Err(reply) => return Ok(reply),
+        };
+        // What it stores is outside of the interpreter's memory.
+        self.keys.count(op.bytes() + 64)?;
+        self.limits.check(self.keys.spent)?;
+        self.keys.adds |= op.grows() && !op.only_moves();
+        Ok(op.execute(self.keys)?.at(self.unix_us / 1000))
+    }
+
+    fn permits(&self, request: &[Bytes]) -> Reply {
+        let Ok(row) = table::resolve(request) else {
+            return Reply::error("Invalid command passed to redis.acl_check_cmd()");
+        };
+        let is_denied = matches!(row.action, Action::Parse(parser)
+            if self.op(row, parser, request).is_ok_and(|op| access::check_redis(self.rights, &op).is_err()));
+        Reply::Integer((!is_denied).into())
+    }
+}

@@ -1,0 +1,82 @@
+//! `KEYS` and `SCAN` in a script. No lock covers a pattern, so a run that asks for a new one is
+//! undone, the keys are listed, and it runs again.
+
+use crate::redis::all_keys;
+use crate::redis::store::Store;
+use bytes::Bytes;
+use kv_client::api::{MAX_FOUND_BYTES, Sieve};
+use kv_client::txn::scratch::{Scratch, too_many_values};
+use kv_redis::{Reply, database, glob};
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use world::sync::lock;
+
+/// Most patterns of one program.
+const MAX_PATTERNS: usize = 64;
+
+type Pattern = (Sieve, Bytes);
+
+#[derive(Default)]
+pub(super) struct Listings {
+    known: Mutex<Vec<(Pattern, Vec<Bytes>)>>,
+    wanted: Mutex<Option<Pattern>>,
+}
+
+impl Listings {
+    /// The names that match. Keys that the script has used count as it sees them. The error ends
+    /// the run.
+    pub(super) fn names(
+        &self,
+        keys: &mut Scratch,
+        asked: Pattern,
+    ) -> Result<BTreeSet<Bytes>, String> {
+        let known = lock(&self.known);
+        let Some(((sieve, pattern), listed)) = known.iter().find(|(pattern, _)| *pattern == asked)
+        else {
+            if known.len() < MAX_PATTERNS {
+                lock(&self.wanted).get_or_insert(asked);
+            }
+            return Err(format!(
+                "a script may list the keys of {MAX_PATTERNS} patterns"
+            ));
+        };
+        keys.count(weight(listed))?;
+        let mut names = BTreeSet::from_iter(listed.iter().cloned());
+        for (key, found) in keys
+            .found()
+            .filter(|(key, _)| database::of(key) == sieve.database)
+        {
+            let name = key.slice_ref(database::name(key));
+            let is_of_kind = found.exists() && sieve.kind.is_none_or(|kind| kind == found.kind);
+            match is_of_kind && glob::matches(pattern, &name, false) {
+                true => names.insert(name),
+                false => names.remove(&name),
+            };
+        }
+        Ok(names)
+    }
+
+    /// Lists what a run has lacked. False: nothing.
+    pub(super) async fn supply(&self, store: &Store) -> Result<bool, Reply> {
+        let Some((sieve, pattern)) = lock(&self.wanted).take() else {
+            return Ok(false);
+        };
+        let listed = Box::pin(all_keys::keys(store, sieve, &pattern)).await?;
+        let mut known = lock(&self.known);
+        known.push(((sieve, pattern), listed));
+        match known.iter().map(|(_, listed)| weight(listed)).sum() {
+            0..=MAX_FOUND_BYTES => Ok(true),
+            bytes => Err(Reply::error(too_many_values(
+                bytes,
+                kv_machine::command::LEVEL,
+            ))),
+        }
+    }
+}
+
+fn weight(names: &[Bytes]) -> usize {
+    names
+        .iter()
+        .map(|name| name.len() + size_of::<Bytes>())
+        .sum()
+}

@@ -1,0 +1,307 @@
+//! Scripts and functions. The server that has the connection runs them on a copy of their keys,
+//! under locks, and commits their changes: no member runs Lua when it applies its log.
+//!
+//! ```text
+//!  Task ──finds its code──▶ Program ──joins others with its first key──▶ one transaction
+//!        (cache, library)                        (batches)
+//! ```
+
+mod batches;
+mod cache;
+mod host;
+mod library;
+mod listings;
+mod program;
+mod runs;
+mod sharing;
+
+use super::errors::noperm;
+use super::store::{Kind, Outcomes, Store, are_spread, is_slotless};
+use batches::Batches;
+use bytes::Bytes;
+use cache::{Cache, STORED};
+use ctrler::access::{Rights, audit};
+use ctrler_client::users::Right;
+use futures_util::future::join;
+use kv_client::api::{Op, Outcome};
+use kv_redis::table::{Killed, Library, Script};
+use kv_redis::{Reply, number};
+use kv_script::{Code, Invocation};
+use listings::Listings;
+use program::{Program, Step};
+use runs::Runs;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// What the scripts of a server share.
+pub(super) struct Scripts {
+    cache: Cache,
+    runs: Arc<Runs>,
+    pace: sharing::Pace,
+    batches: Arc<Batches>,
+}
+
+/// The connection that has sent tasks.
+pub(super) struct Caller {
+    /// All keys, as the proxy port sees them.
+    pub(super) store: Store,
+    pub(super) rights: Rights,
+    pub(super) from: IpAddr,
+    pub(super) port: Kind,
+}
+
+/// A command of a transaction that this server coordinates.
+pub(super) enum Task {
+    Op(Op),
+    Script(Request),
+    Library(Library, Vec<Bytes>),
+}
+
+/// `EVAL`, `EVALSHA` or `FCALL`.
+pub(super) struct Request {
+    script: Script,
+    name: Bytes,
+    only_reads: bool,
+    database: u8,
+    keys: Vec<Bytes>,
+    args: Vec<Bytes>,
+}
+
+impl Task {
+    /// `args`: the script or its name, the number of keys, the keys, and the rest.
+    pub(super) fn script(
+        script: Script,
+        only_reads: bool,
+        database: u8,
+        args: &[Bytes],
+    ) -> Result<Task, Reply> {
+        let count = match number::integer(&args[1]) {
+            None if script == Script::Function => {
+                return Err(Reply::error("Bad number of keys provided"));
+            }
+            None => return Err(super::errors::not_an_integer()),
+            Some(..0) => return Err(Reply::error("Number of keys can't be negative")),
+            Some(count) => count as usize,
+        };
+        let too_many = || Reply::error("Number of keys can't be greater than number of args");
+        let (keys, rest) = args[2..].split_at_checked(count).ok_or_else(too_many)?;
+        let (name, keys, args) = (args[0].clone(), keys.to_vec(), rest.to_vec());
+        Ok(Task::Script(Request {
+            script,
+            name,
+            only_reads,
+            database,
+            keys,
+            args,
+        }))
+    }
+
+    /// The keys that the cluster port wants in one slot.
+    fn named_keys(&self) -> Vec<&Bytes> {
+        match self {
+            Task::Op(op) if !is_slotless(op) => op.keys(),
+            Task::Script(request) => request.keys.iter().collect(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl Caller {
+    fn log_denial(&self, why: &str) {
+        let by = audit::who_at(self.rights.user().map(|(name, _)| name), self.from);
+        self.store.guard().log_denial(&by, why);
+    }
+}
+
+impl Scripts {
+    /// For a server that may use `memory` bytes.
+    pub(super) fn new(memory: u64) -> Scripts {
+        Scripts {
+            cache: Cache::new(memory),
+            runs: Arc::new(Runs::new(memory)),
+            pace: Default::default(),
+            batches: Arc::default(),
+        }
+    }
+
+    /// `SCRIPT KILL`, `FUNCTION KILL`.
+    pub(super) fn kill(&self, killed: Killed, by: &Rights) -> Reply {
+        self.runs.kill(killed, by)
+    }
+
+    /// Number of the scripts and libraries in its cache.
+    pub(super) fn cached(&self) -> usize {
+        self.cache.len()
+    }
+
+    /// Carries out tasks as one transaction.
+    pub(super) async fn perform(&self, caller: Caller, tasks: Vec<Task>) -> Outcomes {
+        if caller.port == Kind::Cluster && are_spread(tasks.iter().flat_map(Task::named_keys)) {
+            return Err(super::store::cross_slot());
+        }
+        let flushes = |task: &Task| matches!(task, Task::Library(Library::ScriptFlush, _));
+        let flushes = tasks.iter().any(flushes);
+        let (mut steps, mut unshared) = (Vec::with_capacity(tasks.len()), Vec::new());
+        for task in tasks {
+            steps.push(match task {
+                Task::Op(op) => Step::Op(op),
+                Task::Script(request) => self.with_code(&caller, request, &mut unshared).await?,
+                Task::Library(asked, args) => self.about_code(&caller.store, asked, args).await?,
+            });
+        }
+        let program = self.program(&caller, steps);
+        let outcomes = if unshared.is_empty() || flushes {
+            self.run(&caller.store, &program).await
+        } else {
+            let share = Box::pin(self.share(&caller, unshared));
+            join(self.run(&caller.store, &program), share).await.0
+        };
+        if let Some(why) = program.fate.denied.get() {
+            caller.log_denial(why);
+        }
+        if flushes {
+            // With some slack for clocks that run at different speeds.
+            world::clock::sleep(cache::LEASE * 9 / 8).await;
+        }
+        outcomes
+    }
+
+    fn program(&self, caller: &Caller, steps: Vec<Step>) -> Arc<Program> {
+        Arc::new(Program {
+            steps,
+            rights: caller.rights.clone(),
+            level: caller.store.level(),
+            listings: Listings::default(),
+            runs: self.runs.clone(),
+            fate: Default::default(),
+        })
+    }
+
+    async fn run(&self, store: &Store, program: &Arc<Program>) -> Outcomes {
+        if let Some(ops) = program.as_write() {
+            let outcomes = if ops.is_empty() {
+                Vec::new()
+            } else {
+                store.write(ops).await?
+            };
+            return Ok(program.with_replies(outcomes));
+        }
+        let shards = store.shards().await?;
+        loop {
+            let outcomes = store
+                .compute(|client| self.batches.submit(client, shards, program.clone()))
+                .await?;
+            if !outcomes.iter().any(Outcome::fails) || !program.listings.supply(store).await? {
+                return Ok(outcomes);
+            }
+        }
+    }
+
+    /// Adds a script that other servers may lack to `unshared`. The error is that of the store, and
+    /// ends the whole transaction.
+    async fn with_code(
+        &self,
+        caller: &Caller,
+        request: Request,
+        unshared: &mut Vec<Arc<Code>>,
+    ) -> Result<Step, Reply> {
+        let Request {
+            script,
+            name,
+            only_reads,
+            database,
+            keys,
+            args,
+        } = request;
+        if let Err(why) = keys
+            .iter()
+            .try_for_each(|key| caller.rights.check(Right::Read, key))
+        {
+            caller.log_denial(&why);
+            return Ok(Step::Reply(noperm(why)));
+        }
+        let lower = || String::from_utf8_lossy(&name).to_ascii_lowercase();
+        let with_flags = |code: Arc<Code>| (code.writes, code);
+        let found = match script {
+            Script::Source => {
+                self.cache.refresh(&caller.store).await;
+                Code::script(&name).map(|code| {
+                    let (code, is_stored) = self.cache.add(code.into(), !STORED);
+                    unshared.extend((!is_stored).then(|| code.clone()));
+                    with_flags(code)
+                })
+            }
+            Script::Digest => (self
+                .cache
+                .script(&caller.store, &lower())
+                .await?
+                .map(with_flags))
+            .ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into())),
+            Script::Function => (self.cache.function(&caller.store, &lower()).await?)
+                .map(|(writes, code)| (Some(writes), code))
+                .ok_or_else(|| Reply::error("Function not found")),
+        };
+        Ok(match found {
+            Err(error) => Step::Reply(error),
+            Ok((Some(true), _)) if only_reads => Step::Reply(Reply::error(
+                "Can not execute a script with write flag using *_ro command.",
+            )),
+            Ok((writes, code)) => {
+                let (function, seed) = (
+                    (script == Script::Function).then(lower),
+                    world::random::random_u64(),
+                );
+                let invocation = Invocation {
+                    code,
+                    function,
+                    keys,
+                    args,
+                    seed,
+                };
+                Step::Script {
+                    invocation,
+                    database,
+                    writes: writes.unwrap_or(!only_reads),
+                }
+            }
+        })
+    }
+
+    /// Answers what needs no lock, and keeps this server's cache.
+    async fn about_code(
+        &self,
+        store: &Store,
+        asked: Library,
+        args: Vec<Bytes>,
+    ) -> Result<Step, Reply> {
+        let is_below_level_3 = !store.sends_steps();
+        match asked {
+            Library::ScriptFlush | Library::FunctionFlush if is_below_level_3 => {
+                return Ok(Step::Reply(Reply::ok()));
+            }
+            Library::FunctionList if is_below_level_3 => {
+                return Ok(Step::Reply(Reply::Array(Vec::new())));
+            }
+            Library::ScriptExists => {
+                let mut known = Vec::with_capacity(args.len());
+                for digest in args
+                    .iter()
+                    .map(|digest| String::from_utf8_lossy(digest).to_ascii_lowercase())
+                {
+                    known.push(Reply::Integer(
+                        self.cache.script(store, &digest).await?.is_some().into(),
+                    ));
+                }
+                return Ok(Step::Reply(Reply::Array(known)));
+            }
+            Library::ScriptFlush => self.cache.clear(),
+            // For an EVALSHA in the same transaction.
+            Library::ScriptLoad => {
+                self.cache.refresh(store).await;
+                let _ = Code::script(&args[0]).map(|code| self.cache.add(code.into(), !STORED));
+            }
+            _ => {}
+        }
+        Ok(Step::Library(asked, args))
+    }
+}

@@ -1,0 +1,220 @@
+//! One script, or one transaction with scripts, as a function of its keys.
+
+use super::host::Host;
+use super::library;
+use super::listings::Listings;
+use super::runs::Runs;
+use bytes::Bytes;
+use ctrler::access::Rights;
+use kv_client::api::{MAX_BATCH, Op, Outcome};
+use kv_client::execute::{self, failed};
+use kv_client::txn::scratch::Scratch;
+use kv_redis::table::{Killed, Library};
+use kv_redis::{Reply, Words, database};
+use kv_script::{Code, Invocation, Limits};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, OnceLock};
+use world::clock::{Instant, now};
+use world::rng::Rng;
+
+pub(super) struct Program {
+    pub(super) steps: Vec<Step>,
+    pub(super) rights: Rights,
+    pub(super) listings: Listings,
+    /// The feature level of this server's group.
+    pub(super) level: u32,
+    pub(super) runs: Arc<Runs>,
+    pub(super) fate: Fate,
+}
+
+/// What has become of the runs of a program so far.
+#[derive(Default)]
+pub(super) struct Fate {
+    /// How often it has run out of memory.
+    failures: AtomicUsize,
+    killed: Arc<AtomicBool>,
+    /// The first reason for which one of its commands was denied. A script may catch that.
+    pub(super) denied: OnceLock<String>,
+}
+
+pub(super) enum Step {
+    Op(Op),
+    Script {
+        invocation: Invocation,
+        database: u8,
+        writes: bool,
+    },
+    Library(Library, Vec<Bytes>),
+    /// Lets other servers find a script that `EVAL` has brought.
+    Share(Arc<Code>),
+    Reply(Reply),
+}
+
+impl Program {
+    /// Its operations, if a group can carry out all that it does.
+    pub(super) fn as_write(&self) -> Option<Vec<Op>> {
+        let plain = |step: &Step| match step {
+            Step::Reply(_) => None,
+            Step::Op(op) if !op.words().is_some_and(Words::roams) => Some(Some(op.clone())),
+            _ => Some(None),
+        };
+        let ops: Option<Vec<Op>> = self.steps.iter().filter_map(plain).collect();
+        ops.filter(|ops| ops.len() <= MAX_BATCH)
+    }
+
+    /// Its outcomes, from those of [`Program::as_write`].
+    pub(super) fn with_replies(&self, outcomes: Vec<Outcome>) -> Vec<Outcome> {
+        let mut outcomes = outcomes.into_iter();
+        let outcome = |step: &Step| match step {
+            Step::Reply(reply) => Some(Outcome::Reply(reply.clone())),
+            _ => outcomes.next(),
+        };
+        self.steps.iter().filter_map(outcome).collect()
+    }
+
+    /// The keys that it names.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Bytes> {
+        self.steps.iter().flat_map(|step| match step {
+            Step::Op(op) => op.key_list().into_iter().cloned().collect(),
+            Step::Script {
+                invocation,
+                database,
+                ..
+            } => invocation
+                .keys
+                .iter()
+                .map(|name| database::key(*database, name))
+                .collect(),
+            Step::Library(asked, _) => vec![library::key_of(*asked)],
+            Step::Share(_) => vec![library::key_of(Library::ScriptLoad)],
+            Step::Reply(_) => Vec::new(),
+        })
+    }
+
+    /// Whether it may make the stored data grow.
+    pub(super) fn stores(&self) -> bool {
+        self.steps.iter().any(|step| match step {
+            Step::Op(op) => op.stores(),
+            Step::Script { writes, .. } => *writes,
+            Step::Library(..) | Step::Share(_) | Step::Reply(_) => false,
+        })
+    }
+
+    /// Runs it at a time of day, in microseconds, with as much memory as it turns out to need. If
+    /// an outcome fails, it has changed nothing.
+    pub(super) fn run_on(
+        &self,
+        keys: &mut Scratch,
+        unix_us: i64,
+        deadline: Instant,
+    ) -> Vec<Outcome> {
+        let (failures, spent) = (&self.fate.failures, keys.spending());
+        let size = || self.runs.size(failures.load(Relaxed));
+        loop {
+            let Some((memory, _taken)) =
+                size().and_then(|bytes| Some((bytes, self.runs.take(bytes, deadline)?)))
+            else {
+                let why =
+                    "other scripts have held the memory that it needs; it has changed nothing";
+                return failed(self.steps.len(), 0, Outcome::TooLarge(why.into()));
+            };
+            let limits = Limits::new(memory, self.fate.killed.clone());
+            let outcomes = self.run_within(keys, &limits, unix_us, deadline);
+            if !limits.lacks_memory() || self.runs.size(failures.load(Relaxed) + 1) <= Some(memory)
+            {
+                return outcomes;
+            }
+            world::mark!("script: runs again with more memory");
+            failures.fetch_add(1, Relaxed);
+            keys.refund(spent);
+        }
+    }
+
+    fn run_within(
+        &self,
+        keys: &mut Scratch,
+        limits: &Limits,
+        unix_us: i64,
+        deadline: Instant,
+    ) -> Vec<Outcome> {
+        let (before, mut outcomes) = (keys.clone(), Vec::with_capacity(self.steps.len()));
+        for step in &self.steps {
+            // Nobody waits for its result any more, and its thread is needed.
+            let is_late = now() > deadline;
+            let outcome = match is_late {
+                true => Outcome::TooLarge("the time of the transaction is over".into()),
+                false => self
+                    .step(step, keys, limits, unix_us)
+                    .unwrap_or_else(Outcome::TooLarge),
+            };
+            let outcome = match outcome {
+                // Loading code tells of its limits in a reply.
+                Outcome::Reply(Reply::Error(why)) if limits.lacks_memory() => {
+                    Outcome::TooLarge(why.trim_start_matches("ERR ").into())
+                }
+                outcome => outcome,
+            };
+            // A run that lacks pages counts for nothing. It goes on to find more of them.
+            if is_late || limits.lacks_memory() || outcome.fails() && !keys.lacks_pages() {
+                keys.roll_back(before);
+                return failed(self.steps.len(), outcomes.len(), outcome);
+            }
+            outcomes.push(outcome);
+        }
+        match keys.end_write(before.found().map(|(name, _)| name)) {
+            Ok(()) => outcomes,
+            Err(limit) => {
+                keys.roll_back(before);
+                failed(self.steps.len(), 0, Outcome::TooLarge(limit))
+            }
+        }
+    }
+
+    fn step(
+        &self,
+        step: &Step,
+        keys: &mut Scratch,
+        limits: &Limits,
+        unix_us: i64,
+    ) -> Result<Outcome, String> {
+        let reply = match *step {
+            Step::Op(ref op) => {
+                keys.adds |= op.adds();
+                let Ok(mut one) = execute::all(keys, std::slice::from_ref(op));
+                return Ok(one.remove(0));
+            }
+            Step::Script {
+                ref invocation,
+                database,
+                writes,
+            } => {
+                let (rights, rng) = (&self.rights, Rng::new(invocation.seed));
+                let host = &mut Host {
+                    keys,
+                    rights,
+                    listings: &self.listings,
+                    limits,
+                    denied: &self.fate.denied,
+                    level: self.level,
+                    database,
+                    writes,
+                    unix_us,
+                    rng,
+                };
+                let kind = match invocation.function {
+                    Some(_) => Killed::Functions,
+                    None => Killed::Scripts,
+                };
+                let run = || kv_script::run(invocation, host, limits);
+                self.runs
+                    .run(kind, rights, limits, run)
+                    .map_err(|why| format!("{why}; it has changed nothing"))?
+            }
+            Step::Library(asked, ref args) => library::answer(keys, limits, asked, args),
+            Step::Share(ref code) => library::share(keys, limits, code),
+            Step::Reply(ref reply) => reply.clone(),
+        };
+        keys.count(reply.size()).map(|()| Outcome::Reply(reply))
+    }
+}

@@ -1,0 +1,118 @@
+//! The scripts that run on a server at the moment: their memory, and how they are killed.
+//!
+//! Lua cannot wait for memory. So a program begins with little, of which every thread has its own.
+//! If it needs more, it takes the next size from a pool, and runs again.
+
+use ctrler::access::Rights;
+use ctrler_client::users::Right;
+use kv_redis::Reply;
+use kv_redis::table::Killed;
+use kv_script::{Limits, MAX_MEMORY};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use world::clock::{Duration, Instant, now};
+use world::sync::lock;
+
+/// Bytes with which a program begins, and those of its second run.
+const SMALL: [usize; 2] = [2 << 20, 16 << 20];
+/// Most bytes of the pool: the largest size for each thread.
+const MAX_POOL: u64 = 8 * MAX_MEMORY as u64;
+/// A script that has run for less is not killed. It is somebody's ordinary work.
+const BUSY: Duration = Duration::from_millis(10);
+
+pub(super) struct Runs {
+    /// The bytes that a program gets, one after the other.
+    sizes: [usize; 3],
+    /// Bytes of the pool that are free.
+    free: Mutex<usize>,
+    freed: Condvar,
+    running: Mutex<Vec<Running>>,
+}
+
+struct Running {
+    since: Instant,
+    kind: Killed,
+    rights: Rights,
+    killed: Arc<AtomicBool>,
+}
+
+/// Bytes of the pool, until this is dropped.
+pub(super) struct Taken<'a>(&'a Runs, usize);
+
+impl Drop for Taken<'_> {
+    fn drop(&mut self) {
+        if self.1 > 0 {
+            *lock(&self.0.free) += self.1;
+            self.0.freed.notify_all();
+        }
+    }
+}
+
+impl Runs {
+    /// For a server that may use `memory` bytes, of which scripts get a quarter.
+    pub(super) fn new(memory: u64) -> Runs {
+        let pool = (memory / 4).clamp(SMALL[1] as u64, MAX_POOL) as usize;
+        Runs {
+            sizes: [SMALL[0], SMALL[1], pool.min(MAX_MEMORY)],
+            free: Mutex::new(pool),
+            freed: Condvar::new(),
+            running: Mutex::default(),
+        }
+    }
+
+    /// The bytes of a program that has run out of memory so many times. `None`: it gets no more.
+    pub(super) fn size(&self, failures: usize) -> Option<usize> {
+        self.sizes.get(failures).copied()
+    }
+
+    /// Blocks until a program may use `bytes`. `None`: its deadline has come first.
+    pub(super) fn take(&self, bytes: usize, deadline: Instant) -> Option<Taken<'_>> {
+        if bytes == SMALL[0] {
+            return Some(Taken(self, 0));
+        }
+        let mut free = lock(&self.free);
+        if *free < bytes {
+            let left = deadline.saturating_duration_since(now());
+            let waited = self
+                .freed
+                .wait_timeout_while(free, left, |free| *free < bytes);
+            free = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+        *free = free.checked_sub(bytes)?;
+        Some(Taken(self, bytes))
+    }
+
+    /// Runs a script of a user, which can be killed meanwhile.
+    pub(super) fn run<T>(
+        &self,
+        kind: Killed,
+        rights: &Rights,
+        limits: &Limits,
+        run: impl FnOnce() -> T,
+    ) -> T {
+        lock(&self.running).push(Running {
+            since: now(),
+            kind,
+            rights: rights.clone(),
+            killed: limits.killed.clone(),
+        });
+        let result = run();
+        lock(&self.running).retain(|one| !Arc::ptr_eq(&one.killed, &limits.killed));
+        result
+    }
+
+    /// `SCRIPT KILL`, `FUNCTION KILL`. Only an admin ends those of other users.
+    pub(super) fn kill(&self, kind: Killed, by: &Rights) -> Reply {
+        let name = |rights: &Rights| rights.user().map(|(name, _)| name.to_owned());
+        let may = |one: &Running| by.may(Right::Admin, b"") || name(by) == name(&one.rights);
+        let running = lock(&self.running);
+        let busy = running
+            .iter()
+            .filter(|one| one.kind == kind && one.since.elapsed() >= BUSY && may(one));
+        match busy.map(|one| one.killed.store(true, Relaxed)).count() {
+            0 => Reply::Error("NOTBUSY No scripts in execution right now.".into()),
+            _ => Reply::ok(),
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! A command that blocks: its tries, and the [waits](crate::redis::waits) between them.
+
+use super::user::{Login, rights_of};
+use super::{Begun, Done, Phase, Session};
+use crate::access;
+use crate::redis::clients::Client;
+use crate::redis::errors::noperm;
+use crate::redis::keys;
+use crate::redis::port::Port;
+use crate::redis::store::{Store, Unread};
+use crate::redis::waits::{PAUSE, Place};
+use kv_client::api::MAX_FOUND_BYTES;
+use kv_redis::blocking::Blocking;
+use kv_redis::{Kind, Op, Reply, Write};
+use raft::measure::Measures;
+use std::pin::pin;
+use std::sync::Arc;
+use world::clock::{Duration, Instant, now, sleep, timeout};
+
+/// The next waiter tries when a try has taken this long.
+const TURN: Duration = Duration::from_millis(50);
+/// Longest time for a try that only reads.
+const LONGEST_READ: Duration = Duration::from_secs(60);
+/// Longest time for a pop. After it, the group may have forgotten the session that has its outcome.
+const LONGEST_POP: Duration = Duration::from_secs(3600);
+/// In the place of no timeout.
+const FOREVER: Duration = Duration::from_secs(1 << 30);
+
+struct Blocked {
+    command: Blocking,
+    port: Arc<Port>,
+    client: Arc<Client>,
+    login: Option<Login>,
+    store: Store,
+    /// Pops take this way on both ports: after a change of leader only a session has the outcome.
+    relay: Store,
+    read_only: bool,
+    /// Time between its tries, which makes no command slow.
+    waited: Duration,
+}
+
+/// Counts a command as blocked while it exists.
+struct Counted<'a>(&'a Measures);
+
+impl Counted<'_> {
+    fn new(measures: &Measures) -> Counted<'_> {
+        measures.blocks.add(1);
+        Counted(measures)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.unblocks.add(1);
+    }
+}
+
+impl Session {
+    pub(super) fn block(&self, command: Blocking) -> Begun {
+        let mut blocked = Blocked {
+            command,
+            port: self.port.clone(),
+            client: self.client.clone(),
+            login: self.login.clone(),
+            store: self.store(),
+            relay: self.relay(),
+            read_only: self.read_only,
+            waited: Duration::ZERO,
+        };
+        let command = async move {
+            let (Ok(reply) | Err(reply)) = blocked.try_and_wait().await;
+            blocked.client.interrupt.set_blocked(false);
+            Done {
+                counted: true,
+                waited: blocked.waited,
+                ..Done::reply(reply)
+            }
+        };
+        Begun::Later(Phase::Alone, Box::pin(command))
+    }
+
+    pub(in crate::redis) fn is_blocked(&self) -> bool {
+        self.client.interrupt.is_blocked()
+    }
+
+    /// See [`Interrupt::hang_up`](crate::redis::waits::Interrupt::hang_up).
+    pub(in crate::redis) fn hang_up(&self) {
+        self.client.interrupt.hang_up();
+    }
+}
+
+impl Blocked {
+    async fn try_and_wait(&mut self) -> Result<Reply, Reply> {
+        let op = kv_client::Op::Redis(self.command.op(false));
+        self.store.check_slots(&[op])?;
+        let ticket = self.port.shared.waits.ticket();
+        let end = now()
+            + self
+                .command
+                .timeout
+                .map_or(FOREVER, |time| time.min(FOREVER));
+        // A read first, so that a worker at an empty queue costs no log entry.
+        let may_find = match self.command.probe() {
+            Some(probe) => {
+                let reply = self.perform(&self.store, Op::Read(probe)).await;
+                self.command.probed(reply)?
+            }
+            None => true,
+        };
+        if may_find {
+            let reply = self.perform(&self.store, self.command.op(false)).await;
+            if !Blocking::is_nothing(&reply) {
+                return Ok(reply);
+            }
+        }
+        let (place, interrupt) = (
+            self.port.shared.waits.line_up(&self.command, ticket),
+            &self.client.interrupt,
+        );
+        let _counted = Counted::new(self.port.instruments.measures());
+        interrupt.set_blocked(true);
+        loop {
+            let since = now();
+            let turn = tokio::select! {
+                biased;
+                reply = interrupt.reply() => Err(reply),
+                turn = timeout(end.saturating_duration_since(since), place.next_turn()) => {
+                    turn.ok().filter(|_| since < end).ok_or(Reply::NullArray)
+                }
+            };
+            self.waited += since.elapsed();
+            let turn = turn?;
+            world::mark!("blocked: a waiter is woken");
+            match self.try_again(&place, end).await? {
+                reply if Blocking::is_nothing(&reply) => place.found_nothing(turn),
+                Reply::Error(text) if text.starts_with("UNAVAILABLE ") => sleep(PAUSE).await,
+                reply => return Ok(reply),
+            }
+        }
+    }
+
+    /// Nothing ends a try that is under way: its element would be lost.
+    async fn try_again(&self, place: &Place<'_>, end: Instant) -> Result<Reply, Reply> {
+        let (op, rights) = (
+            self.command.op(true),
+            rights_of(self.store.guard(), self.login.as_ref()),
+        );
+        let rights = rights.map_err(|denied| Reply::Error(format!("NOAUTH {denied}")))?;
+        access::check_redis(&rights, &op).map_err(noperm)?;
+        let store = self
+            .store
+            .anew(end.saturating_duration_since(now()).min(LONGEST_READ));
+        // Most changes of a stream bring a group nothing.
+        if self.command.kind == Kind::Stream
+            && let Some(probe) = self.command.probe()
+            && self.perform(&store, Op::Read(probe)).await == Reply::Integer(0)
+        {
+            return Ok(Reply::NullArray);
+        }
+        let mut tried = pin!(self.perform(&store, op));
+        if let Ok(reply) = timeout(TURN, &mut tried).await {
+            return Ok(reply);
+        }
+        place.let_pass();
+        Ok(tried.await)
+    }
+
+    /// Waits for the outcome while the connection lives. With `UNKNOWN` the element would be lost.
+    async fn pop(&self, write: Write) -> Reply {
+        let store = self.relay.anew(LONGEST_POP);
+        // A client that has closed only its own direction still takes the reply.
+        let gone = async {
+            self.client.interrupt.gone().await;
+            sleep(self.store.timeout()).await;
+            self.client.killed().notify_one();
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            reply = keys::write(&store, write) => reply,
+            never = gone => never,
+        }
+    }
+
+    async fn perform(&self, store: &Store, op: Op) -> Reply {
+        // Boxed, so that a connection that waits is small.
+        match op {
+            Op::Write(write) => Box::pin(self.pop(write)).await,
+            Op::Read(read) => {
+                match Box::pin(keys::read(store, read, self.read_only, MAX_FOUND_BYTES)).await {
+                    Ok(reply) | Err(Unread::Error(reply)) => reply,
+                    Err(Unread::Long(bytes)) => Reply::error(format_args!(
+                        "the reply has {bytes} bytes, and the limit is {MAX_FOUND_BYTES}: give a COUNT"
+                    )),
+                }
+            }
+        }
+    }
+}

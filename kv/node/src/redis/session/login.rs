@@ -1,0 +1,221 @@
+//! Who a connection is, and which requests it may send: AUTH, NOAUTH, NOPERM.
+
+use super::change::Change;
+use super::user::{Login, rights_of};
+use super::{Begun, Done, Phase, Session};
+use crate::redis::errors::noperm;
+use bytes::Bytes;
+use ctrler::access::{Denied, Guard, Rights, audit};
+use ctrler_client::users::{DEFAULT, Right};
+use kv_redis::Reply;
+use kv_redis::table::{self, Action, AllKeys, Cluster, Command, Control, Local, Remote};
+use world::net::BoxFuture;
+use world::sync::lock;
+
+const WRONGPASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const HELLO_NOAUTH: &str = "NOAUTH HELLO needs a login first, or its option AUTH <user> <pass>";
+
+/// What a command needs besides the rights on its keys, which are checked when they are known.
+fn needs(command: &Command) -> Option<Right> {
+    match command.action {
+        Action::Remote(Remote::AllKeys(AllKeys::Flush | AllKeys::FlushDatabase)) => {
+            Some(Right::Write)
+        }
+        // Other users run this code.
+        Action::Remote(Remote::Library(asked))
+            if command.has("write") || asked == table::Library::ScriptFlush =>
+        {
+            Some(Right::Write)
+        }
+        Action::Remote(Remote::AllKeys(AllKeys::Random)) => Some(Right::Read),
+        // Clients send these by themselves, and they show nothing of other users.
+        Action::Answer(_)
+        | Action::Local(Local::ConfigGet)
+        | Action::Remote(Remote::Cluster(_)) => None,
+        _ => command.has("admin").then_some(Right::Admin),
+    }
+}
+
+/// Whether it runs, loads, shows or ends Lua. That is not for a user who has no right at all.
+fn uses_code(command: &Command) -> bool {
+    matches!(
+        command.action,
+        Action::Script(..) | Action::Remote(Remote::Library(_)) | Action::Local(Local::Kill(_))
+    )
+}
+
+/// Whether a server answers it that has not heard who the users are.
+fn is_harmless(command: &Command) -> bool {
+    let is_about_keys = matches!(
+        command.action,
+        Action::Parse(_)
+            | Action::Script(..)
+            | Action::Remote(Remote::AllKeys(_) | Remote::Library(_) | Remote::Pubsub(_))
+            | Action::Remote(Remote::Cluster(
+                Cluster::GetKeysInSlot | Cluster::CountKeysInSlot
+            ))
+            | Action::Control(Control::Watch | Control::Exec)
+    );
+    !is_about_keys && needs(command).is_none()
+}
+
+impl Session {
+    pub(super) fn guard(&self) -> &Guard {
+        self.port.store.guard()
+    }
+
+    /// Resolves when the server has heard who the users are, or after the time of a command.
+    /// `None`: it has heard.
+    pub(in crate::redis) fn hearing(&self) -> Option<BoxFuture<()>> {
+        if self.guard().users().is_some() {
+            return None;
+        }
+        let (guard, limit) = (self.guard().clone(), self.port.store.timeout());
+        Some(Box::pin(async move { guard.heard(limit).await }))
+    }
+
+    /// Whether the reply to a request depends on who the users are.
+    pub(in crate::redis) fn needs_users(request: &[Bytes]) -> bool {
+        let is_auth = |word: &Bytes| word.eq_ignore_ascii_case(b"auth");
+        table::named(request).is_some_and(|command| match command.action {
+            Action::Local(Local::Auth | Local::Hello) => request.iter().any(is_auth),
+            _ => !is_harmless(command),
+        })
+    }
+
+    /// What this connection may do now.
+    pub(super) fn present_rights(&self) -> Result<Rights, Denied> {
+        rights_of(self.guard(), self.login.as_ref())
+    }
+
+    /// Whether this connection has the right `admin` now.
+    pub(in crate::redis) fn is_admin(&self) -> bool {
+        (self.present_rights()).is_ok_and(|rights| rights.may(Right::Admin, b""))
+    }
+
+    /// Looks up the rights for a request. Returns what becomes of it instead, if it is refused or
+    /// is a login.
+    pub(super) fn admit(&mut self, command: &Command, request: &[Bytes]) -> Option<Begun> {
+        if let Some(login) = self.log_in(command, request) {
+            return Some(login);
+        }
+        let is_hello = matches!(command.action, Action::Local(Local::Hello));
+        let refusal = match self.present_rights() {
+            Ok(rights) => {
+                self.rights = rights;
+                self.check_command(command).err()?
+            }
+            Err(Denied::NotYet) if is_harmless(command) => return None,
+            Err(denied @ Denied::NotYet) => self.port.store.unavailable(&denied.to_string()),
+            Err(_) if is_hello => Reply::Error(HELLO_NOAUTH.into()),
+            Err(_) if command.has("no_auth") => return None,
+            Err(Denied::NoLogin) => Reply::Error("NOAUTH Authentication required.".into()),
+            // Clients log in again when they connect again.
+            Err(denied) => {
+                let reply = Reply::Error(format!("NOAUTH {denied}"));
+                return Some(Begun::Quit(Done::reply(reply)));
+            }
+        };
+        match command.action {
+            Action::Control(Control::Watch) => self.watched.refused = true,
+            Action::Control(Control::Exec) => {
+                self.transaction = None;
+                self.watched.clear();
+            }
+            _ => {}
+        }
+        Some(self.refuse(refusal))
+    }
+
+    /// Checks what a command [`needs`].
+    pub(super) fn check_command(&self, command: &Command) -> Result<(), Reply> {
+        if self.rights.may(Right::Admin, b"") {
+            return Ok(());
+        }
+        let check = |right| self.rights.check(right, b"").map_err(noperm);
+        if uses_code(command) {
+            self.rights.check_any().map_err(noperm)?;
+        }
+        needs(command).map_or(Ok(()), check)
+    }
+
+    /// Logs a reply that refuses its request for lack of a right, or of a login.
+    pub(super) fn log_denial(&self, reply: &Reply) {
+        if let Reply::Error(text) = reply
+            && let Some(("NOPERM" | "NOAUTH", why)) = text.split_once(' ')
+        {
+            let user = self.login.as_ref().map(|login| &*login.name);
+            self.guard()
+                .log_denial(&audit::who_at(user, self.from), why);
+        }
+    }
+
+    /// Begins AUTH, or HELLO with its option AUTH, unless the cluster has no users.
+    fn log_in(&mut self, command: &Command, request: &[Bytes]) -> Option<Begun> {
+        let (name, password, hello) = match (command.action, &request[1..]) {
+            (Action::Local(Local::Auth), [password]) => (DEFAULT.as_bytes(), password, None),
+            (Action::Local(Local::Auth), [name, password]) => (&name[..], password, None),
+            (Action::Local(Local::Hello), args) => {
+                // Behind the version. SETNAME, the only other option, has one argument.
+                let is_auth = |at: &usize| args[*at].eq_ignore_ascii_case(b"auth");
+                let at = (1..args.len().saturating_sub(2)).step_by(2).find(is_auth)?;
+                let rest = [&args[..at], &args[at + 3..]].concat();
+                (&args[at + 1][..], &args[at + 2], Some(rest))
+            }
+            _ => return None,
+        };
+        match self.guard().users() {
+            Some(users) if users.by_name.is_empty() => return None,
+            Some(_) if self.transaction.is_none() => {}
+            Some(_) => {
+                return Some(self.refuse(Reply::error("Command not allowed inside a transaction")));
+            }
+            None => {
+                let reason = Denied::NotYet.to_string();
+                return Some(self.refuse(self.port.store.unavailable(&reason)));
+            }
+        }
+        let name = String::from_utf8_lossy(name).into_owned();
+        let (guard, from, password) = (self.guard().clone(), self.from, password.clone());
+        let check = async move {
+            let (change, reply) = match guard.log_in(Some(from), &name, &password).await {
+                Ok(ticket) => (
+                    Some(Change::Login(Login { name, ticket }, hello)),
+                    Reply::ok(),
+                ),
+                Err(Denied::WrongPassword) => (None, Reply::Error(WRONGPASS.into())),
+                Err(denied) => (None, Reply::error(denied)),
+            };
+            Done {
+                change: change.map(Box::new),
+                counted: true,
+                ..Done::reply(reply)
+            }
+        };
+        Some(Begun::Later(Phase::Alone, Box::pin(check)))
+    }
+
+    /// From now on the connection is this user's, or nobody's.
+    pub(super) fn set_login(&mut self, login: Option<Login>) {
+        self.login = login;
+        lock(&self.client.shown).user = self.login.as_ref().map(|login| login.name.clone());
+    }
+
+    /// The name of this connection's user.
+    pub(super) fn user(&self) -> &str {
+        self.login.as_ref().map_or(DEFAULT, |login| &login.name)
+    }
+
+    /// AUTH in a cluster without users, where the default one has no password.
+    pub(super) fn auth(&self, args: &[Bytes]) -> Reply {
+        match args {
+            [_, _, _, ..] => Reply::error("syntax error"),
+            [user, _] if user == DEFAULT && !self.guard().has_users() => Reply::ok(),
+            [_, _] => Reply::Error(WRONGPASS.into()),
+            _ => Reply::error(
+                "AUTH <password> called without any password configured for the default user. Are \
+                 you sure your configuration is correct?",
+            ),
+        }
+    }
+}

@@ -1,0 +1,454 @@
+//! What a connection remembers, and what each request does with it.
+
+mod blocked;
+mod change;
+mod login;
+mod piped;
+mod publisher;
+mod queued;
+mod reads;
+mod settings;
+mod stages;
+mod subscriber;
+mod transaction;
+mod user;
+
+pub(super) use piped::Slot;
+pub(super) use reads::Reads;
+pub(super) use stages::{Begun, Done, LongRead, Phase, Piped, Shown};
+
+use super::clients::Client;
+use super::errors::{noperm, wrong_number};
+use super::instruments::{Calls, Feed};
+use super::port::Port;
+use super::pubsub::Announced;
+use super::scripts::{Caller, Task};
+use super::store::{Doubts, Kind, Store, are_spread, is_slotless};
+use super::timeouts::{Place, Timeouts};
+use super::{all_keys, cluster, info, keys};
+use crate::access;
+use bytes::Bytes;
+use ctrler::access::Rights;
+use kv_redis::blocking::Blocking;
+use kv_redis::parse::Clock;
+use kv_redis::table::{self, Action, Command, Control, InTransaction, Remote};
+use kv_redis::{Protocol, Reply, Words};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use subscriber::Subscriber;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
+use transaction::{Transaction, Watch};
+use user::Login;
+use world::clock::{Instant, now, timeout, unix_ms};
+use world::net::BoxFuture;
+use world::random::random_u64;
+use world::sync::lock;
+
+/// Bytes of a reply that is read without memory being reserved for it.
+pub(super) const SHORT: usize = 16 << 10;
+
+/// The state of a connection.
+pub(super) struct Session {
+    port: Arc<Port>,
+    client: Arc<Client>,
+    from: IpAddr,
+    login: Option<Login>,
+    /// Those of the latest request.
+    rights: Rights,
+    protocol: Protocol,
+    /// The one that SELECT has chosen.
+    database: u8,
+    /// CLIENT REPLY OFF was sent: the client wants no replies.
+    mute: bool,
+    /// So many of the next replies are not sent (CLIENT REPLY SKIP).
+    skip: u8,
+    /// READONLY was sent: a follower may serve reads.
+    read_only: bool,
+    /// CLIENT KILL has named this connection itself: it ends after the reply.
+    closing: bool,
+    transaction: Option<Transaction>,
+    watched: Watch,
+    timeouts: Arc<Timeouts>,
+    doubts: Arc<Doubts>,
+    calls: Calls,
+    /// MONITOR was sent: the lines that wait for this connection.
+    feed: Option<Feed>,
+    /// While it has subscribed to something.
+    subscriber: Option<Box<Subscriber>>,
+    /// That of the request which is being begun.
+    announced: Option<Announced>,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.port.clients.remove(self.client.id);
+        self.stop_monitoring();
+    }
+}
+
+impl Session {
+    pub(super) fn new(port: Arc<Port>, peer: SocketAddr, local: Option<SocketAddr>) -> Session {
+        let client = port.clients.add(peer, local);
+        Session {
+            timeouts: port.store.timeouts(),
+            doubts: Arc::default(),
+            calls: Calls::new(port.instruments.clone(), client.clone()),
+            feed: None,
+            subscriber: None,
+            announced: None,
+            port,
+            client,
+            from: peer.ip(),
+            login: None,
+            rights: Rights::none(),
+            protocol: Protocol::V2,
+            database: 0,
+            mute: false,
+            skip: 0,
+            read_only: false,
+            closing: false,
+            transaction: None,
+            watched: Watch::default(),
+        }
+    }
+
+    /// Resolves when CLIENT KILL names this connection.
+    pub(super) fn killed(&self) -> Arc<Notify> {
+        self.client.killed()
+    }
+
+    pub(super) fn protocol(&self) -> Protocol {
+        self.protocol
+    }
+
+    /// The lines for this connection, if it is a monitor.
+    pub(super) fn feed(&self) -> Option<&Feed> {
+        self.feed.as_ref()
+    }
+
+    /// Bytes that the connection keeps between requests.
+    pub(super) fn held(&self) -> usize {
+        self.transaction.as_ref().map_or(0, Transaction::held) + self.watched.bytes()
+    }
+
+    /// Whether MULTI was sent, and neither EXEC nor DISCARD.
+    pub(super) fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    /// All that has arrived is answered: the next command has the whole time, also when those
+    /// before it have run out of theirs.
+    pub(super) fn caught_up(&self) {
+        self.timeouts.caught_up();
+    }
+
+    /// The keys, for a command that is begun now.
+    fn store(&self) -> Store {
+        let (doubts, rights) = (self.doubts.clone(), self.rights.clone());
+        self.port.store.within(&self.timeouts, doubts, rights)
+    }
+
+    /// The same as the proxy port sees them.
+    fn relay(&self) -> Store {
+        let (doubts, rights) = (self.doubts.clone(), self.rights.clone());
+        self.port.relay.within(&self.timeouts, doubts, rights)
+    }
+
+    /// The same for a write.
+    fn store_for(&self, ops: &[kv_client::Op]) -> Store {
+        match self.phase_of(ops) {
+            Phase::Relay => self.relay(),
+            _ => self.store(),
+        }
+    }
+
+    /// With which others a write may be under way.
+    pub(super) fn phase_of(&self, ops: &[kv_client::Op]) -> Phase {
+        match self.port.kind == Kind::Cluster && ops.iter().any(is_slotless) {
+            true => Phase::Relay,
+            false => Phase::Write,
+        }
+    }
+
+    /// Takes in what a command did. Returns what is sent, unless the client wants no reply.
+    pub(super) fn finish(
+        &mut self,
+        done: Done,
+        at: Instant,
+    ) -> Option<(Shown, Option<OwnedSemaphorePermit>)> {
+        if done.counted {
+            self.timeouts.replied(at);
+        }
+        let shown = match done.reply {
+            Shown::Reply(reply) => Shown::Reply(match self.change(done.change, reply) {
+                reply @ (Reply::Moment { .. } | Reply::Array(_)) => reply.at(unix_ms()),
+                reply => reply,
+            }),
+            other => {
+                self.change(done.change, Reply::Null);
+                other
+            }
+        };
+        if done.counted {
+            self.calls
+                .end(shown.reply(), done.ready.unwrap_or(at) - done.waited);
+        }
+        if let Some(reply) = shown.reply() {
+            self.calls.count_errors(reply);
+            self.log_denial(reply);
+        }
+        let skipped = self.skip > 0;
+        self.skip = self.skip.saturating_sub(1);
+        (!skipped && !self.mute || matches!(shown, Shown::Pushes(_)))
+            .then_some((shown, done.permit))
+    }
+
+    /// Whether others wait until a long value is sent.
+    pub(super) fn is_contended(&self) -> bool {
+        self.port.values.available_permits() == 0
+    }
+
+    /// Whether a request changes how replies are sent: those before it must have been.
+    pub(super) fn changes_replies(arguments: &[Bytes]) -> bool {
+        table::named(arguments).is_some_and(|command| command.action.changes_replies())
+    }
+
+    /// Begins a request: the command's name, and its arguments.
+    pub(super) fn begin(&mut self, arguments: Vec<Bytes>, announced: Option<Announced>) -> Begun {
+        let began = now();
+        self.announced = announced;
+        let begun = self.take(&arguments, began);
+        self.announced = None;
+        let reply = match &begun {
+            Begun::Now(done) | Begun::Quit(done) => done.reply.reply(),
+            Begun::Later(..) | Begun::Read(_) | Begun::Write(_) => None,
+        };
+        self.calls.begin(arguments, began, reply);
+        let mut shown = lock(&self.client.shown);
+        shown.read_only = self.read_only;
+        shown.queued = self.transaction.as_ref().map(|t| (t.commands(), t.bytes));
+        match begun {
+            Begun::Now(done) if self.closing => Begun::Quit(done),
+            begun => begun,
+        }
+    }
+
+    fn take(&mut self, arguments: &[Bytes], at: Instant) -> Begun {
+        // A web page can make a browser send a form here. Its lines must not be taken for commands.
+        if arguments[0].eq_ignore_ascii_case(b"post") || arguments[0].eq_ignore_ascii_case(b"host:")
+        {
+            return Begun::Quit(Done::reply(Reply::error("this port does not speak HTTP")));
+        }
+        let command = match table::resolve(arguments) {
+            Ok(found) => found,
+            Err(reply) => return self.refuse(reply),
+        };
+        {
+            let mut shown = lock(&self.client.shown);
+            shown.last_command = Some(command.name);
+            shown.active = Some(at);
+        }
+        if let Some(instead) = self.admit(command, arguments) {
+            return instead;
+        }
+        if let Some(reply) = self.while_subscribed(command, arguments) {
+            return self.now(reply);
+        }
+        if self.transaction.is_some() && command.in_transaction != InTransaction::AtOnce {
+            return Begun::Now(Done::reply(self.enqueue(command, arguments)));
+        }
+        let begun = self.dispatch(command, arguments);
+        self.behind_subscribers(command, begun)
+    }
+
+    /// A request that is wrong. Within a transaction EXEC will refuse the others.
+    fn refuse(&mut self, reply: Reply) -> Begun {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.broken = true;
+        }
+        Begun::Now(Done::reply(reply))
+    }
+
+    /// Does what the row of a request says.
+    fn dispatch(&mut self, command: &'static Command, arguments: &[Bytes]) -> Begun {
+        let reply = match command.action {
+            Action::Parse(parser) => {
+                match self.parse(parser, &command.in_database(self.database, arguments)) {
+                    Ok(op) => return self.run(op),
+                    Err(reply) => reply,
+                }
+            }
+            Action::Script(script, only_reads) => {
+                match Task::script(script, only_reads, self.database, command.args(arguments)) {
+                    Ok(task) => return self.compute_one(task),
+                    Err(reply) => reply,
+                }
+            }
+            Action::Answer(answer) => answer(command.args(arguments)),
+            Action::Local(local) => match self.configure(local, command.args(arguments)) {
+                Some(begun) => return begun,
+                None => self.answer(local, command, arguments),
+            },
+            Action::Remote(remote) => {
+                return self.ask_others(remote, command.args(arguments).to_vec());
+            }
+            Action::Control(control) => return self.control(control, command.args(arguments)),
+            Action::Container => wrong_number(command.name),
+        };
+        self.now(reply)
+    }
+
+    fn parse(&self, parser: table::Parser, request: &[Bytes]) -> Result<kv_redis::Op, Reply> {
+        let op = parser.parse(request, Clock { unix_ms: unix_ms() })?;
+        let op = op.corrected(self.port.store.level());
+        Ok(op.for_client(self.protocol, random_u64))
+    }
+
+    /// Carries out tasks as one transaction that this server coordinates.
+    fn compute(&self, tasks: Vec<Task>) -> impl Future<Output = super::store::Outcomes> + use<> {
+        let (port, rights) = (self.port.clone(), self.rights.clone());
+        let (store, from) = (self.relay(), self.from);
+        async move {
+            let caller = Caller {
+                store,
+                rights,
+                from,
+                port: port.kind,
+            };
+            let outcomes = port.shared.scripts.perform(caller, tasks).await?;
+            if outcomes
+                .iter()
+                .any(|one| matches!(one, kv_client::api::Outcome::TooLarge(_)))
+            {
+                port.instruments
+                    .measures()
+                    .hit(raft::measure::Limit::Script);
+            }
+            Ok(outcomes)
+        }
+    }
+
+    fn compute_one(&self, task: Task) -> Begun {
+        let outcomes = self.compute(vec![task]);
+        self.later(Phase::Alone, async {
+            outcomes.await.map_or_else(|error| error, keys::only_reply)
+        })
+    }
+
+    fn control(&mut self, control: Control, args: &[Bytes]) -> Begun {
+        let reply = match control {
+            Control::Exec => return self.exec(),
+            Control::Watch => return self.watch(args),
+            Control::Quit => return Begun::Quit(Done::reply(Reply::ok())),
+            Control::Reset => self.reset(),
+            Control::Multi if self.transaction.is_some() => {
+                Reply::error("MULTI calls can not be nested")
+            }
+            Control::Multi => {
+                self.transaction = Some(Transaction::new(self.database));
+                Reply::ok()
+            }
+            Control::Discard if self.transaction.is_none() => Reply::error("DISCARD without MULTI"),
+            Control::Discard => {
+                self.transaction = None;
+                self.watched.clear();
+                Reply::ok()
+            }
+        };
+        self.now(reply)
+    }
+
+    fn ask_others(&mut self, remote: Remote, args: Vec<Bytes>) -> Begun {
+        let (port, store, database) = (self.port.clone(), self.store(), self.database);
+        let reply: BoxFuture<Reply> = match remote {
+            Remote::AllKeys(asked) => {
+                Box::pin(async move { all_keys::answer(&store, database, asked, &args).await })
+            }
+            Remote::Cluster(asked) => {
+                Box::pin(async move { cluster::answer(&port, &store, asked, &args).await })
+            }
+            Remote::Info => Box::pin(async move { info::info(&port, &args).await }),
+            Remote::Library(asked) => return self.compute_one(Task::Library(asked, args)),
+            Remote::Pubsub(asked) => return self.pubsub(asked, args),
+            Remote::Role => Box::pin(async move { cluster::role(&port).await }),
+        };
+        self.later(Phase::Alone, reply)
+    }
+
+    fn now(&self, reply: Reply) -> Begun {
+        Begun::Now(Done::reply(reply))
+    }
+
+    fn later(&self, phase: Phase, command: impl Future<Output = Reply> + Send + 'static) -> Begun {
+        let command = async move {
+            Done {
+                counted: true,
+                ..Done::reply(command.await)
+            }
+        };
+        Begun::Later(phase, Box::pin(command))
+    }
+
+    /// A command that changes keys and may return a long value. It cannot be repeated when there is
+    /// memory for the reply, so few of them are under way at once, on all connections together.
+    fn later_with_value(&self, command: impl Future<Output = Reply> + Send + 'static) -> Begun {
+        if self.is_contended() {
+            self.port.pressure.note(world::net::Limited::Value);
+        }
+        let (values, store) = (self.port.values.clone(), self.store());
+        let permit = async move {
+            let allowed = store.allow(Place::Memory)?;
+            let permit = timeout(allowed.left(), values.acquire_owned()).await;
+            // It is never closed.
+            permit.map(Result::ok).map_err(|_| {
+                allowed.ran_out();
+                store.unavailable(
+                    "too many commands that change keys and return values are under way",
+                )
+            })
+        };
+        let command = async move {
+            let (permit, reply) = match permit.await {
+                Ok(permit) => (permit, command.await),
+                Err(refusal) => (None, refusal),
+            };
+            Done {
+                counted: true,
+                permit,
+                ..Done::reply(reply)
+            }
+        };
+        Begun::Later(Phase::Alone, Box::pin(command))
+    }
+
+    /// A command on keys.
+    fn run(&mut self, op: kv_redis::Op) -> Begun {
+        if let Err(why) = access::check_redis(&self.rights, &op) {
+            return self.now(noperm(why));
+        }
+        if let Some(blocking) = Blocking::of(&op) {
+            return self.block(blocking);
+        } else if op.words().is_some_and(Words::roams) {
+            return self.compute_one(Task::Op(kv_client::Op::Redis(op)));
+        }
+        match op {
+            kv_redis::Op::Read(read) => Begun::Read(read),
+            kv_redis::Op::Write(write) if write.returns_value() => {
+                let store = self.store();
+                self.later_with_value(async move { keys::write(&store, write).await })
+            }
+            // It may take several entries, and those behind it must not come in between.
+            kv_redis::Op::Write(write) if are_spread(write.key_list()) => {
+                let store = self.store();
+                self.later(
+                    Phase::Alone,
+                    async move { keys::write(&store, write).await },
+                )
+            }
+            op => Begun::Write(Piped {
+                ops: vec![kv_client::Op::Redis(op)],
+                queued: None,
+            }),
+        }
+    }
+}

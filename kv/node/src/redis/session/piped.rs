@@ -1,0 +1,65 @@
+//! Writes of a pipeline that may share a log entry with their neighbours.
+
+use super::queued::Queued;
+use super::{Done, Piped, Session};
+use crate::redis::keys::only_reply;
+use crate::redis::store::Outcomes;
+use kv_client::step::Batch;
+use world::net::BoxFuture;
+
+/// A write, or the reply to a command between two writes.
+pub(in crate::redis) enum Slot {
+    Write(Piped),
+    Ready(Box<Done>),
+}
+
+/// What is left of a [`Slot`] while its write is under way.
+enum Place {
+    Write(Option<Box<Queued>>),
+    Ready(Box<Done>),
+}
+
+fn done(queued: Option<Box<Queued>>, outcomes: Outcomes) -> Done {
+    let reply = match (outcomes, queued) {
+        (Ok(outcomes), Some(queued)) => queued.reply(outcomes),
+        (Ok(outcomes), None) => only_reply(outcomes),
+        (Err(error), _) => error,
+    };
+    Done {
+        counted: true,
+        ..Done::reply(reply)
+    }
+}
+
+impl Session {
+    /// Carries out a write that has no neighbours.
+    pub(in crate::redis) fn write_one(&self, write: Piped) -> BoxFuture<Done> {
+        let store = self.store_for(&write.ops);
+        Box::pin(async move { done(write.queued, store.write(write.ops).await) })
+    }
+
+    /// Carries out writes that were begun one after the other.
+    pub(in crate::redis) fn write_each(
+        &self,
+        slots: impl ExactSizeIterator<Item = Slot>,
+    ) -> BoxFuture<Vec<Done>> {
+        let mut writes = Vec::with_capacity(slots.len());
+        let place = |slot| match slot {
+            Slot::Write(Piped { ops, queued }) => {
+                writes.push(Batch(ops));
+                Place::Write(queued)
+            }
+            Slot::Ready(done) => Place::Ready(done),
+        };
+        let places: Vec<Place> = slots.map(place).collect();
+        let store = self.store_for(writes.first().map_or(&[], |first| &first.0));
+        Box::pin(async move {
+            let mut outcomes = store.write_each(writes).await.into_iter();
+            let fill = |place| match place {
+                Place::Write(queued) => done(queued, outcomes.next().expect("one for each write")),
+                Place::Ready(done) => *done,
+            };
+            places.into_iter().map(fill).collect()
+        })
+    }
+}

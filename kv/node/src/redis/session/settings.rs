@@ -1,0 +1,275 @@
+//! Commands about the connection itself: HELLO, AUTH, CLIENT and others that need neither keys nor
+//! other servers.
+
+use super::{Begun, Phase, Session};
+use crate::redis::errors::not_an_integer;
+use crate::redis::pubsub::setting;
+use crate::redis::store::Kind;
+use crate::redis::{acl, commands, info};
+use bytes::Bytes;
+use kv_redis::table::{Client, Command, Instrument, Local};
+use kv_redis::{Protocol, Reply, database, glob, number};
+use raft::measure::Limit;
+use world::clock::unix_ms;
+use world::sync::lock;
+
+/// Longest name of a client, bytes.
+const MAX_NAME: usize = 256;
+
+impl Session {
+    /// The reply to a request that needs neither keys nor other servers.
+    pub(super) fn answer(&mut self, local: Local, command: &Command, request: &[Bytes]) -> Reply {
+        let args = command.args(request);
+        match local {
+            Local::Help => commands::help(command),
+            Local::Hello => self.hello(args),
+            Local::Auth => self.auth(args),
+            Local::Acl(asked) => {
+                let users = self.guard().users().unwrap_or_default();
+                acl::answer(asked, args, &users, self.user())
+            }
+            Local::Select => {
+                database::parse(&args[0]).map_or_else(|error| error, |number| self.select(number))
+            }
+            Local::ReadOnly | Local::ReadWrite => {
+                self.read_only = local == Local::ReadOnly;
+                Reply::ok()
+            }
+            Local::Unwatch => {
+                self.watched.clear();
+                Reply::ok()
+            }
+            Local::Client(asked) => self.client_command(asked, &request[1..]),
+            Local::Command(query) => commands::answer(query, args),
+            Local::ConfigGet => info::config(&self.port, args, None),
+            Local::Instrument(asked) => self.port.instruments.answer(asked, args),
+            Local::Kill(killed) => self.port.shared.scripts.kill(killed, &self.rights),
+            Local::Monitor => self.monitor(),
+            Local::ResetStat => {
+                self.port.reset_stats();
+                Reply::ok()
+            }
+            // What is acknowledged is on the disks of a majority, the leader's included.
+            Local::Wait => match (number::integer(&args[0]), number::integer(&args[1])) {
+                (None, _) => not_an_integer(),
+                (_, None) => Reply::error("timeout is not an integer or out of range"),
+                (_, Some(..0)) => Reply::error("timeout is negative"),
+                _ => Reply::count(self.port.topology.followers().div_ceil(2)),
+            },
+            Local::Time => {
+                let now = unix_ms();
+                let parts = [(now / 1000).to_string(), (now % 1000 * 1000).to_string()];
+                Reply::Array(parts.into_iter().map(Reply::bulk).collect())
+            }
+            Local::LastSave => Reply::Integer(unix_ms() / 1000),
+        }
+    }
+
+    /// Begins a CONFIG GET or SET that names the setting which the cluster keeps.
+    pub(super) fn configure(&self, local: Local, args: &[Bytes]) -> Option<Begun> {
+        let names = |pattern: &Bytes| glob::matches(pattern, setting::NAME.as_bytes(), true);
+        Some(match local {
+            Local::ConfigGet if args.iter().any(names) => {
+                let (port, args) = (self.port.clone(), args.to_vec());
+                self.later(Phase::Alone, async move {
+                    info::config(&port, &args, setting::get(&port.store).await)
+                })
+            }
+            Local::Instrument(set @ Instrument::ConfigSet) => {
+                let own = |(classes, others): (_, Vec<_>)| {
+                    (classes, self.port.instruments.answer(set, &others))
+                };
+                let (store, classes) = match setting::split(args)?.map(own) {
+                    Err(error) | Ok((_, error @ Reply::Error(_))) => return Some(self.now(error)),
+                    Ok((classes, _)) => (self.store(), classes),
+                };
+                self.later(Phase::Alone, async move {
+                    setting::set(&store, classes)
+                        .await
+                        .unwrap_or_else(|error| error)
+                })
+            }
+            _ => return None,
+        })
+    }
+
+    /// RESET: the connection is as a new one.
+    pub(super) fn reset(&mut self) -> Reply {
+        self.transaction = None;
+        self.watched.clear();
+        self.set_login(None);
+        self.read_only = false;
+        self.select(0);
+        self.stop_monitoring();
+        self.subscriber = None;
+        lock(&self.client.shown).filters = [0; 3];
+        (self.mute, self.skip) = (false, 0);
+        self.set_protocol(Protocol::V2);
+        lock(&self.client.shown).name = Bytes::new();
+        Reply::Simple("RESET".into())
+    }
+
+    fn select(&mut self, database: u8) -> Reply {
+        (self.database, lock(&self.client.shown).database) = (database, database);
+        Reply::ok()
+    }
+
+    fn monitor(&mut self) -> Reply {
+        let instruments = &self.port.instruments;
+        match instruments.monitors.add(self.client.id) {
+            Ok(feed) => self.feed = Some(feed),
+            Err(reason) => {
+                instruments.measures().hit(Limit::Monitor);
+                return Reply::error(reason);
+            }
+        }
+        lock(&self.client.shown).monitors = true;
+        Reply::ok()
+    }
+
+    pub(super) fn stop_monitoring(&mut self) {
+        if self.feed.take().is_some() {
+            self.port.instruments.monitors.remove(self.client.id);
+            lock(&self.client.shown).monitors = false;
+        }
+    }
+
+    fn set_protocol(&mut self, protocol: Protocol) {
+        self.protocol = protocol;
+        lock(&self.client.shown).protocol = protocol;
+    }
+
+    pub(super) fn hello(&mut self, args: &[Bytes]) -> Reply {
+        let mut rest = args;
+        let mut protocol = self.protocol;
+        if let Some((version, options)) = rest.split_first() {
+            protocol = match number::integer(version) {
+                Some(2) => Protocol::V2,
+                Some(3) => Protocol::V3,
+                Some(_) => return Reply::Error("NOPROTO unsupported protocol version".into()),
+                None => {
+                    return Reply::error("Protocol version is not an integer or out of range");
+                }
+            };
+            rest = options;
+        }
+        while let Some(option) = rest.first() {
+            rest = match (&option.to_ascii_lowercase()[..], &rest[1..]) {
+                (b"auth", [user, password, more @ ..]) => {
+                    match self.auth(&[user.clone(), password.clone()]) {
+                        Reply::Error(error) => return Reply::Error(error),
+                        _ => more,
+                    }
+                }
+                (b"setname", [name, more @ ..]) => {
+                    if let Err(error) = self.set_name(name) {
+                        return error;
+                    }
+                    more
+                }
+                _ => {
+                    let option = option.escape_ascii();
+                    return Reply::error(format_args!("Syntax error in HELLO option '{option}'"));
+                }
+            };
+        }
+        self.set_protocol(protocol);
+        let version = if protocol == Protocol::V3 { 3 } else { 2 };
+        let mode = match self.port.kind {
+            Kind::Cluster => "cluster",
+            Kind::Proxy => "standalone",
+        };
+        let role = match self.port.kind == Kind::Proxy || self.port.store.leads() {
+            true => "master",
+            false => "replica",
+        };
+        let pairs = [
+            ("server", Reply::bulk("redis")),
+            ("version", Reply::bulk(info::REDIS_VERSION)),
+            ("proto", Reply::Integer(version)),
+            ("id", Reply::Integer(self.client.id as i64)),
+            ("mode", Reply::bulk(mode)),
+            ("role", Reply::bulk(role)),
+            ("modules", Reply::Array(Vec::new())),
+        ];
+        Reply::Map(
+            pairs
+                .into_iter()
+                .map(|(name, value)| (Reply::bulk(name), value))
+                .collect(),
+        )
+    }
+
+    fn set_name(&mut self, name: &Bytes) -> Result<(), Reply> {
+        if !is_word(name) {
+            return Err(Reply::error(
+                "Client names cannot contain spaces, newlines or special characters.",
+            ));
+        }
+        lock(&self.client.shown).name = Bytes::copy_from_slice(name);
+        Ok(())
+    }
+
+    /// `args`: those of CLIENT, the subcommand first.
+    fn client_command(&mut self, asked: Client, args: &[Bytes]) -> Reply {
+        let rest = &args[1..];
+        match asked {
+            Client::Id => Reply::Integer(self.client.id as i64),
+            Client::GetName => match lock(&self.client.shown).name.clone() {
+                name if name.is_empty() => Reply::Null,
+                name => Reply::Bulk(name),
+            },
+            Client::SetName => match self.set_name(&rest[0]) {
+                Ok(()) => Reply::ok(),
+                Err(error) => error,
+            },
+            Client::SetInfo => {
+                let (attribute, value) = (&rest[0], &rest[1]);
+                if !is_word(value) {
+                    return Reply::error(format_args!(
+                        "{} cannot contain spaces, newlines or special characters.",
+                        attribute.escape_ascii()
+                    ));
+                }
+                let value = Bytes::copy_from_slice(value);
+                let mut shown = lock(&self.client.shown);
+                match &attribute.to_ascii_lowercase()[..] {
+                    b"lib-name" => shown.library = value,
+                    b"lib-ver" => shown.library_version = value,
+                    _ => {
+                        let attribute = attribute.escape_ascii();
+                        return Reply::error(format_args!("Unrecognized option '{attribute}'"));
+                    }
+                }
+                Reply::ok()
+            }
+            Client::Unblock => self.port.clients.unblock(rest),
+            Client::Info => Reply::Text(self.client.line(Some(args))),
+            Client::List => {
+                let listed = self.port.clients.list(rest, (self.client.id, args));
+                listed.unwrap_or_else(|error| error)
+            }
+            Client::Kill => match self.port.clients.kill(rest, self.client.id, self.guard()) {
+                Ok((reply, itself)) => {
+                    self.closing |= itself;
+                    reply
+                }
+                Err(error) => error,
+            },
+            Client::Reply => {
+                match &rest[0].to_ascii_lowercase()[..] {
+                    b"on" => (self.mute, self.skip) = (false, 0),
+                    b"off" => self.mute = true,
+                    // Neither this command nor the next one has a reply.
+                    b"skip" => self.skip = 2,
+                    _ => return Reply::error("syntax error"),
+                }
+                Reply::ok()
+            }
+        }
+    }
+}
+
+fn is_word(text: &[u8]) -> bool {
+    text.len() <= MAX_NAME && text.iter().all(u8::is_ascii_graphic)
+}

@@ -1,0 +1,152 @@
+//! The stages of a request: begun, done, shown.
+
+use super::change::Change;
+use super::queued::Queued;
+use crate::redis::store::Unread;
+use kv_client::api::Op;
+use kv_redis::{Read, Reply};
+use tokio::sync::OwnedSemaphorePermit;
+use world::clock::{Duration, Instant};
+use world::net::BoxFuture;
+
+/// Which commands may be under way at once. The reply to each is as if the one before was done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::redis) enum Phase {
+    /// Nothing is under way that others must wait for.
+    Any,
+    /// Writes: they take effect in the order in which they are begun.
+    Write,
+    /// The same on the cluster port, for those that it carries to any group.
+    Relay,
+    /// Reads: likewise, or at one moment.
+    Read,
+    /// One command at a time.
+    Alone,
+}
+
+impl Phase {
+    pub(in crate::redis) fn goes_with(self, next: Phase) -> bool {
+        self == Phase::Any || (self == next && self != Phase::Alone)
+    }
+}
+
+/// What became of a request.
+pub(in crate::redis) enum Begun {
+    /// It is answered at once.
+    Now(Done),
+    /// It is answered, and then the connection ends.
+    Quit(Done),
+    /// It is carried out when the future is polled.
+    Later(Phase, BoxFuture<Done>),
+    /// A read that may share a query with its neighbours: see `Session::read_some`.
+    Read(Read),
+    /// A write that may share an entry with its neighbours: see `Session::write_each`.
+    Write(Piped),
+}
+
+/// A command that writes, or a transaction. Its reply is short.
+pub(in crate::redis) struct Piped {
+    pub(in crate::redis) ops: Vec<Op>,
+    /// Of a transaction.
+    pub(super) queued: Option<Box<Queued>>,
+}
+
+/// A reply, and what the connection remembers from now on.
+pub(in crate::redis) struct Done {
+    pub(super) reply: Shown,
+    /// Boxed, like a long read, because queues of replies move this around.
+    pub(super) change: Option<Box<Change>>,
+    pub(super) counted: bool,
+    /// When a command that was under way had its reply.
+    pub(in crate::redis) ready: Option<Instant>,
+    /// How long it was blocked.
+    pub(super) waited: Duration,
+    /// Held until the reply is written: it may carry a long value.
+    pub(super) permit: Option<OwnedSemaphorePermit>,
+}
+
+impl LongRead {
+    /// Bytes that its next reply may have. A collection that grows all the time needs some slack.
+    pub(super) fn room(&self) -> usize {
+        match self.read {
+            Read::Words(_) | Read::Dump(_) => self.bytes + self.bytes / 32,
+            _ => self.bytes,
+        }
+    }
+}
+
+/// What is sent for a command.
+pub(in crate::redis) enum Shown {
+    /// This reply.
+    Reply(Reply),
+    /// The reply to a read that is repeated when there is memory for it.
+    Long(Box<LongRead>),
+    /// Lists for a subscriber, which it gets even if it wants no replies.
+    Pushes(Vec<Vec<Reply>>),
+}
+
+impl Shown {
+    pub(super) fn reply(&self) -> Option<&Reply> {
+        match self {
+            Shown::Reply(reply) => Some(reply),
+            Shown::Long(_) | Shown::Pushes(_) => None,
+        }
+    }
+
+    /// Bytes that it takes on the wire at most, about.
+    pub(in crate::redis) fn size(&self) -> usize {
+        match self {
+            Shown::Reply(reply) => reply.size(),
+            Shown::Long(read) => read.room(),
+            Shown::Pushes(lists) => lists.iter().flatten().map(Reply::size).sum(),
+        }
+    }
+}
+
+/// A read with a long reply.
+pub(in crate::redis) struct LongRead {
+    /// Bytes of the reply.
+    pub(in crate::redis) bytes: usize,
+    pub(super) read: Read,
+    pub(super) read_only: bool,
+}
+
+impl Done {
+    /// Bytes of the reply, if it is there.
+    pub(in crate::redis) fn size(&self) -> usize {
+        self.reply.reply().map_or(0, Reply::size)
+    }
+
+    /// Whether it is a read that has yet to be repeated.
+    pub(in crate::redis) fn is_unread(&self) -> bool {
+        matches!(self.reply, Shown::Long(_))
+    }
+
+    pub(in crate::redis) fn reply(reply: Reply) -> Done {
+        Done {
+            reply: Shown::Reply(reply),
+            change: None,
+            counted: false,
+            ready: None,
+            waited: Duration::ZERO,
+            permit: None,
+        }
+    }
+
+    /// That of a read that has found this.
+    pub(super) fn read(found: Result<Reply, Unread>, read: Read, read_only: bool) -> Done {
+        let reply = match found {
+            Ok(reply) | Err(Unread::Error(reply)) => Shown::Reply(reply),
+            Err(Unread::Long(bytes)) => Shown::Long(Box::new(LongRead {
+                bytes,
+                read,
+                read_only,
+            })),
+        };
+        Done {
+            reply,
+            counted: true,
+            ..Done::reply(Reply::Null)
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! SUBSCRIBE and its relatives: the channels of one connection.
+
+use super::change::Change;
+use super::{Begun, Done, Phase, Session, Shown};
+use crate::redis::errors::noperm;
+use crate::redis::pubsub::census::Census;
+use crate::redis::pubsub::{Announced, Hub, Mailbox};
+use bytes::Bytes;
+use ctrler::access::Rights;
+use ctrler_client::users::Right;
+use kv_client::api::check_key;
+use kv_redis::channels::{Filter, KEYEVENT, Kind, subject};
+use kv_redis::table::{self, Action, Command, Control, Pubsub, Remote};
+use kv_redis::{Protocol, Reply};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::task::Context;
+use world::net::BoxFuture;
+use world::sync::lock;
+
+/// Longest pattern, bytes. Every member matches it against each message of its shards.
+const MAX_PATTERN: usize = 1 << 10;
+
+/// A connection's part in the hub.
+pub(super) struct Subscriber {
+    hub: Arc<Hub>,
+    mailbox: Arc<Mailbox>,
+    filters: BTreeSet<Filter>,
+    /// How many it has of each [`Kind`].
+    counts: [usize; 3],
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        self.give_up(self.filters.iter().cloned().collect());
+    }
+}
+
+impl Subscriber {
+    fn give_up(&mut self, filters: Vec<Filter>) {
+        for filter in &filters {
+            self.counts[filter.kind as usize] -= usize::from(self.filters.remove(filter));
+        }
+        self.hub
+            .change(|all| drop(all.leave(&self.mailbox, filters)));
+    }
+
+    /// The number in a confirmation.
+    fn count(&self, kind: Kind) -> usize {
+        let [patterns, channels, sharded] = self.counts;
+        if kind == Kind::Sharded {
+            sharded
+        } else {
+            patterns + channels
+        }
+    }
+}
+
+fn confirmation(word: String, name: Option<Bytes>, count: usize) -> Vec<Reply> {
+    vec![Reply::bulk(word), Reply::value(name), Reply::count(count)]
+}
+
+/// A command that shows this, and after which the connection lacks these filters.
+fn done(reply: Shown, dropped: Vec<Filter>) -> Done {
+    Done {
+        reply,
+        change: Some(Box::new(Change::Channels(dropped))),
+        counted: true,
+        ..Done::reply(Reply::Null)
+    }
+}
+
+/// A filter that takes many keys or channels needs no right: each message is judged.
+fn check_filter(rights: &Rights, kind: Kind, name: &[u8]) -> Result<(), Reply> {
+    check_key(name).map_err(Reply::error)?;
+    match kind {
+        Kind::Pattern if name.len() > MAX_PATTERN => Err(Reply::error(format_args!(
+            "a pattern may have {MAX_PATTERN} bytes, not {}",
+            name.len()
+        ))),
+        _ if kind == Kind::Pattern || name.starts_with(KEYEVENT) => Ok(()),
+        _ => {
+            let subject = subject(name);
+            rights.check(Right::Read, subject).map_err(noperm)
+        }
+    }
+}
+
+fn asked(request: &[Bytes]) -> Option<Pubsub> {
+    match table::named(request)?.action {
+        Action::Remote(Remote::Pubsub(asked)) => Some(asked),
+        _ => None,
+    }
+}
+
+impl Session {
+    /// Whether a request subscribes or unsubscribes.
+    pub(in crate::redis) fn changes_subscriptions(request: &[Bytes]) -> bool {
+        matches!(
+            asked(request),
+            Some(Pubsub::Subscribe(_) | Pubsub::Unsubscribe(_))
+        )
+    }
+
+    /// Lets publishers know of a request that subscribes, and cannot begin yet.
+    pub(in crate::redis) fn announce(&self, request: &[Bytes]) -> Option<Announced> {
+        let Pubsub::Subscribe(kind) = asked(request)? else {
+            return None;
+        };
+        let names = request[1..].iter().cloned();
+        let allowed = names.filter(|name| check_filter(&self.rights, kind, name).is_ok());
+        Some((self.port.shared.hub).announce(allowed.map(|name| Filter { kind, name })))
+    }
+
+    pub(super) fn pubsub(&mut self, asked: Pubsub, args: Vec<Bytes>) -> Begun {
+        let (port, store) = (self.port.clone(), self.store());
+        let reply: BoxFuture<Result<Reply, Reply>> = match asked {
+            Pubsub::Subscribe(kind) => return self.subscribe(kind, &args),
+            Pubsub::Unsubscribe(kind) => return self.unsubscribe(kind, args),
+            Pubsub::Channels(kind) => {
+                Box::pin(async move { Census(&port, &store).channels(kind, &args).await })
+            }
+            Pubsub::Subscribers(kind) => {
+                Box::pin(async move { Census(&port, &store).subscribers(kind, &args).await })
+            }
+            Pubsub::Patterns => Box::pin(async move { Census(&port, &store).patterns().await }),
+        };
+        self.later(Phase::Alone, async {
+            reply.await.unwrap_or_else(|error| error)
+        })
+    }
+
+    fn subscriber(&mut self) -> &mut Subscriber {
+        self.subscriber.get_or_insert_with(|| {
+            Box::new(Subscriber {
+                hub: self.port.shared.hub.clone(),
+                mailbox: self.port.shared.hub.registry().mailbox(),
+                filters: BTreeSet::new(),
+                counts: [0; 3],
+            })
+        })
+    }
+
+    fn subscribe(&mut self, kind: Kind, names: &[Bytes]) -> Begun {
+        if let Err(refusal) = names
+            .iter()
+            .try_for_each(|name| check_filter(&self.rights, kind, name))
+        {
+            return self.now(refusal);
+        }
+        let (store, own) = (self.store(), self.subscriber());
+        let (mut new, mut confirmations) = (Vec::new(), Vec::new());
+        for name in names {
+            // A copy: the request's buffer is not kept.
+            let filter = Filter {
+                kind,
+                name: Bytes::copy_from_slice(name),
+            };
+            if own.filters.insert(filter.clone()) {
+                own.counts[kind as usize] += 1;
+                new.push(filter);
+            }
+            confirmations.push(confirmation(
+                kind.word("subscribe"),
+                Some(name.clone()),
+                own.count(kind),
+            ));
+        }
+        let (hub, mailbox) = (own.hub.clone(), own.mailbox.clone());
+        mailbox.pause();
+        let announced =
+            (self.announced.take()).unwrap_or_else(|| hub.announce(new.iter().cloned()));
+        let command = async move {
+            let join = async {
+                let shards = store.shards().await?;
+                let registered = hub.change(|all| all.join(&mailbox, new.clone(), shards));
+                drop(announced);
+                let outcome = store.in_time(registered.map_err(Reply::error)?).await?;
+                outcome.map_err(Reply::error)?.map_err(Reply::error)
+            };
+            match join.await {
+                Ok(()) => done(Shown::Pushes(confirmations), Vec::new()),
+                Err(error) => done(Shown::Reply(error), new),
+            }
+        };
+        Begun::Later(Phase::Alone, Box::pin(command))
+    }
+
+    fn unsubscribe(&mut self, kind: Kind, mut names: Vec<Bytes>) -> Begun {
+        let (store, own) = (self.store(), self.subscriber());
+        if names.is_empty() {
+            let all = own.filters.iter().filter(|filter| filter.kind == kind);
+            names.extend(all.map(|filter| filter.name.clone()));
+        }
+        let (word, mut dropped) = (kind.word("unsubscribe"), BTreeSet::new());
+        let mut confirmations = Vec::new();
+        for name in names {
+            dropped.extend(
+                own.filters
+                    .get(&Filter {
+                        kind,
+                        name: name.clone(),
+                    })
+                    .cloned(),
+            );
+            confirmations.push(confirmation(
+                word.clone(),
+                Some(name),
+                own.count(kind) - dropped.len(),
+            ));
+        }
+        if confirmations.is_empty() {
+            confirmations.push(confirmation(word, None, own.count(kind)));
+        }
+        let (dropped, mailbox) = (Vec::from_iter(dropped), own.mailbox.clone());
+        let registered = own.hub.change(|all| all.leave(&mailbox, dropped.clone()));
+        let command = async move {
+            // It holds for the client in any case. A group that is down hears of it later.
+            let _ = store.in_time(registered).await;
+            mailbox.drained().await;
+            done(Shown::Pushes(confirmations), dropped)
+        };
+        Begun::Later(Phase::Alone, Box::pin(command))
+    }
+
+    /// Ends a command about channels, after which the connection lacks these filters.
+    pub(super) fn confirm(&mut self, dropped: Vec<Filter>) {
+        let own = self.subscriber();
+        own.give_up(dropped);
+        own.mailbox.resume();
+        let counts = own.counts;
+        lock(&self.client.shown).filters = counts;
+        self.subscriber.take_if(|own| own.filters.is_empty());
+    }
+
+    /// The reply to a command that a subscriber of RESP2 could not tell from a message.
+    pub(super) fn while_subscribed(&self, command: &Command, request: &[Bytes]) -> Option<Reply> {
+        match (command.action, request) {
+            _ if self.subscriber.is_none() || self.protocol == Protocol::V3 => None,
+            (Action::Remote(Remote::Pubsub(Pubsub::Subscribe(_) | Pubsub::Unsubscribe(_))), _)
+            | (Action::Control(Control::Quit | Control::Reset), _) => None,
+            (_, [_] | [_, _]) if command.name == "ping" => {
+                let text = request.get(1).cloned().unwrap_or_default();
+                Some(Reply::Array(vec![Reply::bulk("pong"), Reply::Bulk(text)]))
+            }
+            _ => Some(Reply::error(format_args!(
+                "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
+                 are allowed in this context",
+                command.name
+            ))),
+        }
+    }
+
+    pub(in crate::redis) fn is_subscriber(&self) -> bool {
+        self.subscriber.is_some()
+    }
+
+    /// Whether it has lost no message. The task is woken by the next one.
+    pub(in crate::redis) fn keeps_up(&self, cx: &Context<'_>) -> bool {
+        self.subscriber
+            .as_ref()
+            .is_none_or(|own| own.mailbox.is_open(cx))
+    }
+
+    /// The next message that the user may read. The error: it may not listen any more.
+    pub(in crate::redis) fn next_message(&self) -> Option<Result<Shown, ()>> {
+        let own = self.subscriber.as_ref()?;
+        loop {
+            let delivery = own.mailbox.take()?;
+            let Some(Filter { kind, name }) = own.filters.get(&delivery.filter) else {
+                continue;
+            };
+            let may_listen = |rights: &Rights| check_filter(rights, *kind, name).is_ok();
+            let Some(rights) = self.present_rights().ok().filter(may_listen) else {
+                return Some(Err(()));
+            };
+            if rights.may(Right::Read, &delivery.letter.subject) {
+                return Some(Ok(Shown::Pushes(vec![delivery.into_push()])));
+            }
+        }
+    }
+}

@@ -1,0 +1,365 @@
+//! MULTI, EXEC and WATCH: commands that take effect together, or not at all when a watched key has
+//! changed.
+
+use super::change::{Change, Local};
+use super::queued::Queued;
+use super::{Begun, Done, Phase, Piped, Session};
+use crate::access;
+use crate::redis::errors::noperm;
+use crate::redis::instruments::Request;
+use crate::redis::keys;
+use crate::redis::scripts::Task;
+use crate::redis::store::{Unread, are_spread};
+use bytes::Bytes;
+use ctrler_client::users::Right;
+use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op};
+use kv_redis::table::{self, Action, Command, InTransaction, Remote};
+use kv_redis::{Reply, Words, database};
+use raft::measure::Limit;
+use std::collections::BTreeMap;
+
+/// Keys that a connection may watch.
+const MAX_WATCHED: usize = 1024;
+/// Commands of a transaction. More than those of one write run under locks.
+const MAX_QUEUED: usize = 64 << 10;
+/// Bytes that a queued command takes besides its words, with the spare room of the lists.
+const STEP_BYTES: usize = (size_of::<Step>() + size_of::<Request>()) * 3 / 2;
+
+/// What the next transaction of a connection depends on.
+#[derive(Default)]
+pub(super) struct Watch {
+    /// Each key with the version that it had when it was first watched.
+    versions: BTreeMap<Bytes, Option<u64>>,
+    /// A WATCH was refused. A client that sends its commands at once has not seen that.
+    pub(super) refused: bool,
+}
+
+impl Watch {
+    pub(super) fn clear(&mut self) {
+        *self = Watch::default();
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.versions.keys().map(Bytes::len).sum()
+    }
+}
+
+/// Commands between MULTI and EXEC.
+#[derive(Default)]
+pub(super) struct Transaction {
+    steps: Vec<Step>,
+    /// The request of each step, for the instruments.
+    requests: Vec<Request>,
+    /// One of them was refused: EXEC refuses all.
+    pub(super) broken: bool,
+    pub(super) bytes: usize,
+    /// That of the next command.
+    database: u8,
+}
+
+impl Transaction {
+    pub(super) fn new(database: u8) -> Transaction {
+        Transaction {
+            database,
+            ..Transaction::default()
+        }
+    }
+
+    /// Bytes of its memory, up to what a connection may hold. Commands beyond the limit are
+    /// counted, and not kept.
+    pub(super) fn held(&self) -> usize {
+        (self.bytes + STEP_BYTES * self.steps.len()).min(MAX_BATCH_BYTES)
+    }
+
+    /// Number of commands that are queued.
+    pub(super) fn commands(&self) -> usize {
+        self.steps.len()
+    }
+}
+
+enum Step {
+    Op(kv_redis::Op),
+    Task(Task),
+    Local(Local),
+    /// Its reply follows from its arguments, which may be wrong.
+    Reply(Reply),
+}
+
+impl Session {
+    /// A command between MULTI and EXEC.
+    pub(super) fn enqueue(&mut self, command: &'static Command, arguments: &[Bytes]) -> Reply {
+        let selected = self
+            .transaction
+            .as_ref()
+            .map_or(0, |queued| queued.database);
+        // A copy: the request's buffer is not kept.
+        let copies: Vec<Bytes> = arguments
+            .iter()
+            .map(|a| Bytes::copy_from_slice(a))
+            .collect();
+        let step = match (command.in_transaction, command.action) {
+            (_, Action::Remote(Remote::Library(asked))) => Ok(Step::Task(Task::Library(
+                asked,
+                command.args(&copies).to_vec(),
+            ))),
+            (_, Action::Script(script, only_reads)) => {
+                Ok(
+                    Task::script(script, only_reads, selected, command.args(&copies))
+                        .map_or_else(Step::Reply, Step::Task),
+                )
+            }
+            (InTransaction::Refused | InTransaction::AtOnce, _)
+            | (_, Action::Remote(_) | Action::Control(_) | Action::Container) => {
+                Err(Reply::error("Command not allowed inside a transaction"))
+            }
+            // Redis queues a command with wrong arguments, and fails it in EXEC.
+            (InTransaction::Queued, Action::Parse(parser)) => Ok(self
+                .parse(parser, &command.in_database(selected, &copies))
+                .map_or_else(Step::Reply, Step::Op)),
+            (InTransaction::Queued, Action::Answer(answer)) => {
+                Ok(Step::Reply(answer(command.args(&copies))))
+            }
+            (InTransaction::Queued, Action::Local(local)) => {
+                Ok(Step::Local((local, command, copies.clone())))
+            }
+        };
+        let step = step.and_then(|step| self.check_step(command, &step).map(|()| step));
+        let Some(transaction) = &mut self.transaction else {
+            return Reply::error("EXEC without MULTI");
+        };
+        transaction.bytes += copies
+            .iter()
+            .map(|a| a.len() + size_of::<Bytes>())
+            .sum::<usize>();
+        let most = if self.port.relay.sends_steps() {
+            MAX_QUEUED
+        } else {
+            MAX_BATCH
+        };
+        let step = step.and_then(|step| {
+            if transaction.steps.len() >= most || transaction.bytes > MAX_BATCH_BYTES {
+                self.port.instruments.measures().hit(Limit::Transaction);
+                return Err(Reply::error(format_args!(
+                    "a transaction may have {most} commands and {MAX_BATCH_BYTES} bytes: this is \
+                     command {}, with {} bytes so far",
+                    transaction.steps.len() + 1,
+                    transaction.bytes
+                )));
+            }
+            Ok(step)
+        });
+        match step {
+            Ok(step) => {
+                if let Step::Local((table::Local::Select, ..)) = step {
+                    transaction.database = database::parse(&copies[1]).unwrap_or(selected);
+                }
+                transaction.steps.push(step);
+                transaction.requests.push(Request {
+                    command,
+                    words: copies,
+                });
+                Reply::Simple("QUEUED".into())
+            }
+            Err(error) => {
+                transaction.broken = true;
+                error
+            }
+        }
+    }
+
+    /// Checks the rights for a command of a transaction.
+    fn check_step(&self, command: &Command, step: &Step) -> Result<(), Reply> {
+        match step {
+            Step::Op(op) => access::check_redis(&self.rights, op).map_err(noperm),
+            Step::Local(_) | Step::Task(_) => self.check_command(command),
+            Step::Reply(_) => Ok(()),
+        }
+    }
+
+    pub(super) fn exec(&mut self) -> Begun {
+        let Some(transaction) = self.transaction.take() else {
+            return self.now(Reply::error("EXEC without MULTI"));
+        };
+        let watched = std::mem::take(&mut self.watched);
+        if watched.refused {
+            return self.now(Reply::Error(
+                "EXECABORT Transaction discarded because a WATCH before it was refused.".into(),
+            ));
+        }
+        if transaction.broken {
+            return self.now(Reply::Error(
+                "EXECABORT Transaction discarded because of previous errors.".into(),
+            ));
+        }
+        // Rights may have been revoked since the commands were queued.
+        let mut steps = transaction.steps.iter().zip(&transaction.requests);
+        if let Err(refusal) =
+            steps.try_for_each(|(step, request)| self.check_step(request.command, step))
+        {
+            return self.now(refusal);
+        }
+        self.calls.executes(transaction.requests);
+        let mut ops: Vec<Op> = watched
+            .versions
+            .into_iter()
+            .map(|(key, version)| Op::Expect { key, version })
+            .collect();
+        let expectations = ops.len();
+        let mut replies = Vec::with_capacity(transaction.steps.len());
+        let (mut local, mut tasks) = (Vec::new(), Vec::new());
+        for (place, step) in transaction.steps.into_iter().enumerate() {
+            replies.push(match step {
+                Step::Op(op) => {
+                    ops.push(Op::Redis(op));
+                    None
+                }
+                Step::Task(task) => {
+                    tasks.extend(ops.drain(..).map(Task::Op).chain([task]));
+                    None
+                }
+                Step::Local(command) => {
+                    local.push((place, command));
+                    Some(Reply::Null)
+                }
+                Step::Reply(reply) => Some(reply),
+            });
+        }
+        let queued = Queued {
+            replies,
+            expectations,
+        };
+        let is_long = ops.len() > MAX_BATCH && self.port.relay.sends_steps();
+        let begun = if tasks.is_empty()
+            && !is_long
+            && !ops.iter().filter_map(Op::words).any(Words::roams)
+        {
+            self.write_queued(ops, queued, local.is_empty())
+        } else {
+            tasks.extend(ops.into_iter().map(Task::Op));
+            let outcomes = self.compute(tasks);
+            self.later(Phase::Alone, async {
+                outcomes
+                    .await
+                    .map_or_else(|error| error, |all| queued.reply(all))
+            })
+        };
+        match begun {
+            Begun::Later(_, done) if !local.is_empty() => {
+                let change = Some(Box::new(Change::Commands(local)));
+                Begun::Later(
+                    Phase::Alone,
+                    Box::pin(async {
+                        Done {
+                            change,
+                            ..done.await
+                        }
+                    }),
+                )
+            }
+            begun => begun,
+        }
+    }
+
+    /// Begins a transaction that is one write. `may_share`: an entry with its neighbours.
+    fn write_queued(&self, ops: Vec<Op>, queued: Queued, may_share: bool) -> Begun {
+        let returns_value = ops.iter().any(|op| match op {
+            Op::Redis(kv_redis::Op::Write(write)) => write.returns_value(),
+            Op::Redis(kv_redis::Op::Read(_)) => true,
+            _ => false,
+        });
+        let is_spread = are_spread(ops.iter().flat_map(Op::key_list));
+        if !returns_value && !is_spread && may_share && !ops.is_empty() {
+            let queued = Some(Box::new(queued));
+            return Begun::Write(Piped { ops, queued });
+        }
+        if let Err(refusal) = self.port.store.check_slots(&ops) {
+            return self.now(refusal);
+        }
+        let store = self.store_for(&ops);
+        let command = async move {
+            if ops.is_empty() {
+                return queued.reply(Vec::new());
+            }
+            match store.write(ops).await {
+                Ok(outcomes) => queued.reply(outcomes),
+                Err(error) => error,
+            }
+        };
+        match returns_value {
+            true => self.later_with_value(command),
+            false => self.later(Phase::Alone, command),
+        }
+    }
+
+    pub(super) fn watch(&mut self, keys: &[Bytes]) -> Begun {
+        if self.transaction.is_some() {
+            return self.now(Reply::error("WATCH inside MULTI is not allowed"));
+        }
+        let readable = |key: &Bytes| self.rights.check(Right::Read, key);
+        if let Err(why) = keys.iter().try_for_each(readable) {
+            self.watched.refused = true;
+            return self.now(noperm(why));
+        }
+        let keys: Vec<Bytes> = keys
+            .iter()
+            .map(|key| database::key(self.database, &Bytes::copy_from_slice(key)))
+            .collect();
+        let added = keys
+            .iter()
+            .filter(|key| !self.watched.versions.contains_key(*key));
+        let count = self.watched.versions.len() + added.count();
+        if count > MAX_WATCHED {
+            self.watched.refused = true;
+            self.port.instruments.measures().hit(Limit::Transaction);
+            let text = format!("a connection may watch {MAX_WATCHED} keys, not {count}");
+            return self.now(Reply::error(text));
+        }
+        let (store, read_only) = (self.store(), self.read_only);
+        let command = async move {
+            let reply = match keys::watch(&store, &keys, read_only).await {
+                Ok(reply) | Err(Unread::Error(reply)) => reply,
+                Err(Unread::Long(_)) => Reply::error("too many keys"),
+            };
+            Done {
+                change: Some(Box::new(Change::Watch(keys))),
+                counted: true,
+                ..Done::reply(reply)
+            }
+        };
+        Begun::Later(Phase::Alone, Box::pin(command))
+    }
+
+    /// Takes in what a command does to the connection, and returns its final reply.
+    pub(super) fn change(&mut self, change: Option<Box<Change>>, reply: Reply) -> Reply {
+        match (change.map(|change| *change), reply) {
+            (Some(Change::Watch(keys)), Reply::Array(versions)) => {
+                for (key, version) in keys.into_iter().zip(versions) {
+                    self.watched.versions.entry(key).or_insert(match version {
+                        Reply::Integer(version) => Some(version as u64),
+                        _ => None,
+                    });
+                }
+                Reply::ok()
+            }
+            (Some(Change::Watch(_)), refusal) => {
+                self.watched.refused = true;
+                refusal
+            }
+            (Some(Change::Commands(commands)), Reply::Array(mut replies)) => {
+                for (place, (local, command, request)) in commands {
+                    replies[place] = self.answer(local, command, &request);
+                }
+                Reply::Array(replies)
+            }
+            (Some(Change::Login(login, hello)), reply) => {
+                self.set_login(Some(login));
+                hello.map_or(reply, |args| self.hello(&args))
+            }
+            (Some(Change::Channels(dropped)), reply) => {
+                self.confirm(dropped);
+                reply
+            }
+            (_, reply) => reply,
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! The user who has logged in on a connection.
+
+use ctrler::access::{Caller, Denied, Guard, Rights};
+
+/// A user whose password was right, with the ticket of that login.
+#[derive(Clone)]
+pub(super) struct Login {
+    pub(super) name: String,
+    pub(super) ticket: Option<u128>,
+}
+
+/// What a connection with this login may do now.
+pub(super) fn rights_of(guard: &Guard, login: Option<&Login>) -> Result<Rights, Denied> {
+    guard.rights(login.map_or(Caller::Anonymous, |login| {
+        Caller::User(&login.name, login.ticket)
+    }))
+}

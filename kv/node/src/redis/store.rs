@@ -1,0 +1,435 @@
+//! Where commands on keys are carried out: by this server's replica ([`cluster`]), or by the group
+//! that has the key ([`proxy`]). [`refusal`] has the errors of both.
+
+mod cluster;
+mod doubts;
+mod gets;
+mod kind;
+mod proxy;
+mod reads;
+mod refusal;
+mod sharing;
+mod writes;
+
+pub(super) use doubts::Doubts;
+pub(super) use kind::Kind;
+pub(super) use refusal::{cross_slot, in_part};
+pub(super) use writes::Outcomes;
+
+use super::timeouts::{Allowed, CommandTime, Place, Timeouts};
+use super::topology::Topology;
+use crate::server::service::KvService;
+use bytes::Bytes;
+use cluster::OwnGroup;
+use ctrler::access::{Guard, Rights};
+use ctrler_client::config::ShardId;
+use ctrler_client::users::Right;
+use kv_client::api::{Op, Outcome, Sieve};
+use kv_client::execute::HEAVY;
+use kv_client::feed::{Errand, Told};
+use kv_client::step::Lane;
+use kv_client::{Client, ShardSize, WriteError, slot};
+use kv_redis::{Read, Reply, database};
+use proxy::AnyGroup;
+use refusal::Refusal;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The keys behind a port, as one command sees them: it knows how long that may wait.
+pub(super) struct Store {
+    port: Arc<Behind>,
+    time: CommandTime,
+    doubts: Arc<Doubts>,
+    /// Scans leave out the keys that these do not let read.
+    rights: Rights,
+}
+
+/// What all commands of a port share.
+struct Behind {
+    kind: Kind,
+    service: KvService,
+    client: Client,
+    topology: Arc<Topology>,
+    /// The number of shards, once it is known. It never changes.
+    shards: OnceLock<u32>,
+    sharing: Arc<sharing::Sharing>,
+    /// Each pipeline that goes to several groups holds a clone.
+    spread: Arc<()>,
+}
+
+/// Why a read has no reply yet.
+pub(super) enum Unread {
+    /// It has an error instead.
+    Error(Reply),
+    /// The size of the reply in bytes: it is above the limit.
+    Long(usize),
+}
+
+impl From<Reply> for Unread {
+    fn from(error: Reply) -> Unread {
+        Unread::Error(error)
+    }
+}
+
+impl Store {
+    pub(super) fn new(
+        kind: Kind,
+        service: KvService,
+        client: Client,
+        topology: Arc<Topology>,
+        timeout: Duration,
+    ) -> Store {
+        let port = Behind {
+            kind,
+            service,
+            client,
+            topology,
+            shards: OnceLock::new(),
+            sharing: Arc::default(),
+            spread: Arc::default(),
+        };
+        Store {
+            port: Arc::new(port),
+            time: CommandTime::PerStep(timeout),
+            doubts: Arc::default(),
+            rights: Rights::none(),
+        }
+    }
+
+    /// How long a command may wait for other servers.
+    pub(super) fn timeout(&self) -> Duration {
+        self.time.timeout()
+    }
+
+    /// The time that the commands of a new connection have.
+    pub(super) fn timeouts(&self) -> Arc<Timeouts> {
+        Timeouts::new(self.timeout())
+    }
+
+    /// The same keys for a command that a connection begins now.
+    pub(super) fn within(
+        &self,
+        timeouts: &Arc<Timeouts>,
+        doubts: Arc<Doubts>,
+        rights: Rights,
+    ) -> Store {
+        Store {
+            port: self.port.clone(),
+            time: CommandTime::Begun(timeouts.clone(), world::clock::now()),
+            doubts,
+            rights,
+        }
+    }
+
+    /// The same for a try that begins now, and has at least this time.
+    pub(super) fn anew(&self, time: Duration) -> Store {
+        self.within(
+            &Timeouts::new(time.max(self.timeout())),
+            self.doubts.clone(),
+            self.rights.clone(),
+        )
+    }
+
+    /// The same for work that has no place in the order of a connection's commands.
+    pub(super) fn apart(&self) -> Store {
+        let time = Timeouts::new(self.timeout());
+        self.within(&time, Arc::default(), self.rights.clone())
+    }
+
+    /// Like [`Store::change`], for a transaction whose shards are not known before. Its error names
+    /// its home.
+    pub(super) async fn compute<T, F: Future<Output = Result<T, (WriteError, ShardId)>>>(
+        &self,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Reply> {
+        self.settle().await?;
+        let doubt = |(error, home)| {
+            if matches!(error, WriteError::Unknown(_)) {
+                self.doubts.add(Lane::Steps(home));
+            }
+            error
+        };
+        let call = |client| async { call(client).await.map_err(doubt) };
+        self.told(self.any_group().carry_across(&[], call).await)
+    }
+
+    /// The server's users.
+    pub(super) fn guard(&self) -> &Guard {
+        &self.port.service.guard
+    }
+
+    /// The time that the next step may wait for a place, or the reply if it has none.
+    pub(super) fn allow(&self, place: Place) -> Result<Allowed, Reply> {
+        self.told(self.time.allow(place).ok_or(Refusal::Overdue))
+    }
+
+    /// The reply to a command that was not carried out, and never will be.
+    pub(super) fn unavailable(&self, reason: &str) -> Reply {
+        Refusal::unavailable(reason).reply(self.port.kind)
+    }
+
+    /// A result with its refusal in the words of this port.
+    fn told<T>(&self, result: Result<T, Refusal>) -> Result<T, Reply> {
+        result.map_err(|refusal| refusal.reply(self.port.kind))
+    }
+
+    fn any_group(&self) -> AnyGroup<'_> {
+        AnyGroup {
+            client: &self.port.client,
+            time: &self.time,
+            doubts: &self.doubts,
+        }
+    }
+
+    fn own_group(&self, slot: u32, shard: ShardId) -> Result<OwnGroup<'_>, Reply> {
+        Ok(OwnGroup {
+            service: &self.port.service,
+            topology: &self.port.topology,
+            slot,
+            shard,
+            allowed: self.allow(Place::Shard(shard))?,
+        })
+    }
+
+    /// A call of the server's own client about one shard, in the time that the command has.
+    pub(super) async fn carry<T, E: Into<WriteError>, F: Future<Output = Result<T, E>>>(
+        &self,
+        shard: ShardId,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Reply> {
+        self.told(self.any_group().carry(shard, call).await)
+    }
+
+    /// Like [`Store::carry`], for a call that writes. It follows the connection's earlier writes.
+    pub(super) async fn change<T, F: Future<Output = Result<T, WriteError>>>(
+        &self,
+        shard: ShardId,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Reply> {
+        self.settle().await?;
+        self.told(self.any_group().change(shard, call).await)
+    }
+
+    /// Waits until no earlier write of the connection can take effect any more.
+    pub(super) async fn settle(&self) -> Result<(), Reply> {
+        self.told(self.any_group().settle().await)
+    }
+
+    /// Awaits something that needs any groups, in the time that the command has.
+    pub(super) async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, Reply> {
+        let allowed = self.allow(Place::AllGroups)?;
+        world::clock::timeout(allowed.left(), work)
+            .await
+            .map_err(|_| {
+                allowed.ran_out();
+                self.unavailable("a group has not answered in time")
+            })
+    }
+
+    /// The answers of all shards of an errand.
+    pub(super) async fn errand(&self, errand: Errand) -> Result<Vec<Told>, Reply> {
+        self.told(self.any_group().errand(errand).await)
+    }
+
+    pub(super) fn may_read(&self, key: &[u8]) -> bool {
+        self.rights.may(Right::Read, key)
+    }
+
+    /// The rule of the cluster port: the keys of a write are in one slot.
+    pub(super) fn check_slots(&self, ops: &[Op]) -> Result<(), Reply> {
+        let bound = ops
+            .iter()
+            .filter(|op| self.port.kind == Kind::Cluster && !is_slotless(op));
+        self.told(one_slot(bound.flat_map(Op::key_list)).map(drop))
+    }
+
+    pub(super) fn kind(&self) -> Kind {
+        self.port.kind
+    }
+
+    /// The sizes of the shards that this server's group serves, as far as this member knows.
+    pub(super) async fn own_sizes(&self) -> Result<Vec<ShardSize>, Reply> {
+        let sizes = self.port.service.sizes().await;
+        sizes.ok_or_else(|| self.unavailable("this member does not know its shards yet"))
+    }
+
+    /// The shards that this server's group serves, receives or hands over.
+    pub(super) async fn present_shards(&self) -> Result<Vec<ShardId>, Reply> {
+        let shards = self.port.service.present().await;
+        shards.ok_or_else(|| self.unavailable("this member does not know its shards yet"))
+    }
+
+    /// The sizes of shards anywhere, read linearizably.
+    pub(super) async fn sizes(&self, shards: Vec<ShardId>) -> Result<Vec<ShardSize>, Reply> {
+        self.told(self.any_group().sizes(&shards).await)
+    }
+
+    pub(super) fn status(&self) -> raft_api::ReplicaStatus {
+        self.port.service.replica.status()
+    }
+
+    /// Keys of this server's group that it has deleted because they had expired.
+    pub(super) fn expired_keys(&self) -> u64 {
+        self.port.service.wakeup.expired.get()
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.port.service.replica.is_leader()
+    }
+
+    /// Number of shards of the cluster.
+    pub(super) async fn shards(&self) -> Result<u32, Reply> {
+        if let Some(shards) = self.port.shards.get() {
+            return Ok(*shards);
+        }
+        let config = self.told(Box::pin(self.any_group().config()).await)?;
+        Ok(*self.port.shards.get_or_init(|| config.shards.len() as u32))
+    }
+
+    /// The reply that an outcome is.
+    pub(super) fn reply(outcome: Outcome) -> Reply {
+        match outcome {
+            Outcome::Reply(reply) => reply,
+            Outcome::TooLarge(reason) => Reply::error(reason),
+            Outcome::Forgotten => Reply::error(
+                "the command was carried out, and its reply is lost: it was longer than 64 KiB",
+            ),
+            Outcome::Aborted => Reply::error("another command of the transaction failed"),
+            other => Reply::error(format_args!("unexpected outcome {other:?}")),
+        }
+    }
+
+    /// The feature level of this server's group.
+    pub(super) fn level(&self) -> u32 {
+        self.port.service.wakeup.level()
+    }
+
+    /// Whether single writes are sent as steps. This server's level is only a guess at that of a
+    /// key's group, and either way works at both. The level of a group that has never joined says
+    /// nothing, so it takes the way that keeps a pipeline's order.
+    pub(super) fn sends_steps(&self) -> bool {
+        let own = &self.port.service.wakeup;
+        self.port.kind == Kind::Proxy && (own.level() >= 3 || own.shards() == 0)
+    }
+
+    /// A read of keys in any slots, at one moment. The inner error says why it cannot be one: it
+    /// exceeds a limit, or the level of a group is too low.
+    pub(super) async fn read_across(
+        &self,
+        read: &Read,
+        limit: usize,
+    ) -> Result<Result<Reply, Reply>, Unread> {
+        match self
+            .any_group()
+            .read_across(self.shards().await?, read, limit as u64)
+            .await
+        {
+            Err(never @ (Refusal::Invalid(_) | Refusal::CrossSlot)) => Ok(self.told(Err(never))),
+            found => self
+                .told(found)?
+                .map(Ok)
+                .map_err(|bytes| Unread::Long(bytes as usize)),
+        }
+    }
+
+    /// Carries operations out, atomically.
+    pub(super) async fn write(&self, ops: Vec<Op>) -> Outcomes {
+        self.write_once(ops, true).await
+    }
+
+    /// `repeats`: after a refusal that may pass, the cluster port waits and proposes it again.
+    async fn write_once(&self, ops: Vec<Op>, repeats: bool) -> Outcomes {
+        let needs_step = || {
+            are_spread(ops.iter().flat_map(Op::key_list))
+                || ops.iter().any(|op| op.words().is_some())
+        };
+        if self.sends_steps() || self.port.kind == Kind::Proxy && needs_step() {
+            let shards = self.shards().await?;
+            return self.told(self.any_group().write_across(shards, ops).await);
+        }
+        let slot = self.told(one_slot(ops.iter().flat_map(Op::key_list)))?;
+        let shard = slot::shard_of(slot, self.shards().await?);
+        self.told(match self.port.kind {
+            Kind::Cluster => {
+                match self.told(self.own_group(slot, shard)?.write(ops, repeats).await)? {
+                    Ok(outcomes) => Ok(outcomes),
+                    Err(heavy) => {
+                        Box::pin(self.any_group().write_across(self.shards().await?, heavy)).await
+                    }
+                }
+            }
+            Kind::Proxy => {
+                self.settle().await?;
+                self.any_group().write(shard, ops).await
+            }
+        })
+    }
+
+    /// Carries out a command that changes nothing. All its keys are in one slot. `read_only`: any
+    /// member of the group may, else only its leader. `limit`: most bytes of the reply.
+    pub(super) async fn read(
+        &self,
+        read: Read,
+        read_only: bool,
+        limit: usize,
+    ) -> Result<Reply, Unread> {
+        let slot = self.told(one_slot(read.key_list()))?;
+        let may_be_heavy = matches!(read, Read::Words(_) | Read::Dump(_)).then(|| read.clone());
+        let found = self.read_in(slot, vec![read], read_only, limit).await?;
+        if let (Err(Refusal::Invalid(why)), Some(read)) = (&found, may_be_heavy)
+            && why == HEAVY
+        {
+            return Ok(Box::pin(self.read_across(&read, limit)).await??);
+        }
+        let mut replies = self
+            .told(found)?
+            .map_err(|bytes| Unread::Long(bytes as usize))?;
+        let missing = || Reply::error("the server gave no reply to this command");
+        Ok(replies.pop().unwrap_or_else(missing))
+    }
+
+    /// The names of some keys of a shard, and the next cursor.
+    pub(super) async fn scan(
+        &self,
+        shard: ShardId,
+        from: u64,
+        count: u32,
+        sieve: Sieve,
+    ) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
+        let (mut keys, next) = self.told(match self.port.kind {
+            Kind::Cluster => {
+                let slot = slot::slots(shard, self.shards().await?).0;
+                self.own_group(slot, shard)?.scan(from, count, sieve).await
+            }
+            Kind::Proxy => self.any_group().scan(shard, from, count, sieve).await,
+        })?;
+        keys.iter_mut()
+            .for_each(|key| *key = key.slice_ref(database::name(key)));
+        keys.retain(|key| self.rights.may(Right::Read, key));
+        Ok((keys, next))
+    }
+}
+
+/// Whether it is a `PUBLISH`, which clients of a cluster send to any server.
+pub(super) fn is_slotless(op: &Op) -> bool {
+    matches!(op, Op::Redis(op) if op.message().is_some_and(|message| !message.sharded))
+}
+
+/// Whether keys are in several hash slots.
+pub(super) fn are_spread<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
+    let mut keys = keys.into_iter();
+    keys.next()
+        .is_some_and(|first| keys.any(|key| slot::slot(key) != slot::slot(first)))
+}
+
+/// The hash slot of all keys; an error when they are in several.
+fn one_slot<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> Result<u32, Refusal> {
+    let mut found = None;
+    for key in keys {
+        let slot = slot::slot(key);
+        if *found.get_or_insert(slot) != slot {
+            return Err(Refusal::CrossSlot);
+        }
+    }
+    Ok(found.unwrap_or(0))
+}

@@ -1,0 +1,183 @@
+//! Answers the requests of backups and restores.
+
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_machine::KvMachine;
+use kv_machine::backup::{Load, MAX_HOLD_MS, Step, Stepped};
+use kv_machine::command::Command;
+use kv_machine::inspect::inspect;
+use kv_machine::query::{PendingWork, Query};
+use kv_machine::reply::Reply;
+use kv_machine::wakeup::Wakeup;
+use kv_machine::wire::backups::{Request, Response, Standing};
+use raft::Replica;
+use raft::replica::{Class, ProposeError};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tracing::{info, warn};
+use world::disk::Disk;
+
+/// Most batches that a member reads at a time. Other requests wait.
+const MAX_READS: usize = 2;
+/// The door stays closed for this much longer than the hold lasts: log time counts whole
+/// milliseconds.
+const MARGIN: Duration = Duration::from_millis(2);
+
+/// What a member needs for backups and restores.
+pub(super) struct BackupService {
+    replica: Replica<KvMachine>,
+    wakeup: Arc<Wakeup>,
+    disk: Disk,
+    reads: Semaphore,
+}
+
+impl BackupService {
+    pub(super) fn new(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>, disk: Disk) -> Self {
+        BackupService {
+            replica,
+            wakeup,
+            disk,
+            reads: Semaphore::new(MAX_READS),
+        }
+    }
+
+    /// Answers an encoded [`Request`].
+    pub(super) async fn respond(&self, body: Bytes, deadline: Duration) -> Bytes {
+        let request = Request::from_bytes(&body);
+        drop(body);
+        let response = match request {
+            None => Response::Failed("a request that this version does not know".to_owned()),
+            Some(Request::Look) => self.look().await.unwrap_or(Response::NotNow),
+            Some(Request::Step(step)) => self.take_step(step, deadline).await,
+            Some(Request::Keep { id, index }) => match self.wakeup.kept().get(id, index) {
+                Some(_) => Response::Kept,
+                None => self.not_kept(id, index),
+            },
+            Some(Request::Unfinished { id, index, from }) => {
+                match self.wakeup.kept().get(id, index) {
+                    Some(state) => Response::Unfinished(state.unfinished(from)),
+                    None => self.not_kept(id, index),
+                }
+            }
+            Some(Request::Read {
+                id,
+                index,
+                shard,
+                after,
+            }) => self.read_kept(id, index, shard, after).await,
+        };
+        response.to_bytes()
+    }
+
+    async fn look(&self) -> Option<Response> {
+        let leads = self.replica.is_leader();
+        let work: PendingWork = inspect(&self.replica, Query::PendingWork).await?;
+        Some(Response::Standing(Standing {
+            uid: work.uid,
+            leads,
+            history: inspect(&self.replica, Query::Backups).await?,
+        }))
+    }
+
+    async fn take_step(&self, mut step: Step, deadline: Duration) -> Response {
+        let door = self.wakeup.door();
+        if !self.replica.is_leader() || self.replica.is_catching_up() {
+            return Response::NotNow;
+        }
+        if self.wakeup.level() < Command::Backup(Step::Restoring(None)).level() {
+            return Response::Level(self.wakeup.level());
+        }
+        if let Step::Hold { unix_ms, .. } | Step::Load(Load { unix_ms, .. }) = &mut step {
+            let Some(majority) = self.replica.time_of_day() else {
+                return Response::NotNow;
+            };
+            *unix_ms = majority;
+        }
+        match step {
+            Step::Hold { id, limit_ms, .. } => {
+                let limit = Duration::from_millis(limit_ms.min(MAX_HOLD_MS)) + MARGIN;
+                if !door.close(id, limit).await || !door.keep_closed(id, limit) {
+                    return Response::Stepped(Stepped::Busy);
+                }
+                let response = self.commit(step, Class::Own, deadline).await;
+                match response {
+                    Response::Stepped(Stepped::Held(_)) => {
+                        door.keep_closed(id, limit);
+                    }
+                    // The hold may still come, and then lasts for its time.
+                    Response::NotNow => {}
+                    _ => door.open(id),
+                }
+                response
+            }
+            Step::Resume { id, .. } | Step::End { id, .. } => {
+                if let Step::End {
+                    finished_ms: Some(_),
+                    ..
+                } = step
+                {
+                    info!(backup = format_args!("{id:032x}"), "backup finished");
+                }
+                let response = self.commit(step, Class::Own, deadline).await;
+                if matches!(response, Response::Stepped(_)) {
+                    door.open(id);
+                }
+                response
+            }
+            Step::Restoring(_) => self.commit(step, Class::Own, deadline).await,
+            Step::Prepare { .. } | Step::Load(_) => {
+                let Some((_inside, left)) = door.enter(deadline).await else {
+                    return Response::Stepped(Stepped::Busy);
+                };
+                self.commit(step, Class::Growing, left).await
+            }
+        }
+    }
+
+    async fn commit(&self, step: Step, class: Class, deadline: Duration) -> Response {
+        let command = Command::Backup(step).to_bytes();
+        match self.replica.propose_typed(command, class, deadline).await {
+            Ok(Reply::Backup(stepped)) => Response::Stepped(stepped),
+            Ok(_) => Response::Level(self.wakeup.level()),
+            Err(ProposeError::Full(disk)) => Response::Failed(format!(
+                "the disk of node {} is nearly full: {} bytes are free",
+                disk.node, disk.free
+            )),
+            Err(error @ ProposeError::TooLarge { .. }) => Response::Failed(error.to_string()),
+            Err(_) => Response::NotNow,
+        }
+    }
+
+    /// The answer about a state that was not found.
+    fn not_kept(&self, id: u128, index: u64) -> Response {
+        // In this order: the hold may be applied between the two looks.
+        let is_past = self.replica.status().applied >= index;
+        match is_past && self.wakeup.kept().get(id, index).is_none() {
+            true => Response::Gone,
+            false => Response::NotNow,
+        }
+    }
+
+    async fn read_kept(
+        &self,
+        id: u128,
+        index: u64,
+        shard: ShardId,
+        after: Option<kv_machine::record::Mark>,
+    ) -> Response {
+        let Some(state) = self.wakeup.kept().get(id, index) else {
+            return self.not_kept(id, index);
+        };
+        let _turn = self.reads.acquire().await;
+        let read = move || state.batch(shard, after.as_ref());
+        match self.disk.job(read).await {
+            Some(Ok(batch)) => Response::Batch(batch),
+            Some(Err(error)) => {
+                warn!(%error, "the state that is kept for a backup cannot be read");
+                Response::Gone
+            }
+            None => Response::Gone,
+        }
+    }
+}

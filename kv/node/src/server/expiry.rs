@@ -1,0 +1,85 @@
+//! Deletes expired keys, and advances the log time while keys have deadlines.
+//!
+//! Keys expire by log time, which advances only with commands. A new leader continues from the last
+//! one, so the time since then is lost. The leader of an idle group therefore proposes a command at
+//! the next deadline, and in between at intervals that grow with the time that it has led. Keys
+//! live longer by at most an eighth of each leadership, or a second of it, plus the time without a
+//! leader.
+
+use super::proposer::Proposer;
+use kv_machine::KvMachine;
+use kv_machine::inspect::inspect;
+use kv_machine::query::{Deadline, Query};
+use kv_machine::wakeup::Wakeup;
+use raft::Replica;
+use std::sync::Arc;
+use std::time::Duration;
+use world::clock::{now, sleep, timeout};
+
+/// Shortest and longest interval between two commands while keys have deadlines.
+const TICK: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// Between these, the interval is the time of this leadership divided by this.
+const TICK_PART: u32 = 8;
+/// Shortest pause between two checks of the deadlines.
+const PAUSE: Duration = Duration::from_millis(5);
+/// Time limit for one command.
+const PROPOSE: Duration = Duration::from_secs(5);
+
+/// Runs until the future is dropped. Does nothing on a member that does not lead.
+pub(super) async fn run(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>, proposer: Arc<Proposer>) {
+    loop {
+        while !replica.is_leader() {
+            sleep(TICK.0).await;
+            replica.changed().await;
+        }
+        let (term, since) = (replica.leader().1, now());
+        while replica.is_leader() && replica.leader().1 == term {
+            let tick = (since.elapsed() / TICK_PART).clamp(TICK.0, TICK.1);
+            let wait = step(&replica, &proposer, tick).await;
+            sleep(PAUSE).await;
+            tokio::select! {
+                biased;
+                _ = timeout(wait, wakeup.until_deadline()) => {}
+                () = term_ends(&replica, term) => {}
+            }
+        }
+    }
+}
+
+/// Resolves soon after the term has changed. This member may lead the next one too.
+async fn term_ends(replica: &Replica<KvMachine>, term: u64) {
+    while replica.leader().1 == term {
+        sleep(TICK.0).await;
+        replica.changed().await;
+    }
+}
+
+/// Proposes a command if a key is due, or if there was none for `tick`. Returns the time until the
+/// next look.
+async fn step(replica: &Replica<KvMachine>, proposer: &Proposer, tick: Duration) -> Duration {
+    let Some(now) = replica.log_time() else {
+        return Duration::ZERO;
+    };
+    let Some((shard, deadline)) = next(replica, Query::Deadline).await else {
+        return TICK.1;
+    };
+    // The milliseconds until the next key is due, and its shard.
+    let mut due = (deadline.saturating_sub(now), shard);
+    if let Some((shard, date)) = next(replica, Query::Date).await
+        && let Some(unix_ms) = replica.time_of_day()
+    {
+        due = due.min((date.saturating_sub(unix_ms), shard));
+    }
+    let idle = Duration::from_millis(now.saturating_sub(replica.applied_time()));
+    let until_due = Duration::from_millis(due.0);
+    if until_due.is_zero() || idle >= tick {
+        proposer.expire(due.1, PROPOSE).await;
+        return until_due.min(tick);
+    }
+    until_due.min(tick - idle)
+}
+
+/// The earliest deadline of the group's keys, and their shard.
+async fn next(replica: &Replica<KvMachine>, query: Query) -> Option<Deadline> {
+    inspect(replica, query).await?
+}

@@ -1,0 +1,102 @@
+//! The leader's [chores](Chore): it finishes committed transactions, and ends abandoned ones.
+
+use super::local::Local;
+use super::service::KvService;
+use ctrler_client::config::ShardId;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use kv_client::Client;
+use kv_client::step::Stepped;
+use kv_client::txn::{Call, Notice, Parts, TxnId};
+use kv_machine::inspect::inspect;
+use kv_machine::query::Query;
+use kv_machine::txn::Chore;
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use world::clock::{sleep, timeout};
+use world::net::{Hello, Limits};
+
+/// Time between two looks for chores that come with age, and before one is tried again.
+const TICK: Duration = Duration::from_millis(250);
+
+/// Runs until the future is dropped. Does nothing on a member that does not lead.
+pub(super) async fn run(service: KvService, controllers: Vec<String>, limits: Limits) {
+    let local = Arc::new(Local::new(service.clone()));
+    let builder = Client::builder(controllers).hello(Hello::server);
+    let inside = Arc::downgrade(&local);
+    let Ok(client) = builder.send_queue(limits.send_queue).build_inside(inside) else {
+        return;
+    };
+    let janitor = Janitor { service, client };
+    let (mut begun, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        let (mut next, mut ended) = (pin!(janitor.next_chores()), Vec::new());
+        let chores = loop {
+            tokio::select! {
+                biased;
+                chores = &mut next => break chores,
+                Some(chore) = running.next() => ended.push(chore),
+            }
+        };
+        for chore in &ended {
+            begun.remove(chore);
+        }
+        for chore in chores {
+            if begun.insert(chore) {
+                running.push(janitor.carry_out(chore));
+            }
+        }
+    }
+}
+
+struct Janitor {
+    service: KvService,
+    client: Client,
+}
+
+impl Janitor {
+    async fn next_chores(&self) -> Vec<Chore> {
+        let KvService {
+            replica, wakeup, ..
+        } = &self.service;
+        while !replica.is_leader() {
+            sleep(TICK).await;
+        }
+        let _ = timeout(TICK, wakeup.until_chores()).await;
+        let query = Query::Chores(replica.log_time().unwrap_or(0));
+        inspect(replica, query).await.unwrap_or_default()
+    }
+
+    async fn carry_out(&self, chore: Chore) -> Chore {
+        let is_done = match chore {
+            Chore::Finish(id) => self.finish_all(id).await,
+            Chore::Abort(id) => self.tell(id.home, id, Notice::Abort).await,
+            Chore::Ask(id, shard) => {
+                self.client.call(id.home, Call::Ask(id)).await == Ok(Stepped::Over)
+                    && self.tell(shard, id, Notice::Release).await
+            }
+        };
+        if !is_done {
+            sleep(TICK).await;
+        }
+        chore
+    }
+
+    async fn finish_all(&self, id: TxnId) -> bool {
+        let parts: Option<Option<Parts>> = inspect(&self.service.replica, Query::Parts(id)).await;
+        let Some(Some(parts)) = parts else {
+            return false;
+        };
+        let finish = |(shard, part)| self.tell(shard, id, Notice::Finish(part));
+        let confirmed = join_all(parts.into_iter().map(finish)).await;
+        !confirmed.contains(&false) && self.tell(id.home, id, Notice::Forget).await
+    }
+
+    /// Whether a shard has confirmed a notice from its log.
+    async fn tell(&self, shard: ShardId, id: TxnId, notice: Notice) -> bool {
+        self.client.call(shard, Call::Tell(id, notice)).await == Ok(Stepped::Done)
+    }
+}

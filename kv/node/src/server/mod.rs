@@ -1,0 +1,397 @@
+//! A kv server: starts the replica, its ports and its background tasks, and stops them.
+
+mod backup;
+mod expiry;
+mod forwarder;
+mod guarded;
+mod janitor;
+pub(crate) mod local;
+mod measuring;
+mod proposer;
+mod served;
+pub(crate) mod service;
+
+use crate::mover::{Mover, Peers};
+use crate::redis::{RedisOptions, RedisPorts, Stop};
+use backup::BackupService;
+use ctrler::access::Guard;
+use ctrler::report::Reporter;
+use ctrler::server::Watch;
+use ctrler_client::Client;
+use ctrler_client::config::GroupId;
+use ctrler_client::users::wire::HOLD;
+use forwarder::Forwarder;
+use futures_util::future::join;
+use guarded::Guarded;
+use kv_machine::command::LEVEL;
+use kv_machine::inspect::inspect;
+use kv_machine::query::{Page, Query};
+use kv_machine::wakeup::Wakeup;
+use kv_machine::{KvMachine, level_1};
+use proposer::Proposer;
+use raft::Replica;
+use raft::replica::{Fatal, Options};
+use service::KvService;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::{info, warn};
+use world::Boxed;
+use world::disk::Disk;
+use world::net::{Hello, HelloSource, Limits, Server};
+
+/// Pause between two attempts to learn the id of the cluster.
+const STAMP_PAUSE: Duration = Duration::from_millis(500);
+/// How often the addresses of the controllers are compared with those on disk.
+const LEARN_PAUSE: Duration = Duration::from_secs(5);
+/// Time limit for one request to the controllers.
+const STAMP_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Options of a kv server.
+#[derive(Clone)]
+pub struct ServerOptions {
+    /// Options of its replica. The group must be at least 1. With the level of an older build, the
+    /// server tells its group that it knows no higher one.
+    pub replica: Options,
+    /// The address to listen on.
+    pub listen: String,
+    /// Addresses of the controllers, "host:port".
+    pub ctrlers: Vec<String>,
+    /// The ports for clients of Redis.
+    pub redis: RedisOptions,
+}
+
+/// Runs a kv server until `shutdown` resolves, or until it fails. The simulation runs this function
+/// too.
+pub fn run(
+    options: ServerOptions,
+    disk: Disk,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Boxed<'static, Result<(), Fatal>> {
+    run_watched(options, disk, shutdown, Watch::default())
+}
+
+/// Like [`run`], and shows the server in `watch` while its replica runs.
+pub fn run_watched(
+    options: ServerOptions,
+    disk: Disk,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+    watch: Watch<KvMachine>,
+) -> Boxed<'static, Result<(), Fatal>> {
+    run_with_restarts(options, disk, Box::pin(shutdown), watch)
+}
+
+/// Not generic and boxed, so the server is compiled here and not again by each caller.
+fn run_with_restarts(
+    options: ServerOptions,
+    disk: Disk,
+    mut shutdown: Boxed<'static, ()>,
+    watch: Watch<KvMachine>,
+) -> Boxed<'static, Result<(), Fatal>> {
+    Box::pin(async move {
+        loop {
+            match start(options.clone(), disk.clone(), &mut shutdown, &watch).await {
+                Err(end) if end.is_restart() => info!(group = options.replica.group, "{end}"),
+                ended => return ended,
+            }
+        }
+    })
+}
+
+async fn start(
+    options: ServerOptions,
+    disk: Disk,
+    mut shutdown: impl Future<Output = ()> + Send + Unpin,
+    watch: &Watch<KvMachine>,
+) -> Result<(), Fatal> {
+    let (group, node) = (options.replica.group, options.replica.node);
+    let limits = options.replica.limits.clone();
+    let Some(address) = options.replica.peers.get(&node).filter(|_| group > 0) else {
+        return Err(Fatal::Other(format!(
+            "a kv server is a member of a group from 1 on and one of its own peers; given: node {node} \
+             of group {group}"
+        )));
+    };
+    // Binds the ports before it opens the disk, so that a second start with the same flags fails
+    // without touching the data.
+    let server = Server::bind(&options.listen, limits.clone())
+        .await
+        .map_err(|error| Fatal::Other(error.to_string()))?;
+    let (stop, ports_run) = Stop::new();
+    let redis = RedisPorts::bind(&options.redis, &server, address, ports_run)
+        .await
+        .map_err(Fatal::Other)?;
+    let wakeup = Arc::new(Wakeup::default());
+    let machine =
+        KvMachine::new(group, wakeup.clone()).with_chunk_bytes(options.replica.store.chunk_bytes);
+    let reads = match options.replica.level {
+        older @ 2..LEVEL => older,
+        _ => LEVEL,
+    };
+    let own = Options {
+        level: reads,
+        ..options.replica
+    };
+    let (replica, mut running) = Replica::start(own, disk.clone(), machine).await?;
+    let guard = Guard::open(disk.clone(), replica.identity().cluster.is_some());
+    let guard = guard.await.map_err(Fatal::Other)?;
+    let node = replica.identity().node;
+    info!(group, node, listen = %server.local_addr(), "kv server started");
+    let _shown = watch.show(replica.clone(), server.usage(), guard.clone());
+
+    let listening = redis.listening().chain(watch.port().get().copied());
+    let reporter = Reporter::new(replica.clone(), listening.chain([server.local_addr()]));
+    let member = Member {
+        reporter: Arc::new(reporter),
+        group,
+        replica: replica.clone(),
+        wakeup,
+        guard,
+        disk,
+        limits,
+        reads,
+    };
+    let mut tasks = Box::pin(member.run_tasks(server, redis, options.ctrlers));
+    let ended = tokio::select! {
+        biased;
+        end = &mut running => return end,
+        () = &mut shutdown => {
+            info!(group, node, "stopping");
+            // Everything else keeps working until another member leads, and the clients of Redis
+            // have their replies.
+            let leaving = join(replica.step_aside(), stop.drain());
+            tokio::select! {
+                biased;
+                end = &mut running => return stopped(end),
+                _ = leaving => Ok(()),
+                reason = &mut tasks => Err(Fatal::Other(reason)),
+            }
+        }
+        reason = &mut tasks => Err(Fatal::Other(reason)),
+    };
+    // Closes all connections. Callers with a request in progress do not know its outcome, and
+    // retry.
+    drop(tasks);
+    replica.stop();
+    let end = running.await;
+    ended.and(stopped(end))
+}
+
+/// How a server ends that was asked to stop: it does not start again.
+fn stopped(end: Result<(), Fatal>) -> Result<(), Fatal> {
+    match end {
+        Err(end) if end.is_restart() => Ok(()),
+        end => end,
+    }
+}
+
+/// A started member of a group: what its tasks share.
+struct Member {
+    group: GroupId,
+    replica: Replica<KvMachine>,
+    reporter: Arc<Reporter<KvMachine>>,
+    wakeup: Arc<Wakeup>,
+    guard: Guard,
+    disk: Disk,
+    limits: Limits,
+    /// The highest level that this member reads.
+    reads: u32,
+}
+
+impl Member {
+    /// Serves the ports, migrates shards and deletes expired keys. Returns only if one of these
+    /// ends, with the reason.
+    async fn run_tasks(
+        self,
+        server: Server,
+        redis: RedisPorts,
+        controllers: Vec<String>,
+    ) -> String {
+        let flags = controllers;
+        let controllers = self.with_known(flags.clone());
+        let service = self.service(&redis);
+        let replica = self.replica.clone();
+        let hello: HelloSource = Arc::new(move || replica.hello(None));
+        let replica = self.replica.clone();
+        // Controllers of another cluster refuse a member's hello. This client can ask them for
+        // their cluster.
+        let anonymous = Client::new(controllers.clone(), Arc::new(Hello::server));
+        let ctrlers = Client::new(controllers.clone(), hello.clone());
+        let mover = Arc::new(self.mover(ctrlers.clone(), hello));
+
+        let mut identified = false;
+        let mut identifying = Box::pin(self.identify_cluster(ctrlers.clone(), anonymous));
+        let mut caught_up = false;
+        let mut catching_up = Box::pin(mover.catch_up());
+        let mut converted = false;
+        let mut converting = Box::pin(level_1::upgrade(
+            self.group,
+            self.replica.clone(),
+            self.wakeup.clone(),
+        ));
+        let mut moving = Box::pin(mover.clone().run());
+        let mut reporting = Box::pin(mover.report_addresses());
+        let mut following = Box::pin(mover.follow_era());
+        let mut rising = Box::pin(mover.follow_level(self.reads));
+        let mut sizing = Box::pin(mover.follow_disks());
+        let mut guarding = Box::pin(follow_users(self.guard.clone(), ctrlers.clone()));
+        let mut learning = Box::pin(remember_controllers(replica, ctrlers, flags));
+        let mut expiring = Box::pin(expiry::run(
+            self.replica.clone(),
+            self.wakeup.clone(),
+            service.proposer.clone(),
+        ));
+        let mut tidying = Box::pin(janitor::run(
+            service.clone(),
+            controllers.clone(),
+            self.limits.clone(),
+        ));
+        let mut trimming = Box::pin(service.clone().trim_feeds());
+        let mut keeping = Box::pin(self.wakeup.kept().run(self.disk.clone()));
+        let mut sampling = Box::pin(self.reporter.sample());
+        let mut redis = Box::pin(redis.serve(service.clone(), controllers, self.limits.clone()));
+        let mut serving = server.serve(Arc::new(Guarded::new(service)));
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut identifying, if !identified => match result {
+                    Ok(()) => identified = true,
+                    Err(reason) => return reason,
+                },
+                () = &mut catching_up, if !caught_up => caught_up = true,
+                () = &mut converting, if !converted => converted = true,
+                () = &mut moving => return "the mover ended".to_owned(),
+                () = &mut reporting => return "the report of addresses ended".to_owned(),
+                () = &mut following => return "the look-up of the era ended".to_owned(),
+                () = &mut rising => return "the look-up of the level ended".to_owned(),
+                () = &mut sizing => return "the setting of the quota ended".to_owned(),
+                () = &mut serving => return "the port was closed".to_owned(),
+                () = &mut redis => return "a Redis port was closed".to_owned(),
+                reason = &mut guarding => return reason,
+                () = &mut learning => return "the look-up of controllers ended".to_owned(),
+                () = &mut expiring => return "the expiry of keys ended".to_owned(),
+                () = &mut tidying => return "the finishing of transactions ended".to_owned(),
+                () = &mut trimming => return "the trimming of feeds ended".to_owned(),
+                () = &mut keeping => return "the keeping of states for backups ended".to_owned(),
+                never = &mut sampling => match never {},
+            }
+        }
+    }
+
+    /// The controllers when they last answered, then those of the flags.
+    fn with_known(&self, flags: Vec<String>) -> Vec<String> {
+        let mut controllers = self.replica.identity().later.controllers;
+        let more = flags.into_iter().filter(|flag| !controllers.contains(flag));
+        let more: Vec<String> = more.collect();
+        controllers.extend(more);
+        controllers
+    }
+
+    fn service(&self, redis: &RedisPorts) -> KvService {
+        // A forwarded request takes the clients' memory on the leader, not the members'.
+        let replica = self.replica.clone();
+        let as_client: HelloSource = Arc::new(move || Hello {
+            cluster: replica.identity().cluster,
+            ..Hello::server()
+        });
+        let forwarder = Forwarder::new(self.group, self.limits.clone(), as_client);
+        let (replica, wakeup) = (self.replica.clone(), self.wakeup.clone());
+        let backups = BackupService::new(replica, wakeup, self.disk.clone());
+        KvService {
+            group: self.group,
+            replica: self.replica.clone(),
+            wakeup: self.wakeup.clone(),
+            proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
+            forwarder: Arc::new(forwarder),
+            guard: self.guard.clone(),
+            backups: Arc::new(backups),
+            reporter: self.reporter.clone(),
+            ports: Arc::new(redis.addresses()),
+            reads: self.reads,
+        }
+    }
+
+    fn mover(&self, ctrlers: Client, hello: HelloSource) -> Mover {
+        Mover {
+            group: self.group,
+            replica: self.replica.clone(),
+            wakeup: self.wakeup.clone(),
+            ctrlers: ctrlers.clone(),
+            peers: Peers::new(ctrlers, self.limits.clone(), hello),
+            recorded: Default::default(),
+        }
+    }
+
+    /// Learns the id of the cluster, or checks the known one. Fails if the controllers belong to
+    /// another cluster.
+    async fn identify_cluster(&self, ctrlers: Client, anonymous: Client) -> Result<(), String> {
+        match self.replica.identity().cluster {
+            None => stamp(self.replica.clone(), ctrlers, self.group).await,
+            Some(cluster) => same_cluster(cluster, anonymous).await,
+        }
+    }
+}
+
+/// Stores the id of the cluster on this server's disk, after its controllers have recorded this
+/// group with its bootstrap id.
+async fn stamp(replica: Replica<KvMachine>, ctrlers: Client, group: GroupId) -> Result<(), String> {
+    let mut warned = false;
+    while replica.identity().cluster.is_none() {
+        let page: Option<Page> = inspect(&replica, Query::Page).await;
+        if let Some(uid) = page.and_then(|page| page.uid)
+            && let Ok(Some(record)) = ctrlers.record(group, STAMP_DEADLINE).await
+        {
+            if record.group.uid == uid {
+                if let Ok((cluster, _, _)) = ctrlers.cluster(STAMP_DEADLINE).await {
+                    info!(group, cluster = %format_args!("{cluster:032x}"), "cluster known");
+                    return replica.set_cluster(cluster).await;
+                }
+            } else if !warned {
+                warned = true;
+                warn!(
+                    group,
+                    "the controllers know this group number with another bootstrap id"
+                );
+            }
+        }
+        world::clock::sleep(STAMP_PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Keeps the users up to date. Returns only if the disk fails, with the reason.
+async fn follow_users(guard: Guard, ctrlers: Client) -> String {
+    let watch = |known| ctrlers.watch_users(known, 2 * HOLD);
+    guard.follow(watch).await
+}
+
+/// Records where the controllers are, if the flags do not say it. All that the flags name may have
+/// been replaced before the next start.
+async fn remember_controllers(replica: Replica<KvMachine>, ctrlers: Client, flags: Vec<String>) {
+    loop {
+        world::clock::sleep(LEARN_PAUSE).await;
+        let controllers = ctrlers.controllers();
+        let recorded = !replica.identity().later.controllers.is_empty();
+        if recorded || controllers.iter().any(|at| !flags.contains(at)) {
+            replica.set_controllers(controllers).await;
+        }
+    }
+}
+
+/// Compares the cluster id on this server's disk with that of the controllers, when they answer.
+/// Until then the server serves what it has.
+async fn same_cluster(own: u128, ctrlers: Client) -> Result<(), String> {
+    loop {
+        match ctrlers.cluster(STAMP_DEADLINE).await {
+            Ok((theirs, _, _)) if theirs == own => return Ok(()),
+            Ok((theirs, _, _)) => {
+                return Err(format!(
+                    "the data directory belongs to cluster {own:032x}, and --ctrlers are of \
+                     cluster {theirs:032x}: start with the flags it was made with, or another \
+                     directory"
+                ));
+            }
+            Err(_) => world::clock::sleep(STAMP_PAUSE).await,
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Prepares commands on keys for the log: keeps out those above the group's level, and gives the
+//! others the time of day.
+
+use ctrler_client::config::ShardId;
+use kv_machine::KvMachine;
+use kv_machine::command::{Command, LEAST_LEVEL, LEVEL};
+use kv_machine::level_1::LEVEL_1;
+use kv_machine::wakeup::Wakeup;
+use raft::Replica;
+use raft::replica::{Class, Proposal};
+use std::sync::Arc;
+use std::time::Duration;
+use world::clock::timeout;
+use world::fair_gate::FairGate;
+
+/// Why a command is not proposed.
+pub(super) enum Unfit {
+    /// This member does not lead, or does not know the group's level or time of day yet. Or the
+    /// group is being converted from level 1.
+    NotLeader,
+    /// The command needs a higher level than the group has.
+    TooNew { needs: u32, level: u32 },
+}
+
+/// Encodes the commands of one member.
+pub(super) struct Proposer {
+    replica: Replica<KvMachine>,
+    wakeup: Arc<Wakeup>,
+    /// Commands that wait until the level is known keep their order.
+    gate: FairGate,
+}
+
+impl Proposer {
+    pub(super) fn new(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>) -> Proposer {
+        Proposer {
+            replica,
+            wakeup,
+            gate: FairGate::default(),
+        }
+    }
+
+    /// The bytes of a command. Waits at most `deadline` if this member was elected a moment ago.
+    pub(super) async fn encode(
+        &self,
+        command: &Command,
+        deadline: Duration,
+    ) -> Result<Proposal, Unfit> {
+        let level = self.level(deadline).await?;
+        if command.level() > level {
+            let is_sure = self.replica.is_leader();
+            return Err(if is_sure {
+                let needs = command.level();
+                Unfit::TooNew { needs, level }
+            } else {
+                Unfit::NotLeader
+            });
+        }
+        match (level >= 3).then(|| self.replica.time_of_day()).flatten() {
+            None if command.names_time_of_day() => Err(Unfit::NotLeader),
+            None => Ok(Proposal::encode(command)),
+            Some(unix_ms) => Ok(Proposal::encode(&command.dated(unix_ms))),
+        }
+    }
+
+    /// The level of the group. Waits at most `deadline` if this member was elected a moment ago.
+    pub(super) async fn level(&self, deadline: Duration) -> Result<u32, Unfit> {
+        if self.may_learn_level() || !self.gate.is_clear() {
+            // Boxed, because this future is large and few commands need it.
+            let learning = Box::pin(timeout(deadline, self.gate.pass(self.learn_level())));
+            learning.await.map_err(|_| Unfit::NotLeader)?;
+        }
+        match self.wakeup.level() {
+            LEVEL_1 => Err(Unfit::NotLeader),
+            level => Ok(level.max(LEAST_LEVEL)),
+        }
+    }
+
+    /// Commits a command that advances the group's time and deletes expired keys of a shard. After
+    /// an error the caller looks again, here or on the new leader.
+    pub(super) async fn expire(&self, shard: ShardId, deadline: Duration) {
+        if let Ok(command) = self.encode(&Command::Expire { shard }, deadline).await {
+            let (replica, watch) = (&self.replica, self.replica.measures().stopwatch());
+            let proposed = replica.propose_typed_timed(command, Class::Own, deadline, &watch);
+            let _ = proposed.await;
+        }
+    }
+
+    /// Whether this member was elected and has yet to apply entries, which may raise the level. Its
+    /// first writes need the time of day most: they may follow an outage.
+    fn may_learn_level(&self) -> bool {
+        self.wakeup.level() < LEVEL && self.replica.is_elected() && !self.replica.is_leader()
+    }
+
+    async fn learn_level(&self) {
+        // A clone, because each handle remembers the last change that it has seen.
+        let replica = self.replica.clone();
+        while self.may_learn_level() {
+            replica.changed().await;
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Requests about [feeds](kv_machine::feed), and the leader's task that trims them.
+
+use super::KvService;
+use crate::server::served::Served;
+use kv_client::api::Response;
+use kv_client::feed::{Call, Errand, HOLD, Told};
+use kv_machine::command::{Ack, Command};
+use kv_machine::feed::Summary;
+use kv_machine::inspect::inspect;
+use kv_machine::query::Query;
+use kv_machine::reply::Reply;
+use raft::measure::Stopwatch;
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+use world::clock::{now, sleep, timeout};
+
+/// Time between two looks for rows to trim, and the time limit of that command.
+const TICK: Duration = Duration::from_secs(1);
+/// Time in which readers can renew after an election, or after the leader was suspended.
+const GRACE: Duration = Duration::from_secs(10);
+
+impl KvService {
+    pub(super) async fn take_errand(
+        &self,
+        errand: Arc<Errand>,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        if let Err(reason) = errand.check() {
+            return self.too_large(reason);
+        }
+        if errand.changes() {
+            return self
+                .write(Cow::Owned(Command::Feed(errand)), false, deadline, watch)
+                .await;
+        }
+        let query = Query::Feed(errand.clone());
+        let Call::Pull(topic) = &errand.call else {
+            return Served::of_read(self.read(query, deadline, watch).await);
+        };
+        let (start, bell) = (now(), self.wakeup.bells().of(topic));
+        let ring = bell.next_ring();
+        // Linearizable: a member that lags would take a position that it has not reached for lost.
+        let first = self.read(query.clone(), deadline.min(HOLD), watch).await;
+        let is_idle = |(_, told): &(_, Told)| *told == Told::Entries(Vec::new());
+        let idle = match Served::of_read(first) {
+            Served::Read(Response::Fed(all), _)
+                if all.len() == errand.shards.len() && all.iter().all(is_idle) =>
+            {
+                Response::Fed(all)
+            }
+            served => return served,
+        };
+        match timeout(deadline.min(HOLD).saturating_sub(start.elapsed()), ring).await {
+            Ok(()) => {
+                world::mark!("feed: a pull that waits is woken");
+                let later = self.replica.inspect_typed(query).await;
+                Served::of_read(later.map_err(|_| Response::Busy))
+            }
+            Err(_) => idle.into(),
+        }
+    }
+
+    /// Runs until the future is dropped. Does nothing on a member that does not lead.
+    pub(in crate::server) async fn trim_feeds(self) {
+        let mut steady_since = now();
+        loop {
+            let before = now();
+            sleep(TICK).await;
+            if before.elapsed() > HOLD || !self.replica.is_leader() {
+                steady_since = now();
+            }
+            while steady_since.elapsed() > GRACE
+                && let Some(log_ms) = self.replica.log_time()
+                && let Some(Summary { is_due: true, .. }) =
+                    inspect(&self.replica, Query::Feeds(log_ms)).await
+            {
+                let watch = self.replica.measures().stopwatch();
+                let served = self
+                    .write(Cow::Owned(Command::Trim), false, TICK, &watch)
+                    .await;
+                if !matches!(served, Served::Reply(Reply::Ack(Ack::Done))) {
+                    break;
+                }
+            }
+        }
+    }
+}

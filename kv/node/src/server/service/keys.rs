@@ -1,0 +1,245 @@
+//! Reads keys, and proposes the commands that write them.
+
+use super::KvService;
+use crate::server::measuring;
+use crate::server::proposer::Unfit;
+use crate::server::served::Served;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::api::Response;
+use kv_machine::command::Command;
+use kv_machine::line::Intent;
+use kv_machine::query::{Answer, Query};
+use kv_redis::Deadline;
+use raft::measure::{Kind, Limit, Operation, Outcome, Stopwatch};
+use raft::replica::{Charge, Class, FullDisk, ProposeError, ReadError};
+use std::borrow::Cow;
+use std::time::Duration;
+use world::clock::{now, sleep, unix_ms};
+
+/// How long a follower waits for its leader to expire a key whose time of day has come by its own
+/// clock, and how often it looks. Then it answers: its clock may be ahead.
+const EXPIRY_WAIT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(20));
+
+impl KvService {
+    /// Reads keys. If one of them has expired by the leader's clocks, but not yet by those of the
+    /// state, this first advances them with a command and reads again. Otherwise the key could be
+    /// absent here and come back under the next leader.
+    pub(super) async fn read_keys(
+        &self,
+        shard: ShardId,
+        query: Query,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        let (start, mut place) = (now(), None);
+        loop {
+            let left = (start + deadline).saturating_duration_since(now());
+            let (expires, served) = match self.read(query.clone(), left, watch).await {
+                Ok((Answer::Timed(Some(expires), response), charge)) => {
+                    (expires, Served::Read(response, charge))
+                }
+                Ok((Answer::Locked(keys), _charge)) => {
+                    let join = || self.wakeup.line().join((shard, 0), keys, Intent::Use);
+                    match Box::pin(place.get_or_insert_with(join).turn(start + deadline / 2)).await
+                    {
+                        true => continue,
+                        false => return Response::Busy.into(),
+                    }
+                }
+                other => return Served::of_read(other),
+            };
+            let Some(log_ms) = self.replica.log_time() else {
+                let is_due = expires.unix_ms.is_some_and(|date| date as i64 <= unix_ms());
+                if !is_due || start.elapsed() >= EXPIRY_WAIT.0.min(deadline / 2) {
+                    return served;
+                }
+                // Boxed, as below: every read would carry this future, and few need it.
+                Box::pin(sleep(EXPIRY_WAIT.1)).await;
+                continue;
+            };
+            if !self.has_come(expires, log_ms) {
+                return served;
+            }
+            world::mark!("read: a key has expired since the last command");
+            Box::pin(self.proposer.expire(shard, left)).await;
+        }
+    }
+
+    /// Whether a deadline has passed for a leader whose log time is `log_ms`.
+    fn has_come(&self, deadline: Deadline, log_ms: u64) -> bool {
+        let has_come = |date| self.replica.time_of_day().is_some_and(|now| date <= now);
+        deadline.log_ms <= log_ms || deadline.unix_ms.is_some_and(has_come)
+    }
+
+    /// Reads the values of several keys with one query, on a leader. Has the response to each GET
+    /// that needs nothing more: its reply, or the size of that if it is above `limit`.
+    pub(crate) async fn get_each(
+        &self,
+        keys: Vec<(ShardId, Bytes)>,
+        limit: u64,
+        deadline: Duration,
+    ) -> Vec<Option<Response>> {
+        let operation = Operation::begin(self.replica.measures(), None, Kind::Read, None);
+        let read = self.read(Query::Gets { keys, limit }, deadline, operation.watch());
+        let answers = match read.await {
+            Ok((Answer::Each(answers), _charge)) => answers,
+            _ => Vec::new(),
+        };
+        let log_ms = self.replica.log_time();
+        let holds = |deadline| log_ms.is_some_and(|log_ms| !self.has_come(deadline, log_ms));
+        let response = |answer| match answer? {
+            Answer::Timed(deadline, found @ (Response::Replies(_) | Response::Long(_))) => {
+                deadline.is_none_or(holds).then_some(found)
+            }
+            _ => None,
+        };
+        let responses: Vec<_> = answers.into_iter().map(response).collect();
+        operation.end_all(Outcome::Ok, responses.iter().flatten().count());
+        responses
+    }
+
+    pub(super) async fn read(
+        &self,
+        query: Query,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Result<(Answer, Charge), Response> {
+        if self.replica.is_catching_up() {
+            return Err(Response::Busy);
+        }
+        let error = match self.replica.read_typed_timed(query, deadline, watch).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => error,
+        };
+        Err(match error {
+            ReadError::NoLeader => {
+                let (leader, _) = self.replica.leader();
+                let own = self.replica.identity().node;
+                self.not_leader(leader.filter(|leader| *leader != own))
+            }
+            // A read has no effect, so the client may repeat it in any case.
+            ReadError::Busy | ReadError::Deadline | ReadError::Stopped => Response::Busy,
+        })
+    }
+
+    /// Proposes a client's command. `grows`: it may make the state grow, so a full disk refuses it.
+    pub(super) async fn write(
+        &self,
+        command: Cow<'_, Command>,
+        grows: bool,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        let (brake, shards) = (self.wakeup.brake(), self.wakeup.shards());
+        let passed = match &*command {
+            Command::Step { step, .. } => Box::pin(brake.pass_step(step, shards, deadline)).await,
+            command => brake.pass(command, deadline).await,
+        };
+        let Some(deadline) = passed else {
+            return Response::Busy.into();
+        };
+        let Some((_inside, deadline)) = self.wakeup.door().enter(deadline).await else {
+            return Response::Busy.into();
+        };
+        let bytes = match self.proposer.encode(&command, deadline).await {
+            Ok(bytes) => bytes,
+            Err(Unfit::NotLeader) if self.replica.is_elected() => return Response::Busy.into(),
+            Err(Unfit::NotLeader) => return self.not_the_leader().into(),
+            // It serves nothing, and takes the cluster's level with its first configuration.
+            Err(Unfit::TooNew { .. }) if shards == 0 => {
+                let (config, owner) = (0, None);
+                return Response::WrongGroup { config, owner }.into();
+            }
+            // The answer of an older build. The caller sends the older form, if there is one.
+            Err(Unfit::TooNew { needs, level }) => {
+                if let Some(response) =
+                    Box::pin(self.without_locks(&command, deadline, watch)).await
+                {
+                    return response.into();
+                }
+                let group = self.group;
+                let reason =
+                    format!("it needs feature level {needs}, and group {group} has {level}");
+                return Response::Malformed(reason).into();
+            }
+        };
+        // While the command waits, only its bytes are needed.
+        drop(command);
+        if self.replica.is_catching_up() {
+            return Response::Busy.into();
+        }
+        let class = if grows { Class::Growing } else { Class::Plain };
+        let proposed = self
+            .replica
+            .propose_typed_timed(bytes, class, deadline, watch);
+        Served::from(match proposed.await {
+            Ok(reply) => {
+                measuring::count_limits(self.replica.measures(), &reply);
+                return Served::Reply(reply);
+            }
+            Err(ProposeError::NotLeader { leader }) => self.not_leader(leader),
+            Err(ProposeError::Busy) => Response::Busy,
+            Err(ProposeError::Full(disk)) => self.full(disk),
+            Err(error @ ProposeError::TooLarge { .. }) => Response::Invalid(error.to_string()),
+            Err(ProposeError::Unknown(_) | ProposeError::Stopped) => Response::Unknown,
+        })
+    }
+
+    /// The refusal of a request that exceeds a limit.
+    pub(super) fn too_large(&self, reason: String) -> Served {
+        self.replica.measures().hit(Limit::RequestSize);
+        Response::Invalid(reason).into()
+    }
+
+    /// The refusal of a write because a disk is nearly full. Only the leader knows the disks of all
+    /// members, so the others refer to it.
+    fn full(&self, disk: FullDisk) -> Response {
+        let own = self.replica.identity().node;
+        let (leader, _) = self.replica.leader();
+        if leader != Some(own) {
+            return self.not_leader(leader);
+        }
+        world::mark!("write: refused, a disk is nearly full");
+        let advice = match disk.free {
+            0 => "add disk space: without room for a merge, deleted keys may stay on the disk",
+            _ => "delete keys or add disk space",
+        };
+        Response::Full(format!(
+            "the disk of node {} of group {} is nearly full: {} bytes are free besides what a merge \
+             needs, and the last are kept for deletions; {advice}",
+            disk.node, self.group, disk.free
+        ))
+    }
+
+    /// Executes a command of a client without a session. `grows`: it may make the state grow.
+    /// `waits`: at a lock it may let later commands pass.
+    pub(crate) async fn execute(
+        &self,
+        command: &Command,
+        (grows, waits): (bool, bool),
+        deadline: Duration,
+    ) -> Response {
+        let (shard, mut command) = (command.changes(), Cow::Borrowed(command));
+        // Decided before it is proposed, so that the commands of a pipeline keep their order.
+        if let Command::Execute { shard, ref ops } = *command
+            && let Some(ops) = kv_client::older::ops(ops)
+            && matches!(self.proposer.level(deadline).await, Ok(..3))
+        {
+            command = Cow::Owned(Command::Execute { shard, ops });
+        }
+        let operation = Operation::begin(self.replica.measures(), None, Kind::Write, shard);
+        let served = match waits {
+            true => {
+                self.write_in_turn(command, grows, deadline, operation.watch())
+                    .await
+            }
+            false => {
+                self.write(command, grows, deadline, operation.watch())
+                    .await
+            }
+        };
+        operation.end(served.outcome());
+        served.into_response()
+    }
+}

@@ -1,0 +1,202 @@
+//! Requests that take locks or meet them, and their places in the [line](kv_machine::line).
+//!
+//! A request waits for half of its time at most. Then the answer is `Busy`: nothing has happened.
+
+use super::KvService;
+use crate::server::served::Served;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::api::{Op, Response};
+use kv_client::step::{Obstacle, Step, Stepped};
+use kv_client::txn::{Call, TxnId, check_keys};
+use kv_machine::command::Command;
+use kv_machine::line::Intent;
+use kv_machine::query::{Answer, Query};
+use kv_machine::reply::Reply;
+use kv_machine::write::is_flush;
+use raft::measure::Stopwatch;
+use raft::session::Seq;
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+use world::clock::now;
+
+impl KvService {
+    /// Like [`KvService::write`]. A write that meets a lock is proposed again in its turn.
+    pub(super) async fn write_in_turn(
+        &self,
+        mut command: Cow<'_, Command>,
+        grows: bool,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        let (start, mut left, mut _place) = (now(), deadline, None);
+        loop {
+            let (again, keys) = match self.write(command, grows, left, watch).await {
+                Served::Reply(Reply::Locked(again, keys)) => (again, keys),
+                served => return served,
+            };
+            let intent = match &*again {
+                Command::Write { ops, .. } | Command::Execute { ops, .. } if is_flush(ops) => {
+                    Intent::Flush
+                }
+                _ => Intent::Use,
+            };
+            let name = (again.changes().unwrap_or_default(), 0);
+            let place = _place.insert(self.wakeup.line().join(name, keys, intent));
+            if !Box::pin(place.turn(start + deadline / 2)).await {
+                return Response::Busy.into();
+            }
+            (command, left) = (Cow::Owned(*again), deadline.saturating_sub(start.elapsed()));
+        }
+    }
+
+    /// Proposes a step. It never waits, because its session has others behind it.
+    pub(super) async fn take_step(
+        &self,
+        (shard, seq): (ShardId, Seq),
+        mut step: Arc<Step>,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        let (line, grows) = (self.wakeup.line(), step.stores());
+        let mut place = match &*step {
+            Step::Begin(secret, claim) | Step::Lock(TxnId { secret, .. }, claim) => {
+                Some(line.join(
+                    (shard, *secret),
+                    claim.keys.keys().cloned().collect(),
+                    Intent::Lock,
+                ))
+            }
+            _ => None,
+        };
+        if place.take_if(|place| !place.is_first()).is_some() {
+            step = Arc::new(Step::Yield);
+        }
+        let (seq, awaited) = (Some(seq), line.keeps_places().then(|| step.clone()));
+        let command = Cow::Owned(Command::Step { shard, seq, step });
+        let served = self.write(command, grows, deadline, watch).await;
+        if let Some(step) = awaited {
+            line.written(step.ops().flat_map(Op::key_list));
+        }
+        served
+    }
+
+    /// What a group below level 3 answers to a step or a notice, if not that it is too new. A shard
+    /// does not come here while it has locks, so its old owner must get them. One that has come has
+    /// nothing left to finish.
+    pub(super) async fn without_locks(
+        &self,
+        command: &Command,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Option<Response> {
+        let (Command::Step { shard, .. } | Command::Notice { shard, .. }) = *command else {
+            return None;
+        };
+        let read = self
+            .read(Query::Presence(shard, Bytes::new()), deadline, watch)
+            .await;
+        match (Served::of_read(read).into_response(), command) {
+            _ if self.wakeup.level() >= command.level() => Some(Response::Busy),
+            (Response::Stepped(_), Command::Notice { .. }) => {
+                Some(Response::Stepped(Stepped::Done))
+            }
+            (Response::Stepped(_), _) => None,
+            (refusal, _) => Some(refusal),
+        }
+    }
+
+    /// Answers a scan or a count when the locks that are older than it are gone.
+    pub(super) async fn read_all(
+        &self,
+        query: Query,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        let (start, unlocked) = (now(), Query::Unlocked(query.clone().into()));
+        let keys = match self.read(unlocked, deadline, watch).await {
+            Ok((Answer::Locked(keys), _charge)) => keys,
+            other => return Served::of_read(other),
+        };
+        for key in keys {
+            let place = self.wakeup.line().join((0, 0), vec![key], Intent::Use);
+            if !place.turn(start + deadline / 2).await {
+                return Response::Busy.into();
+            }
+        }
+        Served::of_read(
+            self.read(query, deadline.saturating_sub(start.elapsed()), watch)
+                .await,
+        )
+    }
+
+    pub(super) async fn take_call(
+        &self,
+        shard: ShardId,
+        call: Call,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        match call {
+            Call::Look {
+                holder,
+                claim,
+                room,
+            } => {
+                if let Err(reason) = check_keys(claim.keys.keys()) {
+                    return self.too_large(reason);
+                }
+                let claim = claim.into();
+                let query = Query::Look {
+                    shard,
+                    holder,
+                    claim,
+                    room,
+                };
+                self.read_keys(shard, query, deadline, watch).await
+            }
+            Call::Wait {
+                keys,
+                ticket,
+                locks,
+            } => {
+                let intent = if locks { Intent::Lock } else { Intent::Use };
+                self.wait((shard, ticket), keys, intent, deadline).await
+            }
+            Call::Pages(asked) => Served::of_read(
+                self.read(Query::Pages(shard, asked.into()), deadline, watch)
+                    .await,
+            ),
+            Call::Await(key, seen) => self.await_change(shard, key, seen, deadline, watch).await,
+            Call::Ask(id) => Served::of_read(self.read(Query::Record(id), deadline, watch).await),
+            // No full disk refuses the rest of a transaction.
+            Call::Tell(id, notice) => {
+                let command = Cow::Owned(Command::Notice { shard, id, notice });
+                self.write(command, false, deadline, watch).await
+            }
+        }
+    }
+
+    async fn wait(
+        &self,
+        name: (ShardId, u64),
+        keys: Vec<Bytes>,
+        intent: Intent,
+        deadline: Duration,
+    ) -> Served {
+        if let Err(reason) = check_keys(keys.iter()) {
+            return self.too_large(reason);
+        }
+        if !self.replica.is_leader() {
+            return self.not_the_leader().into();
+        }
+        let place = self.wakeup.line().join(name, keys, intent);
+        let answer = match place.turn(now() + deadline / 2).await {
+            true => Stepped::Done,
+            false => Stepped::Stopped(Obstacle::Locked(name.0)),
+        };
+        place.keep();
+        Response::Stepped(answer).into()
+    }
+}

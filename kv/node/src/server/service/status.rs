@@ -1,0 +1,129 @@
+//! What a member tells of itself and its shards. It answers from its own state, without the leader.
+
+use super::KvService;
+use bytes::Bytes;
+use ctrler::report;
+use ctrler_client::config::ShardId;
+use ctrler_client::level::{self, Build};
+use kv_client::ShardSize;
+use kv_client::api::{KvStatus, Response, ShardState, ShardStatus};
+use kv_machine::inspect::inspect;
+use kv_machine::query::Query;
+use kv_machine::quota::Usage;
+use kv_machine::txn::Backlog;
+
+impl KvService {
+    /// The shards that this group serves, with the number of their keys. A follower may be behind.
+    async fn served(&self) -> Vec<(ShardId, u64)> {
+        if self.replica.is_catching_up() {
+            return Vec::new();
+        }
+        let page = self.page().await.unwrap_or_default();
+        let served = |shard: &&ShardStatus| match shard.state {
+            ShardState::Serving => true,
+            ShardState::Leaving => !shard.frozen,
+            _ => false,
+        };
+        let shards = page.shards.iter().filter(served);
+        shards.map(|shard| (shard.shard, shard.keys)).collect()
+    }
+
+    /// The sizes of the shards that this group serves. A follower may be behind. `None`: this
+    /// member cannot tell.
+    pub(crate) async fn sizes(&self) -> Option<Vec<ShardSize>> {
+        match inspect(&self.replica, Query::Sizes { shard: None }).await? {
+            Response::Replies(replies) if !self.replica.is_catching_up() => {
+                ShardSize::from_replies(&replies)
+            }
+            _ => None,
+        }
+    }
+
+    /// The shards that this group serves, receives or hands over. `None`: this member cannot tell.
+    pub(crate) async fn present(&self) -> Option<Vec<ShardId>> {
+        let shards = self.page().await?.shards.into_iter();
+        let present = shards.filter(|shard| shard.state != ShardState::Held);
+        Some(present.map(|shard| shard.shard).collect())
+    }
+
+    /// Answers a call about this server's health.
+    pub(super) async fn report(&self, body: &[u8]) -> Bytes {
+        if report::Request::from_bytes(body) == Some(report::Request::Quota) {
+            let usage: Option<Usage> = inspect(&self.replica, Query::Usage).await;
+            let quota = usage.and_then(|Usage { quota, used }| {
+                let (node, limit) = quota.limit()?;
+                Some(report::Quota { used, limit, node })
+            });
+            return report::Response::Quota(quota).to_bytes();
+        }
+        let backups = async {
+            let history: kv_machine::backup::History =
+                inspect(&self.replica, Query::Backups).await?;
+            Some(report::Backups {
+                last: history.last_backup_ms,
+                restoring: history.unfinished().is_some(),
+            })
+        };
+        let shards = async {
+            let arrivals = inspect(&self.replica, Query::Arrivals).await;
+            let backlog: Option<Backlog> =
+                inspect(&self.replica, Query::Backlog(self.replica.log_time())).await;
+            let lock = backlog.and_then(|backlog| backlog.oldest);
+            (backups.await, arrivals.unwrap_or_default(), lock)
+        };
+        self.reporter.answer(body, shards).await
+    }
+
+    /// Answers a call about builds and levels.
+    pub(super) fn build(&self, body: &[u8]) -> level::Response {
+        if level::Request::from_bytes(body) != Some(level::Request::Build) {
+            return level::Response::Invalid("a kv server answers only for its build".to_owned());
+        }
+        let level = Some(self.wakeup.level()).filter(|level| *level > 0);
+        level::Response::Build(Build::own(self.reads, level))
+    }
+
+    pub(super) async fn ports(&self) -> Response {
+        let (leader, term) = self.replica.leader();
+        let served = self.served().await;
+        Response::Doors {
+            node: self.replica.identity().node,
+            leader,
+            term,
+            redis: self.ports.redis.clone(),
+            proxy: self.ports.proxy.clone(),
+            keys: served.into_iter().map(|(_, keys)| keys).sum(),
+        }
+    }
+
+    pub(super) async fn identify(&self) -> Response {
+        let Some(page) = self.page().await else {
+            return Response::Busy;
+        };
+        Response::Identity {
+            group: self.group,
+            uid: page.uid,
+            servers: self.replica.addresses().into_values().collect(),
+        }
+    }
+
+    pub(super) async fn status(&self) -> Response {
+        let Some(page) = self.page().await else {
+            return Response::Busy;
+        };
+        let mut replica = self.replica.status();
+        if replica.writes_limited.is_none() && self.replica.is_leader() {
+            let usage = inspect::<Usage>(&self.replica, Query::Usage).await;
+            replica.writes_limited = usage.and_then(|usage| usage.limitation());
+        }
+        Response::Status(Box::new(KvStatus {
+            replica,
+            config: page.config,
+            shards: page.shards,
+            sweeping: page.sweeping,
+            dead: page.dead,
+            redis: self.ports.redis.clone(),
+            redis_proxy: self.ports.proxy.clone(),
+        }))
+    }
+}

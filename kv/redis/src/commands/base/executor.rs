@@ -1,0 +1,57 @@
+//! The functions of a command on collections, each with the level of the entries that it runs.
+//!
+//! Members of different builds apply the same words, so a released function never changes what it
+//! does. A new option or a corrected result is a further function: a [`Revision`].
+
+use super::context::{Cx, Run};
+use super::operation::Level;
+use super::signature::{Predicate, Signature};
+use crate::Reply;
+use bytes::Bytes;
+
+/// Reads the arguments of a request, and carries it out.
+pub(crate) type Function = fn(&Cx) -> Run<Reply>;
+
+/// A command at each of its levels.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Executor {
+    pub(crate) signature: Signature,
+    /// The level that has added the command.
+    pub(crate) level: Level,
+    pub(crate) run: Function,
+    /// At most one for each higher level, in their order.
+    pub(crate) revisions: &'static [Revision],
+}
+
+/// What a later level makes of a command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Revision {
+    pub(crate) level: Level,
+    /// Whether a request has a new option, or a number of arguments that was not allowed before.
+    /// It then takes this level, and a group below that refuses it.
+    pub(crate) needed_by: Predicate,
+    /// It corrects a result. So all other requests take this level too, once the cluster has it.
+    pub(crate) corrects: bool,
+    pub(crate) run: Function,
+}
+
+impl Executor {
+    /// The level of a request with these arguments, in a cluster that has `reached` a level.
+    pub(crate) fn level_of(&self, args: &[Bytes], reached: Level) -> Level {
+        let applies =
+            |one: &&Revision| one.corrects && one.level <= reached || (one.needed_by)(args);
+        self.revisions
+            .iter()
+            .rfind(applies)
+            .map_or(self.level, |one| one.level)
+    }
+
+    /// The function for an entry of this level. `None`: this build does not have it.
+    pub(crate) fn function(&self, level: Level) -> Option<Function> {
+        if level == self.level {
+            return Some(self.run);
+        }
+        let revision = self.revisions.iter().find(|one| one.level == level)?;
+        Some(revision.run)
+    }
+}

@@ -1,0 +1,66 @@
+//! A command on collections as logs and the wire carry it.
+
+use super::operation::Level;
+use crate::Protocol;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The first level that has such commands.
+pub(crate) const FIRST_LEVEL: u32 = 3;
+/// The bits of an encoded [`Stamp`] that hold its attempt.
+const ATTEMPT_BITS: u32 = 4;
+
+/// The request, and all else that its effect depends on besides the keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sent {
+    pub(crate) words: Vec<Bytes>,
+    /// Some replies have another shape in RESP3.
+    pub(crate) protocol: Protocol,
+    pub(crate) stamp: Stamp,
+    /// Of a command that draws.
+    pub(crate) seed: u64,
+    /// Of a read that shows idle times: a group's time of day stands still between its writes.
+    pub(crate) unix_ms: u64,
+}
+
+/// Which try of a blocking command it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    First = 0,
+    Again = 1,
+    /// `XREAD` only says which ids it would begin behind, `XREADGROUP` in how many streams it
+    /// would find something.
+    Probe = 2,
+}
+
+/// The level by which the words are carried out, and the attempt, encoded as one number.
+///
+/// At level 3 that is the number of the attempt. Release 0.3.0 decodes no other, so it refuses a
+/// request of a higher level, and never carries it out in its own way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "u32", try_from = "u32")]
+pub(crate) struct Stamp {
+    pub(crate) level: Level,
+    pub(crate) attempt: Attempt,
+}
+
+impl From<Stamp> for u32 {
+    fn from(Stamp { level, attempt }: Stamp) -> u32 {
+        (level.0 - FIRST_LEVEL) << ATTEMPT_BITS | attempt as u32
+    }
+}
+
+impl TryFrom<u32> for Stamp {
+    type Error = &'static str;
+
+    fn try_from(number: u32) -> Result<Stamp, Self::Error> {
+        let attempt = match number % (1 << ATTEMPT_BITS) {
+            0 => Attempt::First,
+            1 => Attempt::Again,
+            2 => Attempt::Probe,
+            _ => return Err("not an attempt"),
+        };
+        let level = Level(FIRST_LEVEL + (number >> ATTEMPT_BITS));
+        Ok(Stamp { level, attempt })
+    }
+}

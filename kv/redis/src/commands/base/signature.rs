@@ -1,0 +1,77 @@
+//! What the row of a command on collections states, as far as a request needs it.
+
+use super::movable::Movable;
+use crate::Kind;
+use bytes::Bytes;
+
+/// A question about the arguments behind a command's name.
+pub(crate) type Predicate = fn(&[Bytes]) -> bool;
+
+/// The form of a command's requests, and its properties.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Signature {
+    pub(crate) name: &'static str,
+    /// Words of the name.
+    pub(crate) words: u8,
+    pub(crate) arity: i32,
+    pub(crate) keys: (i32, i32, i32),
+    pub(crate) movable: Option<Movable>,
+    /// It has the flag `write`.
+    pub(crate) writes: bool,
+    /// It has the flag `denyoom`.
+    pub(crate) grows: bool,
+    /// It needs the time of day.
+    pub(crate) dated: bool,
+    /// It needs a random seed.
+    pub(crate) draws: bool,
+    /// As a write, it may reply with elements, which may be long.
+    pub(crate) returns_elements: bool,
+    /// Whether a request reads keys that it does not name.
+    pub(crate) roams: Option<Predicate>,
+    pub(crate) waits: Option<Wait>,
+}
+
+/// What a blocking command waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Wait {
+    /// Any of its keys. The timeout is its last argument.
+    Pop(Kind),
+    /// Any of its keys. The timeout is its first argument.
+    MultiPop(Kind),
+    /// The first of its two lists. The timeout is its last argument.
+    Move,
+    /// Entries of its streams, if it has the option `BLOCK`.
+    Entries,
+}
+
+impl Signature {
+    /// The arguments of a request, without the name.
+    pub(crate) fn args<'a>(&self, request: &'a [Bytes]) -> &'a [Bytes] {
+        &request[self.words.into()..]
+    }
+}
+
+/// Whether a command of this arity may have so many arguments, its name included.
+pub(super) fn takes(arity: i32, arguments: usize) -> bool {
+    let least = arity.unsigned_abs() as usize;
+    if arity < 0 {
+        arguments >= least
+    } else {
+        arguments == least
+    }
+}
+
+/// The places of the keys in a request with a number of arguments that its command takes.
+pub(super) fn places(
+    (first, last, step): (i32, i32, i32),
+    movable: Option<Movable>,
+    request: &[Bytes],
+) -> impl Iterator<Item = usize> + use<> {
+    let last = if last < 0 {
+        request.len() as i32 + last
+    } else {
+        last
+    };
+    let fixed = (first.max(1) as usize..=last as usize).step_by(step.max(1) as usize);
+    fixed.chain(movable.map_or(0..0, |keys| keys.places(request)))
+}

@@ -1,0 +1,93 @@
+//! The server that an HTTP port tells about.
+
+use crate::page::{Page, Start};
+use bytes::Bytes;
+use ctrler::machine::Controller;
+use ctrler::server::Watch;
+use kv_machine::KvMachine;
+use raft::measure::Counter;
+use raft::replica::Options;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Where the server shows itself while its replica runs.
+pub(crate) enum Seen {
+    Member(Watch<KvMachine>),
+    Controller(Watch<Controller>),
+}
+
+/// The server of this process, from before its start to its end.
+pub(crate) struct Subject {
+    pub(crate) seen: Seen,
+    pub(crate) group: u64,
+    /// Its number by its flags: 0 with `--join`.
+    pub(crate) node: u64,
+    /// The controllers that its flags name.
+    ctrlers: Vec<String>,
+    /// The members of its group that its flags name.
+    peers: Vec<String>,
+    page: Page,
+    /// Free bytes below which its disk is short, and below which it is nearly full.
+    pub(crate) reserves: (u64, u64),
+    /// When the process started, in milliseconds since 1970.
+    pub(crate) started_ms: i64,
+    /// HTTP connections that were closed to make room for another.
+    pub(crate) evicted: Counter,
+    stopping: AtomicBool,
+}
+
+impl Subject {
+    pub(crate) fn new(seen: Seen, options: &Options, ctrlers: Vec<String>) -> Arc<Subject> {
+        Arc::new(Subject {
+            seen,
+            group: options.group,
+            node: options.node,
+            ctrlers,
+            peers: options.peers.values().cloned().collect(),
+            page: Page::default(),
+            reserves: (options.log.reserve_bytes, options.store.reserve_bytes),
+            started_ms: world::clock::unix_ms(),
+            evicted: Counter::default(),
+            stopping: AtomicBool::new(false),
+        })
+    }
+
+    /// Tells the server where its HTTP port is.
+    pub(crate) fn listens(&self, address: SocketAddr) {
+        let _ = match &self.seen {
+            Seen::Member(watch) => watch.port().set(address),
+            Seen::Controller(watch) => watch.port().set(address),
+        };
+    }
+
+    /// The data of the page. All that the flags name may have been replaced since.
+    pub(crate) async fn page_data(&self) -> Option<Bytes> {
+        let (mut ctrlers, mut peers) = (self.ctrlers.clone(), self.peers.clone());
+        match &self.seen {
+            Seen::Member(watch) => {
+                if let Some(server) = watch.get() {
+                    ctrlers.extend(server.replica.identity().later.controllers);
+                    peers.extend(server.replica.addresses().into_values());
+                }
+            }
+            Seen::Controller(watch) => {
+                let known = watch.get().map(|server| server.replica.addresses());
+                ctrlers.extend(known.unwrap_or_default().into_values());
+            }
+        }
+        ctrlers.sort();
+        ctrlers.dedup();
+        let own = (self.group, peers);
+        self.page.data(Start { ctrlers, own }).await
+    }
+
+    /// The server was told to stop.
+    pub(crate) fn stops(&self) {
+        self.stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
+    }
+}

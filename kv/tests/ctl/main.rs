@@ -1,0 +1,9 @@
+//! `kvctl` and the deprecated client without a cluster, and what the manual says of commands.
+
+mod arguments;
+mod deprecated;
+mod join;
+mod manual;
+mod plan;
+mod status_wire;
+mod transfer;

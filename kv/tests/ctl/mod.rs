@@ -1,8 +1,0 @@
-//! `kvctl` without a cluster, and what the manual says of commands.
-
-mod arguments;
-mod join;
-mod manual;
-mod plan;
-mod status_wire;
-mod transfer;

@@ -1,0 +1,106 @@
+//! What an archive of level 3 has besides strings and sessions, as its release has read it.
+//! `kv/tests/golden/features.py` has recorded that.
+
+use crate::golden::Golden;
+use crate::redis::Redis;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+#[derive(Clone, Deserialize)]
+pub struct Features {
+    /// When the backup and the exports were complete, in seconds since 1970.
+    pub made: u64,
+    /// The keys that `reads` has in each database, sorted.
+    pub databases: [Vec<String>; 16],
+    /// Reads each key whole, also those that transactions had locked.
+    pub reads: Transcript,
+    /// Changes the paged collections, and undoes that.
+    pub writes: Transcript,
+    /// Calls the loaded scripts and functions.
+    pub code: Transcript,
+    /// Logs in as each user, and tries its rights.
+    pub logins: Transcript,
+    pub settings: Transcript,
+    pub watch: Watch,
+}
+
+impl Features {
+    /// Databases 1 to 15 list and count their keys, and no others.
+    pub fn check_other_databases(&self, proxy: u16) {
+        let mut redis = Redis::connect(proxy);
+        for (database, keys) in self.databases.iter().enumerate().skip(1) {
+            assert_eq!(redis.ask(&format!("select {database}")), "OK");
+            let reply = redis.ask("keys *");
+            let mut found: Vec<_> = reply.trim_matches(['[', ']']).split_whitespace().collect();
+            found.sort_unstable();
+            assert_eq!(found, *keys, "database {database}");
+            let count = keys.len().to_string();
+            assert_eq!(redis.ask("dbsize"), count, "database {database}");
+        }
+    }
+}
+
+/// Commands of one Redis connection, with their replies. Of an error, only the first word.
+#[derive(Clone, Deserialize)]
+pub struct Transcript(Vec<(String, String)>);
+
+impl Transcript {
+    pub fn check(&self, proxy: u16) {
+        assert!(!self.0.is_empty());
+        let mut redis = Redis::connect(proxy);
+        for (command, expected) in &self.0 {
+            let reply = redis.ask(command);
+            match reply.split_once(' ') {
+                Some((error, why)) if error.starts_with('-') => {
+                    assert_eq!(error, expected, "{command}: {why}");
+                }
+                _ => assert_eq!(reply, *expected, "{command}"),
+            }
+        }
+    }
+}
+
+/// A watch that began before the first write.
+#[derive(Clone, Deserialize)]
+pub struct Watch {
+    prefix: String,
+    cursor: String,
+    /// All that follow the cursor: lines of `kvctl watch --json`, without their cursors.
+    events: Vec<Value>,
+}
+
+impl Watch {
+    /// The cursor yields all events, each shard's in their order, and then those of new writes.
+    pub fn resumes(&mut self, golden: &Golden) {
+        let shard = |key: &str| kv_client::slot::shard(key.as_bytes(), 4);
+        let mut redis = Redis::connect(golden.proxy());
+        for wanted in 0..4 {
+            let mut keys = (0..).map(|n| format!("{}{n}", self.prefix));
+            let key = keys.find(|key| shard(key) == wanted).expect("a key");
+            assert_eq!(redis.ask(&format!("set {key} new")), "OK");
+            assert_eq!(redis.ask(&format!("del {key}")), "1");
+            self.events.extend([
+                json!({"event": "put", "key": key, "value": "new"}),
+                json!({"event": "delete", "key": key}),
+            ]);
+        }
+        let from = format!("--from={}", self.cursor);
+        let limit = format!("--limit={}", self.events.len());
+        let said = golden.kvctl(&["watch", "--json", &from, &limit, &self.prefix]);
+        let parse = |line| serde_json::from_str(line).expect("JSON");
+        let lines = said.ok();
+        let mut found: Vec<Value> = lines.lines().map(parse).collect();
+        assert_eq!(found.len(), self.events.len());
+        // The unfinished transactions end in any order.
+        let place = |e: &Value| (e["key"].as_str().map(shard), e["transaction"].to_string());
+        for events in [&mut found, &mut self.events] {
+            events.sort_by_key(place);
+        }
+        for (found, expected) in found.iter().zip(&self.events) {
+            // A later release may add fields.
+            for (field, value) in expected.as_object().expect("an event") {
+                assert_eq!(found[field], *value, "{found} instead of {expected}");
+            }
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The backup and the exports of a release fill a new cluster, which has other shards.
+
+use crate::cluster::Up;
+use crate::golden::{PATIENCE, unpack};
+use crate::golden_features::Features;
+use crate::machine::{turn, until};
+use crate::redis::{Redis, proxy};
+use crate::released_data::has_keys;
+use kv_client::Client;
+use std::time::UNIX_EPOCH;
+
+#[test]
+fn a_backup_of_level_3_is_restored_whole() {
+    let _turn = turn();
+    let (up, features) = load("restore", "backup");
+    let proxy = proxy(&up, 1, 1);
+    features.code.check(proxy);
+    until("the server has heard of the users", PATIENCE, || {
+        (Redis::connect(proxy).ask("acl users") != "[default]").then_some(())
+    });
+    features.logins.check(proxy);
+}
+
+#[test]
+fn an_export_of_level_3_in_json_is_imported_whole() {
+    let _turn = turn();
+    load("import", "export.jsonl");
+}
+
+#[test]
+fn an_export_of_level_3_in_resp_is_imported_whole() {
+    let _turn = turn();
+    load("import", "export.resp");
+}
+
+/// Gives a file of the archive to a command of `kvctl`, and compares all keys.
+fn load(command: &str, file: &str) -> (Up, Features) {
+    let (dir, mut contents) = unpack(3);
+    let features = contents.features.clone().expect("level 3");
+    let up = Up::start(2, 1, 1);
+    let path = dir.path().join(file).display().to_string();
+    up.kvctl(&[command, &path]).ok();
+
+    // Keys get new versions, and their lifetimes have become dates, give or take some seconds.
+    let now = UNIX_EPOCH.elapsed().expect("a time after 1970").as_secs();
+    for key in &mut contents.keys {
+        key.version = None;
+        key.lifetime = key.lifetime.map(|all| features.made + all + 60 - now);
+    }
+    let client = Client::builder(up.ctrlers.split(',')).timeout(PATIENCE);
+    let proxy = proxy(&up, 1, 1);
+    features.writes.check(proxy);
+    has_keys(client.build().expect("addresses"), proxy, &contents);
+    (up, features)
+}

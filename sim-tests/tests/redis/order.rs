@@ -1,0 +1,121 @@
+//! The reads of a pipeline take effect in their order, and before the writes behind them.
+
+use super::*;
+
+#[madsim::test]
+async fn a_long_read_does_not_see_the_write_behind_it() {
+    let cluster = groups(2).await;
+    let [low, high] = two_keys(&cluster).await;
+    let test = async move {
+        let (mut redis, long) = (proxy(1).await, "v".repeat(40_000));
+        for key in [&low, &high] {
+            let fill = format!("set {low} {long};set {high} {long}");
+            ask(&mut redis, &fill).await;
+            let read = pipe(&mut redis, &format!("get {key};del {key}")).await;
+            assert!(read[0] == Reply::bulk(long.clone()));
+            ask(&mut redis, &fill).await;
+            let read = pipe(&mut redis, &format!("mget {low} {high};ping;del {key}")).await;
+            assert!(read[0] == Reply::Array(vec![Reply::bulk(long.clone()); 2]));
+        }
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+/// Its pages are fetched in several rounds, which a write behind it would win.
+#[madsim::test]
+async fn a_long_read_of_collections_does_not_either() {
+    let cluster = groups(2).await;
+    let [low, high] = two_keys(&cluster).await;
+    let test = async move {
+        let mut redis = proxy(1).await;
+        let numbers = |all: std::ops::Range<u32>| all.map(|n| format!(" {n}")).collect::<String>();
+        ask(&mut redis, &format!("sadd {high}{}", numbers(0..2000))).await;
+        for _ in 0..3 {
+            ask(&mut redis, &format!("sadd {low}{}", numbers(2000..4000))).await;
+            let read = pipe(&mut redis, &format!("sunion {low} {high};del {low}")).await;
+            assert!(matches!(&read[0], Reply::Array(all) if all.len() == 4000));
+        }
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+/// The reads of one group are on their way while both keys are written.
+#[madsim::test]
+async fn a_read_that_is_held_up_is_not_overtaken() {
+    let cluster = groups(2).await;
+    let mut keys = two_keys(&cluster).await;
+    if cluster.config().await.shards[0] != Some(1) {
+        keys.reverse();
+    }
+    let ([data, flag], at) = (keys, cluster.clone());
+    let test = async move {
+        let (mut redis, client) = (proxy(1).await, at.client());
+        let lines = format!("get {flag};get {data};").repeat(2);
+        let write = async |value: &str| {
+            for key in [&data, &flag] {
+                client
+                    .put(key.as_bytes(), value.as_bytes())
+                    .await
+                    .expect("a put");
+            }
+        };
+        write("1").await;
+        pipe(&mut redis, &lines).await;
+        let links = || at.group(2).into_iter().map(|to| (at.key(1, 1), to));
+        links().for_each(|(from, to)| at.nodes.cut(from, to));
+        let reading = tokio::spawn(async move { pipe(&mut redis, &lines).await });
+        sleep(Duration::from_millis(80)).await;
+        write("2").await;
+        links().for_each(|(from, to)| at.nodes.mend(from, to));
+        let read = reading.await.expect("the reader panicked");
+        assert_eq!(read, vec![Reply::bulk("2"); 4]);
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+/// A writer counts up two keys in turn. So whoever reads them in turn sees no number fall by more
+/// than the one step that the second is behind.
+#[madsim::test]
+async fn reads_do_not_overtake_each_other() {
+    let cluster = groups(2).await;
+    let [data, flag] = two_keys(&cluster).await;
+    let stop = Arc::new(AtomicBool::new(false));
+    let (lines, stopped) = (format!("incr {data};incr {flag}"), stop.clone());
+    let writer = cluster.nodes.client_node().spawn(async move {
+        let mut redis = proxy(1).await;
+        while !stopped.load(Relaxed) {
+            pipe(&mut redis, &lines).await;
+        }
+    });
+    let readers = (0..6).map(|n| {
+        let (long, read) = (format!("{{{flag}}}long"), ["get", "get", "getrange"][n % 3]);
+        let ends = if read == "get" { "" } else { " 0 -1" };
+        // A long reply in between is read a second time.
+        let between = ["", &format!("get {long};")][usize::from(n % 3 == 1)].to_owned();
+        let lines =
+            format!("{read} {flag}{ends};{between}{read} {data}{ends};").repeat(1 + 4 * (n / 3));
+        cluster.nodes.client_node().spawn(async move {
+            let (mut redis, mut last) = (proxy(1 + n as u64 % 2).await, 0);
+            ask(&mut redis, &format!("set {long} {}", "v".repeat(20_000))).await;
+            for _ in 0..60 {
+                let mut replies = pipe(&mut redis, &lines).await;
+                replies.retain(|reply| reply.size() < 100);
+                for pair in replies.chunks(2).filter(|pair| pair[0] != Reply::bulk("")) {
+                    let (flag, data) = (number(&pair[0]), number(&pair[1]));
+                    assert!(data >= flag && flag >= last - 1, "{lines}: {replies:?}");
+                    last = data;
+                }
+            }
+            assert!(last > 10, "the writer has hardly run");
+        })
+    });
+    for reader in readers.collect::<Vec<_>>() {
+        reader.await.expect("a reader panicked");
+    }
+    stop.store(true, Relaxed);
+    writer.await.expect("the writer panicked");
+    cluster.nodes.finish().await;
+}
