@@ -10,7 +10,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [mutants, seeds, plans, searches, start, imports, packages, queues, real, docs, sweep, matrix, containers, install, upgrade]
+        part: [mutants, seeds, plans, searches, start, imports, packages, queues, real, docs, sweep, matrix, containers, install, upgrade, fuzz]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -29,4 +29,5 @@ jobs:
           path: |
             target/mutants/kill-matrix.*
             sweep-failures
+            sim-tests/fuzz/artifacts
             target/upgrade/*/*.log

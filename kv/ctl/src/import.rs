@@ -17,6 +17,8 @@ mod round;
 use super::args::Import;
 use super::data::bytes;
 use super::{Failure, Io};
+#[cfg(fuzzing)]
+pub use file::imported;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use kv_client::Client;
 use queue::{Item, Sender};

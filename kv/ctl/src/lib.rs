@@ -34,6 +34,8 @@ pub mod users;
 mod values;
 mod watch;
 
+#[cfg(fuzzing)]
+pub use import::imported;
 pub use kv_admin::{ask, served};
 use world::Boxed;
 

@@ -58,3 +58,12 @@ pub use space::FullDisk;
 /// The channel for everything that replicas of one group send each other. Applications that share
 /// the port use other channels.
 pub const CHANNEL: u8 = 0;
+
+/// Whether a body on [`CHANNEL`] is mail, a call or an answer. For `sim-tests/fuzz`.
+#[cfg(fuzzing)]
+pub fn decodes(body: &[u8]) -> bool {
+    use net::wire::{Answer, Call, decode, decode_messages};
+    decode_messages(body, world::net::PROTOCOL.1).is_ok()
+        | decode::<Call>(body).is_ok()
+        | decode::<Answer>(body).is_ok()
+}

@@ -65,6 +65,8 @@ mod files;
 mod filling;
 mod flush;
 mod former;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 mod hot;
 mod install;
 mod jobs;

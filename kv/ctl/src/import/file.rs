@@ -133,5 +133,22 @@ fn parse(
     Ok(records)
 }
 
+/// The operations of a file, without its bad lines. For `sim-tests/fuzz`.
+#[cfg(fuzzing)]
+pub fn imported(file: &[u8]) -> Vec<kv_client::Op> {
+    let source = Source {
+        bytes: Box::new(io::Cursor::new(file.to_vec())),
+        from_line: 1,
+        skips_bad: true,
+    };
+    let mut ops = Vec::new();
+    let _ = source.read_into(&mut |item| {
+        if let Item::Record(record) = item {
+            ops.push(record.op());
+        }
+    });
+    ops
+}
+
 #[cfg(test)]
 mod tests;
