@@ -7,6 +7,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const PLAIN: u8 = 0;
 const LZ4: u8 = 1;
+/// No byte of LZ4 stands for more bytes than this.
+const MAX_RATIO: usize = 255;
 
 /// Appends a row to the contents of a block. `None` is a deletion marker.
 pub(super) fn put_row(contents: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {
@@ -84,9 +86,33 @@ pub(super) fn unseal(block: &[u8], seed: u64) -> Result<Cow<'_, [u8]>, &'static 
     match summed.split_last() {
         Some((&PLAIN, contents)) => Ok(contents.into()),
         Some((&LZ4, packed)) => {
+            let claimed = packed.first_chunk().map_or(0, |n| u32::from_le_bytes(*n));
+            if claimed as usize > MAX_RATIO * packed.len() {
+                return Err("claims more bytes than it can hold");
+            }
             let contents = lz4_flex::block::decompress_size_prepended(packed);
             contents.map(Cow::from).map_err(|_| "does not decompress")
         }
         _ => Err("has an unknown codec"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_memory_is_taken_for_more_than_a_block_can_hold() {
+        let mut block = vec![0xff, 0xff, 0xff, 0xff, 0, LZ4];
+        block.put_u64_le(xxh3_64_with_seed(&block, 7));
+        assert_eq!(unseal(&block, 7), Err("claims more bytes than it can hold"));
+    }
+
+    #[test]
+    fn what_compresses_best_is_read_back() {
+        let zeros = vec![0; 8 << 20];
+        let mut block = zeros.clone();
+        assert!(seal(&mut block, 0, 7, true));
+        assert!(unseal(&block, 7).is_ok_and(|contents| contents == zeros));
     }
 }

@@ -78,10 +78,14 @@ impl Index {
         encode(&(self, Bytes::copy_from_slice(filter.as_bytes())))
     }
 
-    pub(super) fn decode(contents: &[u8]) -> Option<(Index, Filter)> {
+    /// `None` also if a separator is not in the index, or a block not before `index_at`.
+    pub(super) fn decode(contents: &[u8], index_at: u64) -> Option<(Index, Filter)> {
         let (mut index, filter): (Index, Bytes) = decode(contents)?;
         index.shrink();
-        Some((index, Filter::from_bytes(&filter)?))
+        let end = (u32::try_from(index.separators.len()).ok()?, index_at);
+        let places = index.blocks.iter().chain([&end]);
+        let is_sound = places.is_sorted_by(|one, next| one.0 <= next.0 && one.1 < next.1);
+        is_sound.then_some((index, Filter::from_bytes(&filter)?))
     }
 
     pub(super) fn shrink(&mut self) {
@@ -97,4 +101,25 @@ pub(super) fn filter(hashes: &[u64]) -> Filter {
         filter.insert_hash(*hash);
     }
     filter
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_outside_the_separators_or_the_blocks_are_refused() {
+        let decodes = |blocks: &[(u32, u64)]| {
+            let index = Index {
+                separators: b"ab".into(),
+                blocks: blocks.into(),
+                ..Index::default()
+            };
+            Index::decode(&index.encode(&filter(&[])), 100).is_some()
+        };
+        assert!(decodes(&[]) && decodes(&[(0, 0), (2, 50)]));
+        for second in [(3, 50), (0, 50), (2, 0), (2, 100), (2, u64::MAX)] {
+            assert!(!decodes(&[(1, 0), second]), "{second:?}");
+        }
+    }
 }

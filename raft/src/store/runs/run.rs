@@ -74,7 +74,7 @@ impl Run {
         entry: RunEntry,
     ) -> Result<Run, StoreError> {
         let contents = read_index(directory, entry)?;
-        let Some((index, filter)) = Index::decode(&contents) else {
+        let Some((index, filter)) = Index::decode(&contents, entry.index_at) else {
             return Err(damaged(directory, entry.id, "its index does not decode"));
         };
         let run = Run::new(directory.clone(), entry, index, filter);
@@ -256,6 +256,11 @@ pub(super) fn path(directory: &Directory, id: u64) -> PathBuf {
 
 /// Reads and verifies the last block of a run, and returns its contents.
 fn read_index(directory: &Directory, entry: RunEntry) -> Result<Vec<u8>, StoreError> {
+    let length = directory.file(entry.id).and_then(|file| file.len());
+    let length = length.map_err(|error| unreadable(directory, entry.id, error))?;
+    if entry.bytes.max(entry.index_at) > length {
+        return Err(damaged(directory, entry.id, "it is cut short"));
+    }
     let mut sealed = vec![0; entry.bytes.saturating_sub(entry.index_at) as usize];
     read(
         directory,
@@ -278,11 +283,15 @@ fn read(
         Reach::Disk => file.read_exact_at(into, offset),
         Reach::Cache => file.read_cached_at(into, offset),
     });
-    read.map_err(|error| match error.kind() {
+    read.map_err(|error| unreadable(directory, id, error))
+}
+
+fn unreadable(directory: &Directory, id: u64, error: std::io::Error) -> StoreError {
+    match error.kind() {
         ErrorKind::NotFound => damaged(directory, id, "it is missing"),
         ErrorKind::UnexpectedEof => damaged(directory, id, "it is cut short"),
         _ => StoreError::from_io(&path(directory, id), error),
-    })
+    }
 }
 
 /// The contents of the block that was read at `offset` of a run.
@@ -304,4 +313,23 @@ fn damaged(directory: &Directory, id: u64, reason: &str) -> StoreError {
     };
     condemn(&directory.disk, id, &error.to_string());
     error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use world::disk::SimDisk;
+
+    #[test]
+    fn no_memory_is_taken_for_more_than_the_file_has() {
+        let disk = SimDisk::new("a", 1, Default::default()).disk();
+        disk.write_atomic(&name_of(7), &[0; 100]).unwrap();
+        let entry = RunEntry {
+            id: 7,
+            index_at: 20,
+            bytes: u64::MAX,
+        };
+        let opened = Run::open(&Directory::new(&disk, &Default::default()), entry);
+        assert!(matches!(opened, Err(StoreError::Damaged { .. })));
+    }
 }
