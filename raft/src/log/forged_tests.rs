@@ -282,3 +282,47 @@ fn a_record_copied_into_a_value_is_not_valid() {
         assert_eq!(found.entries, [entry(1, b"ordinary")]);
     });
 }
+
+/// An empty record with right checksums, for a place in the active segment.
+fn empty_record(log: &Log, offset: u64, number: u64) -> Vec<u8> {
+    let header = RecordHeader {
+        body_len: 0,
+        body_crc: 0,
+        number,
+        hard_state: hard_state(),
+        commit: 0,
+        last: (0, 0),
+    };
+    let (id, mut record) = (log.active.id, Vec::new());
+    assert!(encode_record(&mut record, id, offset, header, None, &[]));
+    record
+}
+
+#[test]
+fn a_record_with_the_highest_number_is_damage() {
+    block_on_test(async {
+        let disk = SimDisk::new("highest", 1, SimDiskOptions::default());
+        let (log, _) = open(&disk);
+        let (file, at) = (segment::name(log.active.number), log.active.end);
+        assert!(disk.overwrite(&file, at, &empty_record(&log, at, u64::MAX)));
+        assert!(open(&disk).1.damage.is_some());
+        assert_eq!(open(&disk).1.damage, None);
+    });
+}
+
+#[test]
+fn a_copy_of_a_record_behind_the_end_of_its_segment_is_not_written() {
+    block_on_test(async {
+        let disk = SimDisk::new("behind", 1, SimDiskOptions::default());
+        let (log, _) = open(&disk);
+        let place = last_record::Place {
+            segment: log.active.number,
+            id: log.active.id,
+            offset: 1 << 20,
+        };
+        let files = disk.files();
+        last_record::keep(&disk.disk(), place, &empty_record(&log, place.offset, 2)).unwrap();
+        assert_eq!(open(&disk).1.damage, None);
+        assert_eq!(disk.files(), files);
+    });
+}

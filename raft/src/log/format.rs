@@ -44,6 +44,9 @@ const FORMAT_VERSION: u32 = 1;
 /// record that claims more is invalid.
 pub const MAX_BATCH_BYTES: usize = 128 << 20;
 
+/// No log gets to a higher index or batch number. So adding to one cannot overflow.
+pub(super) const MAX_NUMBER: u64 = u64::MAX / 2;
+
 /// An index and its term.
 pub(super) type Point = (Index, Term);
 
@@ -149,13 +152,17 @@ pub(super) fn decode_segment(copy: &[u8]) -> HeaderCopy {
     if version != FORMAT_VERSION {
         return HeaderCopy::UnknownVersion(version);
     }
-    match try_decode(body) {
-        Ok(VersionedHeader::V1(header)) => HeaderCopy::Valid(id, Box::new(header)),
+    let header = match try_decode(body) {
+        Ok(VersionedHeader::V1(header)) => header,
         Ok(VersionedHeader::V2(mut header, membership)) => {
             header.base.membership = membership;
-            HeaderCopy::Valid(id, Box::new(header))
+            header
         }
-        Err(_) => HeaderCopy::Bad,
+        Err(_) => return HeaderCopy::Bad,
+    };
+    match header.batch.max(header.last.0).max(header.base.index) {
+        ..=MAX_NUMBER => HeaderCopy::Valid(id, Box::new(header)),
+        _ => HeaderCopy::Bad,
     }
 }
 

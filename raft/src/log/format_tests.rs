@@ -241,3 +241,28 @@ fn a_membership_too_large_for_a_header_is_refused() {
     header.base.membership.voters = (1..500).map(|n| (n, u128::MAX)).collect();
     assert!(encode_segment(ID, &header).is_none());
 }
+
+#[test]
+fn a_header_with_a_number_that_no_log_reaches_is_bad() {
+    for [batch, last, index] in [[u64::MAX, 0, 0], [0, u64::MAX, 0], [0, 0, u64::MAX]] {
+        let header = SegmentHeader {
+            owner: LogOwner {
+                group: 1,
+                node: 2,
+                disk: 300,
+            },
+            number: 7,
+            kind: Kind::Normal,
+            length: 1 << 20,
+            hard_state: hard_state(),
+            base: SnapshotMeta {
+                index,
+                ..SnapshotMeta::default()
+            },
+            batch,
+            last: (last, 5),
+        };
+        let bytes = encode_segment(ID, &header).expect("it fits");
+        assert!(matches!(decode_segment(&bytes), HeaderCopy::Bad));
+    }
+}

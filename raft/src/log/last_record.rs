@@ -141,10 +141,7 @@ pub(super) fn restore(disk: &Disk, segments: &mut [Found]) -> Result<bool, LogEr
         Err(error) => return Err(error.into()),
     };
     match decode(&bytes) {
-        Contents::Record(place, record) => {
-            put_back(place, record, segments)?;
-            Ok(true)
-        }
+        Contents::Record(place, record) => Ok(put_back(place, record, segments)?),
         Contents::UnknownVersion(version) => Err(LogError::Damaged {
             path: disk.path(PATH),
             reason: format!("format {version} is not known to this program"),
@@ -153,20 +150,24 @@ pub(super) fn restore(disk: &Disk, segments: &mut [Found]) -> Result<bool, LogEr
     }
 }
 
-fn put_back(place: Place, record: &[u8], segments: &mut [Found]) -> io::Result<()> {
+/// False when the segment has no such place.
+fn put_back(place: Place, record: &[u8], segments: &mut [Found]) -> io::Result<bool> {
     let is_its = |s: &&mut Found| {
         let id = s.header.as_ref().map(|(id, _)| *id);
         (s.number, id) == (place.segment, Some(place.id)) && !s.truncated()
     };
     let Some(segment) = segments.iter_mut().find(is_its) else {
-        return Ok(()); // the segment was removed since, or recovery refuses it next
+        return Ok(true); // the segment was removed since, or recovery refuses it next
     };
+    if place.offset.saturating_add(record.len() as u64) > segment.reader.len {
+        return Ok(false);
+    }
     let file = segment.reader.file.clone();
     world::mark!("log: the last record is written from its copy");
     file.write_all_at(record, place.offset)?;
     file.sync_data()?;
     segment.reader = Reader::new(file)?; // the old one may have buffered the bytes from before
-    Ok(())
+    Ok(true)
 }
 
 /// Removes the file durably, if there is one.

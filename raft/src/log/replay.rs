@@ -279,7 +279,7 @@ pub(super) fn last_known(segments: &mut [Found]) -> Result<(u64, HardState, Inde
             known = (header.batch, header.hard_state, header.last.0);
         }
         for (_, header) in segment.reader.headers(*id, DATA_START)? {
-            if header.number >= known.0 {
+            if (known.0..=format::MAX_NUMBER).contains(&header.number) {
                 known = (header.number, header.hard_state, header.last.0);
             }
         }
