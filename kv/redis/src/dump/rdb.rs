@@ -91,6 +91,10 @@ impl<'a> Input<'a> {
 
 /// Undoes LZF, the compression of strings in Redis's files.
 fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
+    // Three bytes stand for 264 at most.
+    if len > 88 * packed.len() {
+        return None;
+    }
     let mut out = Vec::with_capacity(len);
     while let Some((control, rest)) = packed.split_first() {
         let control = usize::from(*control);
@@ -124,4 +128,16 @@ fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
         }
     }
     (out.len() == len).then_some(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_memory_is_taken_for_more_than_lzf_can_hold() {
+        assert_eq!(unpack(b"\0a", usize::MAX), None);
+        let best = [&b"\0a"[..], &b"\xe0\xff\0".repeat(1000)].concat();
+        assert_eq!(unpack(&best, 264_001), Some(vec![b'a'; 264_001]));
+    }
 }
