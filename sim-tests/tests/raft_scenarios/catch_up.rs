@@ -345,10 +345,11 @@ async fn who_dies_while_it_is_sent_a_snapshot_slows_nobody_down_for_long() {
         writes(&c, leader, "before", 10).await;
         c.settle(&c.ids(), 0).await;
         c.kill(victim);
-        writes(&c, leader, "missed", 200).await;
+        writes(&c, leader, "missed", 400).await;
 
-        // Each of about two hundred chunks takes this long.
-        far_away(victim, 100);
+        // About four hundred chunks travel this long, sixteen at a time.
+        let installs = count_installs();
+        far_away(victim, 300);
         c.start(victim);
         let done = Arc::new(AtomicBool::new(false));
         let (written, writers) = write_all_the_time(&c, leader, 8, &done);
@@ -358,6 +359,7 @@ async fn who_dies_while_it_is_sent_a_snapshot_slows_nobody_down_for_long() {
         millis(5000).await;
 
         // It goes down in the middle of the transfer.
+        assert_eq!(installs.load(Ordering::Relaxed), 0, "it is still sent");
         c.kill(victim);
         let before = hits(THROTTLED);
         millis(65_000).await;
@@ -394,10 +396,10 @@ async fn a_snapshot_whose_log_is_gone_slows_nobody_down() {
         writes(&c, leader, "before", 10).await;
         c.settle(&c.ids(), 0).await;
         c.kill(victim);
-        writes(&c, leader, "missed", 200).await;
+        writes(&c, leader, "missed", 400).await;
 
         let installs = count_installs();
-        far_away(victim, 100);
+        far_away(victim, 300);
         c.start(victim);
         let done = Arc::new(AtomicBool::new(false));
         let (_, writers) = write_all_the_time(&c, leader, 8, &done);

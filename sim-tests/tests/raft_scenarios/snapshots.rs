@@ -145,6 +145,39 @@ async fn lagging(c: RaftCluster, faults: wire::Faults, crash: bool) {
     assert!(installs >= 4, "only {installs} snapshots were installed");
 }
 
+/// Requests that are sent before the answers to those before them.
+#[madsim::test]
+async fn a_snapshot_has_several_chunks_in_flight() {
+    scenario(RaftOptions::small_log(3), |c| async move {
+        let away = c.others(&[c.wait_leader(&c.ids()).await])[0];
+        c.kill(away);
+        many(&c, &c.others(&[away]), "missed", 400).await;
+        let latency = Duration::from_millis(30);
+        c.nodes
+            .network(0.0, latency..latency + Duration::from_millis(1));
+        let (installs, most) = (count_installs(), Arc::new(AtomicU64::new(0)));
+        let (seen, mut open) = (most.clone(), 0);
+        set_judge(Some(Box::new(move |frame| {
+            match frame.kind {
+                Kind::Request if frame.to.node == away && frame.size > 1000 => open += 1,
+                Kind::Reply if frame.from.node == away => open = u64::saturating_sub(open, 1),
+                _ => {}
+            }
+            seen.fetch_max(open, Ordering::Relaxed);
+            Verdict::Pass
+        })));
+        c.start(away);
+        eventually("it is installed", LONG, || async {
+            installs.load(Ordering::Relaxed) > 0
+        })
+        .await;
+        let most = most.load(Ordering::Relaxed);
+        assert!((8..=16).contains(&most), "{most} chunks were in flight");
+        heal_and_settle(&c).await;
+    })
+    .await;
+}
+
 /// Members are cut off.
 #[madsim::test]
 async fn snapshot_install() {

@@ -1,6 +1,6 @@
 //! The leader's side of a snapshot transfer.
 
-use crate::replica::CHANNEL;
+use super::window::{LONGEST, Window};
 use crate::replica::consensus::events::Internal;
 use crate::replica::net::wire::{Answer, Call, Offer, decode, encode};
 use crate::replica::shared::Shared;
@@ -12,11 +12,11 @@ use std::time::Duration;
 use world::clock::sleep;
 use world::net::Link;
 
-/// Deadline of one call: of the first one, and the longest. It doubles with each call in a row that
-/// fails. A lost answer costs only the first deadline. Installing the last chunk may take the
+/// Time for the next answer: the first one, and the longest. It doubles with each call in a row
+/// that fails. A lost answer costs only the first deadline. Installing the last chunk may take the
 /// longest one; the receiver continues with that after the call has timed out, and the next offer
 /// gets the result.
-const DEADLINE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(20));
+const DEADLINE: (Duration, Duration) = (Duration::from_secs(1), LONGEST);
 /// The sender gives up after this many calls in a row without an answer (two and a half minutes).
 const MAX_FAILURES: u32 = 10;
 /// Pause after a call without an answer.
@@ -75,14 +75,19 @@ async fn transfer(
         chunks: snapshot.chunks,
     };
     let offer = encode(&offer.call());
-    let (mut failures, mut next) = (0, offer.clone());
-    let mut cursor = Cursor::default();
+    let (mut failures, mut window) = (0, Window::new(link));
+    window.offer(offer.clone());
     loop {
         if shared.raft.term() != term {
             world::mark!("snapshot: its sender is deposed");
             return None; // The new leader sends a snapshot if it is still needed.
         }
-        match call(shared, link, next, failures).await {
+        let deadline = DEADLINE.1.min(DEADLINE.0 * (1 << failures.min(8)));
+        let answer = window.answer(deadline).await.and_then(|body| {
+            shared.transfers.note_answer();
+            decode::<Answer>(&body)
+        });
+        match answer {
             Ok(Answer::Want(number)) if is_outdated(shared, snapshot, number) => {
                 tracing::info!(
                     to,
@@ -92,7 +97,10 @@ async fn transfer(
             }
             Ok(Answer::Want(number)) => {
                 failures = 0;
-                (next, cursor) = chunk(shared, snapshot, number, cursor).await?;
+                window.wanted(number);
+                while let Some((number, cursor)) = window.fill(snapshot.chunks) {
+                    window.add(chunk(shared, snapshot, number, cursor).await?);
+                }
             }
             Ok(Answer::Installed(index)) => return Some(index),
             Ok(other) => {
@@ -110,8 +118,8 @@ async fn transfer(
                     return None;
                 }
                 // The answer to an offer says which chunk is wanted next.
-                next = offer.clone();
                 sleep(RETRY).await;
+                window.offer(offer.clone());
             }
         }
     }
@@ -123,20 +131,6 @@ fn is_outdated(shared: &Shared, snapshot: &Snapshot, number: u64) -> bool {
     let rest = snapshot.chunks.saturating_sub(number) * (snapshot.bytes / snapshot.chunks.max(1));
     shared.apply.snapshot_bytes() < rest / 2
         && shared.raft.status().base_index > snapshot.stamp.index
-}
-
-/// One call, after `failures` in a row without an answer.
-async fn call(
-    shared: &Shared,
-    link: &Link,
-    request: Bytes,
-    failures: u32,
-) -> Result<Answer, String> {
-    let deadline = DEADLINE.1.min(DEADLINE.0 * (1 << failures.min(8)));
-    let answer = link.call(CHANNEL, request, deadline).await;
-    let body = answer.map_err(|error| error.to_string())?;
-    shared.transfers.note_answer();
-    decode::<Answer>(&body)
 }
 
 /// The call with chunk `number`, and the cursor behind it; `None` if that cannot be read.
