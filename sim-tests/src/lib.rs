@@ -19,7 +19,7 @@
 //!   them, the record of a run, and the coverage marks that runs must hit.
 //! - [`history`] and [`linear`]: the operations of the clients, and the linearizability checker
 //!   that judges them. [`digest`] keeps long values out of its states. [`serial`] judges
-//!   transactions, and [`delivery`] subscribers.
+//!   transactions, [`delivery`] subscribers, and [`keyspace`] all that a crowd of clients sees.
 //! - [`report`]: everything about a failing run: the command that replays it, a minimised plan, the
 //!   timeline, and the first difference between two runs.
 //!
@@ -46,6 +46,7 @@ pub mod configs;
 pub mod delivery;
 pub mod digest;
 pub mod history;
+pub mod keyspace;
 pub mod linear;
 #[cfg(any(madsim, test))]
 #[cfg_attr(not(madsim), allow(dead_code, reason = "its users are simulated"))]

@@ -18,6 +18,7 @@ const ALL: &[(&str, &str, &[&str])] = &[
     ("raft", "raft", &[SIM, REAL, LIB]),
     ("ctrler-client", "ctrler/client", &[LIB]),
     ("ctrler", "ctrler", &[SIM, REAL, LIB]),
+    ("kv-thresholds", "kv/thresholds", &[]),
     ("kv-redis", "kv/redis", &[TESTS, LIB]),
     ("kv-script", "kv/script", &[LIB]),
     ("kv-client", "kv/client", &[SIM, REAL, LIB]),

@@ -9,10 +9,8 @@ use kv_redis::{KeyspaceMut, Write};
 /// Longest present value that the reply to a failed comparison contains, bytes.
 pub const MAX_ACTUAL: usize = 4 << 10;
 
-/// The [work](kv_redis::Keyspace::spend) that one log entry or one query may take: some
-/// milliseconds, for which all other keys of the group wait.
-pub const LIGHT_WORK: u64 = 24 << 20;
-/// Why a member refuses more. A coordinator then does it, beside the group.
+/// Why a member refuses more than [light work](kv_thresholds::Threshold::LightWork). A coordinator
+/// then does it, beside the group.
 pub const HEAVY: &str = "the command is too much work for one log entry or one read";
 
 /// Whether a write has had no effect, and is left to a coordinator.

@@ -9,10 +9,11 @@ use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, check_write};
 use crate::txn::{Claim, Look, Parts, Presence, TxnId, check_keys, check_parts};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 
 /// Most writes of one [`Step::Run`].
-pub const MAX_RUN: usize = 256;
+pub const MAX_RUN: usize = Threshold::RunWrites.usual();
 
 /// One of the sessions of a client. Only within one do writes keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -122,6 +122,8 @@ pub mod codec;
 pub mod disk;
 pub mod fair_gate;
 pub mod files;
+#[cfg(madsim)]
+mod interleave;
 pub mod log_backoff;
 pub mod machine;
 pub mod memory;

@@ -57,7 +57,10 @@ pub mod sink {
 
     type Listener = Box<dyn FnMut(Site, Event)>;
 
+    type Trigger = Box<dyn FnMut(&'static str)>;
+
     thread_local! {
+        static TRIGGER: RefCell<Option<Trigger>> = const { RefCell::new(None) };
         static LISTENER: RefCell<Option<Listener>> = const { RefCell::new(None) };
         static MARKS: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
     }
@@ -65,6 +68,11 @@ pub mod sink {
     /// Sets (or removes) the listener of the simulation on this thread. It must not emit events.
     pub fn listen(listener: Option<Listener>) {
         LISTENER.with(|l| *l.borrow_mut() = listener);
+    }
+
+    /// Sets (or removes) what is called at each mark, in the task that has reached it.
+    pub fn at_marks(trigger: Option<Trigger>) {
+        TRIGGER.set(trigger);
     }
 
     /// How often each mark was reached on this thread since the last [`clear_marks`].
@@ -79,6 +87,7 @@ pub mod sink {
 
     pub(super) fn marked(name: &'static str) {
         let _ = MARKS.try_with(|m| *m.borrow_mut().entry(name).or_default() += 1);
+        let _ = TRIGGER.try_with(|t| t.borrow_mut().as_mut().map(|trigger| trigger(name)));
     }
 
     pub(super) fn emit(site: Site, event: Event) {

@@ -7,6 +7,15 @@ use tokio::task::JoinHandle;
 /// Locks a mutex, and ignores that another thread may have panicked while holding it. The guarded
 /// data must therefore be consistent between any two statements.
 pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    #[cfg(madsim)]
+    loop {
+        match mutex.try_lock() {
+            Ok(guard) => return guard,
+            // All of a simulation is on one thread, so only suspended work can free it.
+            Err(std::sync::TryLockError::WouldBlock) if crate::interleave::finish_one() => {}
+            Err(_) => break,
+        }
+    }
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

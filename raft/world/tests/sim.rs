@@ -3,6 +3,7 @@
 mod clock_sim;
 mod disk_replay;
 mod disk_sim;
+mod disk_split;
 mod net_budget;
 mod net_calls;
 mod net_common;

@@ -1,16 +1,23 @@
 //! Draws the plan of a seed.
 //!
-//! Seeds 1, 4, 7, … draw a *mixed* plan, by swarm testing (Groce et al., ISSTA 2012): it turns each
-//! family of faults on or off and draws its rates, because faults that are all on at once hide each
-//! other. Beside these independent faults (`families`) there are schedules that chance rarely
-//! produces (`templates`, `steer`, `sequences`). `steer`, `sequences`, `operators`, `upgrades` and
-//! `backups` draw from generators of their own: the faults drawn before them do not depend on what
-//! they draw.
+//! Even seeds draw a *crowded* plan (`crowded`): a few seconds of many clients that use every
+//! feature at once, on several groups.
 //!
-//! Every other seed draws a *focused* plan (`focus`): a small cluster, and one kind of trouble many
+//! Seeds 3, 9, 15, … draw a *mixed* plan, by swarm testing (Groce et al., ISSTA 2012): it turns
+//! each family of faults on or off and draws its rates, because faults that are all on at once hide
+//! each other. Beside these independent faults (`families`) there are schedules that chance rarely
+//! produces (`templates`, `steer`, `sequences`).
+//!
+//! The other seeds draw a *focused* plan (`focus`): a small cluster, and one kind of trouble many
 //! times over.
+//!
+//! Then any plan may get backups, further clients, lower thresholds, and faults at coverage marks
+//! (`aimed`). Each stage draws from a generator of its own, so that a change to it leaves the
+//! others as they are.
 
+mod aimed;
 mod backups;
+mod crowded;
 mod families;
 mod focus;
 mod operators;
@@ -22,6 +29,7 @@ mod upgrades;
 
 use super::fault::{Fault, Member};
 use super::plan::{Event, Options, Plan};
+use kv_thresholds::Threshold;
 use std::collections::BTreeSet;
 use world::rng::Rng;
 
@@ -34,6 +42,9 @@ struct Drawing {
     spoiled: Vec<u64>,
 }
 
+/// The [`Options::focus`] of a crowded plan.
+pub const CROWDED: &str = "crowd";
+
 /// The plan of a seed: always the same for the same seed.
 pub fn plan(seed: u64) -> Plan {
     let mut drawing = Drawing {
@@ -42,38 +53,24 @@ pub fn plan(seed: u64) -> Plan {
         events: Vec::new(),
         spoiled: Vec::new(),
     };
-    match seed % 3 {
-        1 => drawing.mixed(seed),
-        rest => drawing.focused(seed / 3 * 2 + rest / 2),
+    let turn = seed / 2;
+    match (seed % 2, turn % 3) {
+        (0, _) => drawing.crowded(),
+        (_, 1) => drawing.mixed(seed),
+        (_, rest) => drawing.focused(turn / 3 * 2 + rest / 2),
     }
-    let mut pipelines = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5049_5045);
-    drawing.options.long_pipelines = drawing.options.redis > 0 && pipelines.percent(30);
-    drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x4241_434b);
-    drawing.backups();
-    let mut store = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5354_4f52);
-    // Reads that wait for the disk take longer than such a plan promises.
-    if drawing.options.answered_ms == 0 {
-        drawing.options.cached_reads = store.pick(&[0, 0, 0, 64]);
-    }
-    drawing.options.no_filters = store.percent(15);
-    drawing.options.no_quota = store.percent(40);
-    // They need level 3 and room for their lists. A plan that promises times is sized without them.
-    let options = &mut drawing.options;
-    if !options.previous_release
-        && options.disk_kib == 0
-        && options.answered_ms == 0
-        && !options.no_snapshots
-    {
-        options.transactions = store.pick(&[0, 0, 2, 4]);
-        options.feeds = options.transactions > 0 && store.percent(75);
-        // A group that joins while a member is away takes no collections before that is back.
-        let may_stay_away = options.core_only
-            || drawing
-                .events
-                .iter()
-                .any(|event| event.fault.family() == "damage");
-        options.collections = (options.joined == options.groups || !may_stay_away)
-            && store.percent(if options.feeds { 15 } else { 50 });
+    type Stage = fn(&mut Drawing);
+    let stages: [(u64, Stage); 6] = [
+        (0x4241_434b, Drawing::backups),
+        (0x5354_4f52, Drawing::stores),
+        (0x434c_4945, Drawing::further_clients),
+        (0x4352_4f57, Drawing::crowd),
+        (0x5448_5245, Drawing::thresholds),
+        (0x4149_4d45, Drawing::aimed),
+    ];
+    for (salt, stage) in stages {
+        drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt);
+        stage(&mut drawing);
     }
     drawing.events.sort_by_key(|e| e.at_ms);
     Plan {
@@ -110,6 +107,67 @@ impl Drawing {
         self.leave_one();
     }
 
+    /// Whether the plan promises times, or that nobody needs a snapshot. It is sized for its own
+    /// clients and faults then.
+    fn is_exact(&self) -> bool {
+        self.options.answered_ms > 0 || self.options.no_snapshots
+    }
+
+    /// Whether every group will take collections. One that joins while a member is away does not,
+    /// before that is back.
+    fn takes_collections(&self) -> bool {
+        let is_damage = |event: &Event| event.fault.family() == "damage";
+        let may_stay_away = self.options.core_only || self.events.iter().any(is_damage);
+        self.options.joined == self.options.groups || !may_stay_away
+    }
+
+    fn stores(&mut self) {
+        // Reads that wait for the disk take longer than such a plan promises.
+        if self.options.answered_ms == 0 {
+            self.options.cached_reads = self.draw.pick(&[0, 0, 0, 64]);
+        }
+        self.options.no_filters = self.draw.percent(15);
+        self.options.no_quota = self.draw.percent(40);
+        self.options.split_percent = self.draw.pick(&[0, 0, 0, 10, 40]);
+    }
+
+    fn further_clients(&mut self) {
+        self.options.long_pipelines = self.options.redis > 0 && self.draw.percent(30);
+        // Their keys only grow, and must be there in the end. A crowd has no such needs.
+        let options = &self.options;
+        if options.previous_release || options.disk_kib > 0 || self.is_exact() {
+            return;
+        }
+        let share = if options.clients == 0 { 0 } else { 32 };
+        if self.draw.percent(share) {
+            self.options.transactions = self.draw.pick(&[2, 4]);
+        }
+        let is_crowded = self.options.focus == CROWDED;
+        self.options.feeds = self.draw.percent(if is_crowded { 40 } else { 20 });
+        self.options.collections = self.takes_collections() && self.draw.percent(share * 3 / 4);
+    }
+
+    /// Lowers none of the thresholds, a few, or most.
+    fn thresholds(&mut self) {
+        let is_crowded = self.options.focus == CROWDED;
+        let share = self.draw.pick(&[0, 15, 40, 75]);
+        for threshold in Threshold::ALL {
+            // Only crowded plans have so little data that they may move and read it in tiny steps.
+            let (least, usual) = (threshold.least(), threshold.usual());
+            let least = if is_crowded {
+                least
+            } else {
+                (least * usual).isqrt()
+            };
+            let value = least << self.draw.pick(&[0, 0, 1, 2, 4]);
+            let value = usual.min(value + self.draw.index(value));
+            if self.draw.percent(share) && !self.is_exact() {
+                let name = format!("{threshold:?}");
+                self.options.thresholds.insert(name, value);
+            }
+        }
+    }
+
     fn add(&mut self, at_ms: u64, for_ms: u64, fault: Fault) {
         self.events.push(Event {
             at_ms,
@@ -123,8 +181,10 @@ impl Drawing {
         self.draw.between(0, self.options.load_ms * 9 / 10)
     }
 
+    /// Any group that can do without a member.
     fn group(&mut self) -> u64 {
-        self.draw.between(0, self.options.groups)
+        let first = u64::from(self.options.ctrlers == 1);
+        self.draw.between(first, self.options.groups)
     }
 
     fn kv_group(&mut self) -> u64 {

@@ -1,7 +1,7 @@
 //! Everything that can happen to a cluster in a campaign, as values that a plan can list and a file
 //! can keep.
 
-pub use super::target::{DiskOp, Down, Member, Moment, Part, Scope, Target};
+pub use super::target::{Blow, DiskOp, Down, Member, Moment, Part, Scope, Strike, Target, Whom};
 use serde::{Deserialize, Serialize};
 
 /// All families of faults. A plan turns each of them on or off.
@@ -131,6 +131,16 @@ pub enum Fault {
     /// entry is on its own disk, or as soon as it has committed something (half of the time each).
     /// It comes back `back_ms` later.
     LeaderChain { group: u64, back_ms: u64 },
+    /// A strike when servers reach a [coverage mark](super::marks) for the `nth` time, from 1 on.
+    AtMark {
+        mark: String,
+        nth: u64,
+        strike: Strike,
+    },
+    /// One strike after the other, each soon after the cluster serves again. Its mark is drawn from
+    /// the [steps](super::marks::is_step) that the run has taken so far, each as often as any
+    /// other.
+    Barrage(Vec<Strike>),
 
     // Damage to a disk. Its server is down meanwhile, except in `Decay`.
     /// A server comes back with an empty disk under the same id.
@@ -163,6 +173,8 @@ pub enum Fault {
     DiskError { who: Target, op: DiskOp, nth: u64 },
     /// The disk has only `left` more bytes of space.
     DiskFull { who: Target, left: u64 },
+    /// The disks of a group say that they have only `kib`, which sets its quota.
+    Quota { group: u64, kib: u64 },
     /// `percent` of the disk's jobs stall for 100 to 500 ms each.
     DiskStall { who: Target, percent: u64 },
     /// `percent` of the jobs that the disk begins hang for `by_ms` each, also after the event.
@@ -271,14 +283,20 @@ impl Fault {
             | PowerOffInside { .. }
             | PowerOffInsideWhen { .. }
             | PowerOffInRecovery { .. }
-            | LeaderChain { .. } => "moment",
+            | LeaderChain { .. }
+            | AtMark { .. }
+            | Barrage(_) => "moment",
             EmptyDisk(_)
             | OldDisk(_)
             | Rot { .. }
             | Decay { .. }
             | WrongBlock { .. }
             | LostFile { .. } => "damage",
-            DiskError { .. } | DiskFull { .. } | DiskStall { .. } | DiskHang { .. } => "disk",
+            DiskError { .. }
+            | DiskFull { .. }
+            | Quota { .. }
+            | DiskStall { .. }
+            | DiskHang { .. } => "disk",
             ClockRate { .. } | ClockJump { .. } => "clock",
             Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } => "members",
             Upgrade { .. } | Downgrade { .. } | Finish => "upgrade",
@@ -332,9 +350,15 @@ impl Fault {
             | PowerOffInsideWhen { group, .. }
             | PauseWhen { group, .. }
             | HandOver { group }
+            | Quota { group, .. }
             | LeaderChain { group, .. } => Aim::Group(*group),
             SplitAll { .. } | PowerCut => Aim::Everybody,
-            Messages { .. } | Latency { .. } | Finish | Backups { .. } => Aim::Nobody,
+            Messages { .. }
+            | Latency { .. }
+            | Finish
+            | Backups { .. }
+            | AtMark { .. }
+            | Barrage(_) => Aim::Nobody,
             Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } | FalseArrival { .. } => {
                 Aim::Nobody
             }

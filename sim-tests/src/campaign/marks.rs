@@ -22,6 +22,8 @@ pub const EXPECTED: &[&str] = &[
     "backup: a shard has two copies at the cut",
     "backup: another member is asked for the keys",
     "birth: it waits for a member",
+    "blocked: a command begins to wait",
+    "blocked: a pop begins",
     "blocked: a waiter is woken",
     "campaign: a backup is continued",
     "campaign: a backup is finished among faults",
@@ -51,10 +53,16 @@ pub const EXPECTED: &[&str] = &[
     "ctrler: a group joins again",
     "ctrler: a report older than the record",
     "ctrler: the last group leaves",
+    "disk: other tasks run in the middle of a job",
     "expiry: pages of a deleted collection are deleted",
     "expiry: rows of keys that have expired are deleted",
     "feed: a pull that waits is woken",
+    "feed: a subscription begins",
     "feed: a subscription is read from its rows",
+    "feed: an event is stored",
+    "feed: the longest queue loses its oldest events",
+    "feed: the subscribers of a server change",
+    "flush: a shard is emptied",
     "forward: a follower sends a write to the leader",
     "heartbeat: acknowledged entries are lost",
     "heartbeat: need-snapshot is answered",
@@ -82,6 +90,7 @@ pub const EXPECTED: &[&str] = &[
     "move: a late release",
     "move: a long value lies across chunks",
     "move: a session arrives with its shard",
+    "move: a shard is frozen",
     "move: frozen twice",
     "mover: a member that does not lead answers",
     "mover: asked by a group that is ahead",
@@ -92,11 +101,15 @@ pub const EXPECTED: &[&str] = &[
     "propose: no room until the deadline",
     "proxy: a write waits for one whose outcome is unknown",
     "proxy: its own server leads, and is called directly",
+    "pubsub: a write waits for a change of the subscribers",
     "quota: refuses what would store something",
     "read: a GET of a batch is asked again alone",
     "read: a follower is refused",
     "read: a key has expired since the last command",
+    "read: a long one is repeated",
+    "read: a pipeline reads several shards at one moment",
     "read: asked of a leader before its term has committed anything",
+    "read: its keys keep changing, and are locked",
     "read: leadership is lost while it waits",
     "read: waits for a block of the disk",
     "read: waits until its index is applied",
@@ -104,6 +117,9 @@ pub const EXPECTED: &[&str] = &[
     "round: a key arrives with its deadline",
     "round: a row that was copied is deleted",
     "round: frozen for the last",
+    "round: the copy begins anew",
+    "script: a server hears of a flush",
+    "script: several share a transaction",
     "session: a gap",
     "session: a stale number",
     "session: dropped after an hour",
@@ -123,6 +139,7 @@ pub const EXPECTED: &[&str] = &[
     "snapshot: the old state makes way for it",
     "space: another member's disk is nearly full",
     "start: an old state file is removed",
+    "step: one of its shards is elsewhere",
     "store: a flush ends during an install",
     "store: a part is split",
     "store: a pin gives up its space",
@@ -142,9 +159,24 @@ pub const EXPECTED: &[&str] = &[
     "transfer: the target may take over",
     "txn: a commit finds no open record",
     "txn: a coordinator fetches pages",
+    "txn: a group has too many",
+    "txn: a shard asks about an old lock",
+    "txn: a shard is told its changes",
+    "txn: a shard is told to release its locks",
+    "txn: all its keys are locked",
+    "txn: an attempt gives up its locks",
+    "txn: it hears that a shard is locked",
+    "txn: it is decided",
     "txn: it locks keys that it has not named",
+    "txn: it waits for a lock",
+    "txn: its commit is sent",
+    "txn: its computation is heavy",
+    "txn: its coordinator is silent",
+    "txn: its home begins to finish it",
+    "txn: keys are locked",
     "txn: locks or records are read from their rows",
     "vote: refused",
+    "write: a pipeline becomes a transaction",
     "write: one of a run is sent again alone",
     "write: refused, a disk is nearly full",
 ];
@@ -153,14 +185,6 @@ pub const EXPECTED: &[&str] = &[
 /// thousands (it has few clients), messages that only a faulty server or a corrupt disk causes,
 /// races of a few milliseconds, and guards of the state machine that correct leaders never trigger.
 pub const ELSEWHERE: &[(&str, &str)] = &[
-    (
-        "read: a pipeline reads several shards at one moment",
-        "sim-tests/tests/redis/order.rs::reads_do_not_overtake_each_other",
-    ),
-    (
-        "pubsub: a write waits for a change of the subscribers",
-        "sim-tests/tests/redis/feeds.rs::a_message_does_not_overtake_a_subscription_that_its_server_has_read",
-    ),
     (
         "txn: one that only moves data exceeds the quota",
         "sim-tests/tests/kv_scenarios/quota.rs::at_the_quota_keys_are_renamed_and_messages_sent",
@@ -172,14 +196,6 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     (
         "script: a loaded one makes room",
         "sim-tests/tests/redis/scripts.rs::a_full_store_of_scripts_takes_the_next_one",
-    ),
-    (
-        "script: a server hears of a flush",
-        "sim-tests/tests/redis/scripts.rs::every_server_finds_what_eval_has_brought_until_a_flush",
-    ),
-    (
-        "step: one of its shards is elsewhere",
-        "kv/machine/tests/shards/runs.rs::a_run_stops_at_a_shard_that_is_elsewhere_and_a_repeat_changes_nothing",
     ),
     (
         "store: parts are dropped unread",
@@ -262,10 +278,6 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
         "sim-tests/tests/kv_scenarios/rounds.rs::writers_that_are_faster_than_the_copy_are_slowed",
     ),
     (
-        "round: the copy begins anew",
-        "kv/machine/tests/shards/rounds.rs::the_journal_for_a_new_owner_that_is_down_has_a_limit",
-    ),
-    (
         "session: dropped to make room",
         "raft/tests/session.rs::a_full_table_drops_closed_then_longest_idle_then_none",
     ),
@@ -298,6 +310,7 @@ pub const RARE: &[&str] = &[
     "backup: a hold ends by itself",
     "backup: a hold refuses a command",
     "backup: a shard has two copies at the cut",
+    "blocked: a pop begins",
     "campaign: a backup is continued",
     "campaign: an upgrade cannot be finished yet",
     "campaign: an upgrade is finished among faults",
@@ -319,6 +332,8 @@ pub const RARE: &[&str] = &[
     "ctrler: a report older than the record",
     "ctrler: the last group leaves",
     "feed: a subscription is read from its rows",
+    "feed: the longest queue loses its oldest events",
+    "flush: a shard is emptied",
     "heartbeat: acknowledged entries are lost",
     "heartbeat: need-snapshot is answered",
     "identity: a lower boot number is refused",
@@ -337,6 +352,7 @@ pub const RARE: &[&str] = &[
     "move: a late release",
     "move: a long value lies across chunks",
     "move: a session arrives with its shard",
+    "move: a shard is frozen",
     "move: frozen twice",
     "mover: a member that does not lead answers",
     "mover: asked by a group that is ahead",
@@ -347,6 +363,8 @@ pub const RARE: &[&str] = &[
     "proxy: a write waits for one whose outcome is unknown",
     "quota: refuses what would store something",
     "read: a key has expired since the last command",
+    "read: a long one is repeated",
+    "read: its keys keep changing, and are locked",
     "round: a further one",
     "round: a key arrives with its deadline",
     "round: a row that was copied is deleted",
@@ -380,7 +398,10 @@ pub const RARE: &[&str] = &[
     "transfer: not complete when the server stops",
     "transfer: refused",
     "txn: a commit finds no open record",
+    "txn: a group has too many",
+    "txn: its computation is heavy",
     "txn: locks or records are read from their rows",
+    "write: a pipeline becomes a transaction",
     "write: one of a run is sent again alone",
 ];
 
@@ -389,4 +410,13 @@ pub fn missed(hits: &BTreeMap<String, u64>) -> Vec<&'static str> {
     let hit = |mark: &str| hits.get(mark).is_some_and(|count| *count > 0);
     let missed = |mark: &&str| !RARE.contains(mark) && !hit(mark);
     EXPECTED.iter().copied().filter(missed).collect()
+}
+
+/// Whether a mark lies on the way of a command. Crowded plans aim mostly at those.
+pub fn is_step(mark: &str) -> bool {
+    const STEPS: &[&str] = &[
+        "blocked", "feed", "flush", "move", "pubsub", "read", "round", "script", "txn", "write",
+    ];
+    mark.split_once(':')
+        .is_some_and(|(who, _)| STEPS.contains(&who))
 }

@@ -4,8 +4,10 @@
 //! [`super::draw`] draws it from the seed, with a generator that the run does not use. So removing
 //! an event from the list changes no other draw, and a plan can be kept in a file and run again.
 
+use super::crowd::Crowd;
 use super::fault::Fault;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// What the environment does in one run.
@@ -43,16 +45,26 @@ pub struct Options {
     pub shards: u32,
     /// Small limits: flushes, snapshots, merges and log compaction happen after some tens of KiB.
     pub small_limits: bool,
+    /// The [thresholds](kv_thresholds::Threshold) that are lowered, by their names.
+    pub thresholds: BTreeMap<String, usize>,
     /// Most bytes of entries in one append message. A small limit mostly means one entry per
     /// message.
     pub append_bytes: usize,
     /// Most bytes of a chunk of a snapshot or of a moving shard, with small limits; 0: it follows
-    /// the length of the values. With feeds, at least 2 KiB.
+    /// the length of the values.
     pub chunk_bytes: usize,
     /// The first member of each group speaks only the oldest protocol, as during an upgrade.
     pub old_member: bool,
     /// All servers begin with the previous release. The liveness phase finishes the upgrade.
     pub previous_release: bool,
+    /// The feature level of that release.
+    pub previous_level: u32,
+    /// No time of day is off by a minute. Otherwise that of one member of each group is.
+    pub right_clocks: bool,
+    /// The times of day of all groups but the first are this much ahead (ms).
+    pub skew_ms: u64,
+    /// Clients that use every feature at once.
+    pub crowd: Crowd,
     /// Number of clients.
     pub clients: u64,
     /// Operations that each client has under way at a time, all in one session per shard.
@@ -78,6 +90,8 @@ pub struct Options {
     pub disk_us: (u64, u64),
     /// Disk jobs per million that stall for 100 to 500 ms.
     pub stall_ppm: u64,
+    /// Percentage of the disk jobs in whose middle other tasks run.
+    pub split_percent: u64,
     /// Percentage of the un-synced sectors behind the synced end that hold garbage after a power
     /// failure.
     pub garbage_percent: u64,
@@ -111,7 +125,7 @@ pub struct Options {
     pub transactions: u64,
     /// One client watches their keys, and others publish and subscribe.
     pub feeds: bool,
-    /// Further clients use collections of every kind, scripts, blocking commands and databases.
+    /// Further clients use collections of every kind that only grow, with transactions and scripts.
     pub collections: bool,
     /// Number of clients of the Redis ports. In old plans there are none.
     pub redis: u64,
@@ -135,6 +149,8 @@ pub struct Options {
     /// More disks are damaged than a group can stand. It must stop loudly and never return wrong
     /// data; there is no liveness phase.
     pub over_budget: bool,
+    /// In the end a client deletes much, which must leave the disks. It needs small limits.
+    pub shrinks: bool,
     /// The run ends with the load phase, to find a smaller plan sooner.
     pub safety_only: bool,
     /// The families of faults that are on; see [`super::fault::FAMILIES`].
@@ -188,6 +204,11 @@ impl Default for Options {
             chunk_bytes: 0,
             old_member: false,
             previous_release: false,
+            previous_level: 2,
+            right_clocks: false,
+            skew_ms: 0,
+            crowd: Crowd::default(),
+            thresholds: BTreeMap::new(),
             clients: 5,
             depth: 1,
             keys: 12,
@@ -200,6 +221,7 @@ impl Default for Options {
             latency_ms: (1, 2),
             disk_us: (100, 4000),
             stall_ppm: 0,
+            split_percent: 0,
             garbage_percent: 5,
             cached_reads: 0,
             no_filters: false,
@@ -225,6 +247,7 @@ impl Default for Options {
             broken: Broken::Down,
             broken_leader: false,
             over_budget: false,
+            shrinks: false,
             safety_only: false,
             families: Vec::new(),
         }
@@ -265,6 +288,11 @@ impl Plan {
     /// The seed of the run's simulation.
     pub fn run_seed(&self) -> u64 {
         self.other_seed.unwrap_or(self.seed)
+    }
+
+    /// Whether a clock runs fast or slow, or jumps.
+    pub fn has_clock_faults(&self) -> bool {
+        self.events.iter().any(|e| e.fault.family() == "clock")
     }
 
     /// The plan as JSON, to be kept in a file.

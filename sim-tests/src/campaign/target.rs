@@ -27,6 +27,8 @@ pub enum Member {
 pub enum Down {
     /// The machine's power fails: un-synced data may be lost or torn.
     Power,
+    /// The same, but nobody is told: its connections stay open until it is back.
+    Silent,
     /// The process is killed. Written data survives.
     Process,
     /// The process is asked to shut down, and does.
@@ -102,4 +104,47 @@ pub enum Moment {
     Starts,
     /// It writes an entry that changes the members.
     ChangesMembers,
+}
+
+/// Whom a fault hits that a coverage mark has set off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Whom {
+    /// The server that has reached the mark.
+    Itself,
+    /// The other members of its group.
+    Peers,
+    /// The leader of the n-th group after its own; 0: of its own.
+    Leader(u64),
+    /// All members of that group.
+    Group(u64),
+}
+
+/// What happens to them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Blow {
+    /// They go down.
+    Down(Down),
+    /// They are suspended.
+    Pause,
+    /// They are cut off from all other servers. Clients still reach them.
+    CutOff,
+    /// The next reply that one of them sends to a server or a Rust client is lost.
+    LoseReply,
+    /// The connection of that reply breaks instead.
+    BreakReply,
+    /// That reply is late, and others overtake it.
+    DelayReply,
+    /// So is the next request that one of them sends to another server.
+    DelayRequest,
+}
+
+/// A blow, whom it hits, and how long it lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Strike {
+    /// Whom it hits.
+    pub whom: Whom,
+    /// What happens to them.
+    pub blow: Blow,
+    /// For how long.
+    pub ms: u64,
 }

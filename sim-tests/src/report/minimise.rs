@@ -77,8 +77,11 @@ pub fn less_load(plan: &Plan) -> Vec<Plan> {
         with(&|o| o.safety_only = true),
         with(&|o| o.load_ms = (o.load_ms / 2).max(LEAST_LOAD_MS.min(o.load_ms))),
         with(&|o| o.load_ms = (o.load_ms * 3 / 4).max(LEAST_LOAD_MS.min(o.load_ms))),
-        with(&|o| o.clients = (o.clients / 2).max(1)),
-        with(&|o| o.clients = (o.clients - 1).max(1)),
+        with(&|o| o.clients = o.clients.div_ceil(2)),
+        with(&|o| o.clients -= u64::from(o.clients > 1)),
+        with(&|o| o.crowd.teams -= u64::from(o.crowd.teams > 0)),
+        with(&|o| o.crowd.busy_ms = o.crowd.busy_ms.min(LEAST_LOAD_MS.max(o.crowd.busy_ms / 2))),
+        with(&|o| o.thresholds.clear()),
         with(&|o| o.redis = 0),
         with(&|o| o.padding = 0),
     ];

@@ -51,7 +51,7 @@ pub(super) fn line(words: &str) -> Bytes {
 }
 
 /// A number as an element: as long as a node takes it, or with a page of its own.
-pub(super) fn padded(number: usize) -> String {
+fn padded(number: usize) -> String {
     format!(
         "{number:0len$}",
         len = if number.is_multiple_of(5) { 300 } else { 230 }
@@ -104,7 +104,7 @@ fn numbers(reply: &Reply) -> Vec<usize> {
 
 impl Collections {
     /// Starts these clients, until `stop`.
-    pub(super) fn start(
+    pub fn start(
         &self,
         cluster: &KvCluster,
         pause_ms: u64,
@@ -129,7 +129,7 @@ impl Collections {
     }
 
     /// Uses all collections in one transaction, and repeats that until it is answered.
-    pub(super) async fn end(&self, cluster: &KvCluster) {
+    pub async fn end(&self, cluster: &KvCluster) {
         let (mut redis, all, since) = (
             cluster.redis(RedisPort::Proxy),
             || (0..5).collect(),
@@ -195,6 +195,11 @@ impl Collections {
             Err(end) => txn.end = end,
         }
         matches!(txn.end, End::Done(_))
+    }
+
+    /// How each transaction has ended.
+    pub(super) fn ends(&self) -> Vec<End> {
+        lock(&self.0).iter().map(|txn| txn.end).collect()
     }
 
     /// How many transactions were answered.

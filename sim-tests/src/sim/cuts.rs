@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kv_admin::backup::BackupError;
 use kv_admin::backup::manifest::Manifest;
 use kv_admin::backup::part::PartFile;
+use kv_machine::backup::MAX_HOLD_MS;
 use kv_machine::record::{Record, Value};
 use kv_redis::memory::Memory;
 use kv_redis::{KeyspaceMut, Patch};
@@ -23,6 +24,16 @@ pub struct Cut {
     pub keys: BTreeMap<Bytes, Record>,
     /// Its collections, with their pages.
     pub collections: Memory,
+}
+
+impl Cut {
+    /// The earliest moment at which a key that has this record may have been read (µs).
+    pub(super) fn since_us(&self, record: Option<&Record>) -> u64 {
+        match record.and_then(|record| record.expiry) {
+            Some(_) => self.at_us.saturating_sub(1000 * MAX_HOLD_MS),
+            None => self.at_us,
+        }
+    }
 }
 
 /// Reads a backup for which all groups held at `at_us`.
@@ -74,7 +85,8 @@ pub(super) fn read_cut(disk: &Disk, manifest: &Manifest, at_us: u64) -> Result<C
 }
 
 /// I33, for a history that is linearizable: it stays so if each backup is a read of all keys that
-/// takes no time. A key with a deadline is left out: it may have expired while the groups held.
+/// takes no time. A key with a deadline may have expired while the groups held, so it counts as
+/// read at some moment of the hold.
 ///
 /// # Panics
 /// When it does not.
@@ -85,14 +97,12 @@ pub fn judge(history: &History, cuts: &[Cut]) {
     let mut with_reads = history.clone();
     for (key, _) in history.keys() {
         for cut in cuts {
-            let value = match cut.keys.get(key) {
-                Some(record) if record.expiry.is_some() => continue,
-                found => found.map(|record| record.value.bytes().clone()),
-            };
+            let record = cut.keys.get(key);
+            let value = record.map(|record| record.value.bytes().clone());
             let read = Operation {
                 client: OPERATOR,
                 call: Call::Get,
-                called: cut.at_us,
+                called: cut.since_us(record),
                 returned: Some((cut.at_us, Answer::Value(value))),
             };
             with_reads.add(key, read);

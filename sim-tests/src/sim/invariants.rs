@@ -31,8 +31,8 @@
 //!   up, and by [`super::campaign::liveness`], when the cluster is quiet.
 //! - I13: a copy that was handed off is never served again. Checked by [`super::ownership`] at
 //!   every change, write and read.
-//! - I14: the old copy of a moved shard is deleted. Checked by [`super::campaign::liveness`], when
-//!   the cluster is quiet.
+//! - I14: the old copy of a moved shard is deleted, and deleted keys leave the disk. Checked by
+//!   the campaign, when the cluster is quiet.
 //! - I15: a group enters configuration n + 1 after n. Checked by [`super::ownership`], at every
 //!   entry into a configuration.
 //! - I16: nothing is promised before its sync. Checked by [`super::ledger`] at every vote,
@@ -77,8 +77,16 @@
 //!   by [`super::channels`], at the end.
 //! - I37: scripts and transactions over collections of every kind, and backups, are strictly
 //!   serializable. Checked by [`super::collections`], at the end.
-//! - I38: a job goes to one worker or stays in its queue, and a blocked worker is served once
-//!   faults end. Checked by [`super::jobs`], at the end.
+//! - I38: a blocked worker is never left in doubt, and gets nothing only when its time is over.
+//!   Checked by [`super::crowd`], at every reply.
+//! - I39: all that clients see of keys, queues, deadlines and the time has one order, which keeps
+//!   that of each connection. Checked by [`crate::keyspace`], at the end, with the backups.
+//! - I40: in that order, watchers and subscribers get each change and message once. Checked
+//!   likewise.
+//! - I41: during the run, shards are served, locks end, workers wake, and watchers and subscribers
+//!   hear, in the times that [`super::conditions`] states. Checked while a client waits.
+//! - I42: a user changes nothing without the right. Checked by [`super::crowd`], at every reply.
+//! - I43: code that was loaded, replaced or flushed is so on every server. Checked likewise.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

@@ -442,22 +442,25 @@ impl KvCluster {
 
     /// The same, for a caller on a machine.
     pub async fn wait_settled(&self) {
-        let controller = &self.controller();
-        eventually(
-            "all groups settled",
-            Duration::from_secs(120),
-            || async move {
-                let Ok(config) = controller.query(None, LONG).await else {
-                    return false;
-                };
-                let Ok(records) = controller.records(LONG).await else {
-                    return false;
-                };
-                let settled = |g| records.get(g).is_some_and(|r| r.settled >= config.num);
-                config.groups.keys().all(settled)
-            },
-        )
-        .await;
+        let settled = timeout(2 * LONG, self.until_settled()).await;
+        settled.expect("not within two minutes: all groups settled");
+    }
+
+    /// The same without a limit.
+    pub async fn until_settled(&self) {
+        let controller = self.controller();
+        loop {
+            if let Ok(config) = controller.query(None, LONG).await
+                && let Ok(records) = controller.records(LONG).await
+                && config
+                    .groups
+                    .keys()
+                    .all(|g| records.get(g).is_some_and(|r| r.settled >= config.num))
+            {
+                return;
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
     }
 
     /// Waits until a group that left in configuration `since` holds nothing and may be shut down.

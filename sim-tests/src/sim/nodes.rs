@@ -129,6 +129,7 @@ impl Nodes {
         let machine = &mut machines[key.0];
         assert!(!machine.up, "{} is already up", machine.name);
         let handle = Handle::current();
+        handle.kill(machine.sim);
         handle.restart(machine.sim);
         let (shutdown, asked) = oneshot::channel();
         let program = (machine.program)(
@@ -150,12 +151,12 @@ impl Nodes {
         machine.up = true;
     }
 
-    fn down(&self, key: Key, fail: impl FnOnce(&SimDisk)) {
+    fn down(&self, key: Key, fail: impl FnOnce(&SimDisk), end: fn(&Handle, SimNode)) {
         let mut machines = lock(&self.machines);
         let machine = &mut machines[key.0];
         // The disk fails first, so that nothing the dying process still does reaches it.
         fail(&machine.disk);
-        Handle::current().kill(machine.sim);
+        end(&Handle::current(), machine.sim);
         machine.up = false;
         machine.shutdown = None;
         machine.running = None;
@@ -163,12 +164,17 @@ impl Nodes {
 
     /// Fails the machine's power: un-synced data may be lost or torn.
     pub fn kill(&self, key: Key) {
-        self.down(key, SimDisk::power_fail);
+        self.down(key, SimDisk::power_fail, Handle::kill);
+    }
+
+    /// The same, but its peers notice nothing: its connections break only at the next start.
+    pub fn vanish(&self, key: Key) {
+        self.down(key, SimDisk::power_fail, Handle::pause);
     }
 
     /// Kills the process (`kill -9`). The machine stays up, so written data survives.
     pub fn crash(&self, key: Key) {
-        self.down(key, SimDisk::process_kill);
+        self.down(key, SimDisk::process_kill, Handle::kill);
     }
 
     /// Asks the program to shut down cleanly and waits until it has exited, without a limit. A
@@ -183,7 +189,7 @@ impl Nodes {
         if let Some(running) = running {
             let _ = running.await;
         }
-        self.down(key, SimDisk::process_kill);
+        self.down(key, SimDisk::process_kill, Handle::kill);
     }
 
     /// Fails the machine's power if it is up, and starts it.
@@ -227,6 +233,12 @@ impl Nodes {
     /// The machine's disk, to inspect it or to make it fail.
     pub fn disk(&self, key: Key) -> SimDisk {
         lock(&self.machines)[key.0].disk.clone()
+    }
+
+    /// The machine on which the present task runs, unless that is a client's.
+    pub fn current(&self) -> Option<Key> {
+        let (machines, node) = (lock(&self.machines), madsim::plugin::node());
+        machines.iter().position(|one| one.sim == node).map(Key)
     }
 
     pub(super) fn sim(&self, key: Key) -> SimNode {
@@ -343,8 +355,9 @@ impl Nodes {
         self.assert_no_fatal();
         let keys: Vec<Key> = (0..lock(&self.machines).len()).map(Key).collect();
         for key in keys {
-            if self.is_up(key) {
-                self.kill(key);
+            match self.is_up(key) {
+                true => self.kill(key),
+                false => Handle::current().kill(self.sim(key)),
             }
         }
         madsim::time::sleep(Duration::from_millis(1)).await;

@@ -3,12 +3,13 @@
 
 use super::channels::Channels;
 use super::collections::Collections;
+use super::crowd::Rounds;
 use super::cuts::{self, Cut};
-use super::jobs::Jobs;
 use super::trace::now_us;
 use super::transactions::Lists;
 use crate::history::{Answer, Call, History, Operation, short};
 use crate::linear;
+use crate::serial::End;
 use bytes::Bytes;
 use kv_client::api::{Op, Outcome};
 use kv_client::{Client, CompareAndSet, WriteError};
@@ -29,8 +30,8 @@ pub struct Recorder {
     pub channels: Channels,
     /// That of scripts and transactions over collections.
     pub collections: Collections,
-    /// That of queues and their workers.
-    pub jobs: Jobs,
+    /// Those of a crowd.
+    pub rounds: Rounds,
 }
 
 /// A client of the store that records what it does in a [`Recorder`].
@@ -107,6 +108,12 @@ impl Recorder {
         all.filter(|o| o.returned.is_some()).count()
     }
 
+    /// How the operations have ended that are in other histories than [`Recorder::history`].
+    pub fn other_ends(&self) -> Vec<End> {
+        let (lists, collections) = (self.lists.ends(), self.collections.ends());
+        [lists, collections, self.channels.ends(), self.rounds.ends()].concat()
+    }
+
     /// The longest time from call to answer among the writes (or the reads), and a description of
     /// that operation.
     pub fn slowest(&self, writes: bool) -> (Duration, String) {
@@ -165,7 +172,7 @@ impl Recorder {
         }
         self.channels.judge();
         self.collections.judge(&lock(&self.backups));
-        self.jobs.judge();
+        self.rounds.judge(&lock(&self.backups), &self.lists);
         self.lists.judge(&lock(&self.backups));
         cuts::judge(&history, &lock(&self.backups));
         drop(history);

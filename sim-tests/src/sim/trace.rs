@@ -78,6 +78,7 @@ pub fn start() {
     CHECKS.with(|c| c.borrow_mut().clear());
     LEFT_BEHIND.with(|l| l.borrow_mut().clear());
     sink::clear_marks();
+    sink::at_marks(None);
     world::clock::inject::clear();
     sink::listen(Some(Box::new(move |site, event| {
         let at = now_us();

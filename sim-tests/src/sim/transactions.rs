@@ -143,6 +143,11 @@ impl Lists {
         lock(&self.history).iter().filter(counts).count()
     }
 
+    /// How each transaction has ended.
+    pub(super) fn ends(&self) -> Vec<End> {
+        lock(&self.history).iter().map(|txn| txn.end).collect()
+    }
+
     fn call(&self, appends: &Keys) -> usize {
         let mut history = lock(&self.history);
         history.push(Txn {

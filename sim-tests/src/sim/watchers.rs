@@ -125,14 +125,19 @@ pub struct Watcher {
     replay: Option<Replay>,
     /// When that was begun (µs).
     begun: u64,
-    /// The log time of a group has come near the lifetime of a subscription.
+    /// The log time of a group has come near the lifetime of a subscription, or feeds are short.
     may_lapse: Arc<AtomicBool>,
 }
 
 impl Watcher {
-    /// Watches until `stop`.
-    pub async fn run(cluster: KvCluster, lists: Lists, stop: Arc<AtomicBool>) -> Watcher {
-        let may_lapse = Arc::<AtomicBool>::default();
+    /// Watches until `stop`. `loses_events`: groups have too little room for their feeds.
+    pub async fn run(
+        cluster: KvCluster,
+        lists: Lists,
+        loses_events: bool,
+        stop: Arc<AtomicBool>,
+    ) -> Watcher {
+        let may_lapse = Arc::new(AtomicBool::new(loses_events));
         let late = may_lapse.clone();
         trace::check(move |_, event| {
             if matches!(

@@ -49,30 +49,6 @@ pub struct Load {
     cluster: KvCluster,
 }
 
-impl Recorder {
-    /// Starts the clients of [`super::collections`] and of [`super::jobs`], until `stop`.
-    pub fn start_collections(
-        &self,
-        cluster: &KvCluster,
-        pause_ms: u64,
-        stop: &Arc<AtomicBool>,
-    ) -> Vec<JoinHandle<()>> {
-        let mut clients = self.collections.start(cluster, pause_ms, stop);
-        clients.extend(self.jobs.start(cluster, pause_ms, stop));
-        clients
-    }
-
-    /// Uses all collections and empties the queues, once faults have ended. It must be on a
-    /// machine.
-    ///
-    /// # Panics
-    /// When that does not work.
-    pub async fn end_collections(&self, cluster: &KvCluster) {
-        self.collections.end(cluster).await;
-        self.jobs.drain(cluster).await;
-    }
-}
-
 /// The n-th key of a mix.
 pub fn key(n: u64) -> Vec<u8> {
     format!("key-{n}").into_bytes()

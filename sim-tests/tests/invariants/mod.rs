@@ -8,6 +8,7 @@ mod levels;
 mod members;
 mod shards;
 mod story;
+mod waits;
 
 use sim_tests::sim::ledger;
 use story::*;

@@ -1,4 +1,4 @@
-//! Collections, scripts and queues while shards move, leaders die and backups are taken (I37, I38).
+//! Collections and scripts while shards move, leaders die and backups are taken (I37).
 
 use super::*;
 use kv_admin::backup::BackupOptions;
@@ -6,10 +6,10 @@ use sim_tests::sim::backups::Shelf;
 use world::random::random_u64;
 
 #[madsim::test]
-async fn they_are_serializable_and_no_job_is_lost() {
+async fn they_are_serializable() {
     let (cluster, recorder, stop) = (groups(2).await, Recorder::default(), Arc::default());
     let (clients, since) = (
-        recorder.start_collections(&cluster, 100, &stop),
+        recorder.collections.start(&cluster, 100, &stop),
         world::clock::now(),
     );
     let options = BackupOptions {
@@ -43,7 +43,7 @@ async fn they_are_serializable_and_no_job_is_lost() {
     let (at, ending) = (cluster.clone(), recorder.clone());
     cluster
         .nodes
-        .run(async move { ending.end_collections(&at).await })
+        .run(async move { ending.collections.end(&at).await })
         .await;
     recorder.judge();
     cluster.nodes.finish().await;

@@ -2,6 +2,7 @@
 
 use super::*;
 use kv_client::Watched;
+use world::net::inject::{Verdict, set_judge};
 
 fn digest(source: &str) -> String {
     kv_script::digest(source.as_bytes())
@@ -80,6 +81,69 @@ async fn eval_brings_a_script_again_that_has_made_room() {
         assert!(is_unknown(&ask(&mut other, &call).await));
         ask(&mut one, "eval return(8) 0").await;
         assert_eq!(ask(&mut other, &call).await, Reply::Integer(8));
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+/// The group that has the loaded scripts, and the other one.
+async fn with_and_without_scripts(cluster: &KvCluster) -> [u64; 2] {
+    let owners = cluster.config().await.shards;
+    let shard = kv_client::slot::shard(b"scripts", owners.len() as u32);
+    let with = owners[shard as usize].expect("an owner");
+    [with, 3 - with]
+}
+
+#[madsim::test]
+async fn a_flush_holds_for_a_server_that_had_never_reached_the_scripts() {
+    let cluster = groups(2).await;
+    let ([with, without], at) = (with_and_without_scripts(&cluster).await, cluster.clone());
+    let test = async move {
+        let (mut near, mut far) = (proxy(with).await, proxy(without).await);
+        at.nodes.partition(&[&at.group(with), &at.group(without)]);
+        assert_eq!(ask(&mut far, "eval return(7) 0").await, Reply::Integer(7));
+        ask(&mut near, "script flush").await;
+        at.nodes.heal();
+        sleep(Duration::from_secs(5)).await;
+        let call = format!("evalsha {} 0", digest("return(7)"));
+        assert!(is_unknown(&ask(&mut far, &call).await));
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_late_answer_does_not_bring_a_flushed_script_back() {
+    let cluster = groups(2).await;
+    let [with, without] = with_and_without_scripts(&cluster).await;
+    let test = async move {
+        let (mut near, mut far, mut slow) = (
+            proxy(with).await,
+            proxy(without).await,
+            proxy(without).await,
+        );
+        ask(&mut near, "script load return(7)").await;
+        let [call, other] = ["return(7)", "none"].map(|it| format!("evalsha {} 0", digest(it)));
+        // The second finds a leader that is known, and leaves a lease that is fresh.
+        for _ in 0..2 {
+            sleep(Duration::from_millis(200)).await;
+            assert!(is_unknown(&ask(&mut far, &other).await));
+        }
+        let mut delay = Some(Verdict::Delay(Duration::from_millis(600)));
+        set_judge(Some(Box::new(move |frame| {
+            let is_answer =
+                frame.kind == world::net::Kind::Reply && frame.channel == kv_client::api::CHANNEL;
+            delay
+                .take_if(|_| is_answer && frame.from.group == Some(with))
+                .unwrap_or(Verdict::Pass)
+        })));
+        let late = call.clone();
+        let late = tokio::spawn(async move { ask(&mut slow, &late).await });
+        sleep(Duration::from_millis(50)).await;
+        ask(&mut near, "script flush").await;
+        assert!(is_unknown(&ask(&mut far, &call).await));
+        assert_eq!(late.await.expect("it ends"), Reply::Integer(7));
+        assert!(is_unknown(&ask(&mut far, &call).await));
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

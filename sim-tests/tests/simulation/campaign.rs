@@ -17,10 +17,10 @@ use std::sync::Mutex;
 use walkdir::WalkDir;
 use world::sync::lock;
 
-/// Seeds of `cargo test`: nine mixed plans, and one of each focus.
-const SEEDS: u64 = 27;
-/// Seeds that together take every path that is not rare: three times as many.
-const ENSEMBLE: u64 = 3 * SEEDS;
+/// Seeds of `cargo test`: 27 crowded plans, nine mixed ones, and one of each focus.
+const SEEDS: u64 = 54;
+/// Seeds that together take every path that is not rare: twice as many.
+const ENSEMBLE: u64 = 2 * SEEDS;
 /// The directory of the kept plans that `cargo test` runs, among the others.
 const NEWEST: &str = "newest";
 

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 /// The least number of tests of each suite: one that a wrong `cfg` has emptied must not pass.
 const AT_LEAST: [(&str, usize); 15] = [
     ("campaign::", 3),
-    ("campaign::seed_", 27),
+    ("campaign::seed_", 54),
     ("campaign::kept::", 39),
     ("machine::", 50),
     ("shards::", 50),

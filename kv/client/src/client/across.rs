@@ -6,17 +6,13 @@ use super::looks::{Looks, needed};
 use crate::api::{Op, Outcome, check_read};
 use crate::error::{ReadError, WriteError};
 use crate::step::{Batch, Obstacle, Step, Stepped};
-use crate::txn::{Claim, Claims, SHORT_VALUES, check_claims, claims};
+use crate::txn::{Claim, Claims, check_claims, claims};
 use crate::{limits, slot};
 use kv_redis::{Read, Reply};
+use kv_thresholds::Threshold;
 use std::sync::Arc;
 use world::Boxed;
 use world::clock::{Instant, now};
-
-/// A write that has met others this often takes locks.
-pub(super) const TRIES: usize = 3;
-/// A read whose keys have changed this often takes locks.
-const READ_TRIES: usize = 2;
 
 impl Client {
     /// For Holdfast's own servers: like [`Client::batch`] for operations that have passed
@@ -33,7 +29,11 @@ impl Client {
                 .all(|key| owner(slot::shard(key, shards)) == owner(home));
         let step = Arc::new(Step::Run(vec![Batch(ops)]));
         let ops = || step.ops().cloned().collect::<Vec<Op>>();
-        for _ in 0..if in_one_group { TRIES } else { 0 } {
+        for _ in 0..if in_one_group {
+            Threshold::WriteTries.get()
+        } else {
+            0
+        } {
             let steps = &self.inner.steps;
             let stepped = match steps
                 .write(home, step.clone(), deadline, self.timeout)
@@ -122,10 +122,10 @@ impl Client {
                 let size = reply.size() as u64;
                 Ok(if size <= limit { Ok(reply) } else { Err(size) })
             });
-            for _ in 0..READ_TRIES {
+            for _ in 0..Threshold::ReadTries.get() {
                 let first = self
                     .until(deadline)
-                    .look_at_all(&claims, SHORT_VALUES)
+                    .look_at_all(&claims, Threshold::ShortValues.get() as u64)
                     .await?;
                 if let Read::GetAll(keys) = &read {
                     let empty = Reply::Array(vec![Reply::Null; keys.len()]).size() as u64;
@@ -152,6 +152,7 @@ impl Client {
                     return reply;
                 }
             }
+            world::mark!("read: its keys keep changing, and are locked");
             match self.locked(claims, job, deadline).await {
                 Ok(reply) => reply,
                 Err(WriteError::Invalid(reason)) => Err(ReadError::Invalid(reason)),

@@ -11,6 +11,7 @@ use crate::txn::{Call, Claim, Claims, MAX_FETCH};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
+use kv_thresholds::Threshold;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use world::clock::{Instant, now, timeout};
@@ -18,8 +19,8 @@ use world::sync::aside;
 
 /// The work of a heavy computation: a few seconds, on a thread of its own.
 const HEAVY_WORK: u64 = 3 << 30;
-/// Bytes of pages from which a computation is heavy, and the most that it may have.
-const FETCHED: (usize, usize) = (1 << 20, 128 << 20);
+/// Most bytes of pages that it may have.
+const MAX_FETCHED: usize = 128 << 20;
 /// Heavy computations of one client. Others wait, so their memory has a limit.
 pub(super) const HEAVY_AT_ONCE: usize = 2;
 /// Threads on which one client computes.
@@ -27,9 +28,6 @@ pub(super) const THREADS: usize = 8;
 /// Requests that one computation has under way, and the pages that they name. Other keys of a group
 /// wait while it reads them.
 const FETCHES: (usize, usize) = (64, 4 * MAX_FETCH);
-
-/// After so many runs that have found further keys, a job seems to go from key to key.
-const FEW_SEARCHES: u32 = 4;
 
 /// A function of keys. It runs any number of times, and only the last counts.
 pub(super) type Job<T> = Arc<dyn Fn(&mut Scratch) -> T + Send + Sync>;
@@ -94,7 +92,8 @@ impl Client {
                 None => return Ok(Computed::Done(result, scratch)),
             };
             let expected = fetched + 1024 * scratch.count_lacking_pages();
-            if heavy.is_none() && (scratch.work == 0 || expected > FETCHED.0) {
+            if heavy.is_none() && (scratch.work == 0 || expected > Threshold::HeavyBytes.get()) {
+                world::mark!("txn: its computation is heavy");
                 clean.work = HEAVY_WORK;
                 continue;
             }
@@ -113,7 +112,7 @@ impl Client {
                         other => return Err(unexpected(&other)),
                     }
                 }
-                if fetched > FETCHED.1 {
+                if fetched > MAX_FETCHED {
                     return Err(ReadError::Invalid(TOO_MUCH.into()));
                 }
             }
@@ -152,7 +151,7 @@ impl Client {
                     None => coordinator.acquire().await?,
                 };
                 clean.inherit(earlier);
-                if searches >= FEW_SEARCHES {
+                if searches >= Threshold::FewSearches.get() {
                     clean.guess_keys();
                 }
                 match coordinator
@@ -181,7 +180,7 @@ impl Client {
             }
         };
         attempts.await.map_err(|error| match error {
-            WriteError::Unavailable(_) if searches > 4 * FEW_SEARCHES => {
+            WriteError::Unavailable(_) if searches > 4 * Threshold::FewSearches.get() => {
                 let why = format!("its time was over after {searches} runs, and each found further keys: declare them");
                 (WriteError::Unavailable(why), home)
             }

@@ -7,13 +7,12 @@ use crate::error::{ReadError, WriteError};
 use crate::step::{Obstacle, Step, Stepped};
 use crate::txn::locking::{Locking, Next};
 use crate::txn::scratch::Scratch;
-use crate::txn::{
-    Call, Claim, Claims, Notice, Parts, SHORT_VALUES, TxnId, check_claims, check_parts,
-};
+use crate::txn::{Call, Claim, Claims, Notice, Parts, TxnId, check_claims, check_parts};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::{Either, join_all, select};
 use kv_redis::Keyspace;
+use kv_thresholds::Threshold;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Mutex;
@@ -98,6 +97,7 @@ impl<'a> Coordinator<'a> {
                 Next::Begin(home) => self.lock_all(vec![home], Step::Lock).await?,
                 Next::Lock(_, shards) => self.lock_all(shards, Step::Lock).await?,
                 Next::Wait(shard) => {
+                    world::mark!("txn: it waits for a lock");
                     let turn = client.await_turn(shard, &self.claims[&shard], self.secret, true);
                     self.alive(turn).await?;
                     self.locking.waited();
@@ -110,6 +110,7 @@ impl<'a> Coordinator<'a> {
     }
 
     async fn load(&self, id: TxnId) -> Result<Option<Loaded>, ReadError> {
+        world::mark!("txn: all its keys are locked");
         let client = self.client.until(self.deadline);
         self.alive(client.load(Some(id), &self.claims, self.looks.clone()))
             .await
@@ -166,6 +167,7 @@ impl<'a> Coordinator<'a> {
         for (shard, answer) in shards.into_iter().zip(answers) {
             match answer {
                 Ok(Stepped::Granted(id, look)) => {
+                    world::mark!("txn: it hears that a shard is locked");
                     self.locking.granted(shard, id);
                     self.looks.insert(shard, look);
                     self.moments.locked(shard, sent);
@@ -192,7 +194,12 @@ impl<'a> Coordinator<'a> {
             Stepped::Granted(id, look) if look.found.is_empty() => {
                 let client = self.client.until(deadline);
                 let look = client
-                    .look(shard, Some(id), claim.clone(), SHORT_VALUES)
+                    .look(
+                        shard,
+                        Some(id),
+                        claim.clone(),
+                        Threshold::ShortValues.get() as u64,
+                    )
                     .await?;
                 Ok(look.map_or(Stepped::Over, |look| Stepped::Granted(id, look)))
             }
@@ -262,6 +269,7 @@ impl<'a> Coordinator<'a> {
             let client = self.client.until(self.deadline);
             client.step(id.home, step.into()).await
         };
+        world::mark!("txn: its commit is sent");
         let again = (!adds).then(|| parts.clone());
         match (send(Step::Commit(id, parts)).await, again) {
             (full @ (Ok(Stepped::Full(_)) | Err(WriteError::Full(_))), Some(parts)) => {
@@ -283,6 +291,7 @@ impl<'a> Coordinator<'a> {
             let Some((id, held)) = self.locking.restart() else {
                 return;
             };
+            world::mark!("txn: an attempt gives up its locks");
             let notice = |shard| match shard == id.home {
                 true => tell(self.client.clone(), shard, id, Notice::Abort),
                 false => tell(self.client.clone(), shard, id, Notice::Release),

@@ -1,6 +1,5 @@
 //! Transactions that a closure describes.
 
-use super::across::TRIES;
 use super::coordinator::Coordinator;
 use super::{Client, copy};
 use crate::api::{MAX_BATCH, MAX_VALUE, Op, Outcome, check_key, check_write};
@@ -8,6 +7,7 @@ use crate::error::{ReadError, WriteError};
 use crate::slot;
 use crate::txn::{Claim, Claims, Found, claims};
 use bytes::Bytes;
+use kv_thresholds::Threshold;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use world::Boxed;
@@ -224,7 +224,7 @@ impl Client {
             run: Arc::default(),
         };
         let mut claims = Claims::new();
-        for _ in 0..TRIES {
+        for _ in 0..Threshold::WriteTries.get() {
             let (tx, begun) = (begin(false), now());
             let result = body(tx.clone()).await;
             let run = tx.end(result.is_ok());

@@ -15,6 +15,7 @@ use kv_redis::channels::{Classes, Note};
 use kv_redis::collection::MAX_PAGE;
 use kv_redis::op::{Condition, SetReply};
 use kv_redis::{Deadline, Kind, Now, Patch, Read, Write};
+use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,8 +26,6 @@ pub const MAX_KEYS: usize = 16 << 10;
 pub const MAX_SHARDS: usize = 256;
 /// Marks the version of an absent key. That of a key that exists is lower.
 pub const ABSENT: u64 = 1 << 63;
-/// Most bytes of values that come along with the locks of a shard.
-pub const SHORT_VALUES: u64 = 4 << 10;
 
 /// What the deletion of a page counts, in bytes: every member reads it.
 const DELETED_PAGE: usize = 512;
@@ -309,7 +308,7 @@ pub enum Call {
 }
 
 /// Most pages that one [`Fetch`] names.
-pub const MAX_FETCH: usize = 128;
+pub const MAX_FETCH: usize = Threshold::FetchPages.usual();
 
 /// Pages that a coordinator lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

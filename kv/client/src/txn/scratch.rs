@@ -11,13 +11,14 @@ mod tests;
 pub use lack::Lack;
 
 use super::{ABSENT, Claim, Found, Look, MAX_KEYS, Part, Parts, Remaining};
-use crate::execute::{self, Atomic, LIGHT_WORK, check_length};
+use crate::execute::{self, Atomic, check_length};
 use crate::op::{MAX_FOUND_BYTES, Op, Outcome, check_key};
 use crate::step::Batch;
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::ShardId;
 use kv_redis::channels::{Classes, Message, Note};
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, size_seen};
+use kv_thresholds::Threshold;
 use lack::Fetched;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -102,7 +103,7 @@ impl Scratch {
     /// No keys yet. Commands have the behaviour of this feature level.
     pub fn new(level: u32) -> Scratch {
         Scratch {
-            work: LIGHT_WORK,
+            work: Threshold::LightWork.get() as u64,
             level,
             ..Scratch::default()
         }

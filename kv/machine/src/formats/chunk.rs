@@ -19,6 +19,7 @@ use super::{feed, ledger, txn};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_redis::Now;
+use kv_thresholds::Threshold;
 use raft::session;
 use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};
@@ -27,7 +28,7 @@ use serde::{Deserialize, Serialize};
 /// 64 KiB or a piece of a value.
 pub const CHUNK_BYTES: usize = 240 << 10;
 /// Most rows in one chunk.
-pub const CHUNK_ROWS: usize = 1024;
+pub const CHUNK_ROWS: usize = Threshold::ChunkRows.usual();
 /// Highest version that is accepted from another group. No shard gets near it, and versions must
 /// still be able to rise.
 pub(crate) const MAX_CHANGES: u64 = u64::MAX / 2;
@@ -112,7 +113,7 @@ pub fn export(
     level: u32,
 ) -> Result<Chunk, StoreError> {
     let copy = (shard, here, level);
-    let found = sent_rows(rows, copy, &from.key, CHUNK_ROWS, max_bytes)?;
+    let found = sent_rows(rows, copy, &from.key, Threshold::ChunkRows.get(), max_bytes)?;
     let frozen = Now {
         log_ms: here.frozen_ms,
         unix_ms: number(rows, &keys::frozen_at(shard, here.incarnation))?,

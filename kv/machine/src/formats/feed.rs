@@ -14,6 +14,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::feed::{Entry, Setting, Topic};
 use kv_redis::channels::Filter;
+use kv_thresholds::Threshold;
 use raft::store::Rows;
 use serde::{Deserialize, Serialize};
 use world::codec::{decode, encode, try_decode};
@@ -23,9 +24,6 @@ pub(crate) const LEASE: u8 = 1;
 pub(crate) const EXTENT: u8 = 2;
 pub(crate) const FILTER: u8 = 3;
 pub(crate) const PIECE: u8 = 4;
-
-/// Most bytes of an entry in one row. A move sends no row in parts.
-const PIECE_LEN: usize = 96 << 10;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Lease {
@@ -66,7 +64,7 @@ pub(crate) struct Piece<B> {
 pub(crate) fn pieces(entry: &Entry, time_ms: u64) -> Vec<Bytes> {
     let (mut rest, mut pieces) = (encode(entry), Vec::new());
     while !rest.is_empty() {
-        let bytes = rest.split_to(rest.len().min(PIECE_LEN));
+        let bytes = rest.split_to(rest.len().min(Threshold::FeedPiece.get()));
         let is_last = rest.is_empty();
         pieces.push(encode(&Piece {
             time_ms,

@@ -12,12 +12,13 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::step::Stepped;
 use kv_client::txn::Fetch;
+use kv_thresholds::Threshold;
 use raft::store::{Key, Rows, StoreError};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 /// Most rows, and about the most bytes, that one step deletes or one range reads.
-const STEP: (usize, usize) = (2048, 1 << 20);
+const STEP: (usize, usize) = (Threshold::ReapedPages.usual(), 1 << 20);
 /// Most graves of one step.
 const GRAVES_AT_ONCE: usize = 256;
 
@@ -90,7 +91,7 @@ impl Pages {
 
     /// Deletes some pages of the oldest graves.
     pub(crate) fn reap(self, rows: &mut Rows, counters: &mut Counters) -> Result<(), StoreError> {
-        let mut left = STEP;
+        let mut left = (Threshold::ReapedPages.get(), STEP.1);
         for (grave, from) in self.graves(rows, GRAVES_AT_ONCE)? {
             world::mark!("expiry: pages of a deleted collection are deleted");
             let (collection, mut from) = (keys::last_number(&grave), u64::from_row(&from)?);

@@ -6,11 +6,12 @@ use super::value::{self, Stored};
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::ShardId;
 use kv_redis::{Kind, Now};
+use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};
 
 /// Most records of one [`Batch`].
-pub const BATCH_RECORDS: usize = 1024;
+pub const BATCH_RECORDS: usize = Threshold::BackupRecords.usual();
 /// A [`Batch`] ends with the record that brings its keys and values to this many bytes.
 pub const BATCH_BYTES: usize = 256 << 10;
 
@@ -115,7 +116,8 @@ pub(crate) fn batch(
     };
     let end = keys::data_end(shard, generation);
     let (mut batch, mut bytes) = (Batch::default(), 0);
-    for (row, stored) in rows.range(&from, &end, BATCH_RECORDS, BATCH_BYTES)? {
+    let most = Threshold::BackupRecords.get();
+    for (row, stored) in rows.range(&from, &end, most, BATCH_BYTES)? {
         let key = row.slice(keys::DATA_PREFIX_LEN.min(row.len())..);
         batch.next = Some((key.clone(), WHOLE));
         let head = value::head(rows, &stored)?;
@@ -141,7 +143,7 @@ pub(crate) fn batch(
             };
             (bytes, batch.next) = (bytes + record.bytes(), Some(record.mark()));
             batch.records.push(record);
-            bytes >= BATCH_BYTES || batch.records.len() == BATCH_RECORDS
+            bytes >= BATCH_BYTES || batch.records.len() == most
         };
         let mut next = after
             .filter(|after| after.0 == key)

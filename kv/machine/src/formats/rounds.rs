@@ -32,7 +32,7 @@ pub const MAX_ATTEMPTS: u8 = 8;
 pub const FROZEN_FIRST: u8 = u8::MAX;
 /// A journal is dropped when it has more bytes than this, and more than its shard. That happens
 /// while the new owner is down.
-pub const LEAST_JOURNAL_LIMIT: u64 = 16 << 20;
+pub const LEAST_JOURNAL_LIMIT: u64 = kv_thresholds::Threshold::JournalBytes.usual() as u64;
 /// No shard has changed this often, or has had this many sessions.
 pub const LOST_CHANGES: u64 = 1 << 48;
 

@@ -2,14 +2,12 @@
 //! itself.
 
 use bytes::Bytes;
+use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use world::codec::try_decode;
-
-/// Rows read at a time by [`scan`].
-const LOAD_ROWS: usize = 512;
 
 /// A type that is stored as a row.
 pub trait Row: Sized {
@@ -94,7 +92,7 @@ pub(crate) fn scan(rows: &Rows, from: &[u8], to: &[u8]) -> Result<Vec<(Bytes, By
     let mut all: Vec<(Bytes, Bytes)> = Vec::new();
     let mut from = from.to_vec();
     loop {
-        let mut found = rows.range(&from, to, LOAD_ROWS, usize::MAX)?;
+        let mut found = rows.range(&from, to, Threshold::LoadRows.get(), usize::MAX)?;
         match found.last() {
             None => return Ok(all),
             Some((key, _)) => from = [&key[..], &[0]].concat(),

@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub(crate) const LOCK: u8 = 0;
 pub(crate) const RECORD: u8 = 1;
 /// Bytes of a piece. A move sends no row in parts.
-pub(crate) const PIECE: usize = 64 << 10;
+const PIECE: usize = kv_thresholds::Threshold::RecordPiece.usual();
 
 /// The lock of a key.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

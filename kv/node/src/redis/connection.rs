@@ -27,6 +27,7 @@ use bytes::Bytes;
 use inbox::Inbox;
 use intake::Intake;
 use kv_redis::Reply;
+use kv_thresholds::Threshold;
 use outbox::Outbox;
 use pending::{Pending, Work};
 use std::collections::VecDeque;
@@ -41,13 +42,8 @@ use world::clock::{Instant, now};
 use world::net::{BoxFuture, Connection, FLOOR, Incoming, Memory, Stream};
 use world::sync::uninterrupted;
 
-/// Commands of one connection that are under way at once. Beyond, no further one is begun.
-const MAX_PENDING: usize = 256;
 /// Bytes counted for a command under way besides its arguments and its reply.
 const COMMAND_BYTES: usize = 1 << 10;
-/// Commands, and KiB read, after which other tasks get a turn. The runtime must not decide that: it
-/// would reorder commands that were just begun.
-const TURN: usize = 512;
 /// Commands for which an idle connection keeps room in its queues.
 const IDLE_ROOM: usize = 4;
 
@@ -113,7 +109,7 @@ struct Served<'a> {
     /// Requests behind all those that were refused, and the error that each is still to get.
     refused: u64,
     refusal: Reply,
-    /// What is left of its turn ([`TURN`]).
+    /// What is left of its turn ([`Threshold::ConnectionTurn`]).
     turn: usize,
     /// The last attempt to read found no memory.
     starved: bool,
@@ -145,7 +141,7 @@ impl<'a> Served<'a> {
             long: None,
             refused: 0,
             refusal: Reply::Null,
-            turn: TURN,
+            turn: Threshold::ConnectionTurn.get(),
             starved: false,
             reads_ahead: false,
             backlog_starved: false,
@@ -174,10 +170,13 @@ impl<'a> Served<'a> {
     /// Does what can be done. Ready with a read whose long reply has its memory now, or with `None`
     /// when the connection ends.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Box<LongRead>>>> {
-        self.turn = TURN;
+        self.turn = Threshold::ConnectionTurn.get();
         (self.hearing).take_if(|hearing| hearing.as_mut().poll(cx).is_ready());
         // Before a blocked command may pop: its client may be gone.
-        while self.session.is_blocked() && self.turn > TURN / 2 && self.read(cx)? {
+        while self.session.is_blocked()
+            && self.turn > Threshold::ConnectionTurn.get() / 2
+            && self.read(cx)?
+        {
             self.turn = self.turn.saturating_sub(1);
         }
         loop {
@@ -267,7 +266,7 @@ impl<'a> Served<'a> {
     fn has_room(&mut self) -> bool {
         let may = self.next.is_none() && self.phase != Phase::Alone;
         let bytes = self.held() + COMMAND_BYTES + SHORT;
-        (may && self.sizes.len() < MAX_PENDING && self.takes_reply())
+        (may && self.sizes.len() < Threshold::PendingCommands.get() && self.takes_reply())
             && (self.is_answered() || self.memory.try_hold(bytes))
     }
 
@@ -424,7 +423,7 @@ impl<'a> Served<'a> {
     }
 
     fn show(&mut self, shown: Long) {
-        let is_short = shown.0.size() <= SHORT;
+        let is_short = shown.0.size() <= Threshold::LongReply.get();
         match shown {
             (Shown::Reply(reply), _) if is_short => self.put(&reply),
             (Shown::Pushes(lists), _) if is_short => {

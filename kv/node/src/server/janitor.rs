@@ -90,6 +90,7 @@ impl Janitor {
         let Some(Some(parts)) = parts else {
             return false;
         };
+        world::mark!("txn: its home begins to finish it");
         let finish = |(shard, part)| self.tell(shard, id, Notice::Finish(part));
         let confirmed = join_all(parts.into_iter().map(finish)).await;
         !confirmed.contains(&false) && self.tell(id.home, id, Notice::Forget).await

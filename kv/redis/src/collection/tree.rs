@@ -9,16 +9,11 @@ use super::db::{Run, for_each};
 use super::node::{Cell, KEPT, SHORT, cells, offset, put_cell};
 use super::pages::{Pages, ROW_WORK};
 use bytes::Bytes;
+use kv_thresholds::Threshold;
 use std::cmp::Ordering;
 use std::ops::Range;
 use std::rc::Rc;
 
-/// A longer node is cut, bytes. Every change rewrites one node of each height.
-const NODE: usize = 1000;
-/// A shorter one is joined with a neighbour.
-const LEAST_NODE: usize = NODE / 4;
-/// The same as [`NODE`] for a root that has all items.
-const SMALL: usize = 4000;
 const MAX_HEIGHT: u64 = 24;
 /// The work of handing an item to a command, which makes a reply of it.
 pub(crate) const ITEM_WORK: u64 = 512;
@@ -248,7 +243,8 @@ impl<'a> Tree<'a> {
         self.len = self.len - (range.end - range.start) + added;
         self.searched.set(None);
         let mut root = self.spliced(&self.root()?, self.height, range, (leaf, added))?;
-        if self.is_small() && root.len() > SMALL {
+        let (small, page) = (Threshold::HeadBytes.get(), Threshold::PageBytes.get());
+        if self.is_small() && root.len() > small {
             let mut sorted: Vec<Cell> = cells(&root).collect();
             sorted.sort_by_key(|cell| cell.prefix(self.prefix));
             root = sorted
@@ -257,7 +253,7 @@ impl<'a> Tree<'a> {
                 .collect::<Vec<_>>()
                 .concat();
         }
-        while root.len() > if self.is_small() { SMALL } else { NODE } {
+        while root.len() > if self.is_small() { small } else { page } {
             root = self.store((&root, self.len), self.height, Freed::new())?;
             self.height += 1;
         }
@@ -322,13 +318,15 @@ impl<'a> Tree<'a> {
             span.end += cell.raw.len();
             start += cell.count;
         }
-        match (joined.len(), previous, next) {
-            (1..LEAST_NODE, _, Some(next)) => {
+        // A short node is joined with a neighbour.
+        let is_short = (1..Threshold::PageBytes.get() / 4).contains(&joined.len());
+        match (is_short, previous, next) {
+            (true, _, Some(next)) => {
                 joined.extend_from_slice(&self.take(next.page)?);
                 (span.end, items) = (span.end + next.raw.len(), items + next.count);
                 freed.push(next.page);
             }
-            (1..LEAST_NODE, Some(previous), None) => {
+            (true, Some(previous), None) => {
                 joined = [&self.take(previous.page)?[..], &joined].concat();
                 (span.start, items) = (span.start - previous.raw.len(), items + previous.count);
                 freed.push(previous.page);
@@ -346,16 +344,16 @@ impl<'a> Tree<'a> {
         height: u64,
         mut freed: Freed,
     ) -> Run<Vec<u8>> {
-        let mut parent = Vec::with_capacity(2 * KEPT);
+        let (mut parent, most) = (Vec::with_capacity(2 * KEPT), Threshold::PageBytes.get());
         while let Some(first) = cells(node).next() {
-            let share = node.len() / node.len().div_ceil(NODE);
+            let share = node.len() / node.len().div_ceil(most);
             let (mut bytes, mut count) = if share == node.len() {
                 (share, items)
             } else {
                 (0, 0)
             };
             for cell in cells(node) {
-                if bytes >= share || bytes > 0 && bytes + cell.raw.len() > NODE {
+                if bytes >= share || bytes > 0 && bytes + cell.raw.len() > most {
                     break;
                 }
                 (bytes, count) = (bytes + cell.raw.len(), count + cell.items(height));

@@ -132,13 +132,17 @@ impl Disk {
     /// On a simulated disk the future sleeps for a part of the drawn latency, does the work inline,
     /// and sleeps for the rest. So a crash can hit both states: requested but not durable, and
     /// durable but not yet reported. A future dropped during the first sleep never does the work,
-    /// as when the machine dies.
+    /// as when the machine dies. See also [`SimDiskOptions::split`].
     pub async fn job<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         match &self.0 {
             Root::Real(_) | Root::Overlay(_) => real::job(work).await,
             Root::Sim(mount) => {
                 let (before, after) = mount.draw_latency();
                 tokio::time::sleep(before).await;
+                #[cfg(madsim)]
+                if mount.draw_split() {
+                    return Box::pin(crate::interleave::run(work, after)).await;
+                }
                 let done = work();
                 tokio::time::sleep(after).await;
                 done

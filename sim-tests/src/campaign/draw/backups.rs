@@ -4,7 +4,13 @@ use super::Drawing;
 use crate::campaign::fault::Fault;
 
 /// The subjects of focused plans that get backups: those in which shards and states are replaced.
-const FOCUSES: &[&str] = &["moves", "configurations", "flushes", "members"];
+const FOCUSES: &[&str] = &[
+    "moves",
+    "configurations",
+    "flushes",
+    "members",
+    super::CROWDED,
+];
 
 impl Drawing {
     /// Adds an operator who takes them throughout, to half of the plans that may have one.
@@ -23,7 +29,7 @@ impl Drawing {
                 rate: self.draw.pick(&[0, 0, 1, 20]) * (300 + self.options.padding as u64),
                 patience_ms: self.draw.pick(&[700, 3000, 20_000]),
             };
-            self.add(0, self.options.load_ms, backups);
+            self.add(0, self.busy_ms(), backups);
         }
     }
 }

@@ -114,9 +114,9 @@ impl Drawing {
         (for_ms, fault)
     }
 
-    fn down(&mut self) -> Down {
+    pub(super) fn down(&mut self) -> Down {
         self.draw
-            .pick(&[Down::Power, Down::Power, Down::Process, Down::Graceful])
+            .pick(&[Down::Power, Down::Silent, Down::Process, Down::Graceful])
     }
 
     fn process(&mut self) -> (u64, Fault) {

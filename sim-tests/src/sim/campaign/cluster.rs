@@ -1,13 +1,50 @@
 //! What a plan's options mean for the servers, their disks and the network between them.
 
 use super::machines::Machines;
+use crate::campaign::fault::Fault;
 use crate::campaign::plan::{Options, Plan};
 use crate::sim::kv_cluster::{KvOptions, small};
 use crate::sim::nodes::Nodes;
 use ctrler_client::config::GroupId;
+use kv_thresholds::Threshold;
 use std::sync::Arc;
 use std::time::Duration;
 use world::disk::SimDiskOptions;
+
+/// The size of a disk that has a quota, and room for everything (bytes).
+pub(super) const AMPLE: u64 = 1 << 30;
+
+/// Lowers the thresholds that the plan names.
+///
+/// # Panics
+/// When there is no such threshold.
+pub(super) fn lower_thresholds(options: &Options) {
+    for (name, value) in &options.thresholds {
+        let named = Threshold::ALL
+            .iter()
+            .find(|one| format!("{one:?}") == *name);
+        let threshold = named.unwrap_or_else(|| panic!("there is no threshold {name}"));
+        threshold.lower(*value);
+    }
+}
+
+/// Sets the times of day. One member of each group is a minute ahead, or behind. Only from level 3
+/// on is one wrong clock promised to change nothing.
+pub(super) fn set_clocks(machines: &Machines, plan: &Plan) {
+    for key in machines.all() {
+        let (group, node) = machines.site(key);
+        let skew = if group > 1 { plan.options.skew_ms } else { 0 };
+        let ms = match group > 0 && node == 2 && has_wrong_clocks(&plan.options) {
+            true => [60_000, -60_000][(plan.seed / 2 + group) as usize % 2],
+            false => skew as i64,
+        };
+        machines.cluster.nodes.time_of_day(key, ms);
+    }
+}
+
+pub(super) fn has_wrong_clocks(options: &Options) -> bool {
+    !options.right_clocks && options.replicas >= 3 && !options.previous_release
+}
 
 /// The cluster of a plan.
 pub(super) fn options(plan: &Plan) -> KvOptions {
@@ -33,7 +70,7 @@ fn shortest_chunk(options: &Options) -> usize {
         // appends: to 8 MB, when the lists are too long to be reported.
         let client_seconds = options.transactions * options.load_ms / 1000;
         (client_seconds.pow(2) as usize / 4).clamp(2 << 10, 16 << 10)
-    } else if options.collections {
+    } else if options.collections || options.crowd.teams > 0 {
         // A page has a kilobyte.
         2 << 10
     } else {
@@ -47,8 +84,8 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
     let fills_disks = options.filler_bytes > 0;
     if options.small_limits {
         small(replica);
-        // A member that is paused for a second or two needs a snapshot of several chunks, but of a
-        // few hundred at most, since each costs a round trip.
+        // A member that is paused for a second or two needs a snapshot of several chunks. A shard
+        // has a few hundred at most, since each costs its move a round trip.
         replica.keep_log_bytes = 1 << 10;
         replica.flush_log_bytes = 3 << 10;
         replica.patience = Duration::from_millis(options.patience_ms);
@@ -59,10 +96,11 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         let least = shortest_chunk(options);
         replica.store.chunk_bytes = match options.chunk_bytes {
             0 => (options.padding / 4).max(filler_share).max(least),
-            // A megabyte of changes takes many chunks even so.
-            bytes if options.feeds => bytes.max(least),
             bytes => bytes,
         };
+    }
+    if options.previous_release {
+        replica.level = options.previous_level;
     }
     if options.old_member && replica.node == 1 {
         replica.protocol.1 = replica.protocol.0;
@@ -90,6 +128,7 @@ pub(super) fn disk_options(plan: &Plan) -> SimDiskOptions {
     let (least, most) = options.disk_us;
     SimDiskOptions {
         latency: (Duration::from_micros(least), Duration::from_micros(most)),
+        split: options.split_percent as f64 / 100.0,
         stall: options.stall_ppm as f64 / 1e6,
         garbage: options.garbage_percent as f64 / 100.0,
         keep_stale: options.families.iter().any(|f| f == "damage"),
@@ -101,12 +140,18 @@ pub(super) fn disk_options(plan: &Plan) -> SimDiskOptions {
 
 /// Gives every disk the latency, faults and capacity that the plan says.
 pub(super) fn reset_disks(machines: &Machines, plan: &Plan) {
+    let has_quota = plan
+        .events
+        .iter()
+        .any(|event| matches!(event.fault, Fault::Quota { .. }));
     for key in machines.all() {
         let disk = machines.cluster.nodes.disk(key);
         let capacity = capacity(plan, machines.site(key));
         disk.set_options(SimDiskOptions {
             capacity,
-            size: (capacity < u64::MAX && !plan.options.no_quota).then_some(capacity),
+            size: (capacity < u64::MAX && !plan.options.no_quota)
+                .then_some(capacity)
+                .or(has_quota.then_some(AMPLE)),
             ..disk_options(plan)
         });
     }

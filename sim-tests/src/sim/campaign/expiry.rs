@@ -5,11 +5,11 @@
 use super::machines::Machines;
 use crate::campaign::plan::Options;
 use crate::history::Call;
-use crate::sim::RedisPort;
 use crate::sim::redis::recording::RecordingRedis;
+use crate::sim::{RedisPort, channels, crowd};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::{ReadError, slot};
+use kv_client::slot;
 use raft::protocol::Role;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -44,24 +44,11 @@ pub(super) async fn deletes(
         sleep(Duration::from_millis(LIFE_MS)).await;
         loop {
             sleep(POLL).await;
-            let servers = super::health::well(machines);
-            let mut scanner = machines.cluster.redis_of(RedisPort::Proxy, &servers);
-            let Ok(living) = scanner.scan(1000).await else {
+            let Some(living) = living(machines).await else {
                 continue;
             };
-            let others = match options.collections {
-                true => crate::sim::jobs::living(scanner).await,
-                false => Some(Vec::new()),
-            };
-            let Some(others) = others else { continue };
-            let Ok(code) = libraries(machines).await else {
-                continue;
-            };
-            let is_here = |key: &&Bytes| slot::shard(key, options.shards) == shard;
-            let all = living.iter().chain(&others).chain(&code);
-            let here = all.filter(is_here).count() as u64;
             let after = owner(machines, shard).await;
-            if !living.contains(&key[..]) && after.keys <= here {
+            if !living.iter().any(|it| *it == key) && after.keys <= count(&living, shard, options) {
                 return after.applied - before.applied;
             }
         }
@@ -77,14 +64,54 @@ pub(super) async fn deletes(
     );
 }
 
-/// The hidden keys that hold scripts.
-async fn libraries(machines: &Machines) -> Result<Vec<Bytes>, ReadError> {
-    let keys = machines.cluster.client().keys(b"");
-    let (mut pages, mut all) = (keys.in_database(kv_redis::database::CODE), Vec::new());
-    while let Some(page) = pages.next().await? {
-        all.extend(page);
+/// Waits until no shard stores a key that has expired, although nobody reads or writes there.
+///
+/// # Panics
+/// When that does not happen in time.
+pub(super) async fn reaps(machines: &Machines, options: &Options) {
+    let mut left = Vec::from_iter(0..options.shards);
+    let reaped = timeout(LIMIT, async {
+        while !left.is_empty() {
+            sleep(POLL).await;
+            let Some(living) = living(machines).await else {
+                continue;
+            };
+            while let Some(&shard) = left.last()
+                && owner(machines, shard).await.keys <= count(&living, shard, options)
+            {
+                left.pop();
+            }
+        }
+    });
+    let is_reaped = reaped.await.is_ok();
+    assert!(
+        is_reaped,
+        "I30: shard {:?} keeps expired keys for {LIMIT:?}",
+        left.last()
+    );
+}
+
+fn count(keys: &[Bytes], shard: ShardId, options: &Options) -> u64 {
+    let is_here = |key: &&Bytes| slot::shard(key, options.shards) == shard;
+    keys.iter().filter(is_here).count() as u64
+}
+
+/// The keys of all databases, and the hidden ones that hold scripts. `None`: a shard has not
+/// answered.
+async fn living(machines: &Machines) -> Option<Vec<Bytes>> {
+    let servers = super::health::well(machines);
+    let mut scanner = machines.cluster.redis_of(RedisPort::Proxy, &servers);
+    let (client, mut all) = (
+        machines.cluster.client(),
+        Vec::from_iter(scanner.scan(1000).await.ok()?),
+    );
+    for database in (1..crowd::DATABASES).chain([channels::DATABASE, kv_redis::database::CODE]) {
+        let mut pages = client.keys(b"").in_database(database);
+        while let Some(page) = pages.next().await.ok()? {
+            all.extend(page);
+        }
     }
-    Ok(all)
+    Some(all)
 }
 
 /// What the leader of a shard's group reports.

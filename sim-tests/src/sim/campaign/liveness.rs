@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// Limit for all of it, after healing.
-const LIMIT: Duration = Duration::from_secs(90);
+pub(super) const LIMIT: Duration = Duration::from_secs(90);
 /// Longest log on an idle disk with small limits (bytes), without its two newest segments.
 const LOG_AT_REST: u64 = 1 << 20;
 /// Longest of those two segments (bytes). The newest segment is always kept, and so is the one

@@ -223,6 +223,7 @@ impl Machines {
         }
         match how {
             Down::Power => nodes.kill(key),
+            Down::Silent => nodes.vanish(key),
             Down::Process => nodes.crash(key),
             Down::Graceful if paused => nodes.crash(key),
             Down::Graceful => nodes.stop(key).await,

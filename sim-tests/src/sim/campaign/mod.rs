@@ -21,14 +21,18 @@ mod observed;
 mod orders;
 mod redis;
 pub mod rows;
+mod shrinking;
 mod synced;
 mod traffic;
 mod upgrade;
 pub mod view;
 pub mod work;
 
+use super::conditions::{self, AFTER_SILENCE, Trouble};
 use super::kv_cluster::KvCluster;
 use super::trace;
+use crate::campaign::draw::CROWDED;
+use crate::campaign::fault::Fault;
 use crate::campaign::plan::Plan;
 use crate::campaign::record::{Record, Server};
 use crate::configs;
@@ -40,13 +44,15 @@ use orders::Orders;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use traffic::{Stopped, Traffic};
 use world::sync::lock;
 use world::{Event, Site};
 
 /// Limit for a question to the controllers after everything is healed.
 const LONG: Duration = Duration::from_secs(30);
+/// How long a client of a crowded plan may wait while each group has a majority (I41).
+const STEADY: Duration = Duration::from_secs(30);
 
 /// Runs a plan in a simulation of its own and returns what it left behind. With `whole` the record
 /// has every event that servers reported, otherwise only the newest ones.
@@ -79,6 +85,9 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     let supervisor = desk.spawn(machines.clone().supervise());
     cluster::reset_disks(&machines, &plan);
 
+    cluster::set_clocks(&machines, &plan);
+    let [_slow, refusing] = standing_troubles(&machines, &plan);
+
     // The load phase: clients and faults.
     let traffic = Traffic::start(cluster, &plan, &observed.recorder).await;
     let orders = faults(&desk, &machines, &plan, &observed, &traffic).await;
@@ -88,6 +97,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
 
     // Faults end, except for members that stay broken.
     let forever = healing::heal(&machines, &plan);
+    drop(Trouble::new(&[], AFTER_SILENCE));
     lock(&observed.bands).extend(forever);
     *lock(&observed.healed_us) = Some(trace::now_us());
     let supervisor = desk.spawn(machines.clone().supervise());
@@ -96,7 +106,13 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     // The liveness phase: the cluster converges and serves.
     if !options.over_budget && !options.safety_only {
         let (machines, recorder) = (machines.clone(), observed.recorder.clone());
-        let converges = converge(machines, plan.clone(), recorder, orders, stopped);
+        let converges = converge(
+            machines,
+            plan.clone(),
+            recorder,
+            orders,
+            (stopped, refusing),
+        );
         desk.spawn(converges)
             .await
             .expect("the liveness phase panicked");
@@ -117,6 +133,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
 /// bootstraps only when its members have met.
 async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     let options = &plan.options;
+    cluster::lower_thresholds(options);
     let cluster = KvCluster::new(cluster::options(plan));
     if whole {
         trace::keep_whole();
@@ -132,11 +149,18 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
         });
     }
     observed.recorder.lists.follow_levels();
-    view::install();
+    view::install(cluster.nodes.clone());
     network::install();
     world::clock::inject::clear();
     let machines = Machines::new(cluster.clone(), options.groups);
     synced::install(&machines);
+    let groups = (0..=options.groups).map(|group| cluster.group(group));
+    let steady = if options.focus == CROWDED {
+        STEADY
+    } else {
+        liveness::LIMIT
+    };
+    conditions::install(groups.collect(), steady);
     let servers = machines.all().into_iter().map(|key| {
         let (group, node) = machines.site(key);
         let name = cluster.nodes.name(key);
@@ -149,7 +173,25 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     for group in 0..=options.groups {
         cluster.agreed(group).await;
     }
+    if options.focus == CROWDED {
+        cluster.settled().await;
+    }
     machines
+}
+
+/// The reasons for which a plan promises no calm, or no service at all before it is healed.
+fn standing_troubles(machines: &Machines, plan: &Plan) -> [Option<Trouble>; 2] {
+    let options = &plan.options;
+    let leaves = |event: &crate::campaign::plan::Event| matches!(event.fault, Fault::Leave { .. });
+    // Disks fill up, no group may be left, or a leader has no time of day.
+    let may_refuse = options.disk_kib > 0
+        || options.over_budget
+        || options.old_member
+        || plan.events.iter().any(leaves);
+    [
+        (options.focus != CROWDED).then(|| Trouble::new(&[], Duration::ZERO)),
+        may_refuse.then(|| Trouble::new(&machines.all(), AFTER_SILENCE)),
+    ]
 }
 
 /// Runs the faults of the plan for the length of the load phase. Returns the orders that the
@@ -172,7 +214,11 @@ async fn faults(
     let events: Vec<_> = (0..plan.events.len())
         .map(|n| desk.spawn(nemesis.clone().event(n)))
         .collect();
-    sleep(Duration::from_millis(plan.options.load_ms)).await;
+    let load = Duration::from_millis(plan.options.load_ms);
+    match plan.options.focus == CROWDED {
+        true => drop(timeout(load, traffic.crowd.ended()).await),
+        false => sleep(load).await,
+    }
     events.iter().for_each(|event| event.abort());
     nemesis.orders
 }
@@ -183,7 +229,7 @@ async fn converge(
     plan: Arc<Plan>,
     recorder: super::Recorder,
     orders: Orders,
-    stopped: Stopped,
+    (stopped, refusing): (Stopped, Option<Trouble>),
 ) {
     // An order whose sender was aborted may still reach the controllers.
     if plan.events.iter().any(|e| e.fault.family() == "shards") {
@@ -205,12 +251,23 @@ async fn converge(
         task.abort();
     }
     liveness::quiet(&machines, &plan.options, &recorder).await;
+    if plan.options.old_member && (plan.options.collections || plan.options.crowd.teams > 0) {
+        upgrade::install_on_old_members(&machines).await;
+        liveness::quiet(&machines, &plan.options, &recorder).await;
+    }
+    drop(refusing);
+    let ended = timeout(2 * liveness::LIMIT, stopped.crowd.ended()).await;
+    assert!(
+        ended.is_ok(),
+        "I41: a round of the crowd does not end: {}",
+        recorder.rounds.unclosed()
+    );
+    // A leader whose disk hangs deletes nothing.
+    if plan.options.crowd.teams > 0 && !plan.options.core_only {
+        expiry::reaps(&machines, &plan.options).await;
+    }
     if plan.options.collections {
-        if plan.options.old_member {
-            upgrade::install_on_old_members(&machines).await;
-            liveness::quiet(&machines, &plan.options, &recorder).await;
-        }
-        recorder.end_collections(&machines.cluster).await;
+        recorder.collections.end(&machines.cluster).await;
     }
     if plan.options.transactions > 0 {
         recorder.lists.clone().last(machines.cluster.clone()).await;
@@ -230,6 +287,10 @@ async fn converge(
     configurations(&machines.cluster, &orders).await;
     if plan.options.redis > 0 {
         redis::expires(&machines, &plan.options, &recorder).await;
+    }
+    // A backup that was given up keeps its files for minutes.
+    if plan.options.shrinks && !machines.has_backups() {
+        shrinking::frees(&machines).await;
     }
 }
 

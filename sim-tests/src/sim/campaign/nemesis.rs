@@ -2,6 +2,7 @@
 //!
 //! One submodule per kind of fault does the work; `aim` says whom a fault hits.
 
+mod aimed;
 mod backups;
 mod disks;
 mod links;
@@ -15,9 +16,10 @@ use super::machines::Machines;
 use super::newest::Newest;
 use super::orders::Orders;
 use super::view;
-use crate::campaign::fault::{Fault, Target};
+use crate::campaign::fault::{Down, Fault, Target};
 use crate::campaign::plan::Plan;
 use crate::campaign::record::Band;
+use crate::sim::conditions::{AFTER_A_CRASH, AFTER_SILENCE, Trouble};
 use crate::sim::nodes::Key;
 use crate::sim::recorder::Recorder;
 use crate::sim::trace::now_us;
@@ -103,6 +105,7 @@ impl Nemesis {
             band: self.begin_band(number, &event.fault, &hit),
             hit,
         };
+        let _trouble = self.trouble(&running);
         match event.fault.family() {
             "partition" => self.partition(&running).await,
             "messages" => self.messages(&running).await,
@@ -117,6 +120,24 @@ impl Nemesis {
             _ => self.configuration(&running).await,
         }
         lock(&self.bands)[running.band].to_us = now_us();
+        if event.fault.family() == "shards" {
+            self.machines.cluster.until_settled().await;
+        }
+    }
+
+    /// What clients may feel of a fault while it is carried out.
+    fn trouble(&self, running: &Running<'_>) -> Option<Trouble> {
+        let hit = &running.hit;
+        Some(match running.fault {
+            Fault::AtMark { .. } | Fault::Barrage(_) | Fault::Backups { .. } => return None,
+            Fault::Messages { .. } | Fault::Latency { .. } => {
+                Trouble::new(&self.machines.all(), AFTER_SILENCE)
+            }
+            Fault::Down { how, .. } if *how != Down::Silent => Trouble::new(hit, AFTER_A_CRASH),
+            Fault::HandOver { .. } => Trouble::new(&[], ms(500)),
+            moves if moves.family() == "shards" => Trouble::new(&[], ms(500)),
+            _ => Trouble::new(hit, AFTER_SILENCE),
+        })
     }
 
     fn begin_band(&self, number: usize, fault: &Fault, hit: &[Key]) -> usize {

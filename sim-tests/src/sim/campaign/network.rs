@@ -3,6 +3,7 @@
 
 use super::view;
 use crate::campaign::fault::Scope;
+use crate::sim::conditions::{AFTER_SILENCE, Trouble};
 use crate::sim::nodes::{Key, Nodes};
 use crate::sim::wire::unit;
 use madsim::net::NetSim;
@@ -54,6 +55,9 @@ struct State {
     /// The machine, as (group, first node id), whose frames vanish while its connections stay open,
     /// and which of them do.
     black: BTreeMap<usize, ((u64, u64), Vanish)>,
+    /// What happens to the next request or reply of a machine.
+    next: Vec<(Key, Kind, Verdict)>,
+    nodes: Option<Nodes>,
 }
 
 /// Which frames of a server vanish.
@@ -170,6 +174,29 @@ pub fn black_hole(name: usize, what: Option<((u64, u64), Vanish)>) {
     });
 }
 
+/// Decides what happens to the next request or reply that a machine sends about keys.
+pub fn next_frame(nodes: &Nodes, machine: Key, kind: Kind, verdict: Verdict) {
+    STATE.with_borrow_mut(|state| {
+        state.nodes = Some(nodes.clone());
+        state.next.push((machine, kind, verdict));
+    });
+}
+
+impl State {
+    /// A server's own client does not say who it is, but frames are judged on their sender's node.
+    fn take_next(&mut self, passing: &FrameInfo<'_>) -> Option<Verdict> {
+        if self.next.is_empty() || passing.channel != kv_client::api::CHANNEL {
+            return None;
+        }
+        let frame = (self.nodes.as_ref()?.current()?, passing.kind);
+        let place = self
+            .next
+            .iter()
+            .position(|next| (next.0, next.1) == frame)?;
+        Some(self.next.remove(place).2)
+    }
+}
+
 /// The machine of a server, as (group, first node id). A member that was replaced by a new one has
 /// another node id by now.
 fn machine(hello: &Hello) -> Option<(u64, u64)> {
@@ -188,6 +215,10 @@ fn within(scope: Scope, from: &Hello, to: &Hello) -> bool {
 
 fn judge(passing: &FrameInfo<'_>) -> Verdict {
     let (from, to) = (passing.from, passing.to);
+    if let Some(verdict) = STATE.with_borrow_mut(|state| state.take_next(passing)) {
+        drop(Trouble::new(&[], AFTER_SILENCE));
+        return verdict;
+    }
     let (rates, slow, black) = STATE.with(|s| {
         let state = s.borrow();
         if state.rates.is_empty() && state.slow.is_empty() && state.black.is_empty() {

@@ -5,6 +5,7 @@ use super::view;
 use crate::campaign::plan::Plan;
 use crate::campaign::record::{Band, Operation, Point, Record, Server, Summary, Violation};
 use crate::history::{Call, History, clip_bytes, short};
+use crate::serial::End;
 use crate::sim::recorder::Recorder;
 use crate::sim::trace;
 use std::any::Any;
@@ -77,11 +78,12 @@ impl Observed {
                 *effective.entry(event.fault.name()).or_default() += u64::from(band.effective);
             }
         }
-        let marks = trace::marks().into_iter();
+        let (marks, others) = (trace::marks().into_iter(), self.recorder.other_ends());
+        let answered = others.iter().filter(|end| matches!(end, End::Done(_)));
         Summary {
             simulated_seconds: end_us as f64 / 1e6,
-            operations: history.len() as u64,
-            answered: self.recorder.answered() as u64,
+            operations: (history.len() + others.len()) as u64,
+            answered: (self.recorder.answered() + answered.count()) as u64,
             events,
             digest,
             faults,

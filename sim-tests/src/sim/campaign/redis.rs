@@ -4,7 +4,6 @@
 use super::health::{health, well};
 use super::machines::Machines;
 use super::work::key;
-use crate::campaign::fault::Fault;
 use crate::campaign::plan::{Options, Plan, Work};
 use crate::history::{Answer, Call, short};
 use crate::sim::faults::between;
@@ -42,16 +41,7 @@ pub(super) fn start(
     recorder: &Recorder,
     stop: &Arc<AtomicBool>,
 ) -> Vec<JoinHandle<()>> {
-    let fast = |fault: &Fault| matches!(fault, Fault::ClockRate { .. } | Fault::ClockJump { .. });
-    let fast_clocks = plan.events.iter().any(|event| fast(&event.fault));
-    // One member of each group has a wrong time of day: a minute ahead, or behind. Only
-    // from level 3 on is one wrong clock promised to change nothing.
-    if plan.options.replicas >= 3 && !plan.options.previous_release {
-        for group in 1..=cluster.groups() {
-            let ms = [60_000, -60_000][(plan.seed + group) as usize % 2];
-            cluster.nodes.time_of_day(cluster.key(group, 2), ms);
-        }
-    }
+    let fast_clocks = plan.has_clock_faults() || plan.options.skew_ms > 0;
     let start = |n| {
         let port = match n % 2 {
             0 => RedisPort::Cluster,

@@ -6,7 +6,10 @@ use super::disk_filler::DiskFiller;
 use super::newest::Newest;
 use super::redis;
 use super::work::{self, Clients, Resting};
+use crate::campaign::draw::CROWDED;
+use crate::campaign::fault::Fault;
 use crate::campaign::plan::Plan;
+use crate::sim::crowd::{self, Doubts};
 use crate::sim::kv_cluster::KvCluster;
 use crate::sim::recorder::Recorder;
 use crate::sim::watchers::Watcher;
@@ -30,6 +33,7 @@ pub(super) struct Traffic {
     pub(super) newest: Newest,
     /// The shards of the group that no fault touches.
     pub(super) spared: BTreeSet<ShardId>,
+    pub(super) crowd: crowd::Running,
     clients: Clients,
     disk_filler: DiskFiller,
     filling: JoinHandle<()>,
@@ -44,6 +48,7 @@ pub(super) struct Traffic {
 /// Traffic that has stopped, and has something left to do in the healed cluster.
 pub(super) struct Stopped {
     pub(super) resting: Resting,
+    pub(super) crowd: crowd::Running,
     pub(super) disk_filler: DiskFiller,
     pub(super) watcher: Option<(NodeHandle, Watcher)>,
 }
@@ -53,6 +58,14 @@ impl Traffic {
     /// since finding a shard for the first time needs the controllers.
     pub(super) async fn start(cluster: &KvCluster, plan: &Plan, recorder: &Recorder) -> Traffic {
         let options = &plan.options;
+        if options.feeds && !doubts(plan).older_level {
+            cluster
+                .nodes
+                .run(recorder.channels.clone().notify(cluster.clone()))
+                .await;
+        }
+        let records = (recorder.rounds.clone(), recorder.lists.clone());
+        let crowd = crowd::start(cluster, &options.crowd, doubts(plan), records).await;
         let clients = Clients::start(cluster, options, recorder.clone());
         let disk_filler = DiskFiller::new(cluster.clone(), options, recorder.clone());
         let filling = disk_filler.clone().run(clients.stop.clone());
@@ -61,7 +74,10 @@ impl Traffic {
         let visiting = work::visit(cluster.clone(), options.clone(), recorder.clone(), stop);
         let visiting = cluster.nodes.client_node().spawn(visiting);
         let newest = Newest::default();
-        let asking = ask_controllers(cluster, options.ctrlers, &newest, &clients.stop);
+        let asking = match options.focus == CROWDED {
+            true => Vec::new(),
+            false => ask_controllers(cluster, options.ctrlers, &newest, &clients.stop),
+        };
         let spared = spared(cluster, options.spared).await;
         let (ready, reached) = oneshot::channel();
         let untouched = work::untouched(
@@ -75,14 +91,17 @@ impl Traffic {
         let _ = reached.await;
         let mut redis = redis::start(cluster, plan, recorder, &clients.stop);
         if options.collections {
-            redis.extend(recorder.start_collections(cluster, 500, &clients.stop));
+            redis.extend(recorder.collections.start(cluster, 500, &clients.stop));
         }
-        let watcher = options.feeds.then(|| {
+        if options.feeds {
             redis.extend(recorder.channels.start(cluster, &clients.stop));
+        }
+        let watcher = (options.feeds && options.transactions > 0).then(|| {
             let node = cluster.nodes.client_node();
             let task = node.spawn(Watcher::run(
                 cluster.clone(),
                 recorder.lists.clone(),
+                doubts(plan).loses_events,
                 clients.stop.clone(),
             ));
             (node, task)
@@ -95,6 +114,7 @@ impl Traffic {
             cluster.nodes.client_node().spawn(client)
         };
         Traffic {
+            crowd,
             transactions: (0..options.transactions).map(transact).collect(),
             watcher,
             newest,
@@ -134,9 +154,25 @@ impl Traffic {
         };
         Stopped {
             resting,
+            crowd: self.crowd,
             disk_filler: self.disk_filler,
             watcher,
         }
+    }
+}
+
+/// What a plan keeps from being promised.
+fn doubts(plan: &Plan) -> Doubts {
+    let options = &plan.options;
+    let is_quota = |fault: &Fault| matches!(fault, Fault::Quota { .. });
+    Doubts {
+        clock_faults: plan.has_clock_faults(),
+        wrong_clocks: super::cluster::has_wrong_clocks(options),
+        skew_ms: options.skew_ms,
+        older_level: options.previous_release || options.joined < options.groups,
+        loses_events: options.thresholds.contains_key("FeedBytes")
+            || options.disk_kib > 0
+            || plan.events.iter().any(|event| is_quota(&event.fault)),
     }
 }
 

@@ -1,7 +1,8 @@
 //! What the nemesis sees of the cluster: who leads each group, and the moments that faults wait
-//! for. Both come from the events that servers report.
+//! for. Both come from the events and marks that servers report.
 
 use crate::campaign::fault::{Member, Moment, Target};
+use crate::sim::nodes::{Key, Nodes};
 use crate::sim::trace::{self, leads};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -26,12 +27,23 @@ struct View {
 
 thread_local! {
     static VIEW: RefCell<View> = RefCell::default();
+    /// The faults that wait for a coverage mark.
+    static AIMED: RefCell<Vec<(String, mpsc::UnboundedSender<Key>)>> = RefCell::default();
 }
 
-/// Follows the trace of this run, and forgets the previous one.
-pub fn install() {
+/// Follows the trace and the marks of this run, and forgets the previous one.
+pub fn install(nodes: Nodes) {
     VIEW.with(|v| *v.borrow_mut() = View::default());
     trace::check(|site, event| VIEW.with(|v| v.borrow_mut().event(site, event)));
+    AIMED.take();
+    world::observe::sink::at_marks(Some(Box::new(move |mark| {
+        AIMED.with_borrow(|aimed| {
+            for (_, notify) in aimed.iter().filter(|(name, _)| name == mark) {
+                // A closed channel means that the fault no longer waits.
+                let _ = nodes.current().map(|key| notify.send(key));
+            }
+        });
+    })));
 }
 
 fn moment(event: &Event) -> Option<Moment> {
@@ -88,7 +100,7 @@ pub fn node(who: Target, members: u64) -> u64 {
     match who.member {
         Member::Node(node) => node,
         Member::Leader => leader,
-        Member::Follower(n) => 1 + (leader + n % (members - 1)) % members,
+        Member::Follower(n) => 1 + (leader + n % (members - 1).max(1)) % members,
     }
 }
 
@@ -102,6 +114,16 @@ pub fn moments(group: u64, moment: Moment) -> mpsc::UnboundedReceiver<u64> {
             moment,
             notify,
         });
+    });
+    reached
+}
+
+/// A channel that receives the machine whenever a server reaches this mark from now on.
+pub fn marks(mark: &str) -> mpsc::UnboundedReceiver<Key> {
+    let (notify, reached) = mpsc::unbounded_channel();
+    AIMED.with_borrow_mut(|aimed| {
+        aimed.retain(|(_, notify)| !notify.is_closed());
+        aimed.push((mark.to_owned(), notify));
     });
     reached
 }

@@ -78,14 +78,16 @@ impl Connection {
         self.open
     }
 
+    /// Sends commands in one piece.
+    pub async fn send(&mut self, commands: &[Bytes]) -> io::Result<()> {
+        self.stream.write_all(&commands.concat()).await?;
+        self.stream.flush().await
+    }
+
     /// Sends all commands, and then waits for a reply to each. After the first that does not come
     /// within `limit` the outcome of all others is unknown too.
     pub async fn exchange(&mut self, commands: &[Bytes], limit: Duration) -> Vec<Answered> {
-        let send = async {
-            self.stream.write_all(&commands.concat()).await?;
-            self.stream.flush().await
-        };
-        let mut lost = match timeout(limit, send).await {
+        let mut lost = match timeout(limit, self.send(commands)).await {
             Ok(sent) => sent.err().map(|error| error.to_string()),
             Err(_) => Some(format!("the server did not read it within {limit:?}")),
         };
@@ -151,7 +153,7 @@ impl Connection {
 }
 
 /// What a reply says of the command, by the first word of an error.
-fn judge(reply: Reply) -> Answered {
+pub fn judge(reply: Reply) -> Answered {
     let Reply::Error(text) = &reply else {
         return Ok(reply);
     };

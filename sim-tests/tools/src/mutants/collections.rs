@@ -10,8 +10,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "it costs several rows, and loses its order",
         edits: &[edit(
             "kv-redis::splice_root",
-            "if self.is_small() { SMALL } else { NODE }",
-            "NODE",
+            "if self.is_small() { small } else { page }",
+            "page",
         )],
         tests: &["kv-machine/machine::collections::a_small_one"],
     },
@@ -46,7 +46,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a million elements stop the group",
         edits: &[edit(
             "kv-machine::reap",
-            "let mut left = STEP;",
+            "let mut left = (Threshold::ReapedPages.get(), STEP.1);",
             "let mut left = (1 << 30, 1 << 30);",
         )],
         tests: &["kv-machine/machine::collections::pages_go"],
@@ -126,8 +126,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "it holds up the group",
         edits: &[edit(
             "kv-machine::work",
-            "self.work < LIGHT_WORK",
-            "self.work < LIGHT_WORK << 20",
+            "Threshold::LightWork.get() as u64",
+            "(Threshold::LightWork.get() as u64) << 20",
         )],
         tests: &["kv-machine/machine::collections::a_step_leaves"],
     },

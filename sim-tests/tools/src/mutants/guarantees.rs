@@ -143,4 +143,40 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/kv_scenarios::quota::at_the_quota"],
     },
+    Mutant {
+        id: "K45",
+        star: false,
+        what: "a server of level 2 sends all writes of a pipeline at once",
+        seen: "the campaign: a write of a collection overtakes that of a string",
+        edits: &[edit(
+            "kv-node::write_in_order",
+            "self.port.kind == Kind::Cluster || session(a)",
+            "true || session(a)",
+        )],
+        tests: &["sim-tests/redis::order::a_server_of_level_2"],
+    },
+    Mutant {
+        id: "Y29",
+        star: false,
+        what: "a server keeps its scripts when it first hears of flushes",
+        seen: "`EVALSHA` finds a script that was flushed",
+        edits: &[edit(
+            "kv-node::refresh",
+            "before.flatten() != flushed",
+            "before.is_some_and(|it| it != flushed)",
+        )],
+        tests: &["sim-tests/redis::scripts::a_flush_holds"],
+    },
+    Mutant {
+        id: "Y30",
+        star: true,
+        what: "a script that was read before a flush is cached after it",
+        seen: "`EVALSHA` finds a script that was flushed",
+        edits: &[edit(
+            "kv-node::script",
+            ".flushed == flushed;",
+            ".flushed == flushed || true;",
+        )],
+        tests: &["sim-tests/redis::scripts::a_late_answer"],
+    },
 ];

@@ -138,11 +138,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a refused command of a pipeline is proposed again after those behind it",
         seen: "the commands of a pipeline take effect in their order",
-        edits: &[edit(
-            "kv-node::write_in_order",
-            "let repeats = rest.len() == 1;",
-            "let repeats = true;",
-        )],
+        edits: &[edit("kv-node::write_in_order", "length == 1)", "true)")],
         tests: &["sim-tests/redis::a_pipeline_keeps"],
     },
     Mutant {
@@ -208,10 +204,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a scan finds every key that is there from its beginning to its end",
         edits: &[edit(
             "kv-machine::scan",
-            "        let count = (count as usize).clamp(1, SCAN_KEYS);
-        let mut found = rows.range(&start, &end, count, SCAN_BYTES)?;",
-            "        let count = (count as usize).clamp(1, SCAN_KEYS);
-        let mut found = rows.range(&start, &end, count + 1, SCAN_BYTES)?;
+            "let mut found = rows.range(&start, &end, count, SCAN_BYTES)?;",
+            "let mut found = rows.range(&start, &end, count + 1, SCAN_BYTES)?;
         found.swap_remove(0);",
         )],
         tests: &["kv-machine/machine::redis::a_scan_finds"],

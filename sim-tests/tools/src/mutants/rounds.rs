@@ -124,7 +124,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a new owner that is down fills the disks of the old one",
         edits: &[edit(
             "kv-machine::journal",
-            "bytes > keys.counters(shard).bytes.max(LEAST_JOURNAL_LIMIT)",
+            "bytes > keys.counters(shard).bytes.max(least)",
             "bytes == u64::MAX",
         )],
         tests: &["kv-machine/shards::rounds::the_journal_for"],

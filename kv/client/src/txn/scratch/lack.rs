@@ -1,9 +1,10 @@
 //! What a run on a copy has not had, and how the next one gets it.
 
 use super::{Key, Scratch};
-use crate::txn::{ABSENT, Fetch, Found, MAX_FETCH, MAX_KEYS};
+use crate::txn::{ABSENT, Fetch, Found, MAX_KEYS};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_thresholds::Threshold;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -77,7 +78,9 @@ impl Scratch {
             let numbers = Vec::from_iter(numbers.iter().copied());
             let width = fetched.width(&numbers);
             let blocks = numbers.chunk_by(|a, b| width == 1 || a / width == b / width);
-            for (part, numbers) in blocks.flat_map(|block| block.chunks(MAX_FETCH).enumerate()) {
+            for (part, numbers) in
+                blocks.flat_map(|block| block.chunks(Threshold::FetchPages.get()).enumerate())
+            {
                 let width = if part == 0 { width } else { 1 };
                 let (key, version, numbers) = (key.clone(), fetched.version, numbers.to_vec());
                 requests.push((

@@ -119,6 +119,7 @@ impl Feeds {
             (Some(from), _) => (from.since, from.ordinal),
             (None, Some((since, shared))) => (since, shared.queue.end()),
             (None, None) => {
+                world::mark!("feed: a subscription begins");
                 let lease = Lease {
                     topic: topic.clone(),
                     renewed_ms: Some(now_ms),
@@ -153,6 +154,7 @@ impl Feeds {
             Some((_, found)) if number <= found.lease.listened => return Ok(Told::Done),
             Some((since, _)) => since,
         };
+        world::mark!("feed: the subscribers of a server change");
         let total = shards.total();
         self.change((shard, since), |subscription| {
             for (filter, count) in counts {

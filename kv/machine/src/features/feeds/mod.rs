@@ -144,6 +144,7 @@ impl Feeds {
         entries: Vec<Addressed>,
     ) -> Result<(), StoreError> {
         for (readers, entry) in entries {
+            world::mark!("feed: an event is stored");
             let pieces = pieces(&entry, now_ms);
             for since in readers {
                 self.appended += pieces.len();

@@ -3,10 +3,8 @@
 use crate::formats::feed::{Extent, piece};
 use crate::formats::row::Row;
 use bytes::Bytes;
+use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
-
-/// Up to so many rows are looked up one by one. Reading a range sorts all changed rows.
-const FEW: u64 = 256;
 
 fn missing(rows: &Rows) -> StoreError {
     rows.damaged("a row of a feed is missing or unreadable")
@@ -23,7 +21,7 @@ impl Default for Room {
     fn default() -> Room {
         Room {
             rows: 4096,
-            bytes: 1 << 20,
+            bytes: Threshold::PullBytes.get(),
             is_empty: true,
         }
     }
@@ -107,9 +105,9 @@ impl Queue {
         room: &mut Room,
     ) -> Result<Vec<(Bytes, u64)>, StoreError> {
         let end = self.extent.end.min(from + room.rows);
-        let mut ahead = match end - from {
-            0..=FEW => Vec::new(),
-            _ => rows.range(&self.key(from), &self.key(end), usize::MAX, room.bytes)?,
+        let mut ahead = match end - from <= Threshold::FeedLookups.get() as u64 {
+            true => Vec::new(),
+            false => rows.range(&self.key(from), &self.key(end), usize::MAX, room.bytes)?,
         }
         .into_iter();
         let (mut entries, mut entry) = (Vec::new(), Vec::new());

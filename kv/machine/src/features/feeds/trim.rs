@@ -8,10 +8,11 @@ use crate::features::shards::Shards;
 use crate::formats::command::Ack;
 use crate::formats::feed::Summary;
 use kv_client::feed::Setting;
+use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 
 /// Most bytes of the entries of a group. Beyond it, the longest queue loses its oldest ones.
-pub const MAX_BYTES: u64 = 256 << 20;
+pub const MAX_BYTES: u64 = Threshold::FeedBytes.usual() as u64;
 /// They also take at most the quota divided by this.
 const QUOTA_PART: u64 = 16;
 /// Most bytes of memory for the subscriptions of a group. Beyond it, new watches are refused.
@@ -19,8 +20,6 @@ const QUOTA_PART: u64 = 16;
 pub(super) const MAX_WEIGHT: usize = 32 << 20;
 /// Above half of that, a subscription lapses this long after its last renewal, milliseconds.
 const CROWDED_MS: u64 = 300_000;
-/// Most rows that a command trims, besides two for each that it has appended.
-const ROWS: usize = 2048;
 
 /// What is to be trimmed of a subscription.
 enum Due {
@@ -31,8 +30,9 @@ enum Due {
 
 impl Feeds {
     fn excess(&self, space: &Space) -> u64 {
-        let share = space.limit().map_or(MAX_BYTES, |quota| quota / QUOTA_PART);
-        self.totals.bytes.saturating_sub(share.min(MAX_BYTES))
+        let most = Threshold::FeedBytes.get() as u64;
+        let share = space.limit().map_or(most, |quota| quota / QUOTA_PART);
+        self.totals.bytes.saturating_sub(share.min(most))
     }
 
     /// Whether the present command has appended rows, for which [`Feeds::shed`] makes room.
@@ -43,7 +43,7 @@ impl Feeds {
     /// Makes room for what the present command has appended.
     pub(crate) fn shed(&mut self, space: &Space, rows: &mut Rows) -> Result<(), StoreError> {
         let new = std::mem::take(&mut self.appended);
-        self.shorten(space, rows, ROWS + 2 * new)
+        self.shorten(space, rows, Threshold::TrimmedRows.get() + 2 * new)
     }
 
     fn shorten(
@@ -55,6 +55,7 @@ impl Feeds {
         while let (excess @ 1.., 1..) = (self.excess(space), budget)
             && let Some(&(bytes, id)) = self.totals.sizes.last()
         {
+            world::mark!("feed: the longest queue loses its oldest events");
             let kept = (0, bytes - excess.min(bytes.div_ceil(2)));
             self.change(id, |longest| longest.queue.trim(rows, kept, &mut budget))?;
         }
@@ -89,8 +90,12 @@ impl Feeds {
         rows: &mut Rows,
         log_ms: u64,
     ) -> Result<Ack, StoreError> {
-        let mut budget = ROWS;
-        for (id, due) in self.due(shards, log_ms).take(ROWS / 4).collect::<Vec<_>>() {
+        let mut budget = Threshold::TrimmedRows.get();
+        for (id, due) in self
+            .due(shards, log_ms)
+            .take(Threshold::TrimmedRows.get() / 4)
+            .collect::<Vec<_>>()
+        {
             match due {
                 Due::All => self.wind_up(rows, id, &mut budget)?,
                 Due::Before(time_ms) => {

@@ -1,8 +1,9 @@
 //! The limits of one command on keys.
 
 use kv_client::api::MAX_FOUND_BYTES;
-use kv_client::execute::{HEAVY, LIGHT_WORK};
+use kv_client::execute::HEAVY;
 use kv_client::txn::scratch::too_many_values;
+use kv_thresholds::Threshold;
 use raft::store::StoreError;
 
 /// Most keys that one command may access. Every member looks them up in one uninterrupted step.
@@ -57,7 +58,7 @@ impl Budget {
 
     pub(super) fn work(&mut self, work: u64) -> Result<(), Failure> {
         self.work = self.work.saturating_add(work);
-        (self.work < LIGHT_WORK)
+        (self.work < Threshold::LightWork.get() as u64)
             .then_some(())
             .ok_or_else(Failure::heavy)
     }

@@ -16,11 +16,10 @@ use crate::formats::txn::Locked;
 use crate::formats::{absence, value};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_thresholds::Threshold;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
-/// Most keys that one command deletes.
-const EXPIRE_KEYS: usize = 256;
 /// A command that has deleted this many pieces of long values deletes no further key.
 const EXPIRE_PIECES: u32 = 64;
 
@@ -44,7 +43,7 @@ impl Keys {
         );
         let due = |index, until_ms| {
             let (from, to) = keys::deadlines(shard, target.generation, index, until_ms);
-            free_deadlines(rows, locked, (&from, &to), EXPIRE_KEYS)
+            free_deadlines(rows, locked, (&from, &to), Threshold::ExpiredKeys.get())
         };
         let mut expired = due(DEADLINES, at.time_ms)?;
         if expired.is_empty() && shards.unix_ms() > 0 {

@@ -60,6 +60,7 @@ impl Keys {
         if before.keys == 0 {
             return Ok(());
         }
+        world::mark!("flush: a shard is emptied");
         let (level, here) = (shards.level(), shards.row_mut(shard));
         let old = here.generation();
         here.flushed = Some(keys::generation(at.index));

@@ -10,10 +10,9 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Response, Sieve};
 use kv_redis::{Reply, database};
+use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 
-/// Most keys that one step of a scan reads, besides those that share the last place.
-const SCAN_KEYS: usize = 1000;
 /// A step of a scan ends after this many bytes of rows.
 const SCAN_BYTES: usize = 1 << 20;
 /// Most deadlines that one query counts in shards that have no counter of them (level 2).
@@ -42,7 +41,7 @@ pub(crate) fn scan(
     } = shards.target(shard, here, here.time(now_ms), 0);
     let end = keys::data_end(shard, generation);
     let start = keys::data_from(shard, generation, from);
-    let count = (count as usize).clamp(1, SCAN_KEYS);
+    let count = (count as usize).clamp(1, Threshold::ScanKeys.get());
     let mut found = rows.range(&start, &end, count, SCAN_BYTES)?;
     let mut next = None;
     if let Some((last, _)) = found.last() {

@@ -32,6 +32,7 @@ pub(crate) fn freeze(
         world::mark!("move: frozen twice");
         return refused("already frozen");
     }
+    world::mark!("move: a shard is frozen");
     here.freeze(at);
     drop_journal(shards, tombstones, rows, shard)?;
     Ok(Ack::Done)

@@ -6,12 +6,13 @@ use crate::features::shards::Shards;
 use crate::features::tombstones::Tombstones;
 use crate::formats::command::{Ack, refused};
 use crate::formats::keys;
-use crate::formats::rounds::{LEAST_JOURNAL_LIMIT, MAX_ATTEMPTS, MAX_ROUNDS, Turn};
+use crate::formats::rounds::{MAX_ATTEMPTS, MAX_ROUNDS, Turn};
 use crate::formats::row::{Row, number};
 use crate::formats::state::ShardRow;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::ShardState;
+use kv_thresholds::Threshold;
 use raft::LogPosition;
 use raft::store::{Key, Rows, StoreError};
 use std::collections::BTreeSet;
@@ -95,7 +96,8 @@ impl Moves {
             rows.put_hot(&size, &bytes.to_row())?;
         }
         let is_flushed = here.generation() != generation;
-        if is_flushed || bytes > keys.counters(shard).bytes.max(LEAST_JOURNAL_LIMIT) {
+        let least = Threshold::JournalBytes.get() as u64;
+        if is_flushed || bytes > keys.counters(shard).bytes.max(least) {
             drop_journal(shards, tombstones, rows, shard)?;
             shards.put_again(rows, shard)?;
             self.wakeup.changed();

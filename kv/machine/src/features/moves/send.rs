@@ -2,7 +2,7 @@
 
 use super::Moves;
 use crate::features::shards::Shards;
-use crate::formats::chunk::{CHUNK_ROWS, sent_rows};
+use crate::formats::chunk::sent_rows;
 use crate::formats::keys::{self, COPY_LEN};
 use crate::formats::query::PullReply;
 use crate::formats::rounds::{
@@ -12,6 +12,7 @@ use crate::formats::row::number;
 use crate::formats::state::{Cursor, Rounds, ShardRow};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 
 /// Rows of a round, and the first one that follows them in it.
@@ -94,7 +95,13 @@ impl Moves {
         from: &Cursor,
     ) -> Result<Found, StoreError> {
         let copy = (shard, row, shards.level());
-        let found = sent_rows(rows, copy, &from.key, CHUNK_ROWS, self.chunk_bytes)?;
+        let found = sent_rows(
+            rows,
+            copy,
+            &from.key,
+            Threshold::ChunkRows.get(),
+            self.chunk_bytes,
+        )?;
         let mut rest = found.last().map(|(key, _)| behind(&key[COPY_LEN..]));
         if let Some(next) = &rest
             && sent_rows(rows, copy, &next.key, 1, 1)?.is_empty()
@@ -119,7 +126,12 @@ impl Moves {
         let journal = keys::journal(shards.config(), from.attempt);
         let note = |cursor: &Cursor| keys::changed(shard, journal, from.round, &cursor.key);
         let end = keys::changed(shard, journal, from.round + 1, &[]);
-        let notes = rows.range(&note(&from.cursor), &end, CHUNK_ROWS, self.chunk_bytes)?;
+        let notes = rows.range(
+            &note(&from.cursor),
+            &end,
+            Threshold::ChunkRows.get(),
+            self.chunk_bytes,
+        )?;
         let (mut found, mut bytes) = (Vec::with_capacity(notes.len()), 0);
         for (note, _) in notes {
             let key = note.slice(COPY_LEN + 1..);

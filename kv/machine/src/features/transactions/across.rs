@@ -8,12 +8,13 @@ use crate::features::keys::view::View;
 use crate::features::keys::write::Allowance;
 use crate::features::shards::Shards;
 use kv_client::api::{MAX_FOUND_BYTES, Op, Outcome};
-use kv_client::execute::{LIGHT_WORK, failed, is_heavy};
+use kv_client::execute::{failed, is_heavy};
 use kv_client::feed::TransactionId;
 use kv_client::txn::scratch::{Lack, Scratch};
 use kv_client::txn::{Claims, Parts, check_keys};
 use kv_redis::Keyspace;
 use kv_redis::collection::ROW_WORK;
+use kv_thresholds::Threshold;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
@@ -69,11 +70,12 @@ fn compute(
         )?;
         scratch.add(*shard, claim, look);
     }
+    let light = Threshold::LightWork.get() as u64;
     loop {
         let mut run = scratch.clone();
-        run.work = LIGHT_WORK.saturating_sub(allowance.work).max(1);
+        run.work = light.saturating_sub(allowance.work).max(1);
         let outcomes = run.run(ops);
-        allowance.work = LIGHT_WORK - run.work;
+        allowance.work = light - run.work;
         let lacking = match run.lack() {
             Some(Lack::Pages(pages)) if run.work > ROW_WORK * run.count_lacking_pages() as u64 => {
                 pages

@@ -28,11 +28,13 @@ impl Transactions {
                     chores.push(Chore::Finish(*id));
                 } else if age(record.renewed_ms) >= SILENCE_MS || age(record.begun_ms) >= MAX_AGE_MS
                 {
+                    world::mark!("txn: its coordinator is silent");
                     chores.push(Chore::Abort(*id));
                 }
             }
             for (id, (lock, _)) in &table.locks {
                 if age(lock.now().log_ms) >= DOUBT_MS && !table.records.contains_key(id) {
+                    world::mark!("txn: a shard asks about an old lock");
                     chores.push(Chore::Ask(*id, *shard));
                 }
             }

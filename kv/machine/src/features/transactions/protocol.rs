@@ -13,11 +13,12 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_FOUND_BYTES, Response};
 use kv_client::step::{Obstacle, Stepped};
-use kv_client::txn::{Claim, Notice, Part, Parts, SHORT_VALUES, TxnId, check_parts};
+use kv_client::txn::{Claim, Notice, Part, Parts, TxnId, check_parts};
+use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 
 /// Most records of a group. Shards that arrive may bring more.
-pub const MAX_RECORDS: usize = 4096;
+pub const MAX_RECORDS: usize = Threshold::Records.usual();
 /// Most bytes of the locks and records of a group. Shards that arrive may bring more.
 pub const MAX_BYTES: usize = 32 << 20;
 
@@ -41,8 +42,9 @@ impl Transactions {
             .values()
             .map(|table| table.records.len())
             .sum::<usize>()
-            >= MAX_RECORDS
+            >= Threshold::Records.get()
         {
+            world::mark!("txn: a group has too many");
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
         let (home, version, now_ms) = (target.shard, target.change, target.now.log_ms);
@@ -115,7 +117,14 @@ impl Transactions {
             return Ok(Stepped::Full(reason));
         }
         let mut left = MAX_FOUND_BYTES as u64;
-        let look = match look_to_change(feeds, rows, target, claim, SHORT_VALUES, &mut left) {
+        let look = match look_to_change(
+            feeds,
+            rows,
+            target,
+            claim,
+            Threshold::ShortValues.get() as u64,
+            &mut left,
+        ) {
             Ok(look) => look,
             Err(failure) => return failure.limit().map(Stepped::Invalid),
         };
@@ -133,6 +142,7 @@ impl Transactions {
                 .keys()
                 .for_each(|key| table.lock(rows, key, lock))
         });
+        world::mark!("txn: keys are locked");
         self.wakeup.line().lock(claim.keys.keys());
         Ok(Stepped::Granted(id, look))
     }
@@ -173,6 +183,7 @@ impl Transactions {
         }
         self.finish_txn(shards, keys, feeds, rows, (home, id), &own)?;
         self.with_table(shards, home, |table| table.decide(rows, id, others));
+        world::mark!("txn: it is decided");
         self.wakeup.has_chores();
         Ok(Stepped::Done)
     }
@@ -225,10 +236,14 @@ impl Transactions {
                 self.with_table(shards, shard, |table| table.remove(rows, id))?;
             }
             (Notice::Release, None) => {
+                world::mark!("txn: a shard is told to release its locks");
                 self.finish_txn(shards, keys, feeds, rows, (shard, id), &Part::default())?
             }
             (Notice::Finish(part), None) => match check_parts(std::iter::once(part)) {
-                Ok(()) => self.finish_txn(shards, keys, feeds, rows, (shard, id), part)?,
+                Ok(()) => {
+                    world::mark!("txn: a shard is told its changes");
+                    self.finish_txn(shards, keys, feeds, rows, (shard, id), part)?
+                }
                 Err(reason) => return Ok(Response::Invalid(reason)),
             },
             _ => {}

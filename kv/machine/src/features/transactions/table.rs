@@ -2,10 +2,11 @@
 
 use crate::formats::keys::{self, COPY_LEN, TRANSACTIONS};
 use crate::formats::row::{Row, scan};
-use crate::formats::txn::{LOCK, Lock, PIECE, RECORD, Record};
+use crate::formats::txn::{LOCK, Lock, RECORD, Record};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::txn::{Parts, TxnId};
+use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
 
@@ -115,7 +116,7 @@ impl Table {
     /// Adds the changes of the other shards to an open record.
     pub(super) fn decide(&mut self, rows: &mut Rows, id: TxnId, parts: Parts) {
         let encoded = parts.to_row();
-        for (number, piece) in encoded.chunks(PIECE).enumerate() {
+        for (number, piece) in encoded.chunks(Threshold::RecordPiece.get()).enumerate() {
             rows.known(&self.piece_row(id, number), None)
                 .set(Bytes::copy_from_slice(piece));
         }
@@ -133,7 +134,7 @@ impl Table {
         };
         let bytes = record.committed.map_or(0, |(_, bytes)| bytes);
         self.bytes -= bytes;
-        for number in 0..bytes.div_ceil(PIECE) {
+        for number in 0..bytes.div_ceil(Threshold::RecordPiece.get()) {
             rows.delete(&self.piece_row(id, number))?;
         }
         rows.delete(&self.record_row(id)).map(drop)

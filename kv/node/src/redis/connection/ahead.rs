@@ -9,10 +9,8 @@ use crate::redis::pubsub::Announced;
 use crate::redis::session::{Phase, Session};
 use bytes::Bytes;
 use kv_redis::Reply;
+use kv_thresholds::Threshold;
 use std::collections::VecDeque;
-
-/// No more are parsed when those that wait have this many bytes.
-const MAX_BYTES: usize = 256 << 10;
 
 pub(super) struct Request {
     /// The error is that of the protocol.
@@ -94,7 +92,7 @@ impl Served<'_> {
             Some(last) => last.subscription.is_some(),
             None => self.phase == Phase::Alone && self.session.is_subscriber(),
         };
-        (follows && self.is_open() && self.ahead.bytes < MAX_BYTES)
+        (follows && self.is_open() && self.ahead.bytes < Threshold::AheadBytes.get())
             && self.memory.try_hold(self.held() + COMMAND_BYTES)
     }
 }

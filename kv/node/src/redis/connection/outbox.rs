@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BytesMut};
 use kv_redis::{Protocol, Reply};
+use kv_thresholds::Threshold;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,8 +11,6 @@ use world::clock::{Instant, now};
 use world::net::Stream;
 use world::sync::aside;
 
-/// Bytes of replies that wait to be sent, beyond which no further one is added.
-const MAX_OUT: usize = 256 << 10;
 /// Bytes that must pass while replies wait for a client, for the connection to count as moving.
 const LEAST_MOVED: usize = 64 << 10;
 /// A reply with more elements takes milliseconds to encode and to free.
@@ -54,7 +53,7 @@ impl Outbox {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.out.len() < MAX_OUT
+        self.out.len() < Threshold::OutboxBytes.get()
     }
 
     /// Since when the socket has taken nothing.

@@ -4,19 +4,14 @@ use crate::redis::session::{Done, Piped, Reads, Session, Slot};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use kv_client::api::{MAX_BATCH, Op};
-use kv_client::step::MAX_RUN;
 use kv_redis::Read;
+use kv_thresholds::Threshold;
 use std::collections::VecDeque;
 use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use world::clock::now;
 use world::net::BoxFuture;
-
-/// Writes go together while they have at most this many bytes.
-const RUN_BYTES: usize = 1 << 20;
-/// And while at most so many of them return elements, which may be long.
-const RUN_POPS: usize = 16;
 
 /// What a command has yet to do.
 pub(super) enum Work {
@@ -103,7 +98,7 @@ impl Pending {
     fn start_writes(&mut self, session: &Session, done: &VecDeque<Done>) -> bool {
         if !self.running.is_empty()
             || self.writes.is_empty()
-            || done.iter().map(Done::size).sum::<usize>() > RUN_BYTES
+            || done.iter().map(Done::size).sum::<usize>() > Threshold::RunBytes.get()
         {
             return false;
         }
@@ -123,7 +118,10 @@ impl Pending {
                     .any(kv_redis::Words::returns_elements),
             );
             writes == 1
-                || pops <= RUN_POPS && writes <= MAX_RUN && ops <= MAX_BATCH && bytes <= RUN_BYTES
+                || pops <= Threshold::RunPops.get()
+                    && writes <= Threshold::RunWrites.get()
+                    && ops <= MAX_BATCH
+                    && bytes <= Threshold::RunBytes.get()
         };
         let count = self.writes.iter().take_while(fits).count();
         let mut slots = self.writes.drain(..count).peekable();

@@ -9,14 +9,12 @@ use kv_client::txn::scratch::Scratch;
 use kv_client::txn::{Claim, Claims};
 use kv_client::{Client, WriteError, slot};
 use kv_redis::Keyspace;
+use kv_thresholds::Threshold;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 use world::clock::{Instant, now, unix_ms};
 use world::sync::lock;
-
-/// Most programs of one transaction.
-const MAX_BATCH: usize = 64;
 
 /// An error comes with the home of its transaction.
 type Ran<T> = Result<T, (WriteError, ShardId)>;
@@ -74,6 +72,9 @@ impl Batches {
                 return;
             };
             let client = client.with_timeout(deadline.saturating_duration_since(now()));
+            if batch.len() > 1 {
+                world::mark!("script: several share a transaction");
+            }
             let programs = batch.iter().map(|one| one.program.clone()).collect();
             match together(&client, shards, programs).await {
                 Ok(all) => batch
@@ -103,7 +104,9 @@ impl Batches {
             return Vec::new();
         }
         let count = queue.iter().take_while(|one| !one.alone).count();
-        queue.drain(..count.clamp(1, MAX_BATCH)).collect()
+        queue
+            .drain(..count.clamp(1, Threshold::BatchScripts.get()))
+            .collect()
     }
 }
 

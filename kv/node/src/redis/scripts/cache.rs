@@ -146,7 +146,8 @@ impl Cache {
             known.trusted = Some(asked + LEASE);
             known.flushed.replace(flushed.clone())
         };
-        if before.is_some_and(|before| before != flushed) {
+        // Scripts from before its first answer may be of before any flush.
+        if before.flatten() != flushed {
             world::mark!("script: a server hears of a flush");
             self.clear();
         }
@@ -163,10 +164,18 @@ impl Cache {
         } else if digest.len() != 40 {
             return Ok(None);
         }
-        let source = field(store, SCRIPTS, digest.to_owned().into()).await?;
-        source
-            .map(|source| Ok(self.add(Code::script(&source)?.into(), STORED).0))
-            .transpose()
+        let flushed = lock(&self.known).flushed.clone();
+        let Some(source) = field(store, SCRIPTS, digest.to_owned().into()).await? else {
+            return Ok(None);
+        };
+        let code = Code::script(&source)?.into();
+        // An answer from before a flush must not bring the script back.
+        let is_current = lock(&self.known).flushed == flushed;
+        Ok(Some(if is_current {
+            self.add(code, STORED).0
+        } else {
+            code
+        }))
     }
 
     /// Whether a function writes, and its library. Each call asks: it may have been replaced.

@@ -118,6 +118,7 @@ impl Blocked {
             &self.client.interrupt,
         );
         let _counted = Counted::new(self.port.instruments.measures());
+        world::mark!("blocked: a command begins to wait");
         interrupt.set_blocked(true);
         loop {
             let since = now();
@@ -167,6 +168,7 @@ impl Blocked {
 
     /// Waits for the outcome while the connection lives. With `UNKNOWN` the element would be lost.
     async fn pop(&self, write: Write) -> Reply {
+        world::mark!("blocked: a pop begins");
         let store = self.relay.anew(LONGEST_POP);
         // A client that has closed only its own direction still takes the reply.
         let gone = async {

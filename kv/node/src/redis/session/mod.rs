@@ -45,7 +45,7 @@ use world::random::random_u64;
 use world::sync::lock;
 
 /// Bytes of a reply that is read without memory being reserved for it.
-pub(super) const SHORT: usize = 16 << 10;
+pub(super) const SHORT: usize = kv_thresholds::Threshold::LongReply.usual();
 
 /// The state of a connection.
 pub(super) struct Session {

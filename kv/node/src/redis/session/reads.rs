@@ -1,9 +1,10 @@
 //! Consecutive reads of a connection. They take effect in their order, or at one moment.
 
-use super::{Done, LongRead, SHORT, Session};
+use super::{Done, LongRead, Session};
 use crate::redis::keys;
 use crate::redis::store::Unread;
 use kv_redis::{Read, Reply};
+use kv_thresholds::Threshold;
 use world::net::BoxFuture;
 
 /// Reads that were begun one after the other. There is at least one.
@@ -36,11 +37,12 @@ impl Session {
     ) -> BoxFuture<(Vec<Done>, Option<Reads>)> {
         let (store, read_only) = (self.store(), reads.read_only);
         Box::pin(async move {
-            let together = store.read_some(&reads.all, (read_only, SHORT), &mut reads.has_failed);
+            let short = Threshold::LongReply.get();
+            let together = store.read_some(&reads.all, (read_only, short), &mut reads.has_failed);
             let mut found = together.await;
             if found.is_empty() {
                 // Boxed, or the future of every GET would be larger.
-                let alone = Box::pin(keys::read(&store, reads.all[0].clone(), read_only, SHORT));
+                let alone = Box::pin(keys::read(&store, reads.all[0].clone(), read_only, short));
                 found.push(alone.await);
             }
             // A long one takes effect when it is repeated, so no short one may follow it.
@@ -55,6 +57,7 @@ impl Session {
 
     /// Repeats a read whose reply is long. `Err`: it has become longer.
     pub(in crate::redis) async fn repeat(&self, long: &LongRead) -> Result<Reply, usize> {
+        world::mark!("read: a long one is repeated");
         let (read, mut store) = (long.read.clone(), self.store());
         // Finding the length of a collection has taken as long as reading it will.
         if long.room() > long.bytes {

@@ -7,14 +7,13 @@ use ctrler_client::config::ShardId;
 use kv_client::api::MAX_BATCH;
 use kv_client::step::{Batch, MAX_RUN, Step, Stepped, Written};
 use kv_client::{Client, WriteError};
+use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use world::sync::lock;
 
-/// Most bytes of runs that share a step.
-const MAX_BYTES: usize = 256 << 10;
 /// A run joins a step that has at most this much less time than itself.
 const SLACK: Duration = Duration::from_millis(100);
 
@@ -77,7 +76,7 @@ impl Sharing {
         let times = (gathered.times.0.min(time), gathered.times.1.max(time));
         let fits = gathered.writes.len() + writes.len() <= MAX_RUN
             && ops <= MAX_BATCH
-            && bytes <= MAX_BYTES;
+            && bytes <= Threshold::SharedRunBytes.get();
         if !gathered.runs.is_empty() && (!fits || times.1 - times.0 > SLACK) {
             return None;
         }

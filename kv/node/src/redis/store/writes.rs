@@ -10,13 +10,9 @@ use kv_client::api::{Op, Outcome, check_write};
 use kv_client::step::{Batch, Lane, Step, Written};
 use kv_client::{Client, slot};
 use kv_redis::Reply;
+use kv_thresholds::Threshold;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// So many runs, one after the other, take no longer than a transaction.
-const FEW_RUNS: usize = 4;
-/// More pipelines of a port than this would meet at their locks. Their runs share steps instead.
-const FEW_PIPELINES: usize = 8;
 
 /// The outcomes of a write, or its error.
 pub(in crate::redis) type Outcomes = Result<Vec<Outcome>, Reply>;
@@ -62,12 +58,13 @@ impl Store {
             .chunk_by(|a, b| owner(a) == owner(b))
             .map(<[_]>::len)
             .collect();
-        let spread = (runs.len() > FEW_RUNS).then(|| self.port.spread.clone());
+        let spread = (runs.len() > Threshold::FewRuns.get()).then(|| self.port.spread.clone());
         let is_rare = spread
             .as_ref()
-            .is_some_and(|all| Arc::strong_count(all) - 1 <= FEW_PIPELINES);
+            .is_some_and(|all| Arc::strong_count(all) - 1 <= Threshold::FewPipelines.get());
         // A transaction takes two entries for each of its shards.
         if is_rare && runs.len() > 2 * BTreeSet::from_iter(homes).len() {
+            world::mark!("write: a pipeline becomes a transaction");
             let all = &writes;
             let together = |client: Client| async move { client.write_together(all).await };
             match Box::pin(self.any_group().change_across(homes, together)).await {
@@ -136,17 +133,27 @@ impl Store {
             }
             return done;
         }
-        // Together, because writes that waited each for itself might go on in another order.
-        if let Err(refusal) = self.settle().await {
-            done.resize(done.len() + rest.len(), Err(refusal));
-            return done;
+        // Together, because writes that waited each for itself might go on in another order. On the
+        // proxy port only those of one session keep theirs: one shard's, unless they are steps.
+        let session = |write: &Batch| {
+            let is_step = write.0.iter().any(|op| op.words().is_some());
+            shard_of(write, shards).ok().filter(|_| !is_step)
+        };
+        let go_together = |a: &Batch, b: &Batch| {
+            self.port.kind == Kind::Cluster || session(a).is_some() && session(a) == session(b)
+        };
+        let lengths: Vec<usize> = rest.chunk_by(go_together).map(<[_]>::len).collect();
+        let mut rest = rest.into_iter();
+        for length in lengths {
+            if let Err(refusal) = self.settle().await {
+                done.resize(done.len() + rest.len(), Err(refusal));
+                break;
+            }
+            // One that is refused is not sent again: it would take effect after those behind it.
+            let each = rest.by_ref().take(length);
+            let each = each.map(|write| self.write_once(write.0, length == 1));
+            done.extend(join_all(each).await);
         }
-        // One that is refused is not sent again: it would take effect after those behind it.
-        let repeats = rest.len() == 1;
-        let each = rest
-            .into_iter()
-            .map(|write| self.write_once(write.0, repeats));
-        done.extend(join_all(each).await);
         done
     }
 

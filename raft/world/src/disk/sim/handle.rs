@@ -60,6 +60,8 @@ impl Mount {
         name: &str,
         effect: impl FnOnce(&mut State, Option<ErrorKind>) -> io::Result<T>,
     ) -> io::Result<T> {
+        #[cfg(madsim)]
+        crate::interleave::may_pause();
         let crashed = {
             let mut state = self.state(what, name)?;
             let injected = state.injected(op);
@@ -92,6 +94,14 @@ impl Mount {
         let total = least + Duration::from_nanos(state.rng.below(spread.saturating_add(1)));
         let before = total.mul_f64(state.rng.unit());
         (before, total.saturating_sub(before))
+    }
+
+    /// Draws whether other tasks run in the middle of a job.
+    #[cfg(madsim)]
+    pub(in crate::disk) fn draw_split(&self) -> bool {
+        let mut state = lock(&self.inner.state);
+        let split = state.options.split;
+        split > 0.0 && state.rng.chance(split)
     }
 
     pub(in crate::disk) fn open(&self, name: &str, how: Open) -> io::Result<SimFile> {

@@ -49,6 +49,8 @@ pub struct SimDiskOptions {
     /// Whether only written pages of a file take space, as on most file systems. Otherwise a file
     /// takes its whole length.
     pub sparse: bool,
+    /// Probability that, in a simulation, other tasks run between the operations of a job.
+    pub split: f64,
     /// Probability that a job stalls: then its latency is drawn from `stalled`.
     pub stall: f64,
     /// Range from which the latency of a stalled job is drawn.
@@ -72,6 +74,7 @@ impl Default for SimDiskOptions {
             size: None,
             cached_reads: None,
             sparse: false,
+            split: 0.0,
             stall: 0.0,
             stalled: (Duration::from_millis(100), Duration::from_millis(500)),
             garbage: 0.05,

@@ -3,6 +3,7 @@
 
 use super::{Machines, State};
 use crate::campaign::fault::Down;
+use crate::sim::conditions;
 use crate::sim::nodes::Key;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -41,6 +42,8 @@ impl Machines {
             self.restart_exited();
             self.state().count_check();
             self.check_shutdowns();
+            let (all, lost) = (self.all().into_iter(), self.lost());
+            conditions::ailing(all.filter(|key| !self.serves(*key) || lost.contains(key)));
         }
     }
 

@@ -8,7 +8,7 @@ use crate::sim::nodes::Key;
 use std::io::ErrorKind;
 use std::time::Duration;
 use tokio::time::sleep;
-use world::disk::{self, SimDisk};
+use world::disk::{self, SimDisk, SimDiskOptions};
 use world::random::random_u64;
 
 impl Nemesis {
@@ -96,6 +96,21 @@ impl Nemesis {
                 };
                 self.works(running, self.any_up(&running.hit));
                 self.with_failing_disk(running, full).await;
+            }
+            Fault::Quota { kib, .. } => {
+                let resize = |size: u64| {
+                    for key in &running.hit {
+                        let (disk, size) = (self.machines.cluster.nodes.disk(*key), Some(size));
+                        disk.set_options(SimDiskOptions {
+                            size,
+                            ..disk.options()
+                        });
+                    }
+                };
+                self.works(running, true);
+                resize(kib << 10);
+                sleep(running.long).await;
+                resize(cluster::AMPLE);
             }
             Fault::DiskStall { percent, .. } => self.stall(running, *percent, None).await,
             Fault::DiskHang { percent, by_ms, .. } => {

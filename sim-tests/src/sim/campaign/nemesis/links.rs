@@ -32,7 +32,7 @@ impl Nemesis {
         }
     }
 
-    async fn cut(&self, cuts: &[Cut], long: Duration) {
+    pub(super) async fn cut(&self, cuts: &[Cut], long: Duration) {
         let nodes = &self.machines.cluster.nodes;
         cuts.iter().for_each(|cut| network::cut(nodes, *cut));
         sleep(long).await;

@@ -61,6 +61,8 @@ impl Nemesis {
                 let chain = self.leader_chain(running, *group, ms(*back_ms));
                 let _ = timeout(long, chain).await;
             }
+            Fault::AtMark { mark, nth, strike } => self.at_mark(running, mark, *nth, *strike).await,
+            Fault::Barrage(strikes) => self.barrage(running, strikes).await,
             other => unreachable!("no fault of moments: {other:?}"),
         }
     }

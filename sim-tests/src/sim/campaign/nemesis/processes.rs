@@ -46,7 +46,7 @@ impl Nemesis {
 
     /// Takes these machines down and starts them again after `long`, which includes the time that a
     /// graceful shutdown takes.
-    async fn down(&self, running: &Running<'_>, hit: &[Key], how: Down, long: Duration) {
+    pub(super) async fn down(&self, running: &Running<'_>, hit: &[Key], how: Down, long: Duration) {
         self.works(running, self.any_up(hit));
         let over = sleep(long);
         for key in hit {

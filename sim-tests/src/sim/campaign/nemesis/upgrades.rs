@@ -17,7 +17,10 @@ impl Nemesis {
     pub(super) async fn upgrade(&self, running: &Running<'_>) {
         match running.fault {
             Fault::Upgrade { how, .. } => self.install(running, *how, LEVEL).await,
-            Fault::Downgrade { how, .. } => self.install(running, *how, PREVIOUS).await,
+            Fault::Downgrade { how, .. } => {
+                self.install(running, *how, self.plan.options.previous_level)
+                    .await
+            }
             Fault::Finish => self.finish(running).await,
             other => unreachable!("no step of an upgrade: {other:?}"),
         }
@@ -30,7 +33,7 @@ impl Nemesis {
             if reads == LEVEL || is_down && self.finishing.load(Ordering::Relaxed) == 0 {
                 let (group, place) = self.machines.site(*key);
                 self.machines.cluster.install(group, place, reads);
-                if reads < LEVEL {
+                if reads == PREVIOUS {
                     write_former_state(&self.machines.cluster.nodes.disk(*key));
                 }
                 self.works(running, true);

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kv_client::txn::scratch::Scratch;
 use kv_redis::{Reply, number};
 use kv_script::{Code, Limits};
+use kv_thresholds::Threshold;
 use std::collections::VecDeque;
 use world::codec::{decode, encode};
 
@@ -13,8 +14,7 @@ use world::codec::{decode, encode};
 pub(in crate::redis::scripts) const FLUSHED: &str = "flushed";
 /// The field with the [`Shared`] scripts.
 const SHARED: &str = "shared";
-/// Most of those, as in Redis, and most of their bytes.
-const MAX_SHARED: usize = 500;
+/// Most bytes of those.
 pub(in crate::redis::scripts) const MAX_SHARED_BYTES: usize = MAX_BYTES / 4;
 
 /// The digests and lengths of the scripts that only `EVAL` has brought, oldest first. Rows and
@@ -70,7 +70,8 @@ impl Shelf<'_> {
         let mut shared = self.shared()?;
         shared.push_back((code.digest.clone(), code.source.len()));
         let is_full = |all: &Shared| {
-            all.len() > MAX_SHARED || all.iter().map(|one| one.1).sum::<usize>() > MAX_SHARED_BYTES
+            all.len() > Threshold::SharedScripts.get()
+                || all.iter().map(|one| one.1).sum::<usize>() > MAX_SHARED_BYTES
         };
         while (is_full(&shared) || self.bytes()? > MAX_BYTES)
             && let Some((oldest, _)) = shared.pop_front()

@@ -1,0 +1,159 @@
+//! The sizes and counts at which the store takes another path to the same result.
+//!
+//! Real servers always have the usual values, and the compiler folds them in. A simulated run may
+//! lower any of them for all its servers and clients, so that rare paths run on small data. The
+//! limits past which a request is refused are in `kv/docs/limits.md`, and those of the log and of
+//! the store in `raft::replica::Options`.
+//!
+//! Those that `apply` reads decide what a log entry does, so their usual values never change.
+
+macro_rules! table {
+    ($($(#[$text:meta])* $name:ident = $usual:expr, least $least:expr;)*) => {
+        /// A threshold. [`Threshold::get`] is its value.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Threshold {
+            $($(#[$text])* $name,)*
+        }
+
+        impl Threshold {
+            /// All of them.
+            pub const ALL: &[Threshold] = &[$(Threshold::$name,)*];
+
+            /// Its value on real servers.
+            #[inline]
+            pub const fn usual(self) -> usize {
+                match self {
+                    $(Threshold::$name => $usual,)*
+                }
+            }
+
+            /// The least value with which everything must still work.
+            pub const fn least(self) -> usize {
+                match self {
+                    $(Threshold::$name => $least,)*
+                }
+            }
+        }
+    };
+}
+
+table! {
+    // Redis connections.
+
+    /// Bytes of a reply. A longer one waits for memory, and its read is then repeated.
+    LongReply = 16 << 10, least 16;
+    /// Commands of one connection that are under way. Beyond, no further one is begun.
+    PendingCommands = 256, least 1;
+    /// Commands, and KiB read, after which other tasks get a turn. The runtime must not decide
+    /// that: it would reorder commands that were just begun.
+    ConnectionTurn = 512, least 4;
+    /// Bytes of requests that are parsed while they must wait.
+    AheadBytes = 256 << 10, least 64;
+    /// Bytes of replies that wait to be sent. Beyond, no further one is added.
+    OutboxBytes = 256 << 10, least 16;
+    /// Consecutive writes of a connection that go together, as a *run*.
+    RunWrites = 256, least 1;
+    /// Their bytes.
+    RunBytes = 1 << 20, least 64;
+    /// Those of them that return elements, which may be long.
+    RunPops = 16, least 1;
+    /// Bytes of the runs of several connections that share a log entry.
+    SharedRunBytes = 256 << 10, least 64;
+    /// Runs to different groups that take no longer than a transaction. More become one.
+    FewRuns = 4, least 1;
+    /// Pipelines of a port that may do so. More would meet at their locks.
+    FewPipelines = 8, least 1;
+    /// Scripts that share a transaction.
+    BatchScripts = 64, least 1;
+    /// Scripts that the cluster keeps although only `EVAL` has brought them.
+    SharedScripts = 500, least 2;
+
+    // Transactions.
+
+    /// The work of one log entry or one query: some milliseconds, for which all other keys of the
+    /// group wait. A coordinator does what is heavier.
+    LightWork = 24 << 20, least 4 << 10;
+    /// Attempts of a write that meets others, after which it takes locks.
+    WriteTries = 3, least 1;
+    /// The same for a read whose keys change.
+    ReadTries = 2, least 1;
+    /// Bytes of the values that come along with a lock or a first look. The others are fetched.
+    ShortValues = 4 << 10, least 1;
+    /// Pages that a coordinator asks for in one request.
+    FetchPages = 128, least 1;
+    /// Bytes of pages from which a computation is heavy.
+    HeavyBytes = 1 << 20, least 1 << 10;
+    /// Runs of a script that have found further keys, after which it guesses the rest.
+    FewSearches = 4, least 1;
+    /// Open and unfinished transactions of a group. Further ones wait.
+    Records = 4096, least 2;
+    /// Bytes of one row with the changes of a committed transaction.
+    RecordPiece = 64 << 10, least 16;
+
+    // Keys and collections.
+
+    /// Bytes of the elements that are in a key's own row. A larger collection has pages.
+    HeadBytes = 4000, least 16;
+    /// Bytes of a page. Every change rewrites one of each height.
+    PageBytes = 1000, least 600;
+    /// Pages of deleted collections that one log entry deletes.
+    ReapedPages = 2048, least 1;
+    /// Expired keys that one log entry deletes.
+    ExpiredKeys = 256, least 1;
+    /// Keys that one step of a scan reads, besides those that share the last place.
+    ScanKeys = 1000, least 1;
+    /// Rows that are read at a time when a table is loaded into memory.
+    LoadRows = 512, least 1;
+
+    // Feeds.
+
+    /// Bytes of an event in one row.
+    FeedPiece = 96 << 10, least 24;
+    /// Rows of a feed that are looked up one by one. Reading a range sorts all changed rows.
+    FeedLookups = 256, least 1;
+    /// Bytes of the answer to a pull, beyond its first event.
+    PullBytes = 1 << 20, least 32;
+    /// Bytes of all events in a group. Beyond, the longest queue loses its oldest ones.
+    FeedBytes = 256 << 20, least 1 << 10;
+    /// Rows of feeds that one log entry trims, besides two for each that it has appended.
+    TrimmedRows = 2048, least 8;
+
+    // Moves and backups.
+
+    /// Rows in one chunk of a moving shard.
+    ChunkRows = 1024, least 8;
+    /// Bytes of changes that are noted for a moving shard, however small it is. Beyond, its copy
+    /// begins anew.
+    JournalBytes = 16 << 20, least 64;
+    /// Keys and pages in one answer to a backup.
+    BackupRecords = 1024, least 1;
+}
+
+impl Threshold {
+    /// Its value.
+    #[inline]
+    pub fn get(self) -> usize {
+        #[cfg(madsim)]
+        if let Some(lowered) = LOWERED.with(|all| all[self as usize].get()) {
+            return lowered;
+        }
+        self.usual()
+    }
+
+    /// Sets its value for the simulation on this thread, before its servers start.
+    ///
+    /// # Panics
+    /// When the value is below the least one, or above the usual one.
+    #[cfg(madsim)]
+    pub fn lower(self, value: usize) {
+        let allowed = self.least()..=self.usual();
+        assert!(allowed.contains(&value), "{self:?} must be in {allowed:?}");
+        LOWERED.with(|all| all[self as usize].set(Some(value)));
+    }
+}
+
+#[cfg(madsim)]
+thread_local! {
+    static LOWERED: [std::cell::Cell<Option<usize>>; Threshold::ALL.len()] =
+        const { [const { std::cell::Cell::new(None) }; Threshold::ALL.len()] };
+}

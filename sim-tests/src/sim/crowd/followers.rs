@@ -1,0 +1,189 @@
+//! The watcher and the subscriber of a round. They record the feeds of its keys and its channel.
+
+use super::chance::one_in;
+use super::line::{LOOK, Line};
+use super::round::Round;
+use super::scene::{Scene, User};
+use super::words::{strings, words};
+use crate::campaign::crowd::Habit;
+use crate::keyspace::{Event, Feed, Key, Token};
+use crate::sim::RedisPort;
+use crate::sim::conditions::{Wait, was_calm};
+use crate::sim::faults::between;
+use crate::sim::trace::now_us;
+use bytes::Bytes;
+use kv_client::{Client, Watch, WatchError, Watched, slot};
+use kv_redis::Reply;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use world::sync::lock;
+
+/// A round begins without a follower that is not ready in this time.
+const READY: Duration = Duration::from_secs(1);
+
+/// Those that a round has. Each task ends when its feed does.
+#[derive(Default)]
+pub(super) struct Followers {
+    pub(super) watcher: Option<JoinHandle<()>>,
+    /// The keys [beside](super::words::Names::beside) those of the round that the watcher has heard
+    /// of.
+    pub(super) others: Arc<Mutex<BTreeSet<Bytes>>>,
+    /// With the machine of its server.
+    pub(super) subscriber: Option<(JoinHandle<()>, crate::sim::Key)>,
+}
+
+pub(super) async fn start(scene: &Arc<Scene>, client: &Client, round: &Arc<Round>) -> Followers {
+    let mut followers = Followers::default();
+    let watched = Watched::prefix(round.names.prefix.as_bytes());
+    if scene.has(Habit::Watchers)
+        && round.names.database == 0
+        && let Ok(Ok(watch)) = timeout(READY, client.watch(watched.clone())).await
+    {
+        for key in round.names.keys() {
+            round.state().feeds[key] = Some(Feed::default());
+        }
+        let watcher = Watcher {
+            scene: scene.clone(),
+            round: round.clone(),
+            others: followers.others.clone(),
+            versions: BTreeMap::new(),
+        };
+        followers.watcher = Some(tokio::spawn(watcher.run(client.clone(), watched, watch)));
+    }
+    if let Some(channel) = round.names.channel()
+        && let Ok(Some(line)) = timeout(READY, subscribe(scene, round, channel)).await
+    {
+        round.state().feeds[channel] = Some(Feed::default());
+        let machine = line.machine;
+        let task = tokio::spawn(listen(scene.clone(), round.clone(), channel, line));
+        followers.subscriber = Some((task, machine));
+    }
+    followers
+}
+
+impl Round {
+    fn hear(&self, key: Key, event: Event) {
+        let feeds = &mut self.state().feeds;
+        feeds[key].get_or_insert_default().events.push(event);
+    }
+
+    /// Whether the subscriber has heard a message.
+    pub(super) fn has_heard(&self, channel: Key, token: Token) -> bool {
+        let message = Event::Put(Some(vec![token]));
+        let feeds = &self.state().feeds;
+        feeds[channel]
+            .iter()
+            .any(|feed| feed.events.contains(&message))
+    }
+}
+
+struct Watcher {
+    scene: Arc<Scene>,
+    round: Arc<Round>,
+    others: Arc<Mutex<BTreeSet<Bytes>>>,
+    versions: BTreeMap<Bytes, u64>,
+}
+
+impl Watcher {
+    /// Takes events, lags at times, and continues at its cursor.
+    async fn run(mut self, client: Client, watched: Watched, mut watch: Watch) {
+        let error = loop {
+            let stepped = match one_in(40) {
+                true => {
+                    sleep(between(0, 300)).await;
+                    let cursor = watch.cursor().to_string().parse().expect("I40: a cursor");
+                    let resumed = client.watch(watched.clone().after(cursor)).await;
+                    resumed.map(|resumed| watch = resumed)
+                }
+                false => match timeout(LOOK, watch.next()).await {
+                    Ok(event) => event.map(|event| self.take(event)),
+                    Err(_) => Ok(()),
+                },
+            };
+            match stepped {
+                Ok(()) | Err(WatchError::Unavailable(_)) => {}
+                Err(error) => break error,
+            }
+        };
+        let doubts = self.scene.doubts;
+        let may_lose =
+            error == WatchError::Compacted && (doubts.loses_events || doubts.clock_faults);
+        assert!(
+            may_lose || !self.scene.levels.is_level_3_since(self.round.opened),
+            "I40: a watch has ended without a reason: {error}"
+        );
+    }
+
+    fn take(&mut self, event: kv_client::Event) {
+        use kv_client::Event::*;
+        let names = &self.round.names;
+        let (name, version, value) = match &event {
+            Put {
+                key,
+                version,
+                value,
+                ..
+            } => (key, *version, value.as_ref()),
+            Delete { key, version, .. } | Expire { key, version } => (key, *version, None),
+            Flush { slots, .. } => {
+                let is_hit = |key: &Key| slots.contains(&slot::slot(names.name(*key).as_bytes()));
+                let hit = names.keys().filter(is_hit);
+                return hit.for_each(|key| self.round.hear(key, Event::Flush));
+            }
+            _ => panic!("I40: nobody has done this: {event:?}"),
+        };
+        let before = self.versions.insert(name.clone(), version);
+        assert!(
+            before <= Some(version),
+            "I40: {event:?} follows version {before:?}"
+        );
+        let Some(key) = names.find(name) else {
+            lock(&self.others).insert(name.clone());
+            return;
+        };
+        let heard = match event {
+            Put { .. } => Event::Put(value.map(|value| names.tokens(value))),
+            Delete { .. } => Event::Delete,
+            _ => Event::Expire,
+        };
+        self.round.hear(key, heard);
+    }
+}
+
+async fn subscribe(scene: &Scene, round: &Round, channel: Key) -> Option<Line> {
+    let port = if one_in(4) {
+        RedisPort::Cluster
+    } else {
+        RedisPort::Proxy
+    };
+    let mut line = Line::open(scene, (port, User::Reader, 0), scene.any_server()).await?;
+    let request = match (round.names.is_sharded, one_in(3)) {
+        (true, _) => format!("SSUBSCRIBE {}", round.names.name(channel)),
+        (false, true) => format!("PSUBSCRIBE {}*", round.names.prefix),
+        (false, false) => format!("SUBSCRIBE {}", round.names.name(channel)),
+    };
+    match line.ask(scene, &words(&request)).await.ok()? {
+        Reply::Array(parts) if parts.last() == Some(&Reply::Integer(1)) => Some(line),
+        Reply::Error(_) if scene.doubts.loses_events => None,
+        other => panic!("I40: {request} was answered {other:?}"),
+    }
+}
+
+async fn listen(scene: Arc<Scene>, round: Arc<Round>, channel: Key, mut line: Line) {
+    let unbounded = Wait {
+        since: u64::MAX,
+        server: None,
+    };
+    while let Some(message) = line.reply(unbounded, |_| false).await {
+        let text = strings(&message).pop().expect("I40: a message");
+        round.hear(channel, Event::Put(Some(round.names.tokens(text))));
+    }
+    let is_old = !scene.levels.is_level_3_since(round.opened);
+    assert!(
+        is_old || scene.doubts.loses_events || !was_calm(round.opened, now_us()),
+        "I40: a subscriber was disconnected without a fault"
+    );
+}

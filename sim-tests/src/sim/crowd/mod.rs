@@ -1,0 +1,203 @@
+//! The crowd: teams of clients that use every feature at once, each on a few keys.
+//!
+//! A team works in *rounds*. Each has new keys, and perhaps a watcher and a subscriber. It ends
+//! after some dozens of operations, or a few whose outcome is unknown, so that its history stays
+//! short enough for [`keyspace`](crate::keyspace) to judge it exactly (I39). At its end, whoever
+//! still waits for a job, an event or a message is sent one, and must get it (I41).
+//!
+//! ```text
+//!   requests ──▶ words ──▶ line ──▶ server        followers ◀── watch, subscription
+//!                            └──▶ round ◀──────────────┘
+//! ```
+
+mod chance;
+mod closing;
+mod followers;
+mod library;
+mod line;
+mod native;
+mod requests;
+mod round;
+mod scene;
+mod words;
+
+pub use round::{Doubts, Rounds};
+pub use scene::DATABASES;
+
+use super::faults::between;
+use super::trace::now_us;
+use super::transactions::Lists;
+use super::{KvCluster, RedisPort};
+use crate::campaign::crowd::{Crowd, Habit};
+use chance::{one_in, pick};
+use line::{Line, Way};
+use round::Round;
+use scene::{Scene, User};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+/// The round on which a team works. The channel closes after the last one.
+type Present = watch::Receiver<Option<Arc<Round>>>;
+
+/// A crowd at work.
+pub struct Running(Present);
+
+impl Running {
+    /// Waits until its last round is closed.
+    pub async fn ended(&self) {
+        // Nothing is ever sent. Each round holds the sender.
+        let _ = self.0.clone().changed().await;
+    }
+}
+
+/// Starts a crowd on machines of its own.
+pub async fn start(
+    cluster: &KvCluster,
+    crowd: &Crowd,
+    doubts: Doubts,
+    records: (Rounds, Lists),
+) -> Running {
+    let (alive, running) = watch::channel(None);
+    if crowd.teams == 0 {
+        return Running(running);
+    }
+    let scene = Arc::new(Scene::new(cluster, crowd, doubts, records).await);
+    let alive = Arc::new(alive);
+    for number in 0..crowd.teams {
+        let team = team(scene.clone(), number, alive.clone());
+        cluster.nodes.client_node().spawn(team);
+    }
+    if crowd.has(Habit::Library) {
+        cluster
+            .nodes
+            .client_node()
+            .spawn(library::run(scene.clone()));
+    }
+    if scene.flushes().is_some() {
+        cluster.nodes.client_node().spawn(flush(scene));
+    }
+    Running(running)
+}
+
+/// Starts the clients of a team, and gives them one round after the other.
+async fn team(scene: Arc<Scene>, number: u64, alive: Arc<impl Send + Sync + 'static>) {
+    let database = scene.database_of(number);
+    let (rounds, present) = watch::channel(None);
+    for client in 0..scene.crowd.clients {
+        let share = if scene.favours(Habit::ClusterPort) {
+            3
+        } else {
+            1
+        };
+        let (port, user) = match client {
+            2 if scene.has(Habit::Users) && number == 0 => (RedisPort::Proxy, User::Reader),
+            _ if scene.has(Habit::ClusterPort) && (client + 3) % 4 < share => {
+                (RedisPort::Cluster, User::Writer)
+            }
+            _ => (RedisPort::Proxy, User::Writer),
+        };
+        let way = (port, user, database);
+        tokio::spawn(work(scene.clone(), client as usize, way, present.clone()));
+    }
+    let client = scene.native_client();
+    if scene.has(Habit::Native) && database == 0 {
+        for _ in 0..if scene.favours(Habit::Native) { 3 } else { 1 } {
+            let machine = scene.cluster.nodes.client_node();
+            machine.spawn(native::run(scene.clone(), present.clone()));
+        }
+    }
+    while scene.is_busy() {
+        let round = scene.rounds.open(&scene.crowd, scene.doubts, database);
+        let followers = followers::start(&scene, &client, &round).await;
+        rounds.send_replace(Some(round.clone()));
+        while scene.is_busy() && !round.is_spent() {
+            sleep(Duration::from_millis(5 + scene.crowd.pause_ms / 10)).await;
+        }
+        round.retire();
+        let (scene, alive) = (scene.clone(), alive.clone());
+        tokio::spawn(async move {
+            closing::close(&scene, &round, followers).await;
+            drop(alive);
+        });
+    }
+}
+
+/// The round for a client's next pipeline, after a pause. `None`: the team has ended.
+async fn next_round(scene: &Scene, present: &mut Present) -> Option<Arc<Round>> {
+    // Clients that act at the same moment share log entries and transactions.
+    let pause = between(0, scene.crowd.pause_ms);
+    let to_the_beat = Duration::from_micros(10_000 - now_us() % 10_000);
+    sleep(if one_in(3) { to_the_beat } else { pause }).await;
+    loop {
+        let round = present.borrow_and_update().clone();
+        match round.filter(|round| !round.is_spent()) {
+            Some(round) => return Some(round),
+            None => present.changed().await.ok()?,
+        }
+    }
+}
+
+/// One Redis client.
+async fn work(scene: Arc<Scene>, client: usize, way: (RedisPort, User, u8), mut present: Present) {
+    let mut line: Option<Line> = None;
+    while let Some(round) = next_round(&scene, &mut present).await {
+        match &mut line {
+            None => line = Line::open(&scene, way, scene.any_server()).await,
+            Some(open) => {
+                let mut requests = requests::draw(&scene, &round, client, open);
+                // A client reads and thinks between its WATCH and its transaction.
+                if requests
+                    .first()
+                    .is_some_and(|first| first.way == Way::Watch)
+                    && one_in(2)
+                {
+                    let transaction = requests.split_off(requests.len() - 1);
+                    round.state().active += 1;
+                    open.exchange(&scene, &round, requests).await;
+                    sleep(between(0, pick(&[20, 300]))).await;
+                    round.state().active -= 1;
+                    requests = transaction;
+                }
+                if open.is_open() {
+                    open.exchange(&scene, &round, requests).await;
+                }
+                if let Some(server) = open.moved_to() {
+                    line = Line::open(&scene, way, server).await;
+                }
+            }
+        }
+        line.take_if(|line| !line.is_open() || one_in(150));
+    }
+}
+
+/// The client that flushes. It stops after a flush whose outcome is unknown, because that may empty
+/// any later round.
+async fn flush(scene: Arc<Scene>) {
+    while let Some(database) = scene.flushes() {
+        let pauses = if scene.favours(Habit::FlushAll) {
+            6
+        } else {
+            60
+        };
+        sleep(between(0, pauses * scene.crowd.pause_ms.max(20))).await;
+        let way = (RedisPort::Proxy, User::Admin, database.unwrap_or(0));
+        let Some(mut line) = Line::open(&scene, way, scene.any_server()).await else {
+            continue;
+        };
+        let words = if database.is_some() {
+            "FLUSHDB"
+        } else {
+            "FLUSHALL"
+        };
+        if !scene.is_busy() {
+            return;
+        }
+        let number = scene.rounds.flush(database);
+        let end = line.ask(&scene, &[words]).await.map(drop);
+        if !scene.rounds.flushed(number, end) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! What all clients of a crowd share: the cluster, their users, and what the plan promises them.
+
+use super::chance::{one_in, pick};
+use super::round::{Doubts, PREFIX, Rounds};
+use crate::campaign::crowd::{Crowd, Habit};
+use crate::sim::KvCluster;
+use crate::sim::conditions;
+use crate::sim::trace::now_us;
+use crate::sim::transactions::Lists;
+use ctrler_client::config::GroupId;
+use ctrler_client::users::{self, Users};
+use kv_client::Client;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use world::net::Hello;
+use world::random::random_u64;
+
+/// A crowd uses the databases below this one.
+pub const DATABASES: u8 = 3;
+/// The password of all its users, and the cheapest hash of that.
+pub(super) const PASSWORD: &str = "word";
+const HASH: &str =
+    "$argon2id$v=19$m=8,t=1,p=1$Y7nDTSl5bhismYRCZ/7Dhw$23gk4elDoJQZaVQugLqjNXOH9yV3haWRe/DuVhJPkXI";
+
+/// A server: its group and its place there.
+pub(super) type Server = (GroupId, u64);
+
+/// As whom a client logs in, if the cluster has users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum User {
+    Admin,
+    /// It may write the keys of the crowd.
+    Writer,
+    /// It may read them.
+    Reader,
+}
+
+pub(super) struct Scene {
+    pub(super) cluster: KvCluster,
+    pub(super) crowd: Crowd,
+    pub(super) doubts: Doubts,
+    pub(super) rounds: Rounds,
+    /// Knows since when all groups have level 3.
+    pub(super) levels: Lists,
+    servers: Vec<Server>,
+    favourite: Server,
+    /// When it stops to begin rounds (µs).
+    until: u64,
+}
+
+impl Scene {
+    /// Adds the users, if the crowd has any.
+    pub(super) async fn new(
+        cluster: &KvCluster,
+        crowd: &Crowd,
+        doubts: Doubts,
+        (rounds, levels): (Rounds, Lists),
+    ) -> Scene {
+        if crowd.has(Habit::Users) {
+            cluster.nodes.run(add_users(cluster.clone())).await;
+        }
+        let of_group = |group| cluster.members(group).into_iter().map(move |n| (group, n));
+        let servers: Vec<Server> = (1..=cluster.groups()).flat_map(of_group).collect();
+        Scene {
+            cluster: cluster.clone(),
+            crowd: crowd.clone(),
+            doubts,
+            rounds,
+            levels,
+            favourite: pick(&servers),
+            servers,
+            until: now_us() + 1000 * crowd.busy_ms,
+        }
+    }
+
+    pub(super) fn has(&self, habit: Habit) -> bool {
+        self.crowd.has(habit)
+    }
+
+    pub(super) fn favours(&self, habit: Habit) -> bool {
+        self.has(habit) && self.crowd.favourites.contains(&habit)
+    }
+
+    /// Whether a habit has its turn, as it has in one case `of` some, or far more often.
+    pub(super) fn may(&self, habit: Habit, of: u64) -> bool {
+        match self.favours(habit) {
+            true => !one_in(3) && one_in(of.div_ceil(8)),
+            false => self.has(habit) && one_in(of),
+        }
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        now_us() < self.until && self.rounds.ops() < self.crowd.ops
+    }
+
+    pub(super) fn database_of(&self, team: u64) -> u8 {
+        match self.has(Habit::Databases) {
+            true => (team as u8 + 1) % DATABASES,
+            false => 0,
+        }
+    }
+
+    /// The database that is flushed next; within that, `None` is all of them.
+    pub(super) fn flushes(&self) -> Option<Option<u8>> {
+        let own = self.database_of(random_u64() % self.crowd.teams);
+        let (all, one) = (self.has(Habit::FlushAll), self.has(Habit::FlushDatabase));
+        match (all, one && self.has(Habit::Databases)) {
+            (true, _) => Some(one_in(2).then_some(own)),
+            (false, true) => Some(Some(own.max(1))),
+            (false, false) => None,
+        }
+    }
+
+    pub(super) fn any_server(&self) -> Server {
+        match self.has(Habit::OneServer) && !one_in(8) {
+            true => self.favourite,
+            false => pick(&self.servers),
+        }
+    }
+
+    /// One that is in no trouble, if there is any.
+    pub(super) fn well_server(&self) -> Server {
+        let is_well = |server: &Server| !conditions::is_troubled(self.machine(*server));
+        let drawn = std::iter::repeat_with(|| self.any_server()).take(50);
+        drawn.into_iter().find(is_well).unwrap_or(self.favourite)
+    }
+
+    pub(super) fn machine(&self, (group, place): Server) -> crate::sim::Key {
+        self.cluster.key(group, place)
+    }
+
+    /// A Rust client. It must be made on a machine.
+    pub(super) fn native_client(&self) -> Client {
+        let builder = Client::builder(self.cluster.ctrlers()).timeout(Duration::from_secs(5));
+        let builder = match self.has(Habit::Users) {
+            true => builder.login(format!("{:?}", User::Writer), PASSWORD),
+            false => builder,
+        };
+        builder.build().expect("well-formed addresses")
+    }
+}
+
+/// Clients that do not log in keep all rights.
+async fn add_users(cluster: KvCluster) {
+    let add = |all: &mut Users| {
+        for (name, hash, grant) in [
+            (users::DEFAULT.to_owned(), None, "admin".to_owned()),
+            (format!("{:?}", User::Admin), Some(HASH), "admin".to_owned()),
+            (
+                format!("{:?}", User::Writer),
+                Some(HASH),
+                format!("write={PREFIX}"),
+            ),
+            (
+                format!("{:?}", User::Reader),
+                Some(HASH),
+                format!("read={PREFIX}"),
+            ),
+        ] {
+            let user = users::User::new(hash.map(String::from), [grant.parse().expect("a grant")]);
+            all.by_name.insert(name, user);
+        }
+        Ok(())
+    };
+    let operator = ctrler_client::Client::new(cluster.ctrlers(), Arc::new(Hello::server));
+    let added = operator.change_users(add, Duration::from_secs(60)).await;
+    added.expect("nothing is broken yet");
+    // The time in which a change reaches every server.
+    sleep(Duration::from_secs(1)).await;
+}
