@@ -14,9 +14,11 @@
 //!   (collections and scripts) and X: bugs that this code base had, and shortcuts that would lose
 //!   data or availability in this design. Instead of a reference they name the consequence or the
 //!   broken rule.
+//! - Z: bugs that were written without sight of the tests.
 
 mod access;
 mod backups;
+mod blind;
 mod collections;
 mod controller;
 mod election;
@@ -72,7 +74,7 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         &["M20", "M27", "M28", "M31", "M32", "M34"],
     ),
     (
-        "the campaign has neither users nor TLS",
+        "the campaign has no TLS, and only two users, which never change",
         &[
             "G01", "G02", "G03", "G04", "G05", "G06", "G07", "G08", "G09", "G10", "G11", "G12",
             "G13",
@@ -82,13 +84,11 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         "in the campaign, no dropped family is written again",
         &["D06"],
     ),
-    ("each pipeline of the campaign has one key", &["K40"]),
     ("the campaign never restores", &["A13", "A14", "A15"]),
     (
         "the bug costs only refusals that clients may get for other reasons",
         &["A11", "D03", "D04", "D08"],
     ),
-    ("the campaign's clients never flush", &["K34", "J06", "J07"]),
     (
         "the bug costs only time or memory",
         &[
@@ -127,6 +127,7 @@ const FAMILIES: &[&[Mutant]] = &[
     feeds::MUTANTS,
     collections::MUTANTS,
     guarantees::MUTANTS,
+    blind::MUTANTS,
 ];
 
 /// All known bugs, in the order of the table.
