@@ -42,8 +42,7 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
     if lines.len() > FILE {
         complain(FILE, format!("{} lines: split it by subject", lines.len()));
     }
-    let knowing = ["raft/world/", "kv/thresholds/", "sim-tests/"];
-    let simulation = knowing.iter().any(|package| name.starts_with(package));
+    let simulation = name.starts_with("raft/world/") || name.starts_with("sim-tests/");
     // `.ci/long searches` runs the ignored tests of this package, and no others.
     let is_long_tier = name.starts_with("sim-tests/explore/");
     let gates = ["(madsim)", "(madsim,"];
@@ -61,7 +60,7 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
         if !simulation && !trimmed.starts_with("//") && gates.iter().any(|g| line.contains(g)) {
             complain(
                 number,
-                "only raft/world, kv/thresholds and sim-tests know the simulation".into(),
+                "only raft/world and sim-tests know the simulation".into(),
             );
         }
         let next = lines.get(number).map_or("", |next| next.trim());

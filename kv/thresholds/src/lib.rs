@@ -1,11 +1,13 @@
 //! The sizes and counts at which the store takes another path to the same result.
 //!
-//! Real servers always have the usual values, and the compiler folds them in. A simulated run may
-//! lower any of them for all its servers and clients, so that rare paths run on small data. The
-//! limits past which a request is refused are in `kv/docs/limits.md`, and those of the log and of
-//! the store in `raft::replica::Options`.
+//! No program changes them. A test may lower any of them for its thread, and so for all servers and
+//! clients of a simulation, so that rare paths run on small data. The limits past which a request
+//! is refused are in `kv/docs/limits.md`, and those of the log and of the store in
+//! `raft::replica::Options`.
 //!
 //! Those that `apply` reads decide what a log entry does, so their usual values never change.
+
+use std::cell::Cell;
 
 macro_rules! table {
     ($($(#[$text:meta])* $name:ident = $usual:expr, least $least:expr;)*) => {
@@ -33,6 +35,10 @@ macro_rules! table {
                     $(Threshold::$name => $least,)*
                 }
             }
+        }
+
+        thread_local! {
+            static VALUES: [Cell<usize>; Threshold::ALL.len()] = const { [$(Cell::new($usual),)*] };
         }
     };
 }
@@ -109,6 +115,8 @@ table! {
 
     /// Bytes of an event in one row.
     FeedPiece = 96 << 10, least 24;
+    /// Bytes of a value from which the events of appends to it share one copy.
+    SharedValue = 128, least 1;
     /// Rows of a feed that are looked up one by one. Reading a range sorts all changed rows.
     FeedLookups = 256, least 1;
     /// Bytes of the answer to a pull, beyond its first event.
@@ -122,6 +130,8 @@ table! {
 
     /// Rows in one chunk of a moving shard.
     ChunkRows = 1024, least 8;
+    /// Chunks that one answer to the new owner may have, as long as they are short.
+    AnswerChunks = 16, least 1;
     /// Bytes of changes that are noted for a moving shard, however small it is. Beyond, its copy
     /// begins anew.
     JournalBytes = 16 << 20, least 64;
@@ -133,27 +143,16 @@ impl Threshold {
     /// Its value.
     #[inline]
     pub fn get(self) -> usize {
-        #[cfg(madsim)]
-        if let Some(lowered) = LOWERED.with(|all| all[self as usize].get()) {
-            return lowered;
-        }
-        self.usual()
+        VALUES.with(|all| all[self as usize].get())
     }
 
-    /// Sets its value for the simulation on this thread, before its servers start.
+    /// Sets its value on this thread, before any server starts there.
     ///
     /// # Panics
     /// When the value is below the least one, or above the usual one.
-    #[cfg(madsim)]
     pub fn lower(self, value: usize) {
         let allowed = self.least()..=self.usual();
         assert!(allowed.contains(&value), "{self:?} must be in {allowed:?}");
-        LOWERED.with(|all| all[self as usize].set(Some(value)));
+        VALUES.with(|all| all[self as usize].set(value));
     }
-}
-
-#[cfg(madsim)]
-thread_local! {
-    static LOWERED: [std::cell::Cell<Option<usize>>; Threshold::ALL.len()] =
-        const { [const { std::cell::Cell::new(None) }; Threshold::ALL.len()] };
 }
