@@ -229,6 +229,44 @@ async fn a_message_does_not_overtake_a_subscription_that_its_server_has_read() {
     cluster.nodes.finish().await;
 }
 
+/// A new server must first ask how many shards there are.
+#[madsim::test]
+async fn nor_one_that_waits_for_the_controllers() {
+    let options = KvOptions {
+        groups: 2,
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1]).await;
+    cluster.settled().await;
+    let (nodes, controllers) = (&cluster.nodes, cluster.group(0));
+    let mut served = 0;
+    for n in 0..8 {
+        controllers.iter().for_each(|key| nodes.isolate(*key));
+        nodes.restart(cluster.key(2, 1));
+        sleep(Duration::from_millis(300)).await;
+        let test = nodes.client_node().spawn(async move {
+            let (mut publisher, mut subscriber) = (proxy(2).await, proxy(2).await);
+            let subscribe = super::commands(&format!("subscribe room{n}"));
+            subscriber.send(&subscribe).await.expect("it is open");
+            sleep(Duration::from_millis(11)).await;
+            let publish = super::commands(&format!("publish room{n} hello"));
+            let heard = publisher
+                .exchange(&publish, Duration::from_secs(60))
+                .await
+                .remove(0);
+            let is_confirmed = matches!(subscriber.reply().await, Ok(Reply::Array(_)));
+            assert!(!is_confirmed || heard != Ok(Reply::Integer(0)), "room{n}");
+            is_confirmed && heard.is_ok()
+        });
+        sleep(Duration::from_millis(2100)).await;
+        controllers.iter().for_each(|key| nodes.rejoin(*key));
+        served += usize::from(test.await.expect("the message is counted"));
+        sleep(Duration::from_secs(3)).await;
+    }
+    assert!(served > 0, "the controllers were never back in time");
+    nodes.finish().await;
+}
+
 #[madsim::test]
 async fn nor_one_that_waits_behind_other_commands_of_its_connection() {
     let cluster = groups(2).await;

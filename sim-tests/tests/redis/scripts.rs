@@ -149,6 +149,31 @@ async fn a_late_answer_does_not_bring_a_flushed_script_back() {
     cluster.nodes.finish().await;
 }
 
+/// The first script keeps the others waiting, so that they share a transaction.
+#[madsim::test]
+async fn a_watch_notices_a_key_that_one_script_creates_and_the_next_deletes() {
+    let cluster = groups(1).await;
+    let test = async move {
+        let (mut watching, mut scripts) = (proxy(1).await, Vec::new());
+        ask(&mut watching, "watch k").await;
+        for verb in ["exists", "incr", "del"] {
+            scripts.push((verb, proxy(1).await));
+        }
+        let mut running = Vec::new();
+        for (verb, mut redis) in scripts {
+            let line = format!("eval return(redis.call('{verb}','k')) 1 k");
+            running.push(tokio::spawn(async move { ask(&mut redis, &line).await }));
+            tokio::time::sleep(Duration::from_millis(11)).await;
+        }
+        for (script, reply) in running.into_iter().zip([0, 1, 1]) {
+            assert_eq!(script.await.expect("a reply"), Reply::Integer(reply));
+        }
+        assert_eq!(ask(&mut watching, "multi;exec").await, Reply::NullArray);
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
 /// Scripts that wait for one key share a transaction.
 #[madsim::test]
 async fn each_script_on_a_collection_is_an_event() {
@@ -185,6 +210,31 @@ async fn each_script_on_a_collection_is_an_event() {
             events += 1;
         }
         assert_eq!(events, 40);
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+/// Each key is locked all the time, by one script after the other.
+#[madsim::test]
+async fn a_scan_waits_only_for_the_locks_that_are_older() {
+    let cluster = groups(1).await;
+    let test = async move {
+        let hog = |n: u64| async move {
+            let mut redis = proxy(1).await;
+            let keys = format!("2 {{a}}own{n} {{a}}{}", n / 3);
+            let script = commands(&format!("eval return(redis.call('incr',KEYS[2])) {keys}"));
+            loop {
+                redis.exchange(&script, Duration::from_secs(60)).await;
+            }
+        };
+        let hogs = Vec::from_iter((0..90).map(|n| tokio::spawn(hog(n))));
+        sleep(Duration::from_secs(2)).await;
+        let Reply::Array(keys) = ask(&mut proxy(1).await, "keys *").await else {
+            panic!("no keys are listed");
+        };
+        assert_eq!(keys.len(), 30);
+        hogs.iter().for_each(|hog| hog.abort());
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

@@ -5,6 +5,7 @@ use super::compute::{Computed, Job};
 use super::looks::{Looks, needed};
 use crate::api::{Op, Outcome, check_read};
 use crate::error::{ReadError, WriteError};
+use crate::execute::is_heavy;
 use crate::step::{Batch, Obstacle, Step, Stepped};
 use crate::txn::{Claim, Claims, check_claims, claims};
 use crate::{limits, slot};
@@ -45,7 +46,11 @@ impl Client {
                         self.inner
                             .writers
                             .write(home, ops().into(), deadline, self.timeout);
-                    return Box::pin(write).await;
+                    match Box::pin(write).await? {
+                        // Its level has risen meanwhile, or the shard has moved.
+                        outcomes if is_heavy(&outcomes) => break,
+                        outcomes => return Ok(outcomes),
+                    }
                 }
                 stepped => stepped?,
             };

@@ -42,6 +42,8 @@ struct Key {
     kept: Option<Remaining>,
     /// It has a change that is not in its part yet.
     changed: bool,
+    /// It was absent at its look, and no change in its part creates it.
+    is_new: bool,
     classes: Classes,
     /// Of a collection.
     fetched: Option<Arc<Fetched>>,
@@ -123,6 +125,7 @@ impl Scratch {
             shard,
             next_version: look.version,
             kept: found.expires,
+            is_new: !found.exists(),
             found,
             changed: false,
             classes: look.classes,

@@ -27,8 +27,17 @@ impl KvMachine {
             return Ok(refusal);
         }
         let scan = |shard, from, count, sieve| {
-            listing::scan(&self.shards, rows, now_ms, shard, from, count, sieve)
-                .map(Answer::Response)
+            let locked_at = |key: &[u8]| self.txns.locked_at(shard, key);
+            listing::scan(
+                &self.shards,
+                rows,
+                (now_ms, locked_at),
+                shard,
+                from,
+                count,
+                sieve,
+            )
+            .map(Answer::Response)
         };
         let locked = |shard| self.txns.locked(shard);
         Ok(match *query {

@@ -272,3 +272,18 @@ fn from_level_4_on_only_the_time_of_day_ends_keys_that_have_one() {
         assert_eq!(cluster.redis(Some(2_000), "exists a b"), Reply::Integer(0));
     }
 }
+
+#[test]
+fn a_scan_lists_a_locked_key_unless_it_had_expired_before() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    for line in ["set early v px 2", "set k v px 100", "set free v px 100"] {
+        cluster.redis(None, line);
+    }
+    let (group, shard, from, count) = (cluster.owner(), 0, 0, 10);
+    begin(group, "early");
+    begin(group, "k");
+    group.commit(&Command::Trim, 1000);
+    let (keys, next) = (vec!["k".into()], None);
+    let found: Response = group.ask(&Query::Scan { shard, from, count });
+    assert_eq!(found, Response::Keys { keys, next });
+}

@@ -37,20 +37,23 @@ impl Key {
 }
 
 impl Scratch {
-    /// Lets the watchers of these keys get an event for what has changed so far.
+    /// Lets the watchers of these keys get an event for what has changed so far. A key that was
+    /// created is stored even if a later write deletes it, so that a `WATCH` notices.
     ///
     /// # Errors
     /// The reason names the limit of their bytes.
     pub fn end_write<'a>(&mut self, names: impl Iterator<Item = &'a Bytes>) -> Result<(), String> {
         for name in names {
             if let Some(key) = self.keys.get_mut(name)
-                && key.found.audience.watched
+                && let is_watched = key.found.audience.watched
+                && (is_watched || key.is_new && key.found.exists())
                 && key.changed
             {
+                key.is_new = false;
                 key.keep_pages();
                 key.hand_in(name, self.parts.entry(key.shard).or_default());
-                let kept = key.found.len as usize;
-                self.count(kept)?;
+                let kept = if is_watched { key.found.len } else { 0 };
+                self.count(kept as usize)?;
             }
         }
         Ok(())

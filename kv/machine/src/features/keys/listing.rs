@@ -9,7 +9,7 @@ use crate::formats::value;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Response, Sieve};
-use kv_redis::{Reply, database};
+use kv_redis::{Now, Reply, database};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 
@@ -19,11 +19,11 @@ const SCAN_BYTES: usize = 1 << 20;
 const COUNTED_DEADLINES: usize = 16 << 10;
 
 /// One step of a scan. All keys that share a place are in the same step, so the next place is a
-/// complete cursor.
+/// complete cursor. `locked_at` is the time of a key's lock: it does not expire after that.
 pub(crate) fn scan(
     shards: &Shards,
     rows: &Rows,
-    now_ms: u64,
+    (now_ms, locked_at): (u64, impl Fn(&[u8]) -> Option<Now>),
     shard: ShardId,
     from: u64,
     count: u32,
@@ -63,9 +63,9 @@ pub(crate) fn scan(
     for (row, value) in found {
         let row = row.slice(keys::COPY_LEN..);
         let head = value::head(rows, &value)?;
-        if head.lives(now)
+        if let Some(key) = keys::key_in(&row)
+            && (head.lives(now) || locked_at(key).is_some_and(|then| head.lives(then)))
             && sieve.kind.is_none_or(|kind| kind == head.value.kind())
-            && let Some(key) = keys::key_in(&row)
             && database::of(key) == sieve.database
         {
             keys.push(Bytes::copy_from_slice(key));

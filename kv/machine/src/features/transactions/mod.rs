@@ -83,6 +83,12 @@ impl Transactions {
         Locked(self.tables.get(&shard).map(|table| &table.keys))
     }
 
+    /// The time at which a key was locked, if it is.
+    pub(crate) fn locked_at(&self, shard: ShardId, key: &[u8]) -> Option<kv_redis::Now> {
+        let table = self.tables.get(&shard)?;
+        Some(table.locks.get(table.keys.get(key)?)?.0.now())
+    }
+
     /// The keys that a write to a served shard has to wait for, if one of them is locked.
     pub(crate) fn awaited(
         &self,

@@ -1,7 +1,7 @@
 //! The SUBSCRIBEs that a server has read, and that are not in its registry yet.
 
 use kv_redis::channels::{Filter, Message, matching};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use world::clock::{Duration, Instant, now};
 
 /// How the names of the channels of keyspace notifications begin.
@@ -17,6 +17,8 @@ struct Announcement {
 #[derive(Default)]
 pub(in crate::redis) struct Announcements {
     all: BTreeMap<u64, Announcement>,
+    /// Those that wait only for the cluster, and so end within the time of a command.
+    begun: BTreeSet<u64>,
     last: u64,
 }
 
@@ -33,7 +35,12 @@ impl Announcements {
         self.last
     }
 
+    pub(super) fn begin(&mut self, number: u64) {
+        self.begun.insert(number);
+    }
+
     pub(super) fn remove(&mut self, number: u64) {
+        self.begun.remove(&number);
         self.all.remove(&number);
     }
 
@@ -51,15 +58,17 @@ impl Announcements {
         newest.take_while(move |one| one.since.elapsed() < time)
     }
 
-    /// Whether one up to a number, and younger than a time, is for this message.
+    /// Whether one up to a number, which has begun or is younger than a time, is for this message.
     pub(in crate::redis) fn want(&self, among: (u64, Duration), message: &Message) -> bool {
-        self.recent(among).any(|one| {
+        let begun = self.begun.range(..=among.0).map(|number| &self.all[number]);
+        self.recent(among).chain(begun).any(|one| {
             let mut filters = matching(&one.filters, &message.channel, message.sharded);
             filters.next().is_some()
         })
     }
 
-    /// Whether one of those is for keyspace notifications, or for `any` message.
+    /// Whether one up to a number, and younger than a time, is for keyspace notifications, or
+    /// for `any` message.
     pub(in crate::redis) fn want_some(&self, among: (u64, Duration), any: bool) -> bool {
         self.recent(among).any(|one| any || one.is_about_keys)
     }

@@ -37,6 +37,13 @@ pub(super) struct Hub {
 /// A SUBSCRIBE that was read, until it is in the registry.
 pub(super) struct Announced(Arc<Hub>, u64);
 
+impl Announced {
+    /// No other command of its connection is before it any more.
+    pub(super) fn begin(&self) {
+        self.0.registry().announced.begin(self.1);
+    }
+}
+
 impl Drop for Announced {
     fn drop(&mut self) {
         self.0.registry().announced.remove(self.1);
@@ -115,6 +122,7 @@ impl Hub {
                     .collect()
             };
             if !due.is_empty() {
+                world::mark!("pubsub: a change is sent to its shards");
                 listens.send(errand(&due), 0);
             }
             tokio::select! {

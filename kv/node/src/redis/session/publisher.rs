@@ -64,7 +64,11 @@ impl Sends {
     /// The error: a subscriber would miss a message, and the command's time is over.
     async fn wait(mut self, hub: &Hub, store: &Store) -> Result<(), Reply> {
         let _ = timeout(JOINING, hub.until(|registry| !self.may_be_wanted(registry))).await;
-        let _ = timeout(WAITING, hub.until(|registry| !self.is_wanted(registry))).await;
+        let is_unwanted = || hub.until(|registry| !self.is_wanted(registry));
+        if timeout(WAITING, is_unwanted()).await.is_err() {
+            // By now only those count that have begun.
+            store.in_time(is_unwanted()).await?;
+        }
         self.since = now();
         for message in &self.messages {
             let [joined, left] = hub.registry().last_changes(message);

@@ -171,6 +171,7 @@ impl Session {
         let announced =
             (self.announced.take()).unwrap_or_else(|| hub.announce(new.iter().cloned()));
         let command = async move {
+            announced.begin();
             let join = async {
                 let shards = store.shards().await?;
                 let registered = hub.change(|all| all.join(&mailbox, new.clone(), shards));

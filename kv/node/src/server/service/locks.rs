@@ -6,6 +6,8 @@ use super::KvService;
 use crate::server::served::Served;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use kv_client::api::{Op, Response};
 use kv_client::step::{Obstacle, Step, Stepped};
 use kv_client::txn::{Call, TxnId, check_keys};
@@ -119,11 +121,14 @@ impl KvService {
             Ok((Answer::Locked(keys), _charge)) => keys,
             other => return Served::of_read(other),
         };
-        for key in keys {
+        // In all lines at once: one after the other, it would wait for newer locks too.
+        let passes = |key| async move {
             let place = self.wakeup.line().join((0, 0), vec![key], Intent::Use);
-            if !place.turn(start + deadline / 2).await {
-                return Response::Busy.into();
-            }
+            place.turn(start + deadline / 2).await
+        };
+        let all: FuturesUnordered<_> = keys.into_iter().map(passes).collect();
+        if !all.all(std::future::ready).await {
+            return Response::Busy.into();
         }
         Served::of_read(
             self.read(query, deadline.saturating_sub(start.elapsed()), watch)
