@@ -2,6 +2,7 @@
 
 use kv_client::api::{GROUP_CHANNEL, ShardState};
 use kv_redis::Reply;
+use kv_thresholds::Threshold;
 use sim_tests::sim::redis::command;
 use sim_tests::sim::{KvCluster, KvOptions, RedisPort};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -73,6 +74,7 @@ impl Acks {
 /// Its group leaves, so it is in no configuration while it serves the shard.
 #[madsim::test]
 async fn no_client_feels_a_long_move() {
+    Threshold::AnswerChunks.lower(1);
     let cluster = filled(200, 2000, 4 << 10).await;
     let ports = [RedisPort::Cluster, RedisPort::Proxy];
     let acks = ports.map(|_| Acks::default());
@@ -116,6 +118,23 @@ async fn no_client_feels_a_long_move() {
         let silence = acks.longest_silence(since);
         assert!(silence <= SILENCE, "{port:?}: {silence:?}");
     }
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn short_chunks_share_their_round_trips() {
+    let cluster = filled(200, 2000, 4 << 10).await;
+    let answers = Arc::new(Mutex::new(0));
+    let counted = answers.clone();
+    set_judge(Some(Box::new(move |passing| {
+        let is_reply = passing.kind == Kind::Reply && passing.channel == GROUP_CHANNEL;
+        *lock(&counted) += usize::from(is_reply && passing.size > 1000);
+        Verdict::Pass
+    })));
+    let left = cluster.leave(&[1]).await;
+    cluster.left(1, left).await;
+    let answers = *lock(&answers);
+    assert!((7..=14).contains(&answers), "{answers} for 100 chunks");
     cluster.nodes.finish().await;
 }
 

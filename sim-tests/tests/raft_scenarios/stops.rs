@@ -83,6 +83,30 @@ async fn a_rolling_restart_is_not_felt() {
     .await;
 }
 
+/// The leader is suspended in the middle of its handover, and cut off.
+#[madsim::test]
+async fn a_stop_ends_although_its_handover_does_not() {
+    scenario(RaftOptions::default(), |c| async move {
+        c.agree(b"before", LONG).await;
+        let leader = c.wait_leader(&c.ids()).await;
+        let (nodes, key) = (c.nodes.clone(), c.key(leader));
+        c.isolate(&[leader]);
+        let stop = tokio::spawn(async move { nodes.stop(key).await });
+        millis(5).await;
+        c.nodes.pause(key);
+        millis(5000).await;
+        c.nodes.resume(key);
+        let stopped = tokio::time::timeout(Duration::from_secs(1), stop).await;
+        stopped.expect("its time is over").expect("it stops");
+        let marks = sim_tests::sim::trace::marks();
+        assert!(marks.contains_key("transfer: not complete when the server stops"));
+        c.rejoin(&[leader]);
+        c.start(leader);
+        heal_and_settle(&c).await;
+    })
+    .await;
+}
+
 /// The leader's disk hangs. Its followers have everything, so it hands over two election timeouts
 /// after the first write that gets stuck, long before it would step down.
 #[madsim::test]

@@ -111,10 +111,12 @@ impl KvMachine {
                 num,
                 ref from,
                 by,
+                level,
             } => Answer::Pull(match answers::asked_for(&self.shards, shard, num, by) {
-                Ok(row) => self
-                    .moves
-                    .send(&self.shards, rows, now_ms, shard, row, from)?,
+                Ok(row) => {
+                    self.moves
+                        .send(&self.shards, rows, now_ms, shard, row, (from, level))?
+                }
                 Err(refusal) => refusal,
             }),
             Query::Arrivals => Answer::Arrivals(answers::arrivals(&self.shards, now_ms)),

@@ -74,17 +74,25 @@ pub(crate) fn sent_rows(
     max_rows: usize,
     max_bytes: usize,
 ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-    let end = if level >= 3 { u8::MAX } else { DELETIONS };
-    let parts = [
-        (here.generation(), DEADLINES + 1, SESSIONS),
-        (here.incarnation, SESSIONS, end),
-    ];
+    let ends: &[(u8, &[u8])] = match level {
+        ..3 => &[(SESSIONS, &[DELETIONS])],
+        // In one step, so that a level that rises meanwhile brings all subscriptions or none.
+        _ if feed::is_beyond(rows, (shard, here.incarnation), level)? => &[
+            (SESSIONS, &[keys::FEED, feed::LEASE]),
+            (keys::FEED + 1, &[u8::MAX]),
+        ],
+        _ => &[(SESSIONS, &[u8::MAX])],
+    };
+    let others = ends
+        .iter()
+        .map(|&(first, end)| (here.incarnation, first, end));
+    let parts = std::iter::once((here.generation(), DEADLINES + 1, &[SESSIONS][..])).chain(others);
     let mut found: Vec<(Bytes, Bytes)> = Vec::new();
     let size = |(key, value): &(Bytes, Bytes)| key.len() + value.len();
     for (number, first, end) in parts {
         let prefix = keys::copy(shard, number);
         let start = [&prefix[..], from.max(&[first][..])].concat();
-        let end = [&prefix[..], &[end]].concat();
+        let end = [&prefix[..], end].concat();
         let space = max_bytes.saturating_sub(found.iter().map(size).sum());
         let mut more = rows.range(&start, &end, max_rows - found.len(), space)?;
         // A range has its first row, however long that is.
@@ -198,7 +206,7 @@ pub(crate) fn check_row(
             if level >= 3 && row.key.len() == 9 && u64::from_row(&row.value).is_ok() => {}
         Some(&keys::LEDGER) if level >= 3 && ledger::is_sound(&row.key, &row.value) => {}
         Some(&keys::TRANSACTIONS) if level >= 3 && txn::is_sound(&row.key, &row.value) => {}
-        Some(&keys::FEED) if level >= 3 && feed::is_sound(&row.key, &row.value) => {}
+        Some(&keys::FEED) if level >= 3 && feed::is_sound(&row.key, &row.value, level) => {}
         _ => return Err("a row of no known kind".to_owned()),
     }
     Ok(())

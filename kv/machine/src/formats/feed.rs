@@ -6,16 +6,20 @@
 //!   copy │ 77 │ 02 │ since u64                  the Extent of its queue
 //!   copy │ 77 │ 03 │ since u64 │ Filter         a number of subscribers
 //!   copy │ 77 │ 04 │ since u64 │ ordinal u64    a Piece of an entry
+//!   copy │ 77 │ 05 │ since u64 │ ordinal u64    a Shared value, by its first event
+//!   copy │ 77 │ 06 │ since u64 │ hash u64       that ordinal, for the latest one of a key
 //! ```
+//!
+//! The last two exist from level 4 on.
 
-use super::keys::{self, FEED};
+use super::keys::{self, COPY_LEN, FEED};
 use super::row::{Row, row};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::feed::{Entry, Setting, Topic};
 use kv_redis::channels::Filter;
 use kv_thresholds::Threshold;
-use raft::store::Rows;
+use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};
 use world::codec::{decode, encode, try_decode};
 
@@ -24,6 +28,18 @@ pub(crate) const LEASE: u8 = 1;
 pub(crate) const EXTENT: u8 = 2;
 pub(crate) const FILTER: u8 = 3;
 pub(crate) const PIECE: u8 = 4;
+pub(crate) const SHARED: u8 = 5;
+pub(crate) const LATEST: u8 = 6;
+
+/// The prefix of a copy, and the version at which a subscription began there.
+#[derive(Clone, Copy)]
+pub(crate) struct Name(pub(crate) [u8; COPY_LEN], pub(crate) u64);
+
+impl Name {
+    pub(crate) fn row(self, kind: u8, rest: &[u8]) -> Vec<u8> {
+        [&self.0[..], &[FEED, kind], &self.1.to_be_bytes(), rest].concat()
+    }
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Lease {
@@ -55,22 +71,36 @@ row!(Extent, "the extent of a feed");
 pub(crate) struct Piece<B> {
     /// The copy's time at which it was appended.
     pub(crate) time_ms: u64,
-    /// The entry ends with it.
-    pub(crate) is_last: bool,
+    pub(crate) next: Next,
     pub(crate) bytes: B,
 }
 
-/// The rows of an entry.
-pub(crate) fn pieces(entry: &Entry, time_ms: u64) -> Vec<Bytes> {
+/// What follows a piece. The first two are encoded like the `bool` of level 3.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Next {
+    /// Another piece of its entry.
+    Piece,
+    /// The next entry.
+    Entry,
+    /// The same. This entry is a put whose value is the first `len` bytes of a [`Shared`] one.
+    Value { shared: u64, len: u32 },
+}
+
+/// The longest value of a key that has grown by appends. Each of their events has a part of it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Shared<B> {
+    /// The hash of the key. Keys with the same one at most take turns at being the latest.
+    pub(crate) hash: u64,
+    /// The ordinal of the last row that needs it.
+    pub(crate) last: u64,
+    pub(crate) value: B,
+}
+
+/// The bytes of an entry, as they are divided among rows.
+pub(crate) fn pieces(entry: &Entry) -> Vec<Bytes> {
     let (mut rest, mut pieces) = (encode(entry), Vec::new());
     while !rest.is_empty() {
-        let bytes = rest.split_to(rest.len().min(Threshold::FeedPiece.get()));
-        let is_last = rest.is_empty();
-        pieces.push(encode(&Piece {
-            time_ms,
-            is_last,
-            bytes,
-        }));
+        pieces.push(rest.split_to(rest.len().min(Threshold::FeedPiece.get())));
     }
     pieces
 }
@@ -79,12 +109,17 @@ pub(crate) fn piece(row: &[u8]) -> Option<Piece<&[u8]>> {
     try_decode(row).ok()
 }
 
+pub(crate) fn shared(row: &[u8]) -> Option<Shared<&[u8]>> {
+    try_decode(row).ok()
+}
+
 pub(crate) enum Parsed {
     Setting(Setting),
     Lease(u64, Lease),
     Extent(u64, Extent),
     Filter(u64, Filter, u64),
-    Piece,
+    /// A row of a queue, and the level from which on it exists.
+    Queued(u32),
 }
 
 /// `key` is without the prefix of the copy.
@@ -98,14 +133,30 @@ pub(crate) fn parse(key: &[u8], value: &[u8]) -> Option<Parsed> {
         (LEASE, 0) => Parsed::Lease(since, Lease::from_row(value).ok()?),
         (EXTENT, 0) => Parsed::Extent(since, Extent::from_row(value).ok()?),
         (FILTER, _) => Parsed::Filter(since, decode(rest)?, u64::from_row(value).ok()?),
-        (PIECE, 8) if piece(value).is_some() => Parsed::Piece,
+        (PIECE, 8) => match piece(value)?.next {
+            Next::Piece | Next::Entry => Parsed::Queued(3),
+            Next::Value { .. } => Parsed::Queued(4),
+        },
+        (SHARED, 8) if shared(value).is_some() => Parsed::Queued(4),
+        (LATEST, 8) if u64::from_row(value).is_ok() => Parsed::Queued(4),
         _ => return None,
     })
 }
 
-/// Whether a row that another group sends can be read. `key` is without the prefix of the copy.
-pub(crate) fn is_sound(key: &[u8], value: &[u8]) -> bool {
-    parse(key, value).is_some()
+/// Whether a group of this level can read a row that another one sends. `key` is without the prefix
+/// of the copy.
+pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
+    parse(key, value).is_some_and(|row| !matches!(row, Parsed::Queued(from) if from > level))
+}
+
+/// Whether the feed of a copy has rows that a group of this level cannot read.
+pub(crate) fn is_beyond(
+    rows: &Rows,
+    (shard, incarnation): (ShardId, ConfigNum),
+    level: u32,
+) -> Result<bool, StoreError> {
+    let key = |kind| [&keys::copy(shard, incarnation)[..], &[FEED, kind]].concat();
+    Ok(level < 4 && !rows.range(&key(SHARED), &key(LATEST), 1, 1)?.is_empty())
 }
 
 /// Deletes the feed of a copy that is not served, unread.

@@ -113,6 +113,8 @@ pub enum Query {
         from: Position,
         /// The group that asks, and its bootstrap id.
         by: (GroupId, u128),
+        /// Its feature level.
+        level: u32,
     },
     /// How far the shards are that arrive in rounds. Answered with a list of [`Arriving`].
     Arrivals,

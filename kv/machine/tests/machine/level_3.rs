@@ -369,6 +369,18 @@ fn the_bytes_of_rounds() {
     }
     let reply = MoveReply::Delta(delta(Next::At(Position::start(1, 3)))).to_bytes();
     assert_eq!(hex(&reply), "0a010200020161010162016300ac0200010300");
+    let deltas = MoveReply::Deltas(vec![delta(Next::At(Position::start(1, 3)))]).to_bytes();
+    assert_eq!(hex(&deltas), "0b01010200020161010162016300ac0200010300");
+    let (at, level) = (from.clone(), 4);
+    let request = MoveRequest::CopyAt {
+        shard,
+        from: at,
+        level,
+    };
+    assert_eq!(
+        hex(&postcard::to_stdvec(&request).expect("plain data")),
+        "060901020004"
+    );
     let request = postcard::to_stdvec(&MoveRequest::Copy { shard, from }).expect("plain data");
     assert_eq!(hex(&request), "0509010200");
     assert_eq!(keys::journal(4, 1), 0x4000_0000_0000_0401);

@@ -38,6 +38,11 @@ impl Cluster {
         &mut self.groups[self.owner].0
     }
 
+    pub fn raise(&mut self, group: usize, level: u32) {
+        done(&mut self.groups[group].0, &Command::Level { level });
+        self.groups[group].1 = level;
+    }
+
     pub fn enter(&mut self, owner: usize) {
         self.config += 1;
         let enter = Command::Enter(Enter {

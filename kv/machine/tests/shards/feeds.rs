@@ -6,6 +6,7 @@ use kv_client::api::{Op, Response};
 use kv_client::feed::{Call, Entry, Errand, Event, Position, Setting, Told, Topic};
 use kv_machine::command::Command;
 use kv_machine::query::Query;
+use kv_machine::rounds::Turn;
 use kv_redis::Reply;
 use kv_redis::channels::{Classes, Filter, Kind};
 use world::codec::decode;
@@ -360,4 +361,122 @@ fn notifications_have_the_names_and_the_order_of_redis() {
         run(&mut cluster, lines);
         assert_eq!(server.read(cluster.owner()).join(" "), events, "{lines}");
     }
+}
+
+/// Appends ten bytes to `k`, so many times. Returns the events.
+fn appends(cluster: &mut Cluster, count: usize) -> Vec<String> {
+    let append = |n| {
+        run(cluster, &format!("append k {n:010}"));
+        let Reply::Bulk(value) = cluster.redis(None, "get k") else {
+            panic!("it was written");
+        };
+        format!("k={}", value.escape_ascii())
+    };
+    (0..count).map(append).collect()
+}
+
+#[test]
+fn the_events_of_appends_take_space_in_proportion_to_their_number() {
+    let mut cluster = Cluster::new(&[4, 4], 1000);
+    let mut reader = Reader::of(&mut cluster, "");
+    let written = appends(&mut cluster, 1600);
+    let bytes = cluster.owner().members[0].rows.bytes();
+    assert!(bytes < 1600 * 80, "{bytes}");
+    cluster.move_to(1);
+    cluster.owner().restart(0);
+    assert!(reader.read(cluster.owner()) == written);
+}
+
+#[test]
+fn a_value_that_grows_anew_leaves_the_earlier_events_as_they_were() {
+    let mut cluster = Cluster::new(&[4], usize::MAX);
+    let mut reader = Reader::of(&mut cluster, "");
+    let mut written = appends(&mut cluster, 20);
+    run(&mut cluster, "set k other");
+    written.push("k=other".into());
+    written.extend(appends(&mut cluster, 30));
+    assert_eq!(reader.read(cluster.owner()), written);
+}
+
+#[test]
+fn a_shared_value_goes_with_the_last_event_that_needs_it() {
+    let mut cluster = Cluster::new(&[4], usize::MAX);
+    let renewed = Reader::of(&mut cluster, "");
+    run(&mut cluster, "set k 0; del k; set k 0");
+    let pass = |cluster: &mut Cluster| {
+        let group = cluster.owner();
+        group.commit(&Command::Trim, HOUR_MS * 3 / 4);
+        Reader::join(group, renewed.0.clone())
+    };
+    (0..2).for_each(|_| _ = pass(&mut cluster));
+    let size = |cluster: &mut Cluster| cluster.owner().members[0].rows.len();
+    let empty = size(&mut cluster);
+    appends(&mut cluster, 30);
+    // The older events of one value are trimmed, and then all those of a former one.
+    for lines in ["append k x", "set k 1", "del k"] {
+        let mut reader = pass(&mut cluster);
+        run(&mut cluster, lines);
+        reader.read(cluster.owner());
+        let written = appends(&mut cluster, 30);
+        cluster.owner().commit(&Command::Trim, HOUR_MS / 8);
+        let later = reader.clone();
+        later.renew(cluster.owner());
+        cluster.owner().commit(&Command::Trim, HOUR_MS / 2);
+        later.renew(cluster.owner());
+        assert_eq!(reader.read(cluster.owner()), written, "{lines}");
+    }
+    (0..2).for_each(|_| _ = pass(&mut cluster));
+    assert_eq!(size(&mut cluster), empty);
+}
+
+#[test]
+fn a_shard_with_shared_values_waits_for_a_new_owner_of_level_3() {
+    let mut cluster = Cluster::new(&[4, 3], 300);
+    let mut reader = Reader::of(&mut cluster, "");
+    let written = appends(&mut cluster, 30);
+    cluster.enter(1);
+    assert!(!cluster.step(1));
+    assert_eq!(cluster.owner().accepts(), [0]);
+    cluster.raise(1, 4);
+    cluster.hand_over(1);
+    assert_eq!(reader.read(cluster.owner()), written);
+}
+
+#[test]
+fn a_frozen_one_arrives_with_all_its_events_or_with_a_gap() {
+    let mut gaps = 0;
+    for rises_after in 0..12 {
+        let mut cluster = Cluster::new(&[4, 3], 1);
+        let mut reader = Reader::of(&mut cluster, "k");
+        run(&mut cluster, "mset a 1 b 2 c 3; rpush list 1");
+        cluster.enter(1);
+        assert!(cluster.step(1));
+        // They come between the look that allows the freeze and its entry.
+        let written = appends(&mut cluster, 30);
+        let (shard, num, attempt, round, last) = (0, 2, 1, 1, true);
+        done(
+            cluster.owner(),
+            &Command::Turn(Turn {
+                shard,
+                num,
+                attempt,
+                round,
+                last,
+            }),
+        );
+        (0..rises_after).for_each(|_| _ = cluster.step(1));
+        cluster.raise(1, 4);
+        cluster.hand_over(1);
+        assert_eq!(
+            cluster.redis(None, "exists a b c k list"),
+            Reply::Integer(5)
+        );
+        let seen = reader.read(cluster.owner());
+        gaps += usize::from(seen != written);
+        assert!(
+            seen == written || seen == ["compacted"],
+            "{rises_after}: {seen:?}"
+        );
+    }
+    assert!((1..12).contains(&gaps), "{gaps}");
 }

@@ -264,6 +264,7 @@ fn a_new_owner_that_asks_again_after_the_freeze_gets_the_last_round() {
             num: 2,
             from,
             by: (2, 2),
+            level: 3,
         };
         let PullReply::Delta(delta) = cluster.owner().ask(&copy) else {
             panic!("it is frozen");

@@ -181,7 +181,8 @@ impl World {
             MoveRequest::Size { .. } => MoveReply::Size(group.ask(&query)),
             MoveRequest::Pull { shard, .. }
             | MoveRequest::PullAt { shard, .. }
-            | MoveRequest::Copy { shard, .. } => {
+            | MoveRequest::Copy { shard, .. }
+            | MoveRequest::CopyAt { shard, .. } => {
                 match plan::pulled(group.ask(&query), *shard, ask.num) {
                     Ok(answer) => answer,
                     Err(freeze) => {

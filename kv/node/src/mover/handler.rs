@@ -4,10 +4,13 @@ use super::plan::{self, Step};
 use super::wire::{GroupRef, MoveCall, MoveReply, MoveRequest};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_machine::KvMachine;
+use kv_machine::chunk::CHUNK_BYTES;
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
 use kv_machine::query::{Answer, PendingWork, PullReply, Query};
+use kv_machine::rounds::{Delta, Next};
 use kv_machine::wakeup::Wakeup;
+use kv_thresholds::Threshold;
 use raft::Replica;
 use raft::protocol::NodeId;
 use raft::replica::ProposeError;
@@ -52,14 +55,50 @@ impl MoveHandler<'_> {
         if known && !leads {
             world::mark!("mover: a member that does not lead answers");
         }
-        if let (MoveReply::Delta(delta), MoveRequest::Copy { shard, .. }) = (&answer, &ask.request)
+        if let (
+            MoveReply::Delta(delta),
+            MoveRequest::Copy { shard, .. } | MoveRequest::CopyAt { shard, .. },
+        ) = (&answer, &ask.request)
         {
             self.wakeup.brake().sent(*shard, delta);
         }
-        if known || leads {
-            return answer;
+        match answer {
+            MoveReply::Delta(first) if leads => self.read_on(&ask, first).await,
+            answer if known || leads => answer,
+            _ => self.leader(self.replica.leader().0),
         }
-        self.leader(self.replica.leader().0)
+    }
+
+    /// Adds the next rows of a round, so that short chunks do not take a round trip each.
+    async fn read_on(&self, ask: &MoveCall, first: Delta) -> MoveReply {
+        let MoveRequest::CopyAt { shard, level, .. } = ask.request else {
+            return MoveReply::Delta(first);
+        };
+        let (num, by) = (ask.num, (ask.from.group, ask.from.uid));
+        let (mut bytes, mut next, mut deltas) = (first.bytes(), first.next.clone(), vec![first]);
+        while let Next::At(from) = next
+            && plan::may_ask_early(&from)
+            && deltas.len() < Threshold::AnswerChunks.get()
+            && bytes < CHUNK_BYTES / 2
+        {
+            let query = Query::Copy {
+                shard,
+                num,
+                from: from.clone(),
+                by,
+                level,
+            };
+            match self.query(&query).await {
+                Ok(PullReply::Delta(delta)) if delta.from == from => {
+                    world::mark!("round: an answer has several chunks");
+                    self.wakeup.brake().sent(shard, &delta);
+                    (bytes, next) = (bytes + delta.bytes(), delta.next.clone());
+                    deltas.push(delta);
+                }
+                _ => break,
+            }
+        }
+        MoveReply::Deltas(deltas)
     }
 
     fn leader(&self, leader: Option<NodeId>) -> MoveReply {
@@ -91,7 +130,8 @@ impl MoveHandler<'_> {
             MoveRequest::Size { .. } => Ok(MoveReply::Size(self.query(&query).await?)),
             MoveRequest::Pull { shard, .. }
             | MoveRequest::PullAt { shard, .. }
-            | MoveRequest::Copy { shard, .. } => {
+            | MoveRequest::Copy { shard, .. }
+            | MoveRequest::CopyAt { shard, .. } => {
                 let reply: PullReply = self.query(&query).await?;
                 let command = match plan::pulled(reply, *shard, ask.num) {
                     Ok(answer) => return Ok(answer),
@@ -102,9 +142,9 @@ impl MoveHandler<'_> {
                     }
                     Err(command) => command,
                 };
-                match (command, &ask.request) {
-                    (command, MoveRequest::Copy { .. }) => self.propose(command).await?,
-                    _ => self.freeze_plain(*shard, ask.num, &query).await?,
+                match ask.request.is_copy() {
+                    true => self.propose(command).await?,
+                    false => self.freeze_plain(*shard, ask.num, &query).await?,
                 }
                 let reply: PullReply = self.query(&query).await?;
                 plan::pulled(reply, *shard, ask.num).map_err(|_| MoveReply::Busy)

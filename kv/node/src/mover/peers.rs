@@ -137,10 +137,11 @@ impl Peers {
         num: ConfigNum,
         request: MoveRequest,
     ) -> Result<MoveReply, String> {
-        let lane = if matches!(
-            request,
-            MoveRequest::Pull { .. } | MoveRequest::PullAt { .. } | MoveRequest::Copy { .. }
-        ) {
+        let lane = if request.is_copy()
+            || matches!(
+                request,
+                MoveRequest::Pull { .. } | MoveRequest::PullAt { .. }
+            ) {
             Lane::Bulk
         } else {
             Lane::Talk

@@ -4,6 +4,7 @@ use super::plan;
 use super::wire::{MoveReply, MoveRequest};
 use super::work::{Pause, Work};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use futures_util::future::join_all;
 use kv_machine::chunk::CHUNK_BYTES;
 use kv_machine::command::{Ack, Command};
 use kv_machine::inspect::inspect;
@@ -14,14 +15,14 @@ use std::sync::Arc;
 use tracing::{debug, info, warn};
 
 impl Work {
-    /// Fetches the rows at a position. Returns the command that stores them.
+    /// Fetches the rows at a position. Returns the commands that store them: one or more.
     async fn fetch(
         &self,
         shard: ShardId,
         num: ConfigNum,
         from: GroupId,
         position: Position,
-    ) -> Result<Command, String> {
+    ) -> Result<Vec<Command>, String> {
         for asked in plan::requests(shard, &position, self.mover.wakeup.level()) {
             let request = asked.clone();
             let answer = self.mover.peers.ask(self.me(), from, num, request).await;
@@ -32,7 +33,7 @@ impl Work {
                     from,
                     "its rows had arrived, and were lost with the majority of this group"
                 );
-                return Ok(plan::salvage(shard, num, position));
+                return Ok(vec![plan::salvage(shard, num, position)]);
             }
             let answer = answer?;
             let said = match &answer {
@@ -42,8 +43,10 @@ impl Work {
                 MoveReply::Refused(why) => return Err(why.clone()),
                 _ => "its owner cannot send it now",
             };
-            let command = plan::answered(&asked, num, answer).pop();
-            return command.ok_or_else(|| said.to_owned());
+            let commands = Some(plan::answered(&asked, num, answer));
+            return commands
+                .filter(|all| !all.is_empty())
+                .ok_or_else(|| said.to_owned());
         }
         Err("its owner does not know the request".to_owned())
     }
@@ -137,15 +140,20 @@ impl Work {
             self.check_space(shard, 0)?;
             self.fetch(shard, num, from, position).await
         };
-        let mut command = fetch(position).await?;
+        let mut commands = fetch(position).await?;
         loop {
-            let next = plan::next_position(&command);
-            let wakeup = plan::wakeup(&command);
+            let next = commands.last().and_then(plan::next_position);
+            let wakeup = commands.last().and_then(plan::wakeup);
             let work = self.clone();
             // In a Tokio task of its own: after the last rows the mover aborts this migration task,
             // and the old owner must still be notified.
             let installing = world::sync::spawn(async move {
-                let ack = work.mover.propose(command).await?;
+                // One that overtakes another is refused, and so are all behind it.
+                let proposed = commands.into_iter().map(|one| work.mover.propose(one));
+                let mut acks = join_all(proposed).await.into_iter();
+                let ack = acks
+                    .find(|ack| *ack != Ok(Ack::Done))
+                    .unwrap_or(Ok(Ack::Done))?;
                 if let Some(request) = wakeup.filter(|_| ack == Ack::Done) {
                     let _ = work.mover.peers.ask(work.me(), from, num, request).await;
                 }
@@ -160,7 +168,7 @@ impl Work {
                 // The caller starts again at the present position.
                 Ack::Refused(reason) => return Err(reason),
             }
-            command = match (fetched, next) {
+            commands = match (fetched, next) {
                 (Some(fetched), _) => fetched?,
                 (None, Some(next)) => fetch(next).await?,
                 (None, None) => return Ok(()),

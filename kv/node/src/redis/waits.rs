@@ -188,6 +188,7 @@ impl Place<'_> {
 
     /// The try after this turn has found nothing.
     pub(super) fn found_nothing(&self, turn: Vec<Presence>) {
+        world::mark!("blocked: a try finds nothing");
         let mut before = turn.into_iter();
         self.each_line(|_, line| line.exhausted = before.next().unwrap_or(UNSEEN));
     }

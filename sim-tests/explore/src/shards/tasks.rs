@@ -112,7 +112,8 @@ impl Model {
             MoveRequest::Arrived { .. } | MoveRequest::Size { .. } => return Ok(Vec::new()),
             MoveRequest::Pull { shard, .. }
             | MoveRequest::PullAt { shard, .. }
-            | MoveRequest::Copy { shard, .. } => {
+            | MoveRequest::Copy { shard, .. }
+            | MoveRequest::CopyAt { shard, .. } => {
                 let pulled: PullReply = self.groups.ask(state, &query)?;
                 match plan::pulled(pulled, *shard, ask.num) {
                     Ok(answer) => return self.rows(asks, *shard, ask, answer),

@@ -85,7 +85,9 @@ impl Model {
                     }
                     MoveRequest::Pull { shard, .. } => format!("Pull {shard}, the rest"),
                     MoveRequest::PullAt { shard, level, .. } => format!("Pull {shard} at {level}"),
-                    MoveRequest::Copy { shard, from } => format!("Copy {shard} {}", at(from)),
+                    MoveRequest::Copy { shard, from } | MoveRequest::CopyAt { shard, from, .. } => {
+                        format!("Copy {shard} {}", at(from))
+                    }
                     MoveRequest::Installed { shards } => format!("Installed {shards:?}?"),
                     MoveRequest::Arrived { shards } => format!("Arrived {shards:?}"),
                     MoveRequest::Size { shard } => format!("Size of {shard}?"),

@@ -166,6 +166,7 @@ impl Groups {
             num,
             from,
             by,
+            level: 3,
         }) {
             PullReply::Freeze => (old, Command::Freeze { shard, num }),
             PullReply::Delta(delta) => (

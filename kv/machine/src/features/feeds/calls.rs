@@ -168,7 +168,7 @@ impl Feeds {
         self.announce(
             rows,
             (shard, now_ms),
-            vec![(vec![since], Entry::Listening(number))],
+            vec![(vec![since], Entry::Listening(number), None)],
         )?;
         Ok(Told::Done)
     }

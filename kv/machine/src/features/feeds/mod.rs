@@ -143,15 +143,17 @@ impl Feeds {
         (shard, now_ms): (ShardId, u64),
         entries: Vec<Addressed>,
     ) -> Result<(), StoreError> {
-        for (readers, entry) in entries {
+        for (readers, entry, grown) in entries {
             world::mark!("feed: an event is stored");
-            let pieces = pieces(&entry, now_ms);
+            let pieces = pieces(&entry);
             for since in readers {
                 self.appended += pieces.len();
                 self.totals
                     .change(&mut self.copies, (shard, since), |subscription| {
                         self.wakeup.bells().ring(&subscription.lease.topic);
-                        subscription.queue.push(rows, &pieces, now_ms)
+                        subscription
+                            .queue
+                            .push(rows, (&pieces, grown.as_ref()), now_ms)
                     })?;
             }
         }

@@ -1,10 +1,23 @@
 //! The entries of one subscription, in rows with consecutive ordinals.
+//!
+//! Each event of an append has the key's whole value, so a row for each would cost the square of
+//! their number. They name a length in one [`Shared`] value instead, which goes with the last.
 
-use crate::formats::feed::{Extent, piece};
+use crate::formats::feed::{EXTENT, Extent, LATEST, Name, Next, PIECE, Piece, SHARED, Shared};
+use crate::formats::feed::{piece, shared};
 use crate::formats::row::Row;
 use bytes::Bytes;
+use kv_client::feed::{Entry, Event};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
+use world::codec::{decode, encode};
+
+/// A value that begins with the former one of its key.
+pub(crate) struct Grown {
+    /// The hash of the key.
+    pub(super) hash: u64,
+    pub(super) value: Bytes,
+}
 
 fn missing(rows: &Rows) -> StoreError {
     rows.damaged("a row of a feed is missing or unreadable")
@@ -28,8 +41,7 @@ impl Default for Room {
 }
 
 pub(super) struct Queue {
-    /// The key of the extent's row, and the prefix of the others.
-    pub(super) keys: (Vec<u8>, Vec<u8>),
+    pub(super) name: Name,
     pub(super) extent: Extent,
 }
 
@@ -52,24 +64,99 @@ impl Queue {
         (self.extent.floor..=self.extent.end).contains(&ordinal)
     }
 
-    fn key(&self, ordinal: u64) -> Vec<u8> {
-        [&self.keys.1[..], &ordinal.to_be_bytes()].concat()
+    fn key(&self, kind: u8, number: u64) -> Vec<u8> {
+        self.name.row(kind, &number.to_be_bytes())
     }
 
+    fn get(&self, rows: &Rows, kind: u8, number: u64) -> Result<Bytes, StoreError> {
+        rows.get(&self.key(kind, number))?
+            .ok_or_else(|| missing(rows))
+    }
+
+    /// Changes or deletes a row that has this value, and counts its bytes.
+    fn set(&mut self, rows: &mut Rows, key: Vec<u8>, old: Option<Bytes>, new: Option<Bytes>) {
+        let size = |row: &Option<Bytes>| row.as_ref().map_or(0, |row| key.len() + row.len()) as u64;
+        self.extent.bytes = self.extent.bytes + size(&new) - size(&old);
+        match new {
+            Some(new) => rows.known(&key, old).set(new),
+            None => drop(rows.known(&key, old).remove()),
+        }
+    }
+
+    fn store_extent(&self, rows: &mut Rows) -> Result<(), StoreError> {
+        rows.put_hot(&self.name.row(EXTENT, &[]), &self.extent.to_row())
+    }
+
+    /// Appends the pieces of an entry. That of a `grown` value lacks it.
     pub(super) fn push(
         &mut self,
         rows: &mut Rows,
-        pieces: &[Bytes],
-        now_ms: u64,
+        (pieces, grown): (&[Bytes], Option<&Grown>),
+        time_ms: u64,
     ) -> Result<(), StoreError> {
-        self.extent.oldest_ms = self.oldest_ms().unwrap_or(now_ms);
-        for piece in pieces {
-            let key = self.key(self.extent.end);
-            rows.known(&key, None).set(piece.clone());
+        self.extent.oldest_ms = self.oldest_ms().unwrap_or(time_ms);
+        for (left, bytes) in (0..pieces.len()).rev().zip(pieces) {
+            let next = match (left, grown) {
+                (1.., _) => Next::Piece,
+                (0, None) => Next::Entry,
+                (0, Some(grown)) => self.share(rows, grown)?,
+            };
+            let row = encode(&Piece {
+                time_ms,
+                next,
+                bytes,
+            });
+            self.set(rows, self.key(PIECE, self.extent.end), None, Some(row));
             self.extent.end += 1;
-            self.extent.bytes += (key.len() + piece.len()) as u64;
         }
-        rows.put_hot(&self.keys.0, &self.extent.to_row())
+        self.store_extent(rows)
+    }
+
+    /// Stores a value for the next row. If it continues the latest of its key, it replaces that.
+    fn share(&mut self, rows: &mut Rows, grown: &Grown) -> Result<Next, StoreError> {
+        let (Grown { hash, value }, last) = (grown, self.extent.end);
+        let latest = rows.get(&self.key(LATEST, *hash))?;
+        let mut continued = None;
+        if let Some(number) = latest.as_deref().map(u64::from_row).transpose()? {
+            let row = self.get(rows, SHARED, number)?;
+            let former = shared(&row).ok_or_else(|| missing(rows))?.value;
+            continued = value.starts_with(former).then_some((number, Some(row)));
+        }
+        let (number, former) = continued.unwrap_or((last, None));
+        if former.is_none() {
+            self.set(
+                rows,
+                self.key(LATEST, *hash),
+                latest,
+                Some(number.to_row().into()),
+            );
+        } else {
+            world::mark!("feed: events share a value that grows");
+        }
+        let row = encode(&Shared {
+            hash: *hash,
+            last,
+            value,
+        });
+        self.set(rows, self.key(SHARED, number), former, Some(row));
+        Ok(Next::Value {
+            shared: number,
+            len: value.len() as u32,
+        })
+    }
+
+    /// Deletes a shared value if the first row is the last that needs it.
+    fn release(&mut self, rows: &mut Rows, number: u64) -> Result<(), StoreError> {
+        let row = self.get(rows, SHARED, number)?;
+        let Shared { hash, last, .. } = shared(&row).ok_or_else(|| missing(rows))?;
+        if last == self.extent.floor {
+            self.set(rows, self.key(SHARED, number), Some(row), None);
+            let latest = rows.get(&self.key(LATEST, hash))?;
+            if latest.as_deref() == Some(&number.to_row()) {
+                self.set(rows, self.key(LATEST, hash), latest, None);
+            }
+        }
+        Ok(())
     }
 
     /// Raises the floor while the first row is older than `since_ms`, or all have more than
@@ -81,19 +168,21 @@ impl Queue {
         budget: &mut usize,
     ) -> Result<(), StoreError> {
         while self.extent.floor < self.extent.end {
-            let key = self.key(self.extent.floor);
-            let row = rows.get(&key)?.ok_or_else(|| missing(rows))?;
+            let row = self.get(rows, PIECE, self.extent.floor)?;
+            let Piece { time_ms, next, .. } = piece(&row).ok_or_else(|| missing(rows))?;
             let extent = &mut self.extent;
-            extent.oldest_ms = piece(&row).ok_or_else(|| missing(rows))?.time_ms;
+            extent.oldest_ms = time_ms;
             if *budget == 0 || extent.oldest_ms >= since_ms && extent.bytes <= bytes {
                 break;
             }
             *budget -= 1;
-            extent.floor += 1;
-            extent.bytes -= (key.len() + row.len()) as u64;
-            rows.known(&key, Some(row)).remove();
+            if let Next::Value { shared, .. } = next {
+                self.release(rows, shared)?;
+            }
+            self.set(rows, self.key(PIECE, self.extent.floor), Some(row), None);
+            self.extent.floor += 1;
         }
-        rows.put_hot(&self.keys.0, &self.extent.to_row())
+        self.store_extent(rows)
     }
 
     /// Whole entries from an ordinal on that it [reaches](Queue::reaches), each with the ordinal
@@ -107,27 +196,53 @@ impl Queue {
         let end = self.extent.end.min(from + room.rows);
         let mut ahead = match end - from <= Threshold::FeedLookups.get() as u64 {
             true => Vec::new(),
-            false => rows.range(&self.key(from), &self.key(end), usize::MAX, room.bytes)?,
+            false => rows.range(
+                &self.key(PIECE, from),
+                &self.key(PIECE, end),
+                usize::MAX,
+                room.bytes,
+            )?,
         }
         .into_iter();
         let (mut entries, mut entry) = (Vec::new(), Vec::new());
         for ordinal in from..end {
             let row = match ahead.next() {
                 Some((_, row)) => row,
-                None => rows.get(&self.key(ordinal))?.ok_or_else(|| missing(rows))?,
+                None => self.get(rows, PIECE, ordinal)?,
             };
-            if row.len() > room.bytes && !room.is_empty {
+            let piece = piece(&row).ok_or_else(|| missing(rows))?;
+            let size = match piece.next {
+                Next::Value { len, .. } => row.len() + len as usize,
+                Next::Piece | Next::Entry => row.len(),
+            };
+            if size > room.bytes && !room.is_empty {
                 room.rows = 0;
                 break;
             }
-            (room.rows, room.bytes) = (room.rows - 1, room.bytes.saturating_sub(row.len()));
-            let piece = piece(&row).ok_or_else(|| missing(rows))?;
+            (room.rows, room.bytes) = (room.rows - 1, room.bytes.saturating_sub(size));
             entry.extend_from_slice(piece.bytes);
-            if piece.is_last {
-                entries.push((std::mem::take(&mut entry).into(), ordinal + 1));
-                room.is_empty = false;
-            }
+            let whole = match piece.next {
+                Next::Piece => continue,
+                Next::Entry => std::mem::take(&mut entry).into(),
+                Next::Value { shared, len } => {
+                    let row = self.get(rows, SHARED, shared)?;
+                    with_value(&std::mem::take(&mut entry), &row, len)
+                        .ok_or_else(|| missing(rows))?
+                }
+            };
+            entries.push((whole, ordinal + 1));
+            room.is_empty = false;
         }
         Ok(entries)
     }
+}
+
+/// The entry of a put, with the first `len` bytes of the shared value in a row.
+fn with_value(entry: &[u8], row: &Bytes, len: u32) -> Option<Bytes> {
+    let mut entry = decode(entry)?;
+    let Entry::Changed(Event::Put { value, .. }) = &mut entry else {
+        return None;
+    };
+    *value = Some(row.slice_ref(shared(row)?.value.get(..len as usize)?));
+    Some(encode(&entry))
 }

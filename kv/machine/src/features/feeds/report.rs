@@ -1,14 +1,16 @@
 //! Collects what a command does in one shard, as far as somebody has subscribed to it.
 
+use super::queue::Grown;
 use super::table::Feed;
 use bytes::Bytes;
 use kv_client::feed::{Entry, Event, TransactionId};
 use kv_client::txn::Audience;
 use kv_redis::channels::{Classes, Message, Note};
 use std::ops::RangeInclusive;
+use xxhash_rust::xxh3::xxh3_64;
 
-/// An entry, and the subscriptions that take it.
-pub(crate) type Addressed = (Vec<u64>, Entry);
+/// The subscriptions that take an entry, the entry, and the value that was taken out of it.
+pub(crate) type Addressed = (Vec<u64>, Entry, Option<Grown>);
 
 /// The entries of a command in one shard. Without a feed there, every method returns at once.
 #[derive(Default)]
@@ -67,6 +69,19 @@ impl<'a> Report<'a> {
         });
     }
 
+    /// The same for a put. If its value has `grown` from the former one, feeds keep it apart.
+    pub(crate) fn put(&mut self, key: &[u8], grown: bool, event: impl FnOnce(Bytes) -> Event) {
+        let before = self.entries.len();
+        self.changed(key, event);
+        if let Some((_, Entry::Changed(Event::Put { value, .. }), apart)) =
+            self.entries.get_mut(before)
+            && let Some(value) = value.take_if(|_| grown)
+        {
+            let hash = xxh3_64(key);
+            *apart = Some(Grown { hash, value });
+        }
+    }
+
     /// A key with this version has expired.
     pub(crate) fn expired(&mut self, key: &[u8], version: u64) {
         self.changed(key, |key| Event::Expire { key, version });
@@ -112,7 +127,7 @@ impl<'a> Report<'a> {
 
     fn add(&mut self, readers: Option<Vec<u64>>, entry: impl FnOnce() -> Entry) {
         if let Some(readers) = readers.filter(|readers| !readers.is_empty()) {
-            self.entries.push((readers, entry()));
+            self.entries.push((readers, entry(), None));
         }
     }
 }

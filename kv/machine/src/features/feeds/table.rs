@@ -1,7 +1,9 @@
 //! The subscriptions of one shard, in memory and in their rows.
 
 use super::queue::Queue;
-use crate::formats::feed::{EXTENT, Extent, FILTER, LEASE, Lease, PIECE, Parsed, SETTING, parse};
+use crate::formats::feed::{
+    EXTENT, Extent, FILTER, LEASE, Lease, Name, PIECE, Parsed, SETTING, parse,
+};
 use crate::formats::keys::{self, COPY_LEN, FEED};
 use crate::formats::row::{Row, scan};
 use bytes::Bytes;
@@ -16,16 +18,6 @@ use world::codec::encode;
 /// About the bytes of memory that a subscription takes.
 pub(super) fn weight(topic: &Topic) -> usize {
     topic.name().len() + 512
-}
-
-/// The prefix of a copy, and the version at which a subscription began there.
-#[derive(Clone, Copy)]
-struct Name([u8; COPY_LEN], u64);
-
-impl Name {
-    fn row(self, kind: u8, rest: &[u8]) -> Vec<u8> {
-        [&self.0[..], &[FEED, kind], &self.1.to_be_bytes(), rest].concat()
-    }
 }
 
 pub(super) struct Subscription {
@@ -112,7 +104,7 @@ impl Feed {
                     .filters
                     .insert(filter, count);
             }
-            Parsed::Piece => {}
+            Parsed::Queued(_) => {}
         }
         Some(())
     }
@@ -136,7 +128,7 @@ impl Feed {
         };
         let name = Name(self.copy, since);
         let queue = Queue {
-            keys: (name.row(EXTENT, &[]), name.row(PIECE, &[])),
+            name,
             extent: Extent::default(),
         };
         let filters = BTreeMap::new();

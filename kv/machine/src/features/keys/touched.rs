@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kv_client::feed::Event;
 use kv_redis::channels::Classes;
 use kv_redis::{Deadline, Kind};
+use kv_thresholds::Threshold;
 use raft::store::Key;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -84,6 +85,19 @@ pub(super) struct Touched {
 }
 
 impl Touched {
+    /// Whether it is a string of some length that begins with its former value.
+    fn has_grown(&self, now: &Value) -> bool {
+        match (
+            self.before.as_ref().map(|head| &head.value),
+            &now.pieces[..],
+        ) {
+            (Some(Stored::Whole(before)), [(_, value)]) => {
+                value.len() >= Threshold::SharedValue.get() && value.starts_with(before)
+            }
+            _ => false,
+        }
+    }
+
     /// Reports what a write has made of it.
     pub(super) fn report(&self, target: &Target, report: &mut Report<'_>) {
         let (key, version, transaction) =
@@ -99,7 +113,7 @@ impl Touched {
             report.happened(Classes::NEW, "new", key);
         }
         match &self.now {
-            Some(now) => report.changed(key, |key| {
+            Some(now) => report.put(key, target.level >= 4 && self.has_grown(now), |key| {
                 let first = now.pieces.first().map(|(_, piece)| piece.clone());
                 let value = (now.len <= PIECE_BYTES && now.kind == Kind::String)
                     .then(|| first.unwrap_or_default());

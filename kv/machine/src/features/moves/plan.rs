@@ -181,6 +181,10 @@ pub fn position(pending_work: &PendingWork, shard: ShardId, num: ConfigNum) -> O
 pub fn requests(shard: ShardId, from: &Position, level: u32) -> Vec<MoveRequest> {
     let mut requests = Vec::new();
     if level > LEAST_LEVEL && (from.attempt > 0 || *from == Position::default()) {
+        if level > 3 {
+            let from = from.clone();
+            requests.push(MoveRequest::CopyAt { shard, from, level });
+        }
         let from = from.clone();
         requests.push(MoveRequest::Copy { shard, from });
     }
@@ -262,6 +266,15 @@ pub fn judge(ask: &MoveCall, me: Option<GroupRef>) -> Step {
             level,
         })
     };
+    let copy = |shard, from: &Position, level| {
+        Step::Query(Query::Copy {
+            shard,
+            num,
+            from: from.clone(),
+            by,
+            level,
+        })
+    };
     match &ask.request {
         MoveRequest::Installed { shards } | MoveRequest::Arrived { shards }
             if shards.len() > MAX_SHARDS =>
@@ -273,12 +286,8 @@ pub fn judge(ask: &MoveCall, me: Option<GroupRef>) -> Step {
         }
         MoveRequest::Pull { shard, from } => pull(*shard, from, LEAST_LEVEL),
         MoveRequest::PullAt { shard, from, level } => pull(*shard, from, *level),
-        MoveRequest::Copy { shard, from } => Step::Query(Query::Copy {
-            shard: *shard,
-            num,
-            from: from.clone(),
-            by,
-        }),
+        MoveRequest::Copy { shard, from } => copy(*shard, from, 3),
+        MoveRequest::CopyAt { shard, from, level } => copy(*shard, from, *level),
         MoveRequest::Installed { shards } => Step::Query(Query::Installed {
             shards: shards.clone(),
             num,
@@ -326,9 +335,16 @@ pub fn answered(asked: &MoveRequest, num: ConfigNum, answer: MoveReply) -> Vec<C
             from: from.clone(),
             chunk,
         }],
-        (&MoveRequest::Copy { shard, .. }, MoveReply::Delta(delta)) => {
+        (
+            &(MoveRequest::Copy { shard, .. } | MoveRequest::CopyAt { shard, .. }),
+            MoveReply::Delta(delta),
+        ) => {
             let delta = Box::new(delta);
             vec![Command::Update { shard, num, delta }]
+        }
+        (&MoveRequest::CopyAt { shard, .. }, MoveReply::Deltas(deltas)) => {
+            let update = |delta| Command::Update { shard, num, delta };
+            deltas.into_iter().map(Box::new).map(update).collect()
         }
         (MoveRequest::Installed { shards: given }, MoveReply::Installed(mut shards)) => {
             shards.retain(|shard| given.contains(shard));

@@ -29,6 +29,7 @@ pub(crate) fn update(
     at: LogPosition,
     (shard, num, delta): (ShardId, ConfigNum, &Delta),
 ) -> Result<Ack, StoreError> {
+    let level = shards.level();
     let Some(here) = shards.fenced(shard, num, ShardState::Arriving) else {
         return refused("not arriving in this configuration");
     };
@@ -37,7 +38,7 @@ pub(crate) fn update(
     if !begins && *from != position {
         return refused("not at the position of the shard");
     }
-    if let Err(reason) = check(shard, here, delta) {
+    if let Err(reason) = check(shard, here, delta, level) {
         return refused(reason);
     }
     if begins {
@@ -124,7 +125,7 @@ pub(super) fn complete(
 }
 
 /// Checks that a delta can be applied. The error says what is wrong with it.
-fn check(shard: ShardId, here: &ShardRow, delta: &Delta) -> Result<(), String> {
+fn check(shard: ShardId, here: &ShardRow, delta: &Delta, level: u32) -> Result<(), String> {
     let from = &delta.from;
     let (is_sound, changes) = match &delta.next {
         Next::At(next) => (next.attempt == from.attempt && next > from, MAX_CHANGES),
@@ -141,7 +142,7 @@ fn check(shard: ShardId, here: &ShardRow, delta: &Delta) -> Result<(), String> {
         }
         if let Some(value) = value.clone() {
             let key = key.clone();
-            check_row(&CopiedRow { key, value }, changes, 0, 3)?;
+            check_row(&CopiedRow { key, value }, changes, 0, level)?;
         }
     }
     Ok(())

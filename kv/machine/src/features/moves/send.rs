@@ -3,6 +3,7 @@
 use super::Moves;
 use crate::features::shards::Shards;
 use crate::formats::chunk::sent_rows;
+use crate::formats::feed;
 use crate::formats::keys::{self, COPY_LEN};
 use crate::formats::query::PullReply;
 use crate::formats::rounds::{
@@ -24,8 +25,11 @@ fn behind(row: &[u8]) -> Cursor {
 }
 
 impl Moves {
-    /// The answer to a new owner that is at `asked`. If that is not of the present attempt, it gets
-    /// the first rows of this one.
+    /// The answer to a new owner of some level that is at `asked`. If that is not of the present
+    /// attempt, it gets the first rows of this one.
+    ///
+    /// A shard whose feed that level cannot read stays here. If it is frozen already, it is copied
+    /// anew without its subscriptions, whose readers are told of the gap.
     pub(crate) fn send(
         &self,
         shards: &Shards,
@@ -33,12 +37,21 @@ impl Moves {
         now_ms: u64,
         shard: ShardId,
         row: &ShardRow,
-        asked: &Position,
+        (asked, level): (&Position, u32),
     ) -> Result<PullReply, StoreError> {
         if shards.level() < 3 {
             return Ok(PullReply::NoRounds);
         }
-        let Rounds { attempt, round, .. } = row.rounds;
+        let Rounds {
+            attempt, mut round, ..
+        } = row.rounds;
+        let is_beyond = feed::is_beyond(rows, (shard, row.incarnation), level)?;
+        if is_beyond && !row.frozen {
+            return Ok(PullReply::NotYet);
+        }
+        if row.frozen && (is_beyond || asked.attempt == FROZEN_FIRST) {
+            round = 0;
+        }
         let present = match (round, row.frozen) {
             (0, true) => Some(FROZEN_FIRST),
             (0, false) => None,
@@ -49,7 +62,7 @@ impl Moves {
             false => Position::start(present.unwrap_or(attempt), 0),
         };
         let (found, rest) = match from.round {
-            0 => self.all_rows(shards, rows, shard, row, &from.cursor)?,
+            0 => self.all_rows(rows, (shard, row, level), &from.cursor)?,
             _ => self.changed_rows(shards, rows, shard, row, &from)?,
         };
         if from.round == round && !row.frozen {
@@ -88,13 +101,10 @@ impl Moves {
     /// Rows of round 0.
     fn all_rows(
         &self,
-        shards: &Shards,
         rows: &Rows,
-        shard: ShardId,
-        row: &ShardRow,
+        copy @ (shard, row, _): (ShardId, &ShardRow, u32),
         from: &Cursor,
     ) -> Result<Found, StoreError> {
-        let copy = (shard, row, shards.level());
         let found = sent_rows(
             rows,
             copy,

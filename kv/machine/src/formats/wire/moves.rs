@@ -77,6 +77,22 @@ pub enum MoveRequest {
         /// How far the new owner is.
         from: Position,
     },
+    /// [`MoveRequest::Copy`] by a group above level 3, which can take more kinds of rows.
+    CopyAt {
+        /// The shard.
+        shard: ShardId,
+        /// How far the new owner is.
+        from: Position,
+        /// The feature level of the group that asks.
+        level: u32,
+    },
+}
+
+impl MoveRequest {
+    /// Whether it asks for rows of a round.
+    pub fn is_copy(&self) -> bool {
+        matches!(self, MoveRequest::Copy { .. } | MoveRequest::CopyAt { .. })
+    }
 }
 
 /// The answer to a [`MoveRequest`].
@@ -104,6 +120,8 @@ pub enum MoveReply {
     Size(u64),
     /// To Copy: rows.
     Delta(Delta),
+    /// To CopyAt: rows for several commands, of which each continues the one before.
+    Deltas(Vec<Delta>),
 }
 
 impl MoveCall {

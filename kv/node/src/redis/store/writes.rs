@@ -94,6 +94,7 @@ impl Store {
         let alone = usize::from(self.port.kind == Kind::Cluster);
         while rest.len() > alone && (self.sends_steps() || self.port.service.wakeup.level() >= 3) {
             let home = shard_of(&rest[0], shards).unwrap_or_default();
+            world::mark!("write: a run is sent");
             let step = Arc::new(Step::Run(rest));
             let ran = self.run(home, &step).await;
             let Step::Run(mut writes) = Arc::unwrap_or_clone(step) else {

@@ -146,6 +146,7 @@ fn copy_part(log: &mut Recorder, num: ConfigNum, [old, new]: [GroupId; 2], way: 
             num,
             from: position,
             by,
+            level,
         },
     };
     log.group = old;
