@@ -170,9 +170,10 @@ impl Calling {
 
     /// Puts one frame on the wire, or does to it what the simulation's judge decides.
     fn put(&mut self, state: &mut State, out: Outgoing, at: Instant) -> Result<(), WireError> {
-        let head = match out.what {
-            What::Mail => Head::plain(Kind::Mail, out.channel),
-            What::Call { id, deadline } => {
+        let head = match (out.judged, out.what) {
+            (Some(head), _) => head,
+            (None, What::Mail) => Head::plain(Kind::Mail, out.channel),
+            (None, What::Call { id, deadline }) => {
                 let left = deadline.saturating_duration_since(at).as_millis();
                 let Some(call) = state.calls.get_mut(&id) else {
                     return Ok(());
@@ -188,8 +189,8 @@ impl Calling {
             }
         };
         let verdict = match out.judged {
-            true => Verdict::Pass,
-            false => inject::judge(&FrameInfo {
+            Some(_) => Verdict::Pass,
+            None => inject::judge(&FrameInfo {
                 from: &self.own,
                 to: &self.peer,
                 channel: out.channel,
@@ -202,9 +203,13 @@ impl Calling {
             Verdict::Drop => {}
             Verdict::Duplicate => {
                 self.wire.put(head, out.body.clone());
-                state.queue.push_front(out.into_judged());
+                state.queue.push_front(out.into_judged(head));
             }
-            Verdict::Delay(time) => self.delay(out.into_judged(), time),
+            Verdict::Echo(time) => {
+                self.wire.put(head, out.body.clone());
+                self.delay(out.into_judged(head), time);
+            }
+            Verdict::Delay(time) => self.delay(out.into_judged(head), time),
             Verdict::Reset => return Err(WireError::Reset),
             Verdict::Flip(bit) => self.wire.put_flipped(head, &out.body, bit),
         }

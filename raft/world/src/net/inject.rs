@@ -33,6 +33,8 @@ pub enum Verdict {
     Duplicate,
     /// It is sent later, if the connection still exists. Frames behind it overtake it.
     Delay(Duration),
+    /// It is sent, and a request or mail once more after this time.
+    Echo(Duration),
     /// The connection breaks before it.
     Reset,
     /// It is sent with this bit flipped, modulo the frame's length.

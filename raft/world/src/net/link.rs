@@ -211,7 +211,7 @@ impl Link {
             channel,
             body,
             weight,
-            judged: false,
+            judged: None,
         });
         self.wake_task(&mut state);
         Ok(answered)
@@ -253,7 +253,7 @@ impl Link {
             channel,
             body,
             weight,
-            judged: false,
+            judged: None,
         });
         state.wake();
         true

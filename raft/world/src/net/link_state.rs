@@ -1,5 +1,6 @@
 //! What the users of a link share with its background task: the queue, and the calls that wait.
 
+use super::frame::Head;
 use super::names::Names;
 use super::{CallError, Hello, Limits};
 use crate::clock::Instant;
@@ -73,15 +74,16 @@ pub(super) struct Outgoing {
     /// Bytes of `Shared::space` that it takes.
     pub(super) weight: u32,
     /// The simulation's judge has already decided about this frame.
-    pub(super) judged: bool,
+    pub(super) judged: Option<Head>,
 }
 
 impl Outgoing {
-    /// This frame for sending later: it takes no space of the queue and is not judged again.
-    pub(super) fn into_judged(self) -> Outgoing {
+    /// This frame for sending later: it takes no space of the queue and is not judged again. Like
+    /// one that is slow on the wire, it arrives even if its caller has given up.
+    pub(super) fn into_judged(self, head: Head) -> Outgoing {
         Outgoing {
             weight: 0,
-            judged: true,
+            judged: Some(head),
             ..self
         }
     }

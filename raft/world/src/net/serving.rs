@@ -335,7 +335,7 @@ impl Serving {
             }),
         };
         match verdict {
-            Verdict::Pass => self.wire.put(head, reply.body),
+            Verdict::Pass | Verdict::Echo(_) => self.wire.put(head, reply.body),
             Verdict::Drop => {}
             Verdict::Duplicate => {
                 self.wire.put(head, reply.body.clone());
