@@ -20,6 +20,8 @@ pub struct Crowd {
     pub habits: Vec<Habit>,
     /// Those of them that they indulge in most of the time.
     pub favourites: Vec<Habit>,
+    /// If there are any, each round takes one of these for its keys and requests.
+    pub styles: Vec<Style>,
     /// Bytes of a token, at least 8.
     pub width: usize,
     /// Most requests of a pipeline.
@@ -34,8 +36,17 @@ pub struct Crowd {
     pub busy_ms: u64,
 }
 
+/// What the clients do in one round: see the same fields of [`Crowd`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "they are explained there")]
+pub struct Style {
+    pub kinds: Vec<Kind>,
+    pub habits: Vec<Habit>,
+    pub favourites: Vec<Habit>,
+}
+
 /// Something that a crowd does, or does not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Habit {
     /// Keys are replaced and deleted.
     Deletes,
@@ -81,9 +92,26 @@ pub enum Habit {
     HangUps,
     /// They log in, and one may only read.
     Users,
+    /// Pipelines of plain reads, or of plain writes.
+    Pipelines,
+    /// Further clients share streams as consumer groups.
+    Consumers,
+    /// Further ones subscribe and unsubscribe, and count who gets a message.
+    Listeners,
+    /// One more client lists, counts and flushes a database of its own.
+    Census,
 }
 
 impl Crowd {
+    /// That of all its rounds, unless it has several.
+    pub fn style(&self) -> Style {
+        Style {
+            kinds: self.kinds.clone(),
+            habits: self.habits.clone(),
+            favourites: self.favourites.clone(),
+        }
+    }
+
     /// Whether it has this habit.
     pub fn has(&self, habit: Habit) -> bool {
         self.habits.contains(&habit)

@@ -25,6 +25,7 @@ mod options;
 mod sequences;
 mod steer;
 mod templates;
+mod themes;
 mod upgrades;
 
 use super::fault::{Fault, Member};
@@ -40,6 +41,8 @@ struct Drawing {
     events: Vec<Event>,
     /// Groups in which a disk is damaged already. Each group can stand one.
     spoiled: Vec<u64>,
+    /// What the crowd of a crowded plan does above all. Without one, its rounds have all themes.
+    theme: Option<&'static themes::Theme>,
 }
 
 /// The [`Options::focus`] of a crowded plan.
@@ -52,6 +55,7 @@ pub fn plan(seed: u64) -> Plan {
         options: Options::default(),
         events: Vec::new(),
         spoiled: Vec::new(),
+        theme: None,
     };
     let turn = seed / 2;
     match (seed % 2, turn % 3) {
@@ -143,14 +147,14 @@ impl Drawing {
             self.options.transactions = self.draw.pick(&[2, 4]);
         }
         let is_crowded = self.options.focus == CROWDED;
-        self.options.feeds = self.draw.percent(if is_crowded { 40 } else { 20 });
+        self.options.feeds = self.draw.percent(if is_crowded { 15 } else { 20 });
         self.options.collections = self.takes_collections() && self.draw.percent(share * 3 / 4);
     }
 
     /// Lowers none of the thresholds, a few, or most.
     fn thresholds(&mut self) {
         let is_crowded = self.options.focus == CROWDED;
-        let share = self.draw.pick(&[0, 15, 40, 75]);
+        let share = self.draw.pick(&[0, 0, 15, 15, 40, 75]);
         for threshold in Threshold::ALL {
             // Only crowded plans have so little data that they may move and read it in tiny steps.
             let (least, usual) = (threshold.least(), threshold.usual());
@@ -159,9 +163,20 @@ impl Drawing {
             } else {
                 (least * usual).isqrt()
             };
+            // Two transactions at a time, or one key for each step of a scan, do not serve six
+            // teams in time.
+            let teams = self.options.crowd.teams as usize;
+            let least = match threshold {
+                Threshold::Records => least.max(2 * teams),
+                Threshold::ScanKeys => least.max(teams * teams),
+                _ => least,
+            };
             let value = least << self.draw.pick(&[0, 0, 1, 2, 4]);
             let value = usual.min(value + self.draw.index(value));
-            if self.draw.percent(share) && !self.is_exact() {
+            let is_own = self
+                .theme
+                .is_some_and(|of| of.thresholds.contains(threshold));
+            if self.draw.percent(if is_own { 70 } else { share }) && !self.is_exact() {
                 let name = format!("{threshold:?}");
                 self.options.thresholds.insert(name, value);
             }

@@ -65,6 +65,16 @@ pub enum Fault {
         #[serde(default)]
         flip_ppm: u64,
     },
+    /// Requests about keys and their replies may be lost, or late by up to `latest_ms`, and a
+    /// request may come once more after up to `echo_ms`. That alone excuses no failure and no slow
+    /// reply, so only plans with a short timeout lose any.
+    Lag {
+        late_ppm: u64,
+        latest_ms: u64,
+        lost_ppm: u64,
+        echo_ppm: u64,
+        echo_ms: u64,
+    },
     /// Every frame between members `a` and `b` of a group takes `by_ms` longer.
     SlowLink {
         group: u64,
@@ -235,6 +245,8 @@ pub enum Fault {
         b: u64,
         every_ms: u64,
     },
+    /// One shard after the other moves, each up to `every_ms` after the last has arrived.
+    Wander { every_ms: u64 },
     /// Over and over a stranger speaks in the name of the shard's newest owner. It tells the other
     /// groups that the shard has arrived, and the controllers that the configuration is settled.
     FalseArrival { shard: u32 },
@@ -268,6 +280,7 @@ impl Fault {
             | Flap { .. }
             | Swizzle { .. } => "partition",
             Messages { .. }
+            | Lag { .. }
             | SlowLink { .. }
             | Latency { .. }
             | HalfOpen(_)
@@ -301,9 +314,12 @@ impl Fault {
             Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } => "members",
             Upgrade { .. } | Downgrade { .. } | Finish => "upgrade",
             Backups { .. } => "backup",
-            Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } | FalseArrival { .. } => {
-                "shards"
-            }
+            Move { .. }
+            | Join(_)
+            | Leave { .. }
+            | BackAndForth { .. }
+            | Wander { .. }
+            | FalseArrival { .. } => "shards",
         }
     }
 
@@ -354,14 +370,18 @@ impl Fault {
             | LeaderChain { group, .. } => Aim::Group(*group),
             SplitAll { .. } | PowerCut => Aim::Everybody,
             Messages { .. }
+            | Lag { .. }
             | Latency { .. }
             | Finish
             | Backups { .. }
             | AtMark { .. }
             | Barrage(_) => Aim::Nobody,
-            Move { .. } | Join(_) | Leave { .. } | BackAndForth { .. } | FalseArrival { .. } => {
-                Aim::Nobody
-            }
+            Move { .. }
+            | Join(_)
+            | Leave { .. }
+            | BackAndForth { .. }
+            | Wander { .. }
+            | FalseArrival { .. } => Aim::Nobody,
         }
     }
 

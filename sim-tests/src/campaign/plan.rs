@@ -63,6 +63,10 @@ pub struct Options {
     pub right_clocks: bool,
     /// The times of day of all groups but the first are this much ahead (ms).
     pub skew_ms: u64,
+    /// The log time of the first group is this much ahead of the others' (ms).
+    pub head_start_ms: u64,
+    /// The `--redis-timeout` of the servers (ms); 0: the usual one.
+    pub timeout_ms: u64,
     /// Clients that use every feature at once.
     pub crowd: Crowd,
     /// Number of clients.
@@ -207,6 +211,8 @@ impl Default for Options {
             previous_level: 2,
             right_clocks: false,
             skew_ms: 0,
+            head_start_ms: 0,
+            timeout_ms: 0,
             crowd: Crowd::default(),
             thresholds: BTreeMap::new(),
             clients: 5,

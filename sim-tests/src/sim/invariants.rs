@@ -77,8 +77,8 @@
 //!   by [`super::channels`], at the end.
 //! - I37: scripts and transactions over collections of every kind, and backups, are strictly
 //!   serializable. Checked by [`super::collections`], at the end.
-//! - I38: a blocked worker is never left in doubt, and gets nothing only when its time is over.
-//!   Checked by [`super::crowd`], at every reply.
+//! - I38: a blocked worker is never refused or left in doubt, and gets nothing only when its time
+//!   is over. Checked by [`super::crowd`], at every reply.
 //! - I39: all that clients see of keys, queues, deadlines and the time has one order, which keeps
 //!   that of each connection. Checked by [`crate::keyspace`], at the end, with the backups.
 //! - I40: in that order, watchers and subscribers get each change and message once. Checked
@@ -87,6 +87,10 @@
 //!   hear, in the times that [`super::conditions`] states. Checked while a client waits.
 //! - I42: a user changes nothing without the right. Checked by [`super::crowd`], at every reply.
 //! - I43: code that was loaded, replaced or flushed is so on every server. Checked likewise.
+//! - I44: each entry of a stream goes to one consumer of its group, once. Checked likewise.
+//! - I45: a message reaches exactly those who have subscribed and not left, and `PUBLISH` counts
+//!   them. Checked likewise.
+//! - I46: `SCAN`, `KEYS`, `DBSIZE` and `FLUSHDB` miss no key while shards move. Checked likewise.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

@@ -9,7 +9,8 @@ impl Drawing {
     pub(super) fn aimed(&mut self) {
         let is_crowded = self.options.focus == CROWDED;
         let count = match self.options.focus.as_str() {
-            CROWDED => self.draw.pick(&[0, 0, 4, 12]),
+            CROWDED if self.options.families.is_empty() => 0,
+            CROWDED => self.draw.pick(&[0, 4, 12]),
             "" if self.options.spared == 0 => self.draw.pick(&[0, 4, 12]),
             _ => 0,
         };
@@ -33,34 +34,45 @@ impl Drawing {
         }
     }
 
-    /// Adds strikes of mostly one kind, and the time that they take to the load phase.
-    pub(super) fn barrage(&mut self) {
-        let (kind, count): (fn(&mut Drawing) -> Strike, u64) = match self.draw.between(0, 4) {
-            0 | 1 => (Drawing::outage, 7),
-            2 | 3 => (Drawing::failover, 12),
-            _ => (Drawing::stumble, 30),
-        };
-        let strike = |_| {
-            if self.draw.percent(80) {
-                kind(self)
-            } else {
-                self.stumble()
-            }
-        };
-        let strikes: Vec<Strike> = (0..count).map(strike).collect();
-        self.options.load_ms += strikes.iter().map(|strike| strike.ms + 300).sum::<u64>();
-        self.add(0, self.options.load_ms, Fault::Barrage(strikes));
+    /// Adds barrages, each mostly of one kind, and the time that they take to the load phase.
+    pub(super) fn barrages(&mut self) {
+        let outages = if self.options.timeout_ms > 0 { 16 } else { 10 };
+        let mut all = Vec::new();
+        for _ in 0..self.draw.pick(&[1, 1, 2]) {
+            let (kind, count): (fn(&mut Drawing) -> Strike, u64) = match self.draw.between(0, 4) {
+                0 | 1 => (Drawing::outage, outages),
+                2 | 3 => (Drawing::failover, 30),
+                _ => (Drawing::stumble, 80),
+            };
+            let strike = |_| match self.draw.percent(80) {
+                true => kind(self),
+                false => self.stumble(),
+            };
+            all.push(Vec::from_iter((0..count).map(strike)));
+        }
+        let time =
+            |strikes: &Vec<Strike>| strikes.iter().map(|strike| strike.ms + 100).sum::<u64>();
+        self.options.load_ms += all.iter().map(time).min().unwrap_or(0);
+        for strikes in all {
+            self.add(0, self.options.load_ms, Fault::Barrage(strikes));
+        }
     }
 
-    /// A group is away for longer than a lock lives, than a command waits, or than a server does.
+    /// A group is away for longer than a lock lives, than a command waits, or than servers do.
     fn outage(&mut self) -> Strike {
         let down = Blow::Down(self.down());
+        let command = match self.options.timeout_ms {
+            0 => 3800,
+            ms => ms,
+        };
         Strike {
             whom: Whom::Group(self.draw.below(self.options.groups + 1)),
             blow: self
                 .draw
                 .pick(&[Blow::CutOff, Blow::CutOff, Blow::Pause, down]),
-            ms: self.draw.pick(&[2300, 3500, 4000, 4000, 10_500]) + self.draw.below(800),
+            ms: self.draw.pick(&[
+                2300, command, command, command, command, command, 10_500, 10_500, 21_000,
+            ]) + self.draw.below(command / 5),
         }
     }
 

@@ -1,10 +1,12 @@
 //! Crowded plans, and the crowd that any other plan may have too.
 
+use super::themes::{STRINGS, THEMES, Theme};
 use super::{CROWDED, Drawing};
-use crate::campaign::crowd::{Crowd, Habit};
+use crate::campaign::crowd::{Crowd, Habit, Style};
 use crate::campaign::fault::{Down, Fault, Member, Scope, Target};
 use crate::campaign::plan::Options;
 use crate::keyspace::Kind;
+use kv_thresholds::Threshold;
 
 /// Each habit, and the percentage of the crowds that have it.
 const HABITS: &[(Habit, u64)] = &[
@@ -17,38 +19,23 @@ const HABITS: &[(Habit, u64)] = &[
     (Habit::Transactions, 70),
     (Habit::Guards, 50),
     (Habit::Scripts, 65),
-    (Habit::Library, 25),
+    (Habit::Library, 35),
     (Habit::Messages, 50),
     (Habit::Watchers, 55),
     (Habit::Listing, 25),
     (Habit::Bursts, 35),
     (Habit::Databases, 30),
     (Habit::FlushDatabase, 40),
-    (Habit::FlushAll, 30),
+    (Habit::FlushAll, 20),
     (Habit::OneServer, 60),
-    (Habit::ClusterPort, 35),
+    (Habit::ClusterPort, 50),
     (Habit::Native, 40),
     (Habit::HangUps, 25),
     (Habit::Users, 25),
-];
-
-/// The habits that a crowd may have far more often than others.
-const FAVOURITES: &[Habit] = &[
-    Habit::Scripts,
-    Habit::Scripts,
-    Habit::Scripts,
-    Habit::Transactions,
-    Habit::Guards,
-    Habit::Blocking,
-    Habit::Blocking,
-    Habit::Messages,
-    Habit::Deletes,
-    Habit::Lifetimes,
-    Habit::Dates,
-    Habit::FlushAll,
-    Habit::ClusterPort,
-    Habit::Native,
-    Habit::HangUps,
+    (Habit::Pipelines, 50),
+    (Habit::Consumers, 40),
+    (Habit::Listeners, 45),
+    (Habit::Census, 40),
 ];
 
 /// Each kind, and the percentage of the crowds that have it.
@@ -73,6 +60,28 @@ const FAMILIES: &[(&str, u64)] = &[
     ("shards", 15),
 ];
 
+/// What a crowd works in.
+#[derive(Clone, Copy, PartialEq)]
+enum Weather {
+    /// Nothing that excuses a failed or a slow command, but perhaps a few moves.
+    Calm,
+    /// Barrages.
+    Storm,
+    /// Some replies take longer than the servers' short timeout.
+    Fog,
+    /// A group stays at feature level 2, and shards move to it and back.
+    LateGroup,
+    /// Independent faults.
+    Mixed,
+}
+
+const WEATHERS: &[Weather] = {
+    use Weather::*;
+    &[
+        Calm, Calm, Calm, Fog, Fog, Storm, Storm, Storm, Storm, Storm, LateGroup, Mixed, Mixed,
+    ]
+};
+
 /// How long a fault may outlast the crowd's work (ms). That is beyond the time in which a majority
 /// must serve it.
 const LASTING_MS: u64 = 45_000;
@@ -95,43 +104,113 @@ impl Drawing {
     pub(super) fn crowded(&mut self) {
         let groups = self.draw.pick(&[2, 2, 2, 3]);
         // Groups of one cost a third, and races between clients need no more.
-        let replicas = self.draw.pick(&[1, 3, 3]);
+        let weather = self.draw.pick(WEATHERS);
+        let replicas = match weather {
+            Weather::LateGroup => 3,
+            _ => self.draw.pick(&[1, 1, 3, 3, 3]),
+        };
         let mut families = self.some_of(FAMILIES);
         families.retain(|family| replicas > 1 || !["partition", "damage"].contains(family));
-        let has_others = self.draw.percent(40);
+        families.retain(|_| {
+            weather == Weather::Mixed || weather == Weather::Storm && self.draw.percent(25)
+        });
+        self.theme = self
+            .draw
+            .percent(45)
+            .then(|| &THEMES[self.draw.index(THEMES.len())]);
+        let flushes = |theme: &Theme| {
+            [theme.favourites, theme.likely]
+                .concat()
+                .contains(&Habit::FlushAll)
+        };
+        let has_others = self.draw.percent(20) && !self.theme.is_some_and(flushes);
         self.options = Options {
             focus: CROWDED.to_owned(),
             groups,
             joined: groups,
             replicas,
             ctrlers: 1,
-            shards: self.draw.pick(&[2, 3, 4, 6]).max(groups as u32),
+            shards: self.draw.pick(&[2, 3, 4, 6, 6]).max(groups as u32),
             small_limits: self.draw.percent(40),
             clients: u64::from(has_others),
             redis: u64::from(has_others && self.draw.percent(50)),
             keys: 2,
             load_ms: self.draw.pick(&[3000, 5000, 8000]),
-            latency_ms: self.draw.pick(&[(1, 2), (1, 2), (1, 10)]),
-            disk_us: self.draw.pick(&[(50, 500), (100, 4000)]),
+            latency_ms: self.draw.pick(&[(1, 2), (1, 2), (1, 2), (1, 10)]),
+            disk_us: self.draw.pick(&[(50, 500), (50, 500), (100, 4000)]),
+            head_start_ms: self.draw.pick(&[0, 3000, 100_000, 100_000]),
             right_clocks: self.draw.percent(75),
-            skew_ms: self.draw.pick(&[0, 0, 0, 30, 300]),
+            skew_ms: self.draw.pick(&[0, 0, 0, 0, 30, 300]),
             families: families.into_iter().map(str::to_owned).collect(),
             ..Options::default()
         };
         self.options.shrinks = self.options.small_limits && self.draw.percent(40);
         self.independent();
-        if self.draw.percent(50) {
+        if self
+            .draw
+            .percent(if weather == Weather::Mixed { 50 } else { 15 })
+        {
             self.restless_shards();
         }
+        match weather {
+            Weather::Calm => {}
+            Weather::Fog => self.options.timeout_ms = 600,
+            Weather::Storm => self.storm(),
+            Weather::LateGroup => self.late_group(),
+            Weather::Mixed => self.troubles(),
+        }
+        if weather == Weather::Fog || self.draw.percent(60) {
+            self.lag();
+        }
+        self.options.load_ms += LASTING_MS;
+    }
+
+    /// One or two barrages at once. A short timeout lets commands end in doubt sooner.
+    fn storm(&mut self) {
+        if self.draw.percent(20) {
+            self.troubles();
+        }
+        self.options.timeout_ms = self.draw.pick(&[0, 0, 600, 1000]);
+        self.barrages();
+        if self.draw.percent(40) {
+            let every_ms = self.draw.pick(&[50, 300, 1000]);
+            self.add(0, self.options.load_ms, Fault::Wander { every_ms });
+        }
+    }
+
+    fn lag(&mut self) {
+        let (late_ppm, latest_ms) =
+            self.draw
+                .pick(&[(0, 0), (200_000, 15), (80_000, 50), (15_000, 150)]);
+        let (late_ppm, latest_ms) = match self.options.timeout_ms {
+            0 => (late_ppm, latest_ms),
+            ms => (self.draw.pick(&[5000, 15_000]), 3 * ms),
+        };
+        let lag = Fault::Lag {
+            late_ppm,
+            latest_ms,
+            lost_ppm: if self.options.timeout_ms > 0 {
+                late_ppm / 3
+            } else {
+                0
+            },
+            echo_ppm: self.draw.pick(&[0, 50_000, 200_000]),
+            echo_ms: self.draw.pick(&[50, 400, 3000]),
+        };
+        self.add(0, self.options.load_ms, lag);
+    }
+
+    /// Handovers, and perhaps one trouble that lasts.
+    fn troubles(&mut self) {
+        let replicas = self.options.replicas;
         if self.draw.percent(25) {
             for _ in 0..self.draw.between(1, 6) {
                 let (at_ms, group) = (self.at(), self.kv_group());
                 self.add(at_ms, 0, Fault::HandOver { group });
             }
         }
-        match self.draw.between(0, 9) {
-            0 | 1 => self.upgrades(),
-            2 if replicas > 1 => self.late_group(),
+        match self.draw.between(0, 6) {
+            0..=2 => self.upgrades(),
             3 if replicas > 1 => self.lasting_absence(),
             // A member that stays away would keep the quota low.
             4 if !self.options.families.iter().any(|f| f == "damage") => {
@@ -144,10 +223,6 @@ impl Drawing {
         if self.draw.percent(20) {
             self.jitter();
         }
-        if self.draw.percent(55) {
-            self.barrage();
-        }
-        self.options.load_ms += LASTING_MS;
     }
 
     /// Some frames are a little late, or come twice, all the time.
@@ -189,7 +264,9 @@ impl Drawing {
     /// The last group joins while a member is away, and so stays at a lower feature level.
     fn late_group(&mut self) {
         let group = self.options.groups;
-        self.options.joined = group - 1;
+        (self.options.joined, self.options.load_ms) = (group - 1, 12_000);
+        // At level 2, the clock of one server turns an expiry time into a time to live.
+        self.options.right_clocks = true;
         let member = Member::Node(self.draw.between(1, self.options.replicas));
         let (who, how) = (Target { group, member }, Down::Process);
         self.add(
@@ -199,9 +276,51 @@ impl Drawing {
         );
         // Its leader forgets what it has heard of that member.
         self.add(10, 100, Fault::Rolling { group });
-        let at_ms = self.at();
+        let at_ms = self.draw.between(400, 1000);
         self.add(at_ms, 0, Fault::Join(vec![group]));
-        self.restless_shards();
+        self.add(0, self.options.load_ms, Fault::Wander { every_ms: 20 });
+        if self.draw.percent(80) {
+            self.theme = Some(&STRINGS);
+        }
+    }
+
+    /// Draws the keys and habits of a crowd, or of some of its rounds.
+    fn style(&mut self, theme: Option<&Theme>) -> Style {
+        let (mut kinds, mut habits) = (self.some_of(KINDS), self.some_of(HABITS));
+        let favourites = theme.map_or(Vec::new(), |theme| theme.favourites.to_vec());
+        if let Some(theme) = theme {
+            habits.retain(|habit| self.draw.percent(45) && !theme.never.contains(habit));
+            habits.extend(theme.likely.iter().filter(|_| self.draw.percent(65)));
+            habits.extend(&favourites);
+            habits.sort_unstable();
+            habits.dedup();
+            if !theme.kinds.is_empty() {
+                kinds = theme.kinds.to_vec();
+            }
+        }
+        let (options, has_collections) = (&self.options, self.takes_collections());
+        let is_new = !options.previous_release;
+        let has_all = is_new && options.joined == options.groups && options.focus == CROWDED;
+        habits.retain(|habit| match habit {
+            Habit::FlushAll => options.clients == 0,
+            // An operator adds users to a cluster whose servers all know them.
+            Habit::Users => is_new,
+            Habit::Scripts | Habit::Library | Habit::Databases => has_collections,
+            // Nothing excuses these, not even a group that lacks their commands.
+            Habit::Consumers | Habit::Listeners | Habit::Census => has_all,
+            _ => true,
+        });
+        if habits.contains(&Habit::FlushAll) {
+            habits.retain(|habit| !matches!(habit, Habit::Consumers | Habit::Census));
+        }
+        if kinds.is_empty() || !has_collections {
+            kinds = vec![Kind::String];
+        }
+        Style {
+            kinds,
+            habits,
+            favourites,
+        }
     }
 
     /// Adds the crowd. In a plan that is not crowded, it is small and slow.
@@ -210,13 +329,28 @@ impl Drawing {
         if !is_crowded && (self.is_exact() || !self.draw.percent(35)) {
             return;
         }
+        let Style {
+            kinds,
+            habits,
+            favourites,
+        } = self.style(self.theme);
+        let styles = match self.theme {
+            None if is_crowded => THEMES
+                .iter()
+                .map(Some)
+                .chain([None; 3])
+                .map(|one| self.style(one))
+                .collect(),
+            _ => Vec::new(),
+        };
         let mut crowd = Crowd {
             teams: 1,
             clients: self.draw.between(3, 5),
             keys: self.draw.between(2, 6),
-            kinds: self.some_of(KINDS),
-            habits: self.some_of(HABITS),
-            favourites: Vec::new(),
+            kinds,
+            habits,
+            favourites,
+            styles,
             ops: 1500,
             width: self.draw.pick(&[8, 8, 40, 230]),
             pipeline: self.draw.pick(&[1, 3, 3, 6]),
@@ -225,30 +359,32 @@ impl Drawing {
             busy_ms: self.busy_ms(),
         };
         if is_crowded {
-            crowd.teams = self.draw.pick(&[1, 2, 2, 3]);
+            // A few operations for each strike or move are enough.
+            let is_endless =
+                |fault: &Fault| matches!(fault, Fault::Barrage(_) | Fault::Wander { .. });
+            let is_storm = self.events.iter().any(|event| is_endless(&event.fault));
+            crowd.width = self.draw.pick(&[8, 8, 8, 40, 40, 230, 230, 230, 300, 6000]);
+            // Slow links, slow disks and long values hold locks longer, so fewer clients fit.
+            let options = &self.options;
+            let is_slow = options.latency_ms.1 > 2 || options.disk_us.1 > 500 || crowd.width > 1000;
+            (crowd.teams, crowd.ops) = match is_storm {
+                true => (self.draw.pick(&[1, 1, 2]), 2000),
+                false if is_slow => (self.draw.pick(&[1, 2, 3]), 2000),
+                false => (self.draw.pick(&[2, 3, 4, 6]), 4000),
+            };
             crowd.clients = self.draw.between(3, 8);
-            crowd.pause_ms = self.draw.pick(&[10, 40, 40, 120]) * crowd.teams;
-            crowd.width = self.draw.pick(&[8, 8, 40, 230, 230, 230, 300, 6000]);
+            let lasts = is_slow || self.options.joined < self.options.groups;
+            crowd.pause_ms = match lasts {
+                true => self.draw.pick(&[40, 40, 120]) * crowd.teams,
+                false => self.draw.pick(&[5, 15, 40, 120]),
+            };
+            crowd.round_ops = self.draw.pick(&[16, 30, 60, 120]);
         }
-        for _ in 0..self.draw.between(0, 3) {
-            let favourite = self.draw.pick(FAVOURITES);
-            crowd
-                .habits
-                .extend((!crowd.has(favourite)).then_some(favourite));
-            crowd.favourites.push(favourite);
-        }
-        let options = &self.options;
-        let is_alone = options.clients == 0;
-        let (is_new, has_collections) = (!options.previous_release, self.takes_collections());
-        crowd.habits.retain(|habit| match habit {
-            Habit::FlushAll => is_alone,
-            // An operator adds users to a cluster whose servers all know them.
-            Habit::Users => is_new,
-            Habit::Scripts | Habit::Library | Habit::Databases => has_collections,
-            _ => true,
-        });
-        if crowd.kinds.is_empty() || !has_collections {
-            crowd.kinds = vec![Kind::String];
+        if self
+            .theme
+            .is_some_and(|theme| theme.thresholds.contains(&Threshold::HeadBytes))
+        {
+            crowd.width = crowd.width.max(230);
         }
         self.options.crowd = crowd;
     }

@@ -56,25 +56,14 @@ pub(super) fn options(plan: &Plan) -> KvOptions {
         shards: options.shards,
         disk: disk_options(plan),
         // Where every outcome must be learned (I31), the servers wait longer than the faults last.
-        redis_timeout: (options.answered_ms > 0).then_some(Duration::from_secs(30)),
+        redis_timeout: match (options.answered_ms, options.timeout_ms) {
+            (0, 0) => None,
+            (0, ms) => Some(Duration::from_millis(ms)),
+            (1.., _) => Some(Duration::from_secs(30)),
+        },
         previous_release: options.previous_release,
         adjust: Arc::new(move |replica| adjust(&options, replica)),
         deadline: Duration::from_secs(60),
-    }
-}
-
-/// The shortest chunk (bytes) with which the rows of feeds and collections take only hundreds.
-fn shortest_chunk(options: &Options) -> usize {
-    if options.feeds {
-        // A feed has the whole list for each append to it, so it grows with the square of the
-        // appends: to 8 MB, when the lists are too long to be reported.
-        let client_seconds = options.transactions * options.load_ms / 1000;
-        (client_seconds.pow(2) as usize / 4).clamp(2 << 10, 16 << 10)
-    } else if options.collections || options.crowd.teams > 0 {
-        // A page has a kilobyte.
-        2 << 10
-    } else {
-        512
     }
 }
 
@@ -93,7 +82,10 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
         replica.log.recover_bytes = options.recover_kib << 10;
         // The client that fills disks fills half of each.
         let filler_share = if fills_disks { disk as usize / 256 } else { 0 };
-        let least = shortest_chunk(options);
+        // With feeds a shard also has each change once for each subscription, and a page has
+        // a kilobyte.
+        let has_more = options.feeds || options.collections || options.crowd.teams > 0;
+        let least = if has_more { 2048 } else { 512 };
         replica.store.chunk_bytes = match options.chunk_bytes {
             0 => (options.padding / 4).max(filler_share).max(least),
             bytes => bytes,

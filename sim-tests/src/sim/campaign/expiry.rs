@@ -105,7 +105,8 @@ async fn living(machines: &Machines) -> Option<Vec<Bytes>> {
         machines.cluster.client(),
         Vec::from_iter(scanner.scan(1000).await.ok()?),
     );
-    for database in (1..crowd::DATABASES).chain([channels::DATABASE, kv_redis::database::CODE]) {
+    let others = [channels::DATABASE, kv_redis::database::CODE];
+    for database in (1..crowd::DATABASES).chain(crowd::ASIDE).chain(others) {
         let mut pages = client.keys(b"").in_database(database);
         while let Some(page) = pages.next().await.ok()? {
             all.extend(page);

@@ -168,6 +168,14 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     });
     *lock(&observed.servers) = servers.collect();
     cluster::reset_latency(&cluster.nodes, options);
+    if options.head_start_ms > 0 {
+        cluster.agreed(1).await;
+        for key in cluster.group(1) {
+            cluster
+                .nodes
+                .clock_jump(key, Duration::from_millis(options.head_start_ms));
+        }
+    }
     let joined: Vec<u64> = (1..=options.joined).collect();
     cluster.join(&joined).await;
     for group in 0..=options.groups {
@@ -189,7 +197,8 @@ fn standing_troubles(machines: &Machines, plan: &Plan) -> [Option<Trouble>; 2] {
         || options.old_member
         || plan.events.iter().any(leaves);
     [
-        (options.focus != CROWDED).then(|| Trouble::new(&[], Duration::ZERO)),
+        (options.focus != CROWDED || options.timeout_ms > 0)
+            .then(|| Trouble::new(&[], Duration::ZERO)),
         may_refuse.then(|| Trouble::new(&machines.all(), AFTER_SILENCE)),
     ]
 }

@@ -36,6 +36,31 @@ pub struct Rates {
     pub latest: Duration,
 }
 
+/// See [`Fault::Lag`](crate::campaign::fault::Fault::Lag). Each is a probability in millionths,
+/// and the longest time.
+#[derive(Clone, Copy, Debug)]
+pub struct Lag {
+    /// A request or a reply is late.
+    pub late: (u64, Duration),
+    /// It is lost.
+    pub lost_ppm: u64,
+    /// A request comes once more.
+    pub echo: (u64, Duration),
+}
+
+impl Lag {
+    fn judge(self, passing: &FrameInfo<'_>) -> Option<Verdict> {
+        let draw = |(ppm, most): (u64, Duration)| {
+            (unit() * 1e6 < ppm as f64).then(|| most.mul_f64(unit()))
+        };
+        (passing.channel == kv_client::api::CHANNEL).then_some(())?;
+        draw(self.late)
+            .map(Verdict::Delay)
+            .or_else(|| draw((self.lost_ppm, Duration::ZERO)).map(|_| Verdict::Drop))
+            .or_else(|| draw(self.echo).map(Verdict::Echo))
+    }
+}
+
 /// A link between two members on which every frame takes longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slow {
@@ -49,6 +74,7 @@ pub struct Slow {
 
 #[derive(Default)]
 struct State {
+    lag: Option<Lag>,
     cuts: BTreeMap<Cut, u32>,
     rates: BTreeMap<usize, Rates>,
     slow: BTreeMap<usize, Slow>,
@@ -155,6 +181,11 @@ pub fn rates(name: usize, rates: Option<Rates>) {
         Some(rates) => s.borrow_mut().rates.insert(name, rates),
         None => s.borrow_mut().rates.remove(&name),
     });
+}
+
+/// Lets frames about keys lag, or not any more.
+pub fn lag(lag: Option<Lag>) {
+    STATE.with_borrow_mut(|state| state.lag = lag);
 }
 
 /// Slows a link under a name, or ends the one of that name.
@@ -272,6 +303,8 @@ fn judge(passing: &FrameInfo<'_>) -> Verdict {
     }
     match slow {
         Some(slow) => Verdict::Delay(slow.by),
-        None => Verdict::Pass,
+        None => STATE
+            .with_borrow(|state| state.lag?.judge(passing))
+            .unwrap_or(Verdict::Pass),
     }
 }

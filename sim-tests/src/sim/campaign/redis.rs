@@ -11,6 +11,8 @@ use crate::sim::kv_cluster::KvCluster;
 use crate::sim::recorder::{Recorder, token};
 use crate::sim::redis::recording::RecordingRedis;
 use crate::sim::redis::{RedisClient, RedisPort};
+use crate::sim::trace::now_us;
+use crate::sim::transactions::Lists;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use std::sync::Arc;
@@ -51,7 +53,7 @@ pub(super) fn start(
         let (options, stop) = (plan.options.clone(), stop.clone());
         cluster.nodes.client_node().spawn(async move {
             let redis = recorder.redis(cluster.redis(port), NUMBER + n, fast_clocks);
-            run(redis, options, NUMBER + n, stop).await;
+            run(redis, (options, recorder.lists), NUMBER + n, stop).await;
         })
     };
     let mut clients: Vec<_> = (1..=plan.options.redis).map(start).collect();
@@ -94,7 +96,12 @@ pub(super) async fn reads_ahead(machines: &Machines, id: &str) {
     }
 }
 
-async fn run(mut redis: RecordingRedis, options: Options, number: u64, stop: Arc<AtomicBool>) {
+async fn run(
+    mut redis: RecordingRedis,
+    (options, levels): (Options, Lists),
+    number: u64,
+    stop: Arc<AtomicBool>,
+) {
     let mut count = 0;
     while !stop.load(Ordering::Relaxed) {
         // A pipeline takes up to ten numbers.
@@ -104,9 +111,10 @@ async fn run(mut redis: RecordingRedis, options: Options, number: u64, stop: Arc
         let at = key(&options, n, false);
         if redis.unknown() >= MOST_UNKNOWN {
             let _ = redis.perform(&at, Call::Get).await;
-        } else if count % 250 == 0 && !options.previous_release {
+        } else if count % 250 == 0 {
             // A group of level 2 misses this.
-            redis.come_and_go().await;
+            let called = now_us();
+            redis.come_and_go(|| levels.is_level_3_since(called)).await;
         } else if random_u64().is_multiple_of(20) {
             redis
                 .across_slots(&at, format!("other-{count}").as_bytes())

@@ -25,10 +25,15 @@ struct View {
     places: BTreeMap<(u64, u64), u64>,
 }
 
+/// Whether a fault waits for a mark.
+type Wanted = Box<dyn Fn(&str) -> bool>;
+/// A mark, and the machine that has reached it.
+pub type Hit = (&'static str, Key);
+
 thread_local! {
     static VIEW: RefCell<View> = RefCell::default();
     /// The faults that wait for a coverage mark.
-    static AIMED: RefCell<Vec<(String, mpsc::UnboundedSender<Key>)>> = RefCell::default();
+    static AIMED: RefCell<Vec<(Wanted, mpsc::UnboundedSender<Hit>)>> = RefCell::default();
 }
 
 /// Follows the trace and the marks of this run, and forgets the previous one.
@@ -38,9 +43,9 @@ pub fn install(nodes: Nodes) {
     AIMED.take();
     world::observe::sink::at_marks(Some(Box::new(move |mark| {
         AIMED.with_borrow(|aimed| {
-            for (_, notify) in aimed.iter().filter(|(name, _)| name == mark) {
+            for (_, notify) in aimed.iter().filter(|(wanted, _)| wanted(mark)) {
                 // A closed channel means that the fault no longer waits.
-                let _ = nodes.current().map(|key| notify.send(key));
+                let _ = nodes.current().map(|key| notify.send((mark, key)));
             }
         });
     })));
@@ -118,12 +123,12 @@ pub fn moments(group: u64, moment: Moment) -> mpsc::UnboundedReceiver<u64> {
     reached
 }
 
-/// A channel that receives the machine whenever a server reaches this mark from now on.
-pub fn marks(mark: &str) -> mpsc::UnboundedReceiver<Key> {
+/// A channel that is told whenever a server reaches a wanted mark from now on.
+pub fn marks(wanted: impl Fn(&str) -> bool + 'static) -> mpsc::UnboundedReceiver<Hit> {
     let (notify, reached) = mpsc::unbounded_channel();
     AIMED.with_borrow_mut(|aimed| {
         aimed.retain(|(_, notify)| !notify.is_closed());
-        aimed.push((mark.to_owned(), notify));
+        aimed.push((Box::new(wanted), notify));
     });
     reached
 }

@@ -5,7 +5,8 @@ use super::followers::Followers;
 use super::line::{Line, Request, Way};
 use super::round::{Round, Sent};
 use super::scene::{Scene, User};
-use crate::keyspace::{Key, Op, Seen, Step};
+use crate::campaign::crowd::Habit;
+use crate::keyspace::{Key, Kind, Op, Seen, Step};
 use crate::sim::RedisPort;
 use crate::sim::conditions::{CALM, Wait};
 use crate::sim::faults::between;
@@ -37,6 +38,11 @@ pub(super) async fn close(scene: &Scene, round: &Round, followers: Followers) {
         round,
         line: None,
     };
+    if !round.state().waiters.is_empty() && one_in(4) {
+        // Workers wait through whatever comes, or give up.
+        sleep(between(500, 3000)).await;
+        round.state().has_no_jobs |= round.has(Habit::HangUps) && !one_in(3);
+    }
     closer.wake_all().await;
     closer.tempt_deserters().await;
     if one_in(5) || round.state().in_doubt > 0 {
@@ -145,6 +151,10 @@ impl Closer<'_> {
                         wait.check(|| format!("a worker waits beside a job in {name}"));
                     }
                 }
+                _ if one_in(2) && self.round.names.kinds[key] != Kind::Stream => {
+                    self.tease(key).await;
+                    owed = None;
+                }
                 _ => {
                     // One write for all workers of the queue, so that each has to wake the next.
                     let count = waiters
@@ -175,6 +185,29 @@ impl Closer<'_> {
                     sleep(PAUSE).await;
                 }
             }
+        }
+    }
+
+    /// Pushes a job, perhaps takes it back, and soon pushes another. No later push hides a lost
+    /// wake-up.
+    async fn tease(&mut self, key: Key) {
+        let (scene, round) = (self.scene, self.round);
+        let plain = |step| Request {
+            way: Way::Plain,
+            steps: vec![step],
+            ttl_ms: 0,
+        };
+        let add = || plain(Step::Add(key, round.token()));
+        let mut requests = vec![add()];
+        if round.state().waiters.len() < 2 || one_in(3) {
+            // The read between them gives each an entry of its own.
+            requests.extend([plain(Step::Len(key)), plain(Step::Pop(vec![key]))]);
+        }
+        if let Some(line) = self.line().await
+            && line.exchange(scene, round, requests).await
+        {
+            sleep(between(0, 4)).await;
+            line.exchange(scene, round, vec![add()]).await;
         }
     }
 
@@ -233,6 +266,10 @@ impl Closer<'_> {
             let name = round.names.name(first.keys()[0]);
             if !self.failed(wait, || format!("{first:?} of {name}")).await {
                 return None;
+            }
+            // Else an outage would leave dozens of writes in doubt, whose orders nobody can try.
+            if first.writes() {
+                self.ask(&["EXISTS", &name]).await;
             }
         }
     }

@@ -38,7 +38,7 @@ pub(super) struct Followers {
 pub(super) async fn start(scene: &Arc<Scene>, client: &Client, round: &Arc<Round>) -> Followers {
     let mut followers = Followers::default();
     let watched = Watched::prefix(round.names.prefix.as_bytes());
-    if scene.has(Habit::Watchers)
+    if round.has(Habit::Watchers)
         && round.names.database == 0
         && let Ok(Ok(watch)) = timeout(READY, client.watch(watched.clone())).await
     {

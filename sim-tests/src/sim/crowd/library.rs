@@ -2,10 +2,8 @@
 //! (I43).
 
 use super::chance::one_in;
-use super::line::Line;
-use super::scene::{Scene, User};
+use super::scene::Scene;
 use crate::serial::End;
-use crate::sim::RedisPort;
 use crate::sim::conditions::was_calm;
 use crate::sim::faults::between;
 use crate::sim::trace::now_us;
@@ -44,9 +42,7 @@ pub(super) async fn run(scene: Arc<Scene>) {
 
 impl Librarian {
     async fn ask(&self, words: &[&str]) -> Result<Reply, End> {
-        let (scene, way) = (&*self.scene, (RedisPort::Proxy, User::Admin, 0));
-        let line = Line::open(scene, way, scene.any_server()).await;
-        line.ok_or(End::Refused)?.ask(scene, words).await
+        self.scene.ask(0, words).await
     }
 
     async fn replace_function(&mut self, version: i64) {
@@ -89,7 +85,7 @@ impl Librarian {
                 "I43: a script that was loaded is answered {found:?}"
             );
         }
-        one_in(3).then_some(())?;
+        one_in(2).then_some(())?;
         let flushed = self.ask(&["SCRIPT", "FLUSH"]).await;
         self.may_flush |= flushed == Err(End::Unknown);
         flushed.ok()?;

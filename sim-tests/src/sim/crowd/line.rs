@@ -19,10 +19,11 @@ use std::time::Duration;
 use tokio::time::timeout;
 use world::random::random_u64;
 
-/// Runs the commands in its arguments, each behind the number of its words.
+/// Runs the commands in its arguments, each behind the number of its words. An empty one fails.
 const SCRIPT: &str = "local replies, at = {}, 1
     while at <= #ARGV do
       local last = at + tonumber(ARGV[at])
+      if last == at then error('on purpose') end
       replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, last))
       at = last + 1
     end
@@ -31,6 +32,10 @@ const SCRIPT: &str = "local replies, at = {}, 1
 const CONNECT: Duration = Duration::from_secs(1);
 /// Limit for a reply, unless the command blocks. It is above the servers' timeout.
 const REPLY: Duration = Duration::from_secs(6);
+/// In a calm cluster, a worker that has had no reply for this long is blocked (µs).
+const BLOCKED: u64 = 700_000;
+/// A scan has this much more time (µs). It takes many steps, and each waits for older locks.
+const SCANNING: u64 = 6_000_000;
 /// Time between two checks of a wait.
 pub(super) const LOOK: Duration = Duration::from_millis(250);
 
@@ -52,10 +57,9 @@ pub(super) enum Way {
     /// `MGET` or `MSET`.
     Together,
     /// A transaction, whose last steps are a script.
-    Multi {
-        scripted: usize,
-    },
-    Script,
+    Multi { scripted: usize },
+    /// One that `fails` does so after its steps.
+    Script { fails: bool },
     /// `WATCH`. Each of its steps is an operation of its own.
     Watch,
     /// `KEYS`, likewise.
@@ -75,6 +79,8 @@ pub(super) struct Line {
     /// It has sent [`SCRIPT`], so the digest should do.
     knows_script: bool,
     moved_to: Option<Server>,
+    /// The request of a round that is answered next, and the names of its keys.
+    awaited: Option<(Request, String)>,
 }
 
 pub(super) fn encoded(words: &[impl AsRef<str>]) -> Bytes {
@@ -118,6 +124,7 @@ impl Line {
                 is_too_new: false,
                 knows_script: false,
                 moved_to: None,
+                awaited: None,
             })
     }
 
@@ -136,14 +143,20 @@ impl Line {
         scene: &Scene,
         words: &[impl AsRef<str>],
     ) -> Result<Reply, End> {
-        let (called, wait) = (now_us(), Wait::new(Some(self.machine)));
+        let (called, mut wait) = (now_us(), Wait::new(Some(self.machine)));
+        if ["KEYS", "SCAN", "RANDOMKEY"].contains(&words[0].as_ref()) {
+            wait.since += SCANNING;
+        }
+        self.awaited = None;
         self.is_open &= self.connection.send(&[encoded(words)]).await.is_ok();
         let reply = self
             .reply(wait, |wait| {
                 now_us() > wait.since + REPLY.as_micros() as u64
             })
             .await;
-        self.outcome(scene, called, reply)
+        let outcome = self.outcome(scene, called, reply);
+        scene.rounds.asked(outcome.as_ref().err().copied());
+        outcome
     }
 
     /// Sends a pipeline, and records it in the history of a round. Returns whether all of it was
@@ -171,7 +184,7 @@ impl Line {
         let blocks = requests
             .iter()
             .any(|one| matches!(one.way, Way::Blocking(_)));
-        let leaves = !round.is_spent() && scene.may(Habit::HangUps, if blocks { 9 } else { 80 });
+        let leaves = !round.is_spent() && round.may(Habit::HangUps, if blocks { 9 } else { 80 });
         let leaves = leaves.then(|| between(0, pick(&[5, 30, 300])));
         let (mut is_whole, mut has_left) = (true, false);
         for ((request, commands), ops) in requests.iter().zip(commands).zip(ops) {
@@ -253,7 +266,11 @@ impl Line {
             Way::Together => with("MGET", &name),
             Way::Watch => with("WATCH", &name),
             Way::Listing => vec![words(&format!("KEYS {}*", names.prefix))],
-            Way::Script => vec![self.script(names, request, steps, true)],
+            Way::Script { fails } => {
+                let mut words = self.script(names, request, steps, true);
+                words.extend(fails.then(|| "0".into()));
+                vec![words]
+            }
             Way::Multi { scripted } => {
                 let (queued, scripted) = steps.split_at(steps.len() - scripted);
                 let queued = queued
@@ -318,7 +335,11 @@ impl Line {
         request: &Request,
         (count, op): (usize, usize),
     ) -> Option<Reply> {
+        self.awaited = Some((request.clone(), round.names.prefix.clone()));
         let mut wait = Wait::new(Some(self.machine));
+        if request.way == Way::Listing {
+            wait.since += SCANNING;
+        }
         let Way::Blocking(ms) = request.way else {
             let is_late = |wait: &Wait| now_us() > wait.since + REPLY.as_micros() as u64;
             let mut first_error = None;
@@ -345,10 +366,18 @@ impl Line {
         } else {
             wait.since + 1000 * ms
         };
-        self.reply(wait, |_| {
-            round.is_spent() && (begun.is_hopeless() || round.state().has_no_jobs)
-        })
-        .await
+        let gives_up =
+            |_: &Wait| round.is_spent() && (begun.is_hopeless() || round.state().has_no_jobs);
+        let reply = self.reply(wait, gives_up).await?;
+        let is_blocked =
+            now_us() > begun.since + BLOCKED && was_calm(begun.since, begun.since + BLOCKED);
+        let is_refused = matches!(judge(reply.clone()), Err(Failure::Refused(why)) if !why.starts_with("MISCONF"));
+        assert!(
+            !(is_blocked && is_refused && request.steps[0].writes()),
+            "I38: a worker that was blocked since {} µs is told {reply:?}",
+            begun.since
+        );
+        Some(reply)
     }
 
     /// The next reply, which is due as `wait` says. `None`: the connection is lost, or given up.
@@ -362,7 +391,12 @@ impl Line {
                 Ok(Ok(reply)) => return Some(reply),
                 Ok(Err(_)) => self.is_open = false,
                 Err(_) => {
-                    wait.check(|| format!("server {:?} has not replied", self.server));
+                    wait.check(|| {
+                        format!(
+                            "server {:?} has not replied: {:?}",
+                            self.server, self.awaited
+                        )
+                    });
                     self.is_open = !gives_up(&wait);
                 }
             }
@@ -374,7 +408,12 @@ impl Line {
     ///
     /// # Panics
     /// When it has failed in a calm cluster.
-    fn outcome(&mut self, scene: &Scene, called: u64, reply: Option<Reply>) -> Result<Reply, End> {
+    pub(super) fn outcome(
+        &mut self,
+        scene: &Scene,
+        called: u64,
+        reply: Option<Reply>,
+    ) -> Result<Reply, End> {
         let is_old = || !scene.levels.is_level_3_since(called);
         let lost = || Err(Failure::Unknown("the connection is lost".into()));
         let (end, why) = match reply.map_or_else(lost, judge) {
@@ -431,7 +470,10 @@ impl Line {
                 return Err(End::Refused);
             }
             _ if is_denied => panic!("I42: a user who may only read has sent {steps:?}: {reply:?}"),
-            (Way::Script, Reply::Error(text)) if text.starts_with("NOSCRIPT") => {
+            (Way::Script { fails: true }, Reply::Error(text)) if text.contains("on purpose") => {
+                vec![Seen::Anything; steps.len()]
+            }
+            (Way::Script { .. }, Reply::Error(text)) if text.starts_with("NOSCRIPT") => {
                 self.knows_script = false;
                 return Err(End::Refused);
             }
@@ -451,7 +493,9 @@ impl Line {
             }
             (Way::Plain | Way::Blocking(_), _) => each(steps, &[reply]),
             (Way::Watch | Way::Together, Reply::Simple(_)) => vec![Seen::Anything; steps.len()],
-            (Way::Together | Way::Script, Reply::Array(replies)) => each(steps, replies),
+            (Way::Together | Way::Script { fails: false }, Reply::Array(replies)) => {
+                each(steps, replies)
+            }
             (Way::Listing, Reply::Array(_)) => {
                 let listed =
                     Vec::from_iter(strings(&reply).into_iter().map(|name| names.find(name)));

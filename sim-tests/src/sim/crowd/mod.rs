@@ -5,16 +5,23 @@
 //! short enough for [`keyspace`](crate::keyspace) to judge it exactly (I39). At its end, whoever
 //! still waits for a job, an event or a message is sent one, and must get it (I41).
 //!
+//! Beside the teams, further clients check by themselves what that model lacks: `library`,
+//! `consumers`, `listeners` and `census`.
+//!
 //! ```text
 //!   requests ──▶ words ──▶ line ──▶ server        followers ◀── watch, subscription
 //!                            └──▶ round ◀──────────────┘
 //! ```
 
+mod admin;
+mod census;
 mod chance;
 mod closing;
+mod consumers;
 mod followers;
 mod library;
 mod line;
+mod listeners;
 mod native;
 mod requests;
 mod round;
@@ -22,7 +29,7 @@ mod scene;
 mod words;
 
 pub use round::{Doubts, Rounds};
-pub use scene::DATABASES;
+pub use scene::{ASIDE, DATABASES};
 
 use super::faults::between;
 use super::trace::now_us;
@@ -37,6 +44,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use world::net::BoxFuture;
 
 /// The round on which a team works. The channel closes after the last one.
 type Present = watch::Receiver<Option<Arc<Round>>>;
@@ -69,11 +77,18 @@ pub async fn start(
         let team = team(scene.clone(), number, alive.clone());
         cluster.nodes.client_node().spawn(team);
     }
-    if crowd.has(Habit::Library) {
-        cluster
-            .nodes
-            .client_node()
-            .spawn(library::run(scene.clone()));
+    let aside: [(Habit, BoxFuture<()>); 4] = [
+        (Habit::Library, Box::pin(library::run(scene.clone()))),
+        (Habit::Consumers, Box::pin(consumers::run(scene.clone()))),
+        (Habit::Listeners, Box::pin(listeners::run(scene.clone()))),
+        (Habit::Census, Box::pin(census::run(scene.clone()))),
+    ];
+    for (_, clients) in aside.into_iter().filter(|(habit, _)| crowd.has(*habit)) {
+        let alive = alive.clone();
+        cluster.nodes.client_node().spawn(async move {
+            clients.await;
+            drop(alive);
+        });
     }
     if scene.flushes().is_some() {
         cluster.nodes.client_node().spawn(flush(scene));
@@ -126,10 +141,20 @@ async fn team(scene: Arc<Scene>, number: u64, alive: Arc<impl Send + Sync + 'sta
 
 /// The round for a client's next pipeline, after a pause. `None`: the team has ended.
 async fn next_round(scene: &Scene, present: &mut Present) -> Option<Arc<Round>> {
-    // Clients that act at the same moment share log entries and transactions.
+    // Clients that act at the same moment share log entries and transactions. Others come just as
+    // keys may expire.
     let pause = between(0, scene.crowd.pause_ms);
     let to_the_beat = Duration::from_micros(10_000 - now_us() % 10_000);
-    sleep(if one_in(3) { to_the_beat } else { pause }).await;
+    let dated = present
+        .borrow()
+        .clone()
+        .filter(|round| round.may(Habit::Dates, 8));
+    sleep(match dated {
+        Some(round) => round.names.until_date().saturating_sub(between(0, 8)),
+        None if one_in(3) => to_the_beat,
+        None => pause,
+    })
+    .await;
     loop {
         let round = present.borrow_and_update().clone();
         match round.filter(|round| !round.is_spent()) {
@@ -156,7 +181,7 @@ async fn work(scene: Arc<Scene>, client: usize, way: (RedisPort, User, u8), mut 
                     let transaction = requests.split_off(requests.len() - 1);
                     round.state().active += 1;
                     open.exchange(&scene, &round, requests).await;
-                    sleep(between(0, pick(&[20, 300]))).await;
+                    sleep(between(0, pick(&[20, 20, 300, 300, 1500]))).await;
                     round.state().active -= 1;
                     requests = transaction;
                 }
@@ -165,10 +190,11 @@ async fn work(scene: Arc<Scene>, client: usize, way: (RedisPort, User, u8), mut 
                 }
                 if let Some(server) = open.moved_to() {
                     line = Line::open(&scene, way, server).await;
+                } else {
+                    line.take_if(|line| !line.is_open() || one_in(150));
                 }
             }
         }
-        line.take_if(|line| !line.is_open() || one_in(150));
     }
 }
 

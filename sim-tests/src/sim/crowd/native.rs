@@ -27,8 +27,8 @@ pub(super) async fn run(scene: Arc<Scene>, mut present: Present) {
         let is_closure = one_in(2);
         let step = |_| match (pick(&strings), pick(&[0, 0, 1, 1, 2, 3])) {
             (key, 0) if is_closure => Step::Read(key),
-            (key, 2) if scene.has(Habit::Deletes) => Step::Delete(key),
-            (key, 3) if scene.has(Habit::Deletes) => {
+            (key, 2) if round.has(Habit::Deletes) => Step::Delete(key),
+            (key, 3) if round.has(Habit::Deletes) => {
                 Step::Put(key, round.token(), Put::Always(None))
             }
             (key, _) => Step::Add(key, round.token()),
@@ -39,6 +39,9 @@ pub(super) async fn run(scene: Arc<Scene>, mut present: Present) {
             let ends = (is_closure && matches!(step, Step::Add(..)))
                 .then(|| Step::Persist(step.keys()[0]));
             steps.extend([step].into_iter().chain(ends));
+        }
+        if is_closure && one_in(3) {
+            steps = strings.iter().copied().map(Step::Read).collect();
         }
         perform(&scene, &client, &round, steps, is_closure).await;
     }
@@ -89,6 +92,19 @@ async fn perform(
     round.state().active -= 1;
 }
 
+/// The error of a closure.
+enum Stopped {
+    /// It gives up because of what it has seen, which must be of one moment all the same.
+    Own(Vec<Seen>),
+    Failed(WriteError),
+}
+
+impl From<WriteError> for Stopped {
+    fn from(error: WriteError) -> Stopped {
+        Stopped::Failed(error)
+    }
+}
+
 async fn by_closure(
     scene: &Scene,
     client: &Client,
@@ -110,7 +126,9 @@ async fn by_closure(
             let name = names.name(step.keys()[0]).into_bytes();
             let mut found = None;
             match step {
-                Step::Read(_) | Step::Add(..) => found = Some(tx.get(&name).await?),
+                Step::Read(_) | Step::Add(..) => {
+                    found = Some(tx.get(&name).await.map_err(WriteError::from)?)
+                }
                 Step::Put(_, token, _) => tx.put(&name, names.text(*token).as_bytes()),
                 Step::Delete(_) => tx.delete(&name),
                 _ => {}
@@ -131,9 +149,15 @@ async fn by_closure(
             });
             sleep(between(0, thinks)).await;
         }
-        Ok(seen)
+        match steps.iter().any(Step::writes) || one_in(2) {
+            true => Ok(seen),
+            false => Err(Stopped::Own(seen)),
+        }
     });
-    transaction.await
+    transaction.await.or_else(|stopped| match stopped {
+        Stopped::Own(seen) => Ok(seen),
+        Stopped::Failed(error) => Err(error),
+    })
 }
 
 /// Suspends the client's machine for longer than a lock lives.

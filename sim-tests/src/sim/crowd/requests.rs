@@ -58,16 +58,27 @@ fn up_to(most: u64) -> u64 {
 
 impl Drawing<'_> {
     fn may(&self, habit: Habit, of: u64) -> bool {
-        self.scene.may(habit, of)
+        self.round.may(habit, of)
     }
 
     fn pipeline(&mut self) -> Vec<Request> {
         if self.room >= 5 && self.may(Habit::Bursts, 8) {
             let count = 5 + random_u64() % 4;
+            if one_in(2) {
+                // To and fro between two groups, if the keys are in two.
+                let keys = [self.key(), self.key()];
+                let add = |n| Step::Add(keys[n as usize % 2], self.round.token());
+                return (0..count)
+                    .map(|n| self.request(Way::Plain, vec![add(n)]))
+                    .collect();
+            }
             return (0..count).map(|_| self.plain_write()).collect();
         }
-        if self.scene.crowd.pipeline > 1 && one_in(6) {
-            let is_whole = one_in(2);
+        if self.room >= 3 && self.may(Habit::Pipelines, 12) {
+            return (0..1 + up_to(2)).map(|_| self.plain_write()).collect();
+        }
+        if self.may(Habit::Pipelines, 4) {
+            let is_whole = !one_in(3);
             let step = || {
                 if is_whole {
                     Step::Read(self.key())
@@ -86,7 +97,7 @@ impl Drawing<'_> {
         } else if self.room > 0 && self.may(Habit::Blocking, 4) {
             all.truncate(up_to(3) as usize - 1);
             all.extend(self.blocking());
-            all.extend(one_in(3).then(|| self.one()));
+            all.extend((0..pick(&[0, 0, 0, 1, 3])).map(|_| self.one()));
         }
         all
     }
@@ -101,7 +112,7 @@ impl Drawing<'_> {
             let steps = self.round.names.keys().map(Step::Exists).collect();
             return self.request(Way::Listing, steps);
         }
-        let writes = self.room > 0 && !one_in(3);
+        let writes = self.room > 0 && up_to(6) <= self.round.writes;
         if self.may(Habit::Scripts, 4) {
             self.script(writes)
         } else if self.may(Habit::Transactions, 4) {
@@ -121,25 +132,39 @@ impl Drawing<'_> {
     /// Draws the deadline of the next request.
     fn begin_write(&mut self) {
         self.room = self.room.saturating_sub(1);
-        self.ttl_ms = 5 + up_to(pick(&[40, 150, 600, 2500]));
+        self.ttl_ms = 5 + up_to(pick(&[40, 40, 150, 150, 600, 2500]));
         let is_dated = self.may(Habit::Dates, 2);
         let life = Life {
             earliest: 0,
             latest: u64::MAX,
-            date: is_dated.then(|| self.round.names.date(self.ttl_ms + 200)),
+            date: is_dated.then(|| self.round.names.date(self.ttl_ms + 40)),
         };
-        self.life = (is_dated || self.scene.has(Habit::Lifetimes)).then_some(life);
+        self.life = (is_dated || self.round.has(Habit::Lifetimes)).then_some(life);
     }
 
     fn steps(&mut self, writes: bool) -> Vec<Step> {
         if writes {
             self.begin_write();
         }
+        if one_in(4) || self.may(Habit::Dates, 8) {
+            return self.sweep(writes);
+        }
         let step = |_| match writes && !one_in(3) {
             true => self.write(),
             false => self.read(),
         };
         (0..1 + up_to(3)).map(step).collect()
+    }
+
+    /// The same for each key, so that no part of it can go missing unseen.
+    fn sweep(&self, writes: bool) -> Vec<Step> {
+        let life = self.life.filter(|life| life.date.is_some() || one_in(2));
+        let step = |&key: &Key| match (writes, life) {
+            (false, _) => Step::Read(key),
+            (true, Some(life)) => Step::Expire(key, life),
+            (true, None) => Step::Add(key, self.round.token()),
+        };
+        self.keys.iter().map(step).collect()
     }
 
     fn transaction(&mut self, writes: bool) -> Request {
@@ -169,12 +194,13 @@ impl Drawing<'_> {
 
     fn script(&mut self, writes: bool) -> Request {
         let mut steps = self.steps(writes);
-        steps.truncate(up_to(5) as usize);
+        steps.truncate(up_to(9) as usize);
         if one_in(3) {
             let keys = steps.iter().flat_map(Step::keys);
             steps.insert(0, Step::Time(keys.collect()));
         }
-        self.request(Way::Script, steps)
+        let fails = one_in(12);
+        self.request(Way::Script { fails }, steps)
     }
 
     /// Puts a `WATCH` before the requests, and a transaction that it guards behind them.
@@ -191,7 +217,7 @@ impl Drawing<'_> {
         all.insert(0, self.request(Way::Watch, watches.collect()));
         let mut steps: Vec<Step> = keys.iter().map(|key| Step::Guard(*key, number)).collect();
         steps.extend(self.steps(!one_in(6)));
-        let scripted = usize::from(self.may(Habit::Scripts, 5));
+        let scripted = usize::from(self.may(Habit::Scripts, 2));
         all.push(self.request(Way::Multi { scripted }, steps));
     }
 
@@ -230,7 +256,7 @@ impl Drawing<'_> {
     }
 
     fn read(&self) -> Step {
-        let expires = self.scene.has(Habit::Lifetimes) || self.scene.has(Habit::Dates);
+        let expires = self.round.has(Habit::Lifetimes) || self.round.has(Habit::Dates);
         match random_u64() % 12 {
             0 => Step::Len(self.key()),
             1 => Step::Exists(self.key()),

@@ -1,8 +1,8 @@
 //! The keys of one round and their history, and the judgement of all rounds.
 
-use super::chance::pick;
+use super::chance::{one_in, pick};
 use super::words::Names;
-use crate::campaign::crowd::{Crowd, Habit};
+use crate::campaign::crowd::{Crowd, Habit, Style};
 use crate::keyspace::{
     self, Feed, History, Key, Kind, Life, Op, Put, Seen, Step, Token, Violation,
 };
@@ -51,12 +51,17 @@ pub struct Rounds {
     flushes: Arc<Mutex<Vec<Flush>>>,
     /// By the connections of the proxy port.
     writes: Arc<Mutex<BTreeMap<u64, Writes>>>,
+    /// How the commands have ended that are in no round.
+    others: Arc<Mutex<Vec<End>>>,
 }
 
 pub(super) struct Round {
     pub(super) names: Names,
     pub(super) opened: u64,
     doubts: Doubts,
+    style: Style,
+    /// So many of six requests write.
+    pub(super) writes: u64,
     /// The operations after which it ends.
     length: usize,
     state: Mutex<State>,
@@ -92,7 +97,7 @@ pub(super) struct State {
     pub(super) in_doubt: usize,
     /// When its keys were last as its history says (µs).
     pub(super) closed: Option<u64>,
-    /// Its workers hang up, because a group below level 3 takes no job for them.
+    /// Its workers hang up, as they must if a group below level 3 takes no job for them.
     pub(super) has_no_jobs: bool,
     is_retired: bool,
     tokens: Token,
@@ -102,6 +107,19 @@ pub(super) struct State {
 impl Round {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
+    }
+
+    pub(super) fn has(&self, habit: Habit) -> bool {
+        self.style.habits.contains(&habit)
+    }
+
+    /// Whether a habit has its turn, as it has in one case `of` some, or far more often.
+    pub(super) fn may(&self, habit: Habit, of: u64) -> bool {
+        self.has(habit)
+            && match self.style.favourites.contains(&habit) {
+                true => !one_in(3) && one_in(of.div_ceil(8)),
+                false => one_in(of),
+            }
     }
 
     pub(super) fn retire(&self) {
@@ -376,8 +394,17 @@ impl Rounds {
     /// Begins a round with new keys.
     pub(super) fn open(&self, crowd: &Crowd, doubts: Doubts, database: u8) -> Arc<Round> {
         let mut all = lock(&self.all);
-        let mut kinds: Vec<Kind> = (0..crowd.keys).map(|_| pick(&crowd.kinds)).collect();
-        kinds.extend(crowd.has(Habit::Messages).then_some(Kind::Channel));
+        let style = match crowd.styles.is_empty() {
+            true => crowd.style(),
+            false => pick(&crowd.styles),
+        };
+        let mut kinds: Vec<Kind> = (0..crowd.keys).map(|_| pick(&style.kinds)).collect();
+        kinds.extend(
+            style
+                .habits
+                .contains(&Habit::Messages)
+                .then_some(Kind::Channel),
+        );
         let prefix = format!("{PREFIX}{}:", all.len());
         let round = Arc::new(Round {
             state: Mutex::new(State {
@@ -386,7 +413,9 @@ impl Rounds {
             }),
             names: Names::draw(prefix, database, kinds, crowd.width),
             opened: now_us(),
+            writes: pick(&[4, 4, 4, 1]),
             doubts,
+            style,
             length: (crowd.round_ops / 4 + random_u64() % (crowd.round_ops * 3 / 4 + 1)) as usize,
         });
         all.push(round.clone());
@@ -406,6 +435,11 @@ impl Rounds {
             .entry(connection)
             .or_default()
             .push((called, now_us()));
+    }
+
+    /// Notes that a command of no round ends now: with a reply, or like this.
+    pub(super) fn asked(&self, failure: Option<End>) {
+        lock(&self.others).push(failure.unwrap_or(End::Done(now_us())));
     }
 
     /// Notes that a flush is called now, and returns its number.
@@ -444,7 +478,9 @@ impl Rounds {
             let requests = state.ops.chunk_by(|a, b| a.1.request == b.1.request);
             Vec::from_iter(requests.map(|ops| ops[0].0.end))
         };
-        lock(&self.all).iter().flat_map(of_round).collect()
+        let mut all = lock(&self.others).clone();
+        all.extend(lock(&self.all).iter().flat_map(of_round));
+        all
     }
 
     /// Judges the history of each round, with the backups that were taken meanwhile.

@@ -18,6 +18,8 @@ use world::random::random_u64;
 
 /// A crowd uses the databases below this one.
 pub const DATABASES: u8 = 3;
+/// Those of its consumer groups and of its census.
+pub const ASIDE: [u8; 2] = [4, 5];
 /// The password of all its users, and the cheapest hash of that.
 pub(super) const PASSWORD: &str = "word";
 const HASH: &str =
@@ -82,14 +84,6 @@ impl Scene {
         self.has(habit) && self.crowd.favourites.contains(&habit)
     }
 
-    /// Whether a habit has its turn, as it has in one case `of` some, or far more often.
-    pub(super) fn may(&self, habit: Habit, of: u64) -> bool {
-        match self.favours(habit) {
-            true => !one_in(3) && one_in(of.div_ceil(8)),
-            false => self.has(habit) && one_in(of),
-        }
-    }
-
     pub(super) fn is_busy(&self) -> bool {
         now_us() < self.until && self.rounds.ops() < self.crowd.ops
     }
@@ -113,7 +107,12 @@ impl Scene {
     }
 
     pub(super) fn any_server(&self) -> Server {
-        match self.has(Habit::OneServer) && !one_in(8) {
+        match self.has(Habit::OneServer)
+            && !one_in(if self.favours(Habit::OneServer) {
+                30
+            } else {
+                8
+            }) {
             true => self.favourite,
             false => pick(&self.servers),
         }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kv_machine::record::Value;
 use kv_redis::Reply;
 use kv_redis::parse::{self, Clock};
+use std::time::Duration;
 use world::random::random_u64;
 
 /// The words of a command.
@@ -110,9 +111,14 @@ impl Names {
     }
 
     /// A time of day at a whole millisecond, as a time of the run, at most `ms` from now and a
-    /// multiple of a quarter of a second. So keys share their dates.
+    /// multiple of 50 ms. So keys share their dates.
     pub(super) fn date(&self, ms: u64) -> u64 {
-        ((self.epoch + now_us() + 1000 * ms) / 250_000 * 250_000).saturating_sub(self.epoch)
+        ((self.epoch + now_us() + 1000 * ms) / 50_000 * 50_000).saturating_sub(self.epoch)
+    }
+
+    /// The time until the next such date.
+    pub(super) fn until_date(&self) -> Duration {
+        Duration::from_micros(self.date(50) - now_us())
     }
 
     /// The command of a step. `ttl_ms`: the time to live, if it gives one.

@@ -8,16 +8,16 @@ use crate::sim::campaign::view;
 use crate::sim::conditions::{AFTER_A_CRASH, AFTER_SILENCE, Trouble};
 use crate::sim::faults::between;
 use crate::sim::nodes::Key;
-use crate::sim::trace::{self, now_us};
-use std::time::Duration;
+use crate::sim::trace::now_us;
+use std::collections::BTreeMap;
 use tokio::time::{sleep, timeout};
 use world::net::Kind;
 use world::net::inject::Verdict;
 use world::random::random_u64;
 use world::sync::lock;
 
-/// A barrage draws another mark when one has not come for this long.
-const RARE: Duration = Duration::from_millis(150);
+/// About so many steps pass between two strikes of a barrage.
+const STEPS_BETWEEN: u64 = 40;
 
 impl Nemesis {
     pub(super) async fn at_mark(
@@ -27,32 +27,44 @@ impl Nemesis {
         nth: u64,
         strike: Strike,
     ) {
-        let mut reached = view::marks(mark);
+        let wanted = mark.to_owned();
+        let mut reached = view::marks(move |mark| mark == wanted);
         let last = async {
             for _ in 1..nth {
                 reached.recv().await;
             }
             reached.recv().await
         };
-        if let Ok(Some(server)) = timeout(running.long, last).await {
-            self.strike(running, (mark, server), strike).await;
+        if let Ok(Some(hit)) = timeout(running.long, last).await {
+            self.strike(running, hit, strike).await;
         }
     }
 
+    /// Each hit of a step sets off the next strike with a chance that falls with the hits of that
+    /// step. So all steps are struck about equally often, and rare ones nearly whenever they come.
     pub(super) async fn barrage(&self, running: &Running<'_>, strikes: &[Strike]) {
-        let since = world::clock::now();
+        let (since, mut reached) = (world::clock::now(), view::marks(is_step));
+        let (mut hits, mut total) = (BTreeMap::<&str, u64>::new(), 0);
+        let mut count = |mark| {
+            let own = *hits.entry(mark).and_modify(|own| *own += 1).or_insert(1);
+            total += 1;
+            random_u64() % (STEPS_BETWEEN * own * hits.len() as u64) < total
+        };
         for strike in strikes {
-            sleep(between(20, 100 + strike.ms.min(500))).await;
+            while let Ok((mark, _)) = reached.try_recv() {
+                count(mark);
+            }
             loop {
-                if since.elapsed() > running.long {
+                let left = running.long.saturating_sub(since.elapsed());
+                let Ok(Some(hit)) = timeout(left, reached.recv()).await else {
                     return;
-                }
-                let steps = Vec::from_iter(trace::marks().into_keys().filter(|mark| is_step(mark)));
-                let mark = steps
-                    .get(random_u64() as usize % steps.len().max(1))
-                    .unwrap_or(&"");
-                if let Ok(Some(server)) = timeout(RARE, view::marks(mark).recv()).await {
-                    break self.strike(running, (mark, server), *strike).await;
+                };
+                if count(hit.0) {
+                    // In half of the cases, what the step has sent gets a little way.
+                    if random_u64().is_multiple_of(2) {
+                        sleep(between(0, 2 * self.plan.options.latency_ms.1)).await;
+                    }
+                    break self.strike(running, hit, *strike).await;
                 }
             }
         }

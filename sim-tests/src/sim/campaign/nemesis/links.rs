@@ -104,6 +104,17 @@ impl Nemesis {
                     latest: ms(*latest_ms),
                 }),
             ),
+            &Fault::Lag {
+                late_ppm,
+                latest_ms,
+                lost_ppm,
+                echo_ppm,
+                echo_ms,
+            } => network::lag(Some(network::Lag {
+                late: (late_ppm, ms(latest_ms)),
+                lost_ppm,
+                echo: (echo_ppm, ms(echo_ms)),
+            })),
             Fault::SlowLink { group, a, b, by_ms } => network::slow(
                 number,
                 Some(Slow {
@@ -118,8 +129,10 @@ impl Nemesis {
         sleep(running.long).await;
         network::rates(number, None);
         network::slow(number, None);
-        if matches!(running.fault, Fault::Latency { .. }) {
-            nodes.network(0.0, ms(least)..ms(most));
+        match running.fault {
+            Fault::Latency { .. } => nodes.network(0.0, ms(least)..ms(most)),
+            Fault::Lag { .. } => network::lag(None),
+            _ => {}
         }
     }
 }

@@ -4,6 +4,7 @@ use super::{Nemesis, Running, ms};
 use crate::campaign::fault::{Down, Fault};
 use crate::sim::campaign::liveness::leading;
 use crate::sim::campaign::orders::Change;
+use crate::sim::faults::between;
 use ctrler_client::ClientError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveRequest};
@@ -51,6 +52,25 @@ impl Nemesis {
                     }
                 };
                 let _ = timeout(running.long, back_and_forth).await;
+            }
+            Fault::Wander { every_ms } => {
+                let (options, controller) =
+                    (&self.plan.options, self.machines.cluster.controller());
+                let wander = async {
+                    loop {
+                        sleep(between(0, *every_ms)).await;
+                        let shard = random_u64() as usize % options.shards as usize;
+                        if let Ok(config) = controller.query(None, ORDER).await {
+                            let skipped = random_u64() % (options.groups - 1).max(1);
+                            let group =
+                                1 + (config.shards[shard].unwrap_or(0) + skipped) % options.groups;
+                            let moved = self.move_shard(shard as ShardId, group).await;
+                            self.works(running, moved);
+                            self.machines.cluster.until_settled().await;
+                        }
+                    }
+                };
+                let _: Result<(), _> = timeout(running.long, wander).await;
             }
             Fault::FalseArrival { shard } => {
                 let lies = async {
