@@ -18,7 +18,7 @@ use world::sync::lock;
 /// Puts known bugs back, one at a time, and reports which test notices each
 #[derive(Parser)]
 struct Arguments {
-    /// Ids or prefixes of ids; default: all
+    /// Ids or prefixes of ids; default: all but those of the blind trials, which `Z` selects
     ids: Vec<String>,
     /// Only those that need an exact interleaving
     #[arg(long)]
@@ -264,7 +264,9 @@ fn selected(arguments: &Arguments) -> Result<Vec<&'static Mutant>, String> {
             true => m.id == id,
             false => m.id.starts_with(id),
         };
-        let named = arguments.ids.is_empty() || arguments.ids.iter().any(names);
+        // A blind one names no test, and may take the campaign ten minutes, or survive it.
+        let is_usual = !m.id.starts_with('Z') || arguments.list || arguments.check;
+        let named = arguments.ids.is_empty() && is_usual || arguments.ids.iter().any(names);
         named && (m.star || !arguments.stars)
     };
     let (part, parts) = arguments.slice.unwrap_or((1, 1));

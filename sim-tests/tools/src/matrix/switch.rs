@@ -4,7 +4,7 @@
 //! body is kept once unchanged and once per mutant, and the number in [`VARIABLE`] chooses:
 //!
 //! ```text
-//!   fn f(…) -> T { match crate::mutant_switch::number() { 17 => {…}, 40 => {…}, _ => {…} } }
+//!   fn f(…) -> T { match mutant_switch::among(&[17, 40]) { 17 => {…}, 40 => {…}, _ => {…} } }
 //! ```
 //!
 //! A mutant that changes anything else (a constant, a signature, a `const fn`, a function that
@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::ops::Range;
 
-/// The environment variable that chooses: a mutant's number; 0 or unset is the unchanged tree.
+/// The environment variable that chooses: the numbers of mutants, between commas; 0 or unset is the
+/// unchanged tree. Of two that change the same body, the lower one holds there.
 pub(super) const VARIABLE: &str = "HOLDFAST_MUTANT";
 
 /// A tree with mutants behind the switch.
@@ -33,10 +34,11 @@ fn reader() -> String {
 #[doc(hidden)]
 #[allow(missing_docs, clippy::all)]
 pub(crate) mod mutant_switch {{
-    static NUMBER: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
-    pub(crate) fn number() -> u32 {{
-        let read = || std::env::var(\"{VARIABLE}\").ok()?.parse().ok();
-        *NUMBER.get_or_init(|| read().unwrap_or(0))
+    static CHOSEN: std::sync::OnceLock<Vec<u32>> = std::sync::OnceLock::new();
+    pub(crate) fn among(numbers: &[u32]) -> u32 {{
+        let text = || std::env::var(\"{VARIABLE}\").unwrap_or_default();
+        let chosen = CHOSEN.get_or_init(|| text().split(',').flat_map(str::parse).collect());
+        numbers.iter().copied().find(|one| chosen.contains(one)).unwrap_or(0)
     }}
 }}
 "
@@ -72,7 +74,8 @@ pub(super) fn switched(
             let Some(versions) = versions.get(&(name.to_string(), at)) else {
                 continue;
             };
-            let mut chosen = String::from("{ match crate::mutant_switch::number() {\n");
+            let numbers = Vec::from_iter(versions.iter().map(|(number, _)| number));
+            let mut chosen = format!("{{ match crate::mutant_switch::among(&{numbers:?}) {{\n");
             for (number, text) in versions {
                 let _ = writeln!(chosen, "{number} => {text}");
             }

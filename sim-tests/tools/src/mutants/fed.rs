@@ -72,11 +72,7 @@ pub const MUTANTS: &[Mutant] = &[
         star: true,
         what: "clients write faster than a lagging member can catch up",
         seen: "the log reaches its limit, and the member is sent the whole state again",
-        edits: &[edit(
-            "raft::SHARE",
-            "const SHARE: f64 = 0.5;",
-            "const SHARE: f64 = 1.5;",
-        )],
+        edits: &[edit("raft::update", "rate * SHARE", "rate * 3.0 * SHARE")],
         tests: &[
             "raft/lib::replica::flow::throttle::tests::a_slow",
             "sim-tests/raft_scenarios::catch_up::who_is_slower",

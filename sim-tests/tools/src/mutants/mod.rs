@@ -19,6 +19,8 @@
 mod access;
 mod backups;
 mod blind;
+mod blind_2;
+mod blind_3;
 mod collections;
 mod controller;
 mod election;
@@ -128,6 +130,8 @@ const FAMILIES: &[&[Mutant]] = &[
     collections::MUTANTS,
     guarantees::MUTANTS,
     blind::MUTANTS,
+    blind_2::MUTANTS,
+    blind_3::MUTANTS,
 ];
 
 /// All known bugs, in the order of the table.

@@ -78,9 +78,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the client has more unanswered writes than the server keeps replies",
         seen: "at most 256 writes are unanswered",
         edits: &[edit(
-            "kv-client::WINDOW",
-            "pub const WINDOW: u64 = WINDOW_REPLIES;",
-            "pub const WINDOW: u64 = WINDOW_REPLIES + 9;",
+            "kv-client::send_new",
+            "(self.writes.len() as u64) < WINDOW",
+            "(self.writes.len() as u64) < WINDOW + 9",
         )],
         tests: &["kv-client/stream::at_most_a_window"],
     },

@@ -17,24 +17,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "thesis §6.3",
         edits: &[
             edit("kv-machine::write", REPEAT, AGAIN),
-            edit(
-                "kv-machine::Query",
-                "    /// For the status page; answered with a [`Page`].",
-                "    /// The stored reply of a write.
-    Seen {
-        /// The shard.
-        shard: ShardId,
-        /// The session.
-        session: u64,
-        /// The number.
-        seq: u64,
-    },
-    /// For the status page; answered with a [`Page`].",
-            ),
+            // A query of moves is borrowed to ask for a stored reply.
             edit(
                 "kv-machine::answer",
                 "Query::Page => Answer::Page(self.page()),",
-                "Query::Seen { shard, session, seq } => {
+                "Query::Leaving { ref shards, num: session, to: (seq, 0) } => {
+                let shard = shards[0];
                 let mut key = match self.shards.get(shard) {
                     Some(here) => crate::keys::sessions(shard, here.incarnation),
                     None => return Ok(Answer::Response(Response::Busy)),
@@ -50,18 +38,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
             Query::Page => Answer::Page(self.page()),",
             ),
             edit(
-                "kv-machine::refusal",
-                "| Query::Converted",
-                "| Query::Seen { .. } | Query::Converted",
-            ),
-            edit(
                 "kv-node::serve",
                 "            Request::Write { shard, seq, ops } => match check_write(&ops) {
                 Ok(()) => {",
                 "            Request::Write { shard, seq, ops } => match check_write(&ops) {
                 Ok(()) => {
                     let (session, number) = (seq.session, seq.seq);
-                    let seen = Query::Seen { shard, session, seq: number };
+                    let seen = Query::Leaving { shards: vec![shard], num: session, to: (number, 0) };
                     match inspect(&self.replica, seen).await {
                         Some(Response::Busy) => {}
                         Some(stored) if self.replica.is_leader() => return stored.into(),

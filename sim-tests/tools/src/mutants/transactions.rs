@@ -358,4 +358,32 @@ edits: &[edit("kv-machine::step", "let at_home = self.shards.time_in(home, at);"
         }")], tests: &["kv-machine/shards::runs::a_run_stops"] },
 Mutant { id: "T31", star: false, what: "the results of a shared step are handed out in another order", seen: "a connection gets the replies of another",
 edits: &[edit("kv-node::send_gathered", "in runs {", "in runs.into_iter().rev() {")], tests: &["sim-tests/redis::runs::connections_that"] },
+    Mutant {
+        id: "T36",
+        star: false,
+        what: "a key that the scripts of a batch create and delete is never stored",
+        seen: "the campaign: `EXEC` commits although its watched key has changed",
+        edits: &[edit("kv-client::end_write", "key.is_new &&", "false &&")],
+        tests: &["sim-tests/redis::scripts::a_watch_notices"],
+    },
+    Mutant {
+        id: "T37",
+        star: false,
+        what: "a scan waits for the locked keys one after the other",
+        seen: "the campaign: `KEYS` and `DBSIZE` time out beside busy transactions",
+        edits: &[edit(
+            "kv-node::read_all",
+            "let all: FuturesUnordered<_> = keys.into_iter().map(passes).collect();",
+            "let all = futures_util::stream::iter(keys).then(passes);",
+        )],
+        tests: &["sim-tests/redis::scripts::a_scan_waits"],
+    },
+    Mutant {
+        id: "T38",
+        star: false,
+        what: "a scan lets a locked key expire",
+        seen: "the campaign: `KEYS` misses a key whose lifetime a script extends",
+        edits: &[edit("kv-machine::scan", "head.lives(then)", "head.lives(then) && false")],
+        tests: &["kv-machine/shards::locks::a_scan_lists"],
+    },
 ];
