@@ -14,6 +14,8 @@ pub struct Sent {
     pub end: End,
     /// It is in no transaction. One that is may reach its shard after the reply.
     pub is_alone: bool,
+    /// A later one waits for it even then. The notification of another key does not.
+    pub is_ordered: bool,
 }
 
 /// One subscription, until its connection has ended.
@@ -44,6 +46,7 @@ pub fn check(sent: &[Sent], heard: &Heard) -> Result<(), String> {
         }
         let is_owed = |other: &Sent| {
             other.channel == message.channel
+                && other.is_ordered
                 && other.called > heard.confirmed
                 && is_done_by(other, message.called)
         };
@@ -72,6 +75,7 @@ mod tests {
             called: 10 * n,
             end,
             is_alone: true,
+            is_ordered: true,
         };
         let sent: Vec<_> = (0..).zip(ends).map(message).collect();
         let judge = |messages: &[usize]| {

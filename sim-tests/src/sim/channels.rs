@@ -105,6 +105,7 @@ impl Channels {
             called: now_us(),
             end: End::Unknown,
             is_alone,
+            is_ordered: is_alone || channel != NOTIFIED,
         });
         sent.len() - 1
     }

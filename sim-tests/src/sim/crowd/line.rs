@@ -236,7 +236,7 @@ impl Line {
             is_proxy: self.port == RedisPort::Proxy,
             request: round.state().ops.len() as u64,
             ttl_ms: Some(request.ttl_ms),
-            spans_keys: request.way == Way::Together,
+            spans_keys: request.way == Way::Together && !request.steps[0].writes(),
             deserted: None,
         };
         let (port, server, line) = (self.port, self.server, self.number % 1000);

@@ -78,7 +78,7 @@ pub(super) struct Sent {
     pub(super) request: u64,
     /// The time to live that it gives (ms).
     pub(super) ttl_ms: Option<u64>,
-    /// It is a command that is atomic only from level 3 on.
+    /// It is an `MGET`, which is atomic only from level 3 on.
     pub(super) spans_keys: bool,
     /// When its client has hung up (µs).
     pub(super) deserted: Option<u64>,
