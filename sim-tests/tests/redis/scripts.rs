@@ -174,6 +174,21 @@ async fn a_watch_notices_a_key_that_one_script_creates_and_the_next_deletes() {
     cluster.nodes.finish().await;
 }
 
+#[madsim::test]
+async fn a_script_that_creates_and_deletes_a_key_ends_its_watch() {
+    let cluster = groups(1).await;
+    let test = async move {
+        let (mut watching, mut other) = (proxy(1).await, proxy(1).await);
+        ask(&mut watching, "watch k").await;
+        let script = "redis.call('incr','k')return(redis.call('del','k'))";
+        let deleted = ask(&mut other, &format!("eval {script} 1 k")).await;
+        assert_eq!(deleted, Reply::Integer(1));
+        assert_eq!(ask(&mut watching, "multi;exec").await, Reply::NullArray);
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
 /// Scripts that wait for one key share a transaction.
 #[madsim::test]
 async fn each_script_on_a_collection_is_an_event() {

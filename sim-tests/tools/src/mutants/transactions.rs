@@ -386,4 +386,12 @@ edits: &[edit("kv-node::send_gathered", "in runs {", "in runs.into_iter().rev() 
         edits: &[edit("kv-machine::scan", "head.lives(then)", "head.lives(then) && false")],
         tests: &["kv-machine/shards::locks::a_scan_lists"],
     },
+    Mutant {
+        id: "T39",
+        star: false,
+        what: "a key that one script creates and deletes leaves no trace",
+        seen: "`EXEC` commits although its watched key has changed",
+        edits: &[edit("kv-machine::delete", "changes.level() >= 4", "false")],
+        tests: &["sim-tests/redis::scripts::a_script_that_creates"],
+    },
 ];

@@ -97,6 +97,15 @@ pub(super) fn look_to_change(
     Ok(look)
 }
 
+/// Deletes a key. If it is absent, the transaction has created it too, which a `WATCH` must notice.
+fn delete(changes: &mut Changes<'_>, key: &Bytes) -> Result<(), Failure> {
+    if !changes.delete(key)? && changes.level() >= 4 {
+        changes.set(key, Bytes::new(), None)?;
+        changes.delete(key)?;
+    }
+    Ok(())
+}
+
 /// Stores a part of a transaction, for the keys that it `holds`. No limit refuses that.
 pub(super) fn store_part(
     keys: &mut Keys,
@@ -113,7 +122,7 @@ pub(super) fn store_part(
             let mut changes = Changes::new(rows, target);
             let deadline = change.expires().map(|left| left.after(target.now));
             let changed = match change {
-                Change::Delete => changes.delete(key).map(drop),
+                Change::Delete => delete(&mut changes, key),
                 Change::Set(value, _) => changes.set(key, value.clone(), deadline),
                 Change::Patch(patch, _) => changes
                     .patch(key, patch.clone())
