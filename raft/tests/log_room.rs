@@ -121,8 +121,10 @@ fn the_spare_gives_way_to_a_short_disk() {
         disk.set_options(options.clone());
         append_among_short(&mut log, 3, 8 << 20);
         append_among_short(&mut log, 4, 8 << 20);
-        maintain(&mut log);
-        assert!(!has_spare(&disk));
+        while let Some(maintenance) = log.maintenance() {
+            log.finished(maintenance.run()).expect("there is space");
+            assert!(!has_spare(&disk), "not even for a moment");
+        }
 
         // There is space again. The next segment tries again.
         options.capacity = u64::MAX;

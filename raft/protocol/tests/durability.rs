@@ -236,6 +236,11 @@ fn what_waits_for_a_write_that_never_ends_is_bounded() {
         }
     }
 
+    // The leader sends its entry again and again.
+    for _ in 0..10_000 {
+        solo.append(2, (1, 1), 0, &[]);
+    }
+
     // Some of the forwarded reads are kept, and only the newest answer to a heartbeat.
     let sent = solo.persist().messages;
     assert!(sent.len() <= 5000, "{} messages waited", sent.len());

@@ -395,6 +395,10 @@ async fn a_shard_is_served_where_it_is_until_there_is_room_for_all_of_it() {
     // After twenty seconds the old owner still serves every key.
     world::clock::sleep(Duration::from_secs(20)).await;
     put_all(&cluster, 0..KEYS, |n| !n as u8).await;
+    for node in cluster.members(2) {
+        let page = cluster.status(2, node).await.expect("answers");
+        assert!(page.shards.iter().all(|s| s.keys == 0), "{page:?}");
+    }
 
     // With more space the shard moves, complete.
     leave_free(&cluster, 2, &cluster.members(2), None);

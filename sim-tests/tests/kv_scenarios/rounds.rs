@@ -226,6 +226,7 @@ async fn a_shard_is_served_while_its_new_owner_is_down_with_half_of_it() {
 /// The copy takes more than 4 s.
 #[madsim::test]
 async fn the_new_owner_sends_a_client_to_the_old_one_while_it_copies() {
+    Threshold::AnswerChunks.lower(1);
     let cluster = filled(200, 2000, 2 << 10).await;
     cluster.move_shard(0, 2).await;
     sleep(Duration::from_secs(1)).await;

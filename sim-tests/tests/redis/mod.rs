@@ -119,11 +119,31 @@ async fn another_leader(cluster: &KvCluster, group: u64) {
     cluster.leader(group).await;
 }
 
-/// Clients send pipelines of writes and reads while leaders die. What was acknowledged is there
-/// once, in the order in which it was sent, and a read sees all writes before it in its pipeline.
 #[madsim::test]
 async fn a_pipeline_keeps_its_order_through_a_change_of_leader() {
-    let cluster = groups(1).await;
+    pipelines_through_changes_of_leader(groups(1).await).await;
+}
+
+#[madsim::test]
+async fn a_pipeline_keeps_its_order_in_several_runs() {
+    kv_thresholds::Threshold::RunWrites.lower(2);
+    pipelines_through_changes_of_leader(groups(1).await).await;
+}
+
+#[madsim::test]
+async fn a_pipeline_keeps_its_order_at_level_2() {
+    let options = KvOptions {
+        adjust: Arc::new(|replica| replica.level = replica.level.min(2)),
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1]).await;
+    cluster.settled().await;
+    pipelines_through_changes_of_leader(cluster).await;
+}
+
+/// Clients send pipelines of writes and reads while leaders die. What was acknowledged is there
+/// once, in the order in which it was sent, and a read sees all writes before it in its pipeline.
+async fn pipelines_through_changes_of_leader(cluster: KvCluster) {
     let recorder = Recorder::default();
     let stop = Arc::new(AtomicBool::new(false));
     let clients = PORTS.into_iter().zip(1..).map(|(port, number)| {

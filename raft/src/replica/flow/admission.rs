@@ -70,3 +70,42 @@ impl Admission {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Mutex;
+    use world::sync::lock;
+    use world::testing::block_on_test;
+
+    /// Space for all of them comes at once, and the last is polled first.
+    #[test]
+    fn commands_that_wait_for_space_enter_in_their_order() {
+        block_on_test(async {
+            let (admission, entered) = (Admission::new(4 * COMMAND_BYTES), Mutex::new(Vec::new()));
+            let all = admission.try_pass(3 * COMMAND_BYTES);
+            let entered = &entered;
+            let pass = |n| admission.pass(0, move |_| async move { lock(entered).push(n) });
+            let mut waiting: Vec<_> = (0..3).map(|n| Box::pin(pass(n))).collect();
+            let first = poll_fn(|cx| {
+                Poll::Ready(waiting.iter_mut().all(|w| w.as_mut().poll(cx).is_pending()))
+            });
+            assert!(first.await, "there is no space");
+            drop(all);
+            assert!(admission.try_pass(0).is_none(), "others wait");
+            poll_fn(|cx| {
+                for at in (0..waiting.len()).rev() {
+                    if waiting[at].as_mut().poll(cx).is_ready() {
+                        drop(waiting.remove(at));
+                    }
+                }
+                match waiting.is_empty() {
+                    true => Poll::Ready(()),
+                    false => Poll::Pending,
+                }
+            })
+            .await;
+            assert_eq!(*lock(entered), [0, 1, 2]);
+        });
+    }
+}

@@ -137,7 +137,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "        match self.turn.pass(in_turn).await? {",
             "        match in_turn.await? {",
         )],
-        tests: &["raft/lib::replica::handle::tests::requests_enter"],
+        tests: &["raft/lib::replica::flow::admission::tests::commands_that_wait"],
     },
     Mutant {
         id: "N12",

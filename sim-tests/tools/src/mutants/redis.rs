@@ -112,12 +112,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         id: "K09",
         star: false,
-        what: "the replies of a pipeline come in another order than its commands",
+        what: "the writes of a pipeline are sent in another order than they came",
         seen: "a client takes the reply to one command for that to another",
         edits: &[edit(
             "kv-node::push",
-            "self.running.push_back(Running::One(future))",
-            "self.running.push_front(Running::One(future))",
+            "self.writes.push_back(Slot::Write(write))",
+            "self.writes.push_front(Slot::Write(write))",
         )],
         tests: &["sim-tests/redis::a_pipeline_keeps"],
     },
