@@ -1,6 +1,7 @@
 //! From a caller and the table of users to what the caller may do. Pure.
 
-use ctrler_client::users::{DEFAULT, Right, User, Users};
+use ctrler_client::users::{DEFAULT, Grant, Right, User, Users};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use world::net::Hello;
 use world::net::credentials::{DENIED, Login};
@@ -81,6 +82,19 @@ impl Rights {
     /// Those of nobody.
     pub fn none() -> Rights {
         Rights(Some(Default::default()))
+    }
+
+    /// Those of a user without a name who has these grants.
+    pub fn granted(grants: BTreeSet<Grant>) -> Rights {
+        let mut users = Users::default();
+        users.by_name.insert(String::new(), User::new(None, grants));
+        Rights(Some((users.into(), "".into())))
+    }
+
+    /// What [`Rights::granted`] makes the same rights of. `None`: they allow all commands on keys.
+    pub fn grants(&self) -> Option<BTreeSet<Grant>> {
+        let own = || self.user().map(|(_, user)| user.grants.clone());
+        (!self.may(Right::Write, b"")).then(|| own().unwrap_or_default())
     }
 
     pub(super) fn of(users: Arc<Users>, caller: Caller<'_>) -> Result<Rights, Denied> {

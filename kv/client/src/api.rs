@@ -4,7 +4,7 @@
 //! the limits. Messages are encoded with postcard: the order of variants and fields is the wire
 //! format.
 
-use crate::feed::{Errand, Told};
+use crate::feed::{self, Errand, Told};
 use crate::limits::bounded;
 pub use crate::op::{
     MAX_BATCH, MAX_BATCH_BYTES, MAX_FOUND_BYTES, MAX_KEY, MAX_VALUE, Op, Outcome, check_key,
@@ -17,6 +17,7 @@ use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use raft_api::{MemberChange, Members, Refusal, ReplicaStatus, Seq};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The channel of a server's port that takes a client's [`Request`]s.
 pub const CHANNEL: u8 = 1;
@@ -142,13 +143,17 @@ pub struct Sieve {
 }
 
 impl Request {
-    /// Whether a server may hold it for [`HOLD`](crate::feed::HOLD).
+    /// For how long a server may hold it, if it is meant to wait.
     #[doc(hidden)]
-    pub fn is_held(&self) -> bool {
+    pub fn hold(&self) -> Option<Duration> {
         match self {
-            Request::Feed(errand) => matches!(errand.call, crate::feed::Call::Pull(_)),
-            Request::Txn { call, .. } => matches!(**call, Call::Await(..)),
-            _ => false,
+            Request::Feed(errand) if matches!(errand.call, feed::Call::Pull(_)) => Some(feed::HOLD),
+            Request::Txn { call, .. } => match **call {
+                Call::Await(..) => Some(feed::HOLD),
+                Call::Poll(_) => Some(crate::question::POLL),
+                _ => None,
+            },
+            _ => None,
         }
     }
 }

@@ -14,10 +14,14 @@ mod moments;
 mod read;
 mod reader;
 mod shards;
+mod sharing;
+mod strides;
 mod transaction;
 mod watch;
 
+pub use across::{Tried, keys_in};
 pub use commands::TimeToLive;
+pub use compute::Job;
 pub use fanout::Fanout;
 pub use keys::Keys;
 pub use lifetime::PutOptions;

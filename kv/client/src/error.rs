@@ -1,5 +1,7 @@
 //! The errors of the client: one type per kind of operation.
 
+use crate::route::Stop;
+
 /// Why a read failed. A read has no effect, so it can always be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
@@ -33,6 +35,20 @@ pub enum WriteError {
     /// expires before the answer arrives.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
+}
+
+impl WriteError {
+    /// For Holdfast's own servers: why a route has not taken the write, if another one may.
+    /// Released servers say that in words, which nothing else reads.
+    #[doc(hidden)]
+    pub fn stop(&self) -> Option<Stop> {
+        match self {
+            WriteError::Invalid(reason) if crate::older::is_refusal(reason) => Some(Stop::TooNew),
+            WriteError::Invalid(reason) if reason == crate::execute::HEAVY => Some(Stop::Heavy),
+            WriteError::Invalid(_) => Some(Stop::Limit),
+            WriteError::Full(_) | WriteError::Unavailable(_) | WriteError::Unknown(_) => None,
+        }
+    }
 }
 
 /// Lets a function that reads and writes return [`WriteError`]. A failed read has no effect, so no

@@ -134,9 +134,14 @@ pub mod feed;
 mod limits;
 #[doc(hidden)]
 pub mod local;
+mod obstacle;
 #[doc(hidden)]
 pub mod older;
 mod op;
+#[doc(hidden)]
+pub mod question;
+#[doc(hidden)]
+pub mod route;
 mod router;
 pub mod slot;
 #[doc(hidden)]
@@ -157,10 +162,12 @@ pub use client::{
     ShardSize, TimeToLive, Transaction, Watch, Watched,
 };
 #[doc(hidden)]
-pub use client::{Fanout, Reader};
+pub use client::{Fanout, Job, Reader, Tried, keys_in};
 pub use error::{BuildError, ReadError, WatchError, WriteError};
 #[doc(inline)]
 pub use feed::{Event, TransactionId};
+#[doc(hidden)]
+pub use router::Novelty;
 
 /// Certificates for [`ClientBuilder::tls`].
 pub mod tls {

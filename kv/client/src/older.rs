@@ -16,6 +16,12 @@ pub fn refusal(reason: &str) -> String {
     format!("{TOO_NEW} ({reason}): upgrade all servers, then run `kvctl upgrade finish`")
 }
 
+/// Whether the reason for an invalid request is such a refusal. The errors of this crate are
+/// released, and have no other place for it.
+pub fn is_refusal(reason: &str) -> bool {
+    reason.starts_with(TOO_NEW)
+}
+
 /// The older form of a write, if it has another one. That of a flush has no operations.
 pub fn ops(ops: &[Op]) -> Option<Vec<Op>> {
     if matches!(ops, [op] if op.is_flush()) {

@@ -5,15 +5,22 @@
 //! Logs contain steps and sessions their results, so variants are only appended.
 
 use crate::limits::{bounded, size};
+pub use crate::obstacle::Obstacle;
 use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, check_write};
-use crate::txn::{Claim, Look, Parts, Presence, TxnId, check_keys, check_parts};
+use crate::question::{Answered, Stock};
+use crate::txn::effects::Effects;
+use crate::txn::{Claim, Claims, Look, Parts, Presence, TxnId};
+use crate::txn::{check_claims, check_keys, check_parts};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Most writes of one [`Step::Run`].
 pub const MAX_RUN: usize = Threshold::RunWrites.usual();
+/// A [`Step::Shared`] may have this many times the writes and operations of a run.
+pub const SHARED_RUNS: usize = 4;
 
 /// One of the sessions of a client. Only within one do writes keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,9 +50,42 @@ pub enum Step {
     /// Locks keys of any shard anew, in the place of those that the transaction holds there. Its
     /// coordinator never waits for them, so they need no order.
     Widen(TxnId, Claim),
-    /// Like Commit, for a transaction that only moves data or changes deadlines. It may exceed the
-    /// quota a little. Level 4.
-    Overdraw(TxnId, Parts),
+    /// Carries out the shares of several connections. An obstacle stops only its own. Level 4.
+    Shared(#[serde(deserialize_with = "bounded")] Vec<Share>),
+    /// Locks the keys of several shards of one group, all or none. Level 4.
+    LockAll(Locker, Claims),
+    /// Like Commit, and finishes at once in all shards of the home's group. Unless it `adds` data,
+    /// it may exceed the quota a little. Level 4.
+    CommitAll {
+        /// The transaction.
+        id: TxnId,
+        /// Its changes.
+        parts: Parts,
+        /// It does more than move data or change deadlines.
+        adds: bool,
+    },
+    /// Like Yield, for another shard than the home. Level 4.
+    YieldIn(ShardId),
+}
+
+/// What one connection, or one batch of scripts, has in a [`Step::Shared`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Share {
+    /// See [`Step::Run`].
+    Run(#[serde(deserialize_with = "bounded")] Vec<Batch>),
+    /// Counts as one write without outcomes.
+    Effects(Box<Effects>),
+}
+
+/// Who takes the locks of a [`Step::LockAll`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Locker {
+    /// See [`Step::Begin`].
+    Begin(u64),
+    /// See [`Step::Lock`].
+    Lock(TxnId),
+    /// See [`Step::Widen`].
+    Widen(TxnId),
 }
 
 /// The operations of one write: all take effect, or none does.
@@ -77,69 +117,131 @@ pub enum Stepped {
     Pages(Vec<(u64, Bytes)>),
     /// To a wait for a key.
     Seen(Presence),
+    /// To Shared: what each share did.
+    Shared(Vec<Ran>),
+    /// To LockAll: the keys are locked. The session keeps no looks.
+    GrantedAll(TxnId, BTreeMap<ShardId, Look>),
+    /// To several notices: whether the shard of each has taken it in.
+    Confirmed(Vec<bool>),
+    /// To questions: the answers to the first of them, at least to one.
+    Answered(Vec<Answered>),
+    /// To a poll of awaited keys: the number of the last change that it tells, and those keys.
+    Changed(u64, Vec<(Bytes, Stock)>),
 }
+
+/// The results of the first writes of a share, and what has stopped the next. If nothing has, the
+/// step had no room for it.
+pub type Ran = (Vec<Written>, Option<Obstacle>);
 
 /// The result of a write. The error is the reason for which the quota refuses it.
 pub type Written = Result<Vec<Outcome>, String>;
 
-/// Why a step, or the rest of one, did nothing. It may work under another number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Obstacle {
-    /// One of its shards is not served by the group of its home.
-    Split,
-    /// A transaction has locked one of its keys in this shard.
-    Locked(ShardId),
-    /// The group has no room for more transactions at the moment.
-    Crowded,
-    /// Its work, or its reply, is more than the step has left. A coordinator has more.
-    Heavy,
-}
+impl Share {
+    /// Its writes.
+    pub fn writes(&self) -> &[Batch] {
+        match self {
+            Share::Run(writes) => writes,
+            Share::Effects(_) => &[],
+        }
+    }
 
-impl Step {
-    /// The operations of its writes.
-    pub fn ops(&self) -> impl Iterator<Item = &Op> {
-        let writes = match self {
-            Step::Run(writes) => &writes[..],
-            _ => &[],
-        };
-        writes.iter().flat_map(|write| &write.0)
+    /// The effects of its scripts.
+    pub fn effects(&self) -> Option<&Effects> {
+        match self {
+            Share::Run(_) => None,
+            Share::Effects(effects) => Some(effects),
+        }
     }
 
     /// Bytes of its keys and values.
     pub fn bytes(&self) -> usize {
+        let written = self.writes().iter().map(|write| size(&write.0));
+        written.sum::<usize>() + self.effects().map_or(0, Effects::bytes)
+    }
+}
+
+impl Step {
+    /// The lowest feature level that has it, whatever its operations need.
+    pub fn level(&self) -> u32 {
         match self {
-            Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
-                claim.keys.keys().map(Bytes::len).sum()
-            }
-            Step::Commit(_, parts) | Step::Overdraw(_, parts) => {
-                parts.values().map(|part| part.bytes()).sum()
-            }
-            _ => self.ops().map(Op::bytes).sum(),
+            Step::Nothing
+            | Step::Run(_)
+            | Step::Begin(..)
+            | Step::Lock(..)
+            | Step::Commit(..)
+            | Step::Yield
+            | Step::Widen(..) => 3,
+            Step::Shared(_) | Step::LockAll(..) | Step::CommitAll { .. } | Step::YieldIn(_) => 4,
         }
+    }
+
+    /// Those of a [`Step::Shared`].
+    pub fn shares(&self) -> &[Share] {
+        match self {
+            Step::Shared(shares) => shares,
+            _ => &[],
+        }
+    }
+
+    /// Its writes.
+    pub fn writes(&self) -> impl Iterator<Item = &Batch> {
+        let own = match self {
+            Step::Run(writes) => &writes[..],
+            _ => &[],
+        };
+        own.iter()
+            .chain(self.shares().iter().flat_map(Share::writes))
+    }
+
+    /// The operations of its writes.
+    pub fn ops(&self) -> impl Iterator<Item = &Op> {
+        self.writes().flat_map(|write| &write.0)
+    }
+
+    /// What it asks to lock.
+    pub fn claims(&self) -> impl Iterator<Item = &Claim> {
+        let (one, all) = match self {
+            Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
+                (Some(claim), None)
+            }
+            Step::LockAll(_, claims) => (None, Some(claims)),
+            _ => (None, None),
+        };
+        one.into_iter()
+            .chain(all.into_iter().flat_map(Claims::values))
+    }
+
+    /// The changes of each transaction that it commits.
+    pub fn commits(&self) -> impl Iterator<Item = &Parts> {
+        let own = match self {
+            Step::Commit(_, parts) | Step::CommitAll { parts, .. } => Some(parts),
+            _ => None,
+        };
+        let effects = self.shares().iter().filter_map(Share::effects);
+        own.into_iter().chain(effects.map(|effects| &effects.parts))
+    }
+
+    /// Bytes of its keys and values.
+    pub fn bytes(&self) -> usize {
+        let claimed = self.claims().flat_map(|claim| claim.keys.keys());
+        let parts = self.commits().flat_map(Parts::values);
+        (claimed.map(Bytes::len))
+            .chain(parts.map(|part| part.bytes()))
+            .chain(self.ops().map(Op::bytes))
+            .sum()
     }
 
     /// Whether it may make the stored data grow.
     pub fn stores(&self) -> bool {
-        match self {
-            Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
-                claim.stores.is_some()
-            }
-            Step::Commit(_, parts) | Step::Overdraw(_, parts) => {
-                parts.values().any(|part| part.stores())
-            }
-            _ => self.ops().any(Op::stores),
-        }
+        self.ops().any(Op::stores)
+            || self.claims().any(|claim| claim.stores.is_some())
+            || (self.commits().flat_map(Parts::values)).any(|part| part.stores())
     }
 
     /// Whether it is a step of a transaction that needs the time of day.
     pub fn is_dated(&self) -> bool {
-        match self {
-            Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => claim.dated,
-            Step::Commit(_, parts) | Step::Overdraw(_, parts) => {
-                parts.values().any(|part| part.is_dated())
-            }
-            _ => false,
-        }
+        self.claims().any(|claim| claim.dated)
+            || (self.commits().flat_map(Parts::values)).any(|part| part.is_dated())
     }
 
     /// The limits of a step, whatever the state is. Every member looks when it applies one.
@@ -147,27 +249,40 @@ impl Step {
     /// # Errors
     /// The reason names the limit.
     pub fn check(&self) -> Result<(), String> {
-        let writes = match self {
-            Step::Run(writes) => writes,
+        match self {
+            Step::Run(_) => self.check_writes(1),
+            Step::Shared(shares) => {
+                let effects = || shares.iter().filter_map(Share::effects);
+                check_keys(effects().flat_map(Effects::keys))?;
+                check_parts(effects().flat_map(|effects| effects.parts.values()))?;
+                self.check_writes(SHARED_RUNS)
+            }
             Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
-                return check_keys(claim.keys.keys());
+                check_keys(claim.keys.keys())
             }
-            Step::Commit(_, parts) | Step::Overdraw(_, parts) => {
-                return check_parts(parts.values());
-            }
-            Step::Nothing | Step::Yield => return Ok(()),
-        };
-        let (mut ops, mut bytes) = (0, 0);
-        for Batch(write) in writes {
+            Step::LockAll(_, claims) => check_claims(claims),
+            Step::Commit(_, parts) | Step::CommitAll { parts, .. } => check_parts(parts.values()),
+            Step::Nothing | Step::Yield | Step::YieldIn(_) => Ok(()),
+        }
+    }
+
+    /// The limits of each write, and those of so many `runs` for all.
+    fn check_writes(&self, runs: usize) -> Result<(), String> {
+        let (mut writes, mut ops, mut bytes) = (0, 0, 0);
+        for Batch(write) in self.writes() {
             check_write(write)?;
             if write.iter().any(Op::is_flush) {
                 return Err("a flush must be a write of its own".into());
             }
-            (ops, bytes) = (ops + write.len(), bytes + size(write));
+            (writes, ops, bytes) = (writes + 1, ops + write.len(), bytes + size(write));
         }
-        if writes.len() > MAX_RUN || ops > MAX_BATCH || bytes > MAX_BATCH_BYTES {
+        let (most_writes, most_ops) = (runs * MAX_RUN, runs * MAX_BATCH);
+        if writes.max(self.shares().len()) > most_writes
+            || ops > most_ops
+            || bytes > MAX_BATCH_BYTES
+        {
             return Err(format!(
-                "a run may have {MAX_RUN} writes, {MAX_BATCH} operations and {MAX_BATCH_BYTES} bytes"
+                "a run may have {most_writes} writes, {most_ops} operations and {MAX_BATCH_BYTES} bytes"
             ));
         }
         Ok(())

@@ -1,12 +1,14 @@
 //! The rights that an operation on keys needs. The server's own port and both Redis ports ask here.
 //! A right on a key holds in all databases.
 
+use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
 use kv_client::api::Op;
 use kv_client::feed::{self, Topic};
-use kv_client::step::Step;
-use kv_client::txn::{Call, Fetch, Notice};
+use kv_client::step::{Share, Step};
+use kv_client::txn::effects::Effects;
+use kv_client::txn::{Call, Fetch, Notice, Parts};
 use kv_redis::database::name;
 use kv_redis::{KeyList, Read, Words};
 
@@ -21,18 +23,16 @@ pub(crate) fn check(rights: &Rights, op: &Op) -> Result<(), String> {
 
 /// Checks a step. Whoever may read a key may lock it: reads of hot keys need that.
 pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
-    match step {
-        Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
-            check_keys(rights, Right::Read, claim.keys.keys().collect())
-        }
-        Step::Commit(_, parts) | Step::Overdraw(_, parts) => {
-            let mut keys = parts.values().flat_map(|part| part.subjects());
-            keys.try_for_each(|key| rights.check(Right::Write, name(key)))
-        }
-        Step::Run(_) | Step::Nothing | Step::Yield => {
-            step.ops().try_for_each(|op| check(rights, op))
-        }
-    }
+    let read = |key: &Bytes| rights.check(Right::Read, name(key));
+    let claimed = step.claims().flat_map(|claim| claim.keys.keys());
+    let seen = step.shares().iter().filter_map(Share::effects);
+    claimed
+        .chain(seen.flat_map(Effects::keys))
+        .try_for_each(read)?;
+    let parts = step.commits().flat_map(Parts::values);
+    let mut changed = parts.flat_map(|part| part.subjects());
+    changed.try_for_each(|key| rights.check(Right::Write, name(key)))?;
+    step.ops().try_for_each(|op| check(rights, op))
 }
 
 /// Checks a request about a transaction. Only its coordinator and the servers know its name.
@@ -43,8 +43,20 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
         Call::Pages(Fetch { key, .. }) | Call::Await(key, _) => {
             rights.check(Right::Read, name(key))
         }
-        Call::Tell(_, Notice::Finish(_) | Notice::Forget) => rights.check(Right::Write, b""),
-        Call::Tell(_, Notice::Renew | Notice::Abort | Notice::Release) | Call::Ask(_) => Ok(()),
+        Call::Ask(_) => Ok(()),
+        Call::Tell(_, notice) => check_notice(rights, notice),
+        Call::TellAll(all) => all
+            .iter()
+            .try_for_each(|(.., one)| check_notice(rights, one)),
+        // Servers send these for their connections.
+        Call::Questions(_) | Call::Interest(_) | Call::Poll(_) => rights.check(Right::Write, b""),
+    }
+}
+
+fn check_notice(rights: &Rights, notice: &Notice) -> Result<(), String> {
+    match notice {
+        Notice::Finish(_) | Notice::Forget => rights.check(Right::Write, b""),
+        Notice::Renew | Notice::Abort | Notice::Release => Ok(()),
     }
 }
 

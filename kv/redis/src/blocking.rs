@@ -58,13 +58,11 @@ impl Blocking {
         Blocking::is_nothing(&words.without_keys()).then_some(blocking)
     }
 
-    /// A read that comes before the first try. [`Blocking::probed`] takes its reply.
+    /// A read that comes before the first try at streams. [`Blocking::probed`] takes its reply.
     pub fn probe(&self) -> Option<Read> {
-        if self.kind != Kind::Stream {
-            return Some(Read::Exists(self.keys.clone()));
-        }
         let is_needed = self.rivals.is_some() || self.words.args().iter().any(|id| id == "$");
-        is_needed.then(|| Read::Words(self.words.in_attempt(Attempt::Probe)))
+        (is_needed && self.kind == Kind::Stream)
+            .then(|| Read::Words(self.words.in_attempt(Attempt::Probe)))
     }
 
     /// Whether a try may find something.
@@ -100,6 +98,31 @@ impl Blocking {
             Attempt::First
         };
         self.words.in_attempt(attempt).into()
+    }
+
+    /// Whether it pops from the first of its keys that has an element.
+    pub fn pops_from_first(&self) -> bool {
+        matches!(
+            self.words.signature().waits,
+            Some(Wait::Pop(_) | Wait::MultiPop(_))
+        )
+    }
+
+    /// The operation of a try at its first `count` keys. If that finds something, the whole
+    /// command would have found the same.
+    pub fn op_of_first(&self, count: usize, has_waited: bool) -> Op {
+        if !self.pops_from_first() || count >= self.keys.len() {
+            return self.op(has_waited);
+        }
+        let is_counted = matches!(self.words.signature().waits, Some(Wait::MultiPop(_)));
+        match self.words.with_first_keys(count.max(1), is_counted) {
+            Some(words) => Blocking {
+                words,
+                ..self.clone()
+            }
+            .op(has_waited),
+            None => self.op(has_waited),
+        }
     }
 
     /// Whether a try has found nothing.

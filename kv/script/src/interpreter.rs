@@ -236,6 +236,7 @@ impl Interpreter {
                 "need",
                 lua.create_function(|lua, bytes: f64| limits::check_size(lua, bytes as usize))?,
             ),
+            ("moves", lua.create_function(limits::moves)?),
             ("line", lua.create_function(line)?),
             ("draw", lua.create_function(move |_, seed| Ok(draw(seed)))?),
             (

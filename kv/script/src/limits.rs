@@ -13,6 +13,10 @@ use world::clock::{Duration, Instant, now};
 const INSTRUCTIONS: u32 = 100_000_000;
 /// For instructions that take long. The simulation's clock stands still during a script.
 const TIME: Duration = Duration::from_secs(2);
+/// The same for a light run, which shares its thread with a replica.
+const LIGHT: (u32, Duration) = (200_000, Duration::from_millis(20));
+/// Most elements that one call of a library moves in a light run.
+const LIGHT_MOVES: f64 = 128.0;
 /// The instructions between two looks at both are this divided by the bytes of memory.
 const STRIDE_BYTES: usize = 256 << 20;
 /// The most bytes that a script ever gets.
@@ -30,6 +34,8 @@ pub struct Limits {
     pub memory: usize,
     /// A run ends soon after this is set.
     pub killed: Arc<AtomicBool>,
+    /// It ends after a few milliseconds.
+    pub is_light: bool,
     lacks_memory: Arc<AtomicBool>,
 }
 
@@ -45,6 +51,7 @@ impl Limits {
         Limits {
             memory,
             killed,
+            is_light: false,
             lacks_memory: Arc::default(),
         }
     }
@@ -110,13 +117,24 @@ pub(crate) fn spend(lua: &Lua, instructions: u32) -> Result<()> {
         if used.limits.killed.load(Relaxed) {
             return Some("Script killed by user with SCRIPT KILL or FUNCTION KILL".to_owned());
         }
-        (used.instructions > INSTRUCTIONS || used.since.elapsed() > TIME).then(|| {
-            format!(
-                "the script has run for {INSTRUCTIONS} instructions or {TIME:?}, which is the limit"
-            )
+        let (most, time) = match used.limits.is_light {
+            true => LIGHT,
+            false => (INSTRUCTIONS, TIME),
+        };
+        (used.instructions > most || used.since.elapsed() > time).then(|| {
+            format!("the script has run for {most} instructions or {time:?}, which is the limit")
         })
     });
     reason.map_or(Ok(()), |reason| Err(stop(lua, reason)))
+}
+
+/// Judges a call that moves so many elements of a table, and cannot be interrupted.
+pub(crate) fn moves(lua: &Lua, count: f64) -> Result<()> {
+    let is_light = (lua.app_data_ref::<Used>()).is_some_and(|used| used.limits.is_light);
+    match is_light && count > LIGHT_MOVES {
+        true => Err(stop(lua, "the script is too heavy for a light run".into())),
+        false => Ok(()),
+    }
 }
 
 /// Ends the run for a reason, unless it has one.

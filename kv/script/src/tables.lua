@@ -39,7 +39,9 @@ local function slow_position(list, given)
   position = (math.modf(position) + 2 ^ 31) % 2 ^ 32 - 2 ^ 31
   local last = #list
   if position ~= position or position < 1 then return position end
-  if last - position > 16 and has_holes(list, position, last) then return position end
+  if last - position <= 16 then return end
+  native.moves(last - position)
+  if has_holes(list, position, last) then return position end
 end
 
 local function shift(list, first, last, step)

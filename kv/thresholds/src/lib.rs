@@ -69,8 +69,8 @@ table! {
     FewRuns = 4, least 1;
     /// Pipelines of a port that may do so. More would meet at their locks.
     FewPipelines = 8, least 1;
-    /// Scripts that share a transaction.
-    BatchScripts = 64, least 1;
+    /// Scripts and writes that share a transaction.
+    BatchScripts = 256, least 1;
     /// Scripts that the cluster keeps although only `EVAL` has brought them.
     SharedScripts = 500, least 2;
 

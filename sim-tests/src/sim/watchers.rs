@@ -70,8 +70,10 @@ impl Replay {
             panic!("I35: nobody has done this: {event:?}");
         };
         let seen = self.lists.get_mut(key).expect("I35: the key is a list");
+        // Writes that share a commit share a version. An event that comes twice shows in the
+        // length.
         assert!(
-            *version > seen.version,
+            *version >= seen.version,
             "I35: {key:?} has version {version} after {}",
             seen.version
         );
@@ -106,11 +108,12 @@ impl Replay {
 
     async fn catch_up(&mut self, client: &Client) -> Result<(), WatchError> {
         for key in (0..KEYS).map(key) {
-            let version = client
-                .get_with_version(&key)
-                .await?
-                .map_or(0, |found| found.1);
-            while self.lists[&key].version < version {
+            let found = client.get_with_version(&key).await?;
+            let (length, version) = found.map_or((0, 0), |(value, version)| {
+                (list(Some(&value)).len(), version)
+            });
+            let is_behind = |seen: &Seen| seen.version < version || *seen.length.end() < length;
+            while is_behind(&self.lists[&key]) {
                 self.take_next().await?;
             }
         }

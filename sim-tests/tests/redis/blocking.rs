@@ -59,7 +59,18 @@ async fn they_are_served_in_their_order_after_a_failover_and_a_move() {
 
 #[madsim::test]
 async fn a_new_wait_does_not_begin_at_a_silent_former_leader() {
-    let (cluster, _, key) = queue().await;
+    after_a_silent_leader(groups(2).await).await;
+}
+
+/// Each key has a request of its own there.
+#[madsim::test]
+async fn a_new_wait_does_not_either_at_level_3() {
+    after_a_silent_leader(at_level(3, 2).await).await;
+}
+
+async fn after_a_silent_leader(cluster: KvCluster) {
+    let key = cluster.key_of(a_shard(&cluster).await, 0);
+    let key = String::from_utf8(key).expect("text");
     let early = worker(&cluster, &format!("blpop {key} 1"), 60_000).await;
     assert_eq!(early.await.unwrap(), Some(Reply::NullArray));
     // The request at the group outlasts its waiter.

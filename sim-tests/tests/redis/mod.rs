@@ -4,14 +4,18 @@
 mod blocking;
 mod collections;
 mod connections;
+mod counts;
 mod deadlines;
 mod feeds;
 mod flush;
+mod leader_runs;
 mod moments;
 mod order;
 mod outage;
+mod redirects;
 mod runs;
 mod scripts;
+mod sharing;
 mod time_of_day;
 
 use bytes::Bytes;
@@ -36,6 +40,18 @@ async fn groups(groups: u64) -> KvCluster {
     };
     let joined: Vec<u64> = (1..=groups).collect();
     let cluster = KvCluster::with_groups(options, &joined).await;
+    cluster.settled().await;
+    cluster
+}
+
+/// Two groups that stay at a lower feature level, of which the first `joined` have shards.
+async fn at_level(level: u32, joined: usize) -> KvCluster {
+    let options = KvOptions {
+        groups: 2,
+        adjust: Arc::new(move |replica| replica.level = replica.level.min(level)),
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2][..joined]).await;
     cluster.settled().await;
     cluster
 }
@@ -103,6 +119,36 @@ fn number(reply: &Reply) -> i64 {
     }
 }
 
+/// Entries in the logs of all groups.
+async fn entries(cluster: &KvCluster) -> u64 {
+    let mut sum = 0;
+    for group in 1..=cluster.groups() {
+        let status = cluster.replica(group, cluster.leader(group).await).await;
+        sum += status.expect("the leader answers").commit;
+    }
+    sum
+}
+
+/// Lets so many clients, each with its number and a connection to the address of that, do something
+/// at once. Only for the clients' node.
+async fn crowd<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    clients: usize,
+    address: impl Fn(usize) -> String,
+    client: impl Fn(usize, Connection) -> F,
+) -> Vec<T> {
+    let mut connections = Vec::new();
+    for address in Vec::from_iter((0..clients).map(address)) {
+        connections.push(Connection::open(&address).await.expect("the port is open"));
+    }
+    let spawn = |(n, connection)| tokio::spawn(client(n, connection));
+    let running: Vec<_> = connections.into_iter().enumerate().map(spawn).collect();
+    let mut all = Vec::new();
+    for one in running {
+        all.push(one.await.expect("a client panicked"));
+    }
+    all
+}
+
 /// A shard of group 1.
 async fn a_shard(cluster: &KvCluster) -> ShardId {
     let owners = cluster.config().await.shards;
@@ -132,13 +178,7 @@ async fn a_pipeline_keeps_its_order_in_several_runs() {
 
 #[madsim::test]
 async fn a_pipeline_keeps_its_order_at_level_2() {
-    let options = KvOptions {
-        adjust: Arc::new(|replica| replica.level = replica.level.min(2)),
-        ..KvOptions::default()
-    };
-    let cluster = KvCluster::with_groups(options, &[1]).await;
-    cluster.settled().await;
-    pipelines_through_changes_of_leader(cluster).await;
+    pipelines_through_changes_of_leader(at_level(2, 1).await).await;
 }
 
 /// Clients send pipelines of writes and reads while leaders die. What was acknowledged is there
@@ -440,87 +480,5 @@ async fn keys_of_two_slots_are_refused_though_one_shard_has_both() {
         }
     };
     cluster.nodes.run(asking).await;
-    cluster.nodes.finish().await;
-}
-
-/// A client whose first server belongs to a group that has left the cluster is sent to the owner.
-#[madsim::test]
-async fn a_server_whose_group_has_left_names_the_owner() {
-    let cluster = groups(2).await;
-    let since = cluster.leave(&[2]).await;
-    cluster.left(2, since).await;
-    let c = cluster.clone();
-    let asking = async move {
-        for node in c.members(2) {
-            let mut redis = c.redis_of(RedisPort::Cluster, &[(2, node)]);
-            let answers = redis
-                .pipeline(b"key", &[command(&[b"SET", b"key", b"value"])])
-                .await;
-            match &answers[..] {
-                [Err(failure)] if failure.moved_to().is_some() => {}
-                other => panic!("node {node}: {other:?}"),
-            }
-            let get = command(&[b"GET", b"key"]);
-            assert!(redis.ask(b"key", &[get]).await.is_ok());
-        }
-    };
-    cluster.nodes.run(asking).await;
-    cluster.nodes.finish().await;
-}
-
-/// Leaders change while the controllers do not answer. A server of another group names the new
-/// leader all the same: a client that is sent to a dead one waits until its own time limit. Found
-/// by campaign seed 700013.
-#[madsim::test]
-async fn a_new_leader_is_named_while_no_controller_answers() {
-    let cluster = groups(2).await;
-    let shard = a_shard(&cluster).await;
-    let key = cluster.key_of(shard, 1);
-    let other = redis_address(RedisPort::Cluster, 2, cluster.leader(2).await);
-    let node = cluster.nodes.client_node();
-    let ask = || {
-        let (key, other) = (key.clone(), other.clone());
-        let get = async move {
-            let mut connection = Connection::open(&other).await.expect("the server is up");
-            let get = [command(&[b"GET", &key])];
-            let answers = connection.exchange(&get, Duration::from_secs(5)).await;
-            let refused = answers[0].as_ref().expect_err("another group has the key");
-            refused.moved_to().map(str::to_owned)
-        };
-        let asked = node.spawn(get);
-        async { asked.await.expect("the client panicked") }
-    };
-    let first = cluster.leader(1).await;
-    let address = |leader| Some(redis_address(RedisPort::Cluster, 1, leader));
-    assert_eq!(ask().await, address(first));
-
-    for controller in cluster.members(0) {
-        cluster.nodes.pause(cluster.key(0, controller));
-    }
-    cluster.nodes.kill(cluster.key(1, first));
-    let second = cluster.leader(1).await;
-    assert_ne!(first, second);
-    sleep(Duration::from_secs(1)).await;
-    assert_eq!(ask().await, address(second));
-}
-
-/// All members of a group have other addresses than when it joined. A server of another group names
-/// the leader all the same. Found by campaign seed 1041158.
-#[madsim::test]
-async fn a_leader_is_named_when_its_group_has_moved() {
-    let cluster = groups(2).await;
-    let shard = a_shard(&cluster).await;
-    for node in cluster.members(1) {
-        cluster.move_server(1, node).await;
-    }
-    let key = cluster.key_of(shard, 1);
-    let other = [(2, cluster.leader(2).await)];
-    let client = cluster.clone();
-    let asking = async move {
-        let mut redis = client.redis_of(RedisPort::Cluster, &other);
-        redis.ask(&key, &[command(&[b"GET", &key])]).await
-    };
-    let answer = cluster.nodes.run(asking).await;
-    assert!(answer.is_ok(), "{answer:?}");
     cluster.nodes.finish().await;
 }

@@ -12,16 +12,6 @@ fn is_unknown(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with("NOSCRIPT"))
 }
 
-/// Entries in the logs of both groups.
-async fn entries(cluster: &KvCluster) -> u64 {
-    let mut sum = 0;
-    for group in [1, 2] {
-        let status = cluster.replica(group, cluster.leader(group).await).await;
-        sum += status.expect("the leader answers").commit;
-    }
-    sum
-}
-
 #[madsim::test]
 async fn every_server_finds_what_eval_has_brought_until_a_flush() {
     let cluster = groups(2).await;
@@ -149,10 +139,11 @@ async fn a_late_answer_does_not_bring_a_flushed_script_back() {
     cluster.nodes.finish().await;
 }
 
-/// The first script keeps the others waiting, so that they share a transaction.
+/// The first script keeps the others waiting, so that they share a transaction. Level 4 would also
+/// notice the deletion alone.
 #[madsim::test]
 async fn a_watch_notices_a_key_that_one_script_creates_and_the_next_deletes() {
-    let cluster = groups(1).await;
+    let cluster = at_level(3, 1).await;
     let test = async move {
         let (mut watching, mut scripts) = (proxy(1).await, Vec::new());
         ask(&mut watching, "watch k").await;

@@ -2,75 +2,117 @@
 
 use super::Client;
 use super::compute::{Computed, Job};
-use super::looks::{Looks, needed};
+use super::looks::{Looks, needed, unexpected};
 use crate::api::{Op, Outcome, check_read};
 use crate::error::{ReadError, WriteError};
 use crate::execute::is_heavy;
-use crate::step::{Batch, Obstacle, Step, Stepped};
+use crate::route::{self, Kind, Next, Route, Span, Stop, View, Work};
+use crate::step::{Batch, Step, Stepped};
 use crate::txn::{Claim, Claims, check_claims, claims};
 use crate::{limits, slot};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use world::Boxed;
 use world::clock::{Instant, now};
 
+/// The outcomes of a write, or why its route has not taken it.
+pub type Tried = Result<Vec<Outcome>, Stop>;
+
 impl Client {
-    /// For Holdfast's own servers: like [`Client::batch`] for operations that have passed
+    /// For Holdfast's own programs: like [`Client::batch`] for operations that have passed
     /// `check_write`, but no other write of this client waits behind it at a lock.
     #[doc(hidden)]
     pub async fn write_across(&self, ops: Vec<Op>) -> Result<Vec<Outcome>, WriteError> {
         let deadline = now() + self.timeout;
-        let config = self.config().await?;
-        let shards = config.shards.len() as u32;
-        let (home, is_alone) = limits::home(&ops, shards).map_err(WriteError::Invalid)?;
-        let owner = |shard| config.shards[shard as usize];
-        let in_one_group = is_alone
-            || (ops.iter().flat_map(Op::key_list))
-                .all(|key| owner(slot::shard(key, shards)) == owner(home));
-        let step = Arc::new(Step::Run(vec![Batch(ops)]));
-        let ops = || step.ops().cloned().collect::<Vec<Op>>();
-        for _ in 0..if in_one_group {
-            Threshold::WriteTries.get()
-        } else {
-            0
-        } {
-            let steps = &self.inner.steps;
-            let stepped = match steps
-                .write(home, step.clone(), deadline, self.timeout)
-                .await
-            {
-                // Its group is below level 3, and has neither steps nor locks.
-                Err(WriteError::Invalid(_)) if is_alone => {
-                    let write =
-                        self.inner
-                            .writers
-                            .write(home, ops().into(), deadline, self.timeout);
-                    match Box::pin(write).await? {
-                        // Its level has risen meanwhile, or the shard has moved.
-                        outcomes if is_heavy(&outcomes) => break,
-                        outcomes => return Ok(outcomes),
-                    }
-                }
-                stepped => stepped?,
+        let shards = self.config().await?.shards.len() as u32;
+        let (home, span) = self.span(&ops, shards).map_err(WriteError::Invalid)?;
+        let work = Work {
+            kind: Kind::Write,
+            span,
+            needs_steps: true,
+        };
+        let view = View {
+            level: 3,
+            has_sessions: true,
+            shares: false,
+        };
+        let (mut taken, mut stops) = (route::route(work, view), 0);
+        loop {
+            let client = self.until(deadline);
+            let tried = match taken {
+                Route::Alone => client.write_alone(home, ops.clone()).await,
+                Route::Older => Box::pin(client.write_older(home, ops.clone())).await,
+                _ => break,
             };
-            match stepped {
-                Stepped::Ran(mut written, None) if written.len() == 1 => {
-                    return written.remove(0).map_err(WriteError::Full);
+            let (stop, refusal) = match tried {
+                Ok(Ok(outcomes)) => return Ok(outcomes),
+                Ok(Err(stop)) => (stop, None),
+                Err(error) => (error.stop().ok_or_else(|| error.clone())?, Some(error)),
+            };
+            stops += 1;
+            match route::next(taken, stop, stops, work, view) {
+                Next::Take(next) => taken = next,
+                Next::AfterTurn(shard) => {
+                    client
+                        .await_keys(shard, keys_in(&ops, shard, shards))
+                        .await?
                 }
-                Stepped::Ran(_, Some(Obstacle::Locked(shard))) => {
-                    let claim = claims(&ops(), shards).remove(&shard).unwrap_or_default();
-                    let (client, ticket) = (self.until(deadline), world::random::random_u64());
-                    client.await_turn(shard, &claim, ticket, false).await?;
-                }
-                Stepped::Ran(_, Some(_)) => break,
-                other => return Err(WriteError::Unknown(format!("unexpected answer {other:?}"))),
+                Next::Refuse => return Err(refusal.unwrap_or_else(|| unexpected(&stop).into())),
             }
         }
-        let ops = ops();
         let claims = claims(&ops, shards);
         // Boxed, or the future of every write would be larger.
         Box::pin(self.locked(claims, Arc::new(move |scratch| scratch.run(&ops)), deadline)).await
+    }
+
+    /// The lowest shard of a write, and where its keys seem to be. The error: it has none.
+    #[doc(hidden)]
+    pub fn span(&self, ops: &[Op], shards: u32) -> Result<(ShardId, Span), String> {
+        let (home, is_alone) = limits::home(ops, shards)?;
+        if is_alone {
+            return Ok((home, Span::Shard));
+        }
+        let (own, mut keys) = (self.group_of(home), ops.iter().flat_map(Op::key_list));
+        Ok(
+            match keys.all(|key| self.group_of(slot::shard(key, shards)) == own) {
+                true => (home, Span::Group),
+                false => (home, Span::Groups),
+            },
+        )
+    }
+
+    /// For Holdfast's own servers: [`Route::Alone`].
+    #[doc(hidden)]
+    pub async fn write_alone(&self, home: ShardId, ops: Vec<Op>) -> Result<Tried, WriteError> {
+        match self.step(home, Step::Run(vec![Batch(ops)]).into()).await? {
+            Stepped::Ran(mut written, None) if written.len() == 1 => {
+                written.remove(0).map(Ok).map_err(WriteError::Full)
+            }
+            Stepped::Ran(_, Some(obstacle)) => Ok(Err(obstacle.into())),
+            other => Err(WriteError::Unknown(format!("unexpected answer {other:?}"))),
+        }
+    }
+
+    /// For Holdfast's own servers: [`Route::Older`].
+    #[doc(hidden)]
+    pub async fn write_older(&self, shard: ShardId, ops: Vec<Op>) -> Result<Tried, WriteError> {
+        let (writers, deadline) = (&self.inner.writers, now() + self.timeout);
+        let write = writers.write(shard, ops.into(), deadline, self.timeout);
+        // Its level may have risen meanwhile, or the shard may have moved.
+        Ok(Some(write.await?)
+            .filter(|outcomes| !is_heavy(outcomes))
+            .ok_or(Stop::Heavy))
+    }
+
+    /// For Holdfast's own servers: [`Next::AfterTurn`].
+    #[doc(hidden)]
+    pub async fn await_keys(&self, shard: ShardId, keys: Vec<Bytes>) -> Result<(), ReadError> {
+        let ticket = world::random::random_u64();
+        self.await_turn(shard, keys, ticket, false).await
     }
 
     async fn locked<T: Send + 'static>(
@@ -173,4 +215,11 @@ impl Client {
 fn versions(looks: &Looks) -> Vec<u64> {
     let found = looks.values().flat_map(|look| &look.found);
     found.map(|found| found.version).collect()
+}
+
+/// The keys of a write that are in one of the cluster's `shards`.
+pub fn keys_in(ops: &[Op], shard: ShardId, shards: u32) -> Vec<Bytes> {
+    let keys = ops.iter().flat_map(Op::key_list);
+    let own = keys.filter(|key| slot::shard(key, shards) == shard);
+    Vec::from_iter(BTreeSet::from_iter(own.cloned()))
 }

@@ -7,14 +7,14 @@ use crate::error::{ReadError, WriteError};
 use crate::slot;
 use crate::step::Stepped;
 use crate::txn::scratch::{Lack, Scratch, TOO_MUCH};
-use crate::txn::{Call, Claim, Claims, MAX_FETCH};
+use crate::txn::{Call, Claim, Claims, MAX_FETCH, MAX_SHARDS};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_thresholds::Threshold;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use world::clock::{Instant, now, timeout};
+use world::clock::{Duration, Instant, now, timeout};
 use world::sync::aside;
 
 /// The work of a heavy computation: a few seconds, on a thread of its own.
@@ -28,14 +28,17 @@ pub(super) const THREADS: usize = 8;
 /// Requests that one computation has under way, and the pages that they name. Other keys of a group
 /// wait while it reads them.
 const FETCHES: (usize, usize) = (64, 4 * MAX_FETCH);
+/// Most time for finding keys without locks, and the most keys of a transaction that this adds to.
+const SCOUTING: Duration = Duration::from_millis(100);
+const SCOUTED: usize = 256;
 
 /// A function of keys. It runs any number of times, and only the last counts.
-pub(super) type Job<T> = Arc<dyn Fn(&mut Scratch) -> T + Send + Sync>;
+pub type Job<T> = Arc<dyn Fn(&mut Scratch<'static>) -> T + Send + Sync>;
 
 /// What has come of a job on one look at its keys.
 pub(super) enum Computed<T> {
     /// Its result, and the copy with its changes.
-    Done(T, Scratch),
+    Done(T, Scratch<'static>),
     /// It needs these keys too.
     Lacks(BTreeSet<Bytes>),
     /// A key has changed since the look.
@@ -65,7 +68,7 @@ impl Client {
     /// Runs a job until it has had all its pages. `blocks`: even a light run may take long.
     pub(super) async fn run_job<T: Send + 'static>(
         &self,
-        clean: &mut Scratch,
+        clean: &mut Scratch<'static>,
         job: &Job<T>,
         blocks: bool,
         deadline: Instant,
@@ -120,6 +123,52 @@ impl Client {
                 return Ok(Computed::Lacks(keys));
             }
         }
+    }
+
+    /// For Holdfast's own servers: adds the keys to `claims` that a job would use now, like
+    /// `others`. It only reads, so each key that it finds saves a log entry. It takes little time.
+    #[doc(hidden)]
+    pub async fn scout<T: Send + 'static>(
+        &self,
+        claims: &mut Claims,
+        others: &Claim,
+        job: &Job<T>,
+    ) {
+        let (client, began) = (self.with_timeout(SCOUTING.min(self.timeout / 4)), now());
+        let (deadline, room) = (began + client.timeout, Threshold::ShortValues.get() as u64);
+        let (mut new, mut scratch) = (claims.clone(), Scratch::new(LEVEL));
+        let search = async {
+            let shards = client.config().await.ok()?.shards.len() as u32;
+            for _ in 0..Threshold::FewSearches.get() {
+                let looks = client.look_at_all(&new, room).await.ok()?;
+                let (more, _memory) = client.load(None, &new, looks).await.ok()??;
+                scratch.extend(more);
+                let Computed::Lacks(keys) = client
+                    .run_job(&mut scratch, job, true, deadline)
+                    .await
+                    .ok()?
+                else {
+                    break;
+                };
+                let (mut all, mut next) = (claims.clone(), Claims::new());
+                for key in keys {
+                    for claims in [&mut all, &mut next] {
+                        let claim = claims.entry(slot::shard(&key, shards));
+                        claim
+                            .or_insert_with(|| others.clone())
+                            .keys
+                            .insert(key.clone(), true);
+                    }
+                }
+                // Keys of several moments may make a script ask for nonsense.
+                let keys: usize = all.values().map(|claim| claim.keys.len()).sum();
+                (keys <= SCOUTED && all.len() <= MAX_SHARDS).then_some(())?;
+                world::mark!("txn: it finds further keys before it takes locks");
+                (*claims, new) = (all, next);
+            }
+            Some(())
+        };
+        let _ = timeout(client.timeout, search).await;
     }
 
     /// For Holdfast's own servers: runs a job under the locks of all keys that it uses, and commits

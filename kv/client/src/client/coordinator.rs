@@ -3,17 +3,19 @@
 use super::Client;
 use super::looks::{LEVEL, Loaded, Looks, unexpected};
 use super::moments::Moments;
+use super::strides::Strides;
 use crate::error::{ReadError, WriteError};
-use crate::step::{Obstacle, Step, Stepped};
+use crate::router::Novelty;
+use crate::step::{Locker, Obstacle, Step, Stepped};
 use crate::txn::locking::{Locking, Next};
 use crate::txn::scratch::Scratch;
-use crate::txn::{Call, Claim, Claims, Notice, Parts, TxnId, check_claims, check_parts};
+use crate::txn::{Addressed, Call, Claim, Claims, Notice, Parts, TxnId, check_claims, check_parts};
 use bytes::Bytes;
-use ctrler_client::config::ShardId;
+use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::{Either, join_all, select};
 use kv_redis::Keyspace;
 use kv_thresholds::Threshold;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -29,6 +31,8 @@ const SILENCE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long a caller waits for the release of its locks. That goes on without it.
 const RELEASE: Duration = Duration::from_millis(100);
+/// How long it waits for a shard while it holds a higher one. The wait may be part of a deadlock.
+const OUT_OF_ORDER: Duration = Duration::from_millis(50);
 
 /// The coordinator of one transaction. If it is dropped, the servers release its locks.
 pub(super) struct Coordinator<'a> {
@@ -37,6 +41,7 @@ pub(super) struct Coordinator<'a> {
     deadline: Instant,
     secret: u64,
     locking: Locking,
+    strides: Strides,
     looks: Looks,
     moments: Moments,
     renewed: Mutex<Instant>,
@@ -49,6 +54,7 @@ impl<'a> Coordinator<'a> {
             deadline,
             secret: world::random::random_u64(),
             locking: Locking::new(claims.keys().copied()),
+            strides: Strides::default(),
             claims,
             looks: Looks::new(),
             moments: Moments::default(),
@@ -94,19 +100,54 @@ impl<'a> Coordinator<'a> {
                 ));
             }
             match self.locking.next() {
-                Next::Begin(home) => self.lock_all(vec![home], Step::Lock).await?,
-                Next::Lock(_, shards) => self.lock_all(shards, Step::Lock).await?,
+                Next::Begin(home) => {
+                    let steps = self.steps_from(&[home]);
+                    self.lock_all(steps, Locker::Begin(self.secret)).await?;
+                }
+                Next::Lock(id, shards) => {
+                    let steps = self.steps_from(&shards);
+                    self.lock_all(steps, Locker::Lock(id)).await?;
+                }
                 Next::Wait(shard) => {
                     world::mark!("txn: it waits for a lock");
-                    let turn = client.await_turn(shard, &self.claims[&shard], self.secret, true);
-                    self.alive(turn).await?;
-                    self.locking.waited();
+                    self.await_turn(&client, shard).await?;
                 }
-                Next::Abort => return Ok(None),
+                Next::Abort => {
+                    let briefly = client.with_timeout(client.timeout.min(OUT_OF_ORDER));
+                    let refused = self.locking.awaited().filter(|_| self.strides.are_groups());
+                    match refused {
+                        Some(shard) if self.await_turn(&briefly, shard).await.is_ok() => {}
+                        _ => {
+                            self.strides.aborted();
+                            return Ok(None);
+                        }
+                    }
+                }
                 Next::Compute(_) if self.moments.begins_anew(&self.looks) => return Ok(None),
                 Next::Compute(id) => return Ok(self.load(id).await?),
             }
         }
+    }
+
+    async fn await_turn(&mut self, client: &Client, shard: ShardId) -> Result<(), ReadError> {
+        let keys = self.claims[&shard].keys.keys().cloned().collect();
+        let turn = client.await_turn(shard, keys, self.secret, true);
+        self.alive(turn).await?;
+        self.locking.waited();
+        Ok(())
+    }
+
+    /// The group of a shard, if it locks several shards in one step.
+    fn group_of(&self, shard: ShardId) -> Option<GroupId> {
+        let group = self.client.group_of(shard);
+        group.filter(|group| self.client.may_have(*group, Novelty::Level4))
+    }
+
+    /// The shards of each of the steps that lock these, and others along with them.
+    fn steps_from(&self, wanted: &[ShardId]) -> Vec<Vec<ShardId>> {
+        let missing = self.locking.missing();
+        let missing = missing.map(|shard| (shard, self.group_of(shard)));
+        self.strides.steps(wanted, missing)
     }
 
     async fn load(&self, id: TxnId) -> Result<Option<Loaded>, ReadError> {
@@ -133,12 +174,12 @@ impl<'a> Coordinator<'a> {
                     .insert(key, true);
                 self.locking.include(shard);
             }
-            if self.locking.id().is_some()
+            let wanted = Vec::from_iter(shards);
+            let all = wanted.iter().map(|shard| (*shard, self.group_of(*shard)));
+            let steps = self.strides.steps(&wanted, all);
+            if let Some(id) = self.locking.id()
                 && check_claims(&self.claims).is_ok()
-                && self
-                    .lock_all(shards.into_iter().collect(), Step::Widen)
-                    .await
-                    .is_ok()
+                && self.lock_all(steps, Locker::Widen(id)).await == Ok(true)
                 && let Next::Compute(id) = self.locking.next()
                 && !self.moments.begins_anew(&self.looks)
                 && let Ok(Some(loaded)) = self.load(id).await
@@ -156,55 +197,81 @@ impl<'a> Coordinator<'a> {
         self.locking.id().map_or(0, |id| id.home)
     }
 
-    async fn lock_all(
-        &mut self,
-        shards: Vec<ShardId>,
-        lock: fn(TxnId, Claim) -> Step,
-    ) -> Result<(), WriteError> {
+    /// Sends steps that lock shards, all at once. Returns whether all are granted.
+    async fn lock_all(&mut self, steps: Vec<Vec<ShardId>>, by: Locker) -> Result<bool, WriteError> {
         let sent = now();
-        let locks = join_all(shards.iter().map(|shard| self.lock_one(*shard, lock)));
-        let (answers, mut result) = (self.alive(locks).await, Ok(()));
-        for (shard, answer) in shards.into_iter().zip(answers) {
+        let locks = join_all(steps.iter().map(|shards| self.lock_step(shards, by)));
+        let (answers, mut result, mut all) = (self.alive(locks).await, Ok(()), true);
+        for answer in answers {
+            all &= matches!(answer, Ok(Stepped::GrantedAll(..)));
             match answer {
-                Ok(Stepped::Granted(id, look)) => {
+                Ok(Stepped::GrantedAll(id, looks)) => {
                     world::mark!("txn: it hears that a shard is locked");
-                    self.locking.granted(shard, id);
-                    self.looks.insert(shard, look);
-                    self.moments.locked(shard, sent);
+                    for (shard, look) in looks {
+                        self.locking.granted(shard, id);
+                        self.looks.insert(shard, look);
+                        self.moments.locked(shard, sent);
+                    }
                 }
-                Ok(Stepped::Stopped(Obstacle::Locked(_))) => self.locking.refused(shard),
+                Ok(Stepped::Stopped(Obstacle::Locked(shard)))
+                    if self.claims.contains_key(&shard) =>
+                {
+                    self.locking.refused(shard);
+                    self.strides.refused();
+                }
+                Ok(Stepped::Stopped(Obstacle::Split)) => self.strides.split(),
                 Ok(other) => result = Err(refusal(other)),
                 Err(error) => result = Err(error),
             }
         }
-        result
+        result.map(|()| all)
     }
 
-    async fn lock_one(
-        &self,
-        shard: ShardId,
-        lock: fn(TxnId, Claim) -> Step,
-    ) -> Result<Stepped, WriteError> {
-        let claim = &self.claims[&shard];
-        let (step, deadline) = match self.locking.id() {
-            None => (Step::Begin(self.secret, claim.clone()), self.deadline),
-            Some(id) => (lock(id, claim.clone()), self.deadline.min(now() + SILENCE)),
+    /// Locks shards of one group. A grant has the looks at all of them.
+    async fn lock_step(&self, shards: &[ShardId], by: Locker) -> Result<Stepped, WriteError> {
+        let deadline = match by {
+            Locker::Begin(_) => self.deadline,
+            Locker::Lock(_) | Locker::Widen(_) => self.deadline.min(now() + SILENCE),
         };
-        match self.client.until(deadline).step(shard, step.into()).await? {
-            Stepped::Granted(id, look) if look.found.is_empty() => {
-                let client = self.client.until(deadline);
-                let look = client
-                    .look(
-                        shard,
-                        Some(id),
-                        claim.clone(),
-                        Threshold::ShortValues.get() as u64,
-                    )
-                    .await?;
-                Ok(look.map_or(Stepped::Over, |look| Stepped::Granted(id, look)))
+        let (client, first) = (self.client.until(deadline), shards[0]);
+        let claim = |shard: &ShardId| self.claims[shard].clone();
+        let answer = match (self.client.group_of(first), shards) {
+            (Some(group), [_, _, ..]) => {
+                world::mark!("txn: one step locks several shards");
+                let claims = shards.iter().map(|shard| (*shard, claim(shard))).collect();
+                let answer = client.step(first, Step::LockAll(by, claims).into()).await;
+                let answer = client.if_it_has(group, Novelty::Level4, answer);
+                answer.unwrap_or(Ok(Stepped::Stopped(Obstacle::Split)))?
             }
-            answer => Ok(answer),
+            (None, [_, _, ..]) => Stepped::Stopped(Obstacle::Split),
+            _ => {
+                let step = match by {
+                    Locker::Begin(secret) => Step::Begin(secret, claim(&first)),
+                    Locker::Lock(id) => Step::Lock(id, claim(&first)),
+                    Locker::Widen(id) => Step::Widen(id, claim(&first)),
+                };
+                client.step(first, step.into()).await?
+            }
+        };
+        let (id, mut looks) = match answer {
+            Stepped::Granted(id, look) => (id, Looks::from([(first, look)])),
+            Stepped::GrantedAll(id, looks) => (id, looks),
+            other => return Ok(other),
+        };
+        // The answer to a repeated step may lack them.
+        for shard in shards {
+            if looks.get(shard).is_none_or(|look| look.found.is_empty()) {
+                let (client, room) = (self.client.until(deadline), Threshold::ShortValues.get());
+                match client
+                    .look(*shard, Some(id), claim(shard), room as u64)
+                    .await?
+                {
+                    Some(look) => looks.insert(*shard, look),
+                    None => return Ok(Stepped::Over),
+                };
+            }
         }
+        Ok(Stepped::GrantedAll(id, looks))
     }
 
     /// Awaits something, and keeps the record alive meanwhile.
@@ -217,7 +284,10 @@ impl<'a> Coordinator<'a> {
                 let due = *lock(&self.renewed) + RENEW;
                 sleep(due.saturating_duration_since(now())).await;
                 *lock(&self.renewed) = now();
-                world::sync::spawn(tell(self.client.clone(), id.home, id, Notice::Renew));
+                world::sync::spawn(tell(
+                    self.client.clone(),
+                    vec![(id.home, id, Notice::Renew)],
+                ));
             }
         };
         let (Either::Left((done, _)) | Either::Right((done, _))) =
@@ -227,7 +297,10 @@ impl<'a> Coordinator<'a> {
 
     /// Commits the changes of a copy. False: they have had no effect, and what was read may be
     /// wrong.
-    pub(super) fn commit(&mut self, scratch: Scratch) -> Boxed<'_, Result<bool, WriteError>> {
+    pub(super) fn commit(
+        &mut self,
+        scratch: Scratch<'static>,
+    ) -> Boxed<'_, Result<bool, WriteError>> {
         Box::pin(async move {
             if self.claims.is_empty() {
                 return Ok(true);
@@ -263,25 +336,21 @@ impl<'a> Coordinator<'a> {
         })
     }
 
-    /// Sends the commit. Unless it `adds` data, the quota is asked a second time.
+    /// Sends the commit. `adds`: it does more than move data or change deadlines.
     async fn decide(&self, id: TxnId, parts: Parts, adds: bool) -> Result<Stepped, WriteError> {
         let send = async |step: Step| {
             let client = self.client.until(self.deadline);
             client.step(id.home, step.into()).await
         };
         world::mark!("txn: its commit is sent");
-        let again = (!adds).then(|| parts.clone());
-        match (send(Step::Commit(id, parts)).await, again) {
-            (full @ (Ok(Stepped::Full(_)) | Err(WriteError::Full(_))), Some(parts)) => {
-                world::mark!("txn: one that only moves data exceeds the quota");
-                match send(Step::Overdraw(id, parts)).await {
-                    // Its group is below level 4.
-                    Err(WriteError::Invalid(_)) => full,
-                    answer => answer,
-                }
+        if let Some(group) = self.group_of(id.home) {
+            let parts = parts.clone();
+            let answer = send(Step::CommitAll { id, parts, adds }).await;
+            if let Some(answer) = self.client.if_it_has(group, Novelty::Level4, answer) {
+                return answer;
             }
-            (answer, _) => answer,
         }
+        send(Step::Commit(id, parts)).await
     }
 
     /// Gives up the locks of an attempt that will never commit.
@@ -292,22 +361,25 @@ impl<'a> Coordinator<'a> {
                 return;
             };
             world::mark!("txn: an attempt gives up its locks");
-            let notice = |shard| match shard == id.home {
-                true => tell(self.client.clone(), shard, id, Notice::Abort),
-                false => tell(self.client.clone(), shard, id, Notice::Release),
-            };
-            let told = world::sync::spawn(join_all(held.into_iter().map(notice)));
+            let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            for shard in held {
+                let notice = match shard == id.home {
+                    true => Notice::Abort,
+                    false => Notice::Release,
+                };
+                let group = groups.entry(self.client.group_of(shard)).or_default();
+                group.push((shard, id, notice));
+            }
+            let tell = |notices| tell(self.client.clone(), notices);
+            let told = world::sync::spawn(join_all(groups.into_values().map(tell)));
             let _ = timeout(RELEASE, told).await;
         })
     }
 }
 
-/// Sends a notice that may be lost: the servers then act by themselves, later.
-async fn tell(client: Client, shard: ShardId, id: TxnId, notice: Notice) {
-    let _ = client
-        .with_timeout(SILENCE)
-        .call(shard, Call::Tell(id, notice))
-        .await;
+/// Sends notices that may be lost: the servers then act by themselves, later.
+async fn tell(client: Client, notices: Vec<Addressed>) {
+    client.with_timeout(SILENCE).tell_all(notices).await;
 }
 
 /// The error of a step that did nothing.
@@ -323,15 +395,15 @@ fn refusal(answer: Stepped) -> WriteError {
 
 impl Client {
     /// See [`Call::Wait`].
-    pub(super) fn await_turn<'a>(
-        &'a self,
+    pub(super) fn await_turn(
+        &self,
         shard: ShardId,
-        claim: &'a Claim,
+        keys: Vec<Bytes>,
         ticket: u64,
         locks: bool,
-    ) -> Boxed<'a, Result<(), ReadError>> {
+    ) -> Boxed<'_, Result<(), ReadError>> {
         Box::pin(async move {
-            let (deadline, keys) = (now() + self.timeout, claim.keys.keys().cloned().collect());
+            let deadline = now() + self.timeout;
             let wait = Call::Wait {
                 keys,
                 ticket,

@@ -21,7 +21,7 @@ pub(super) const LEVEL: u32 = 4;
 pub(super) type Looks = BTreeMap<ShardId, Look>;
 
 /// The keys of a transaction with their values, and the memory for those.
-pub(super) type Loaded = (Scratch, Option<OwnedSemaphorePermit>);
+pub(super) type Loaded = (Scratch<'static>, Option<OwnedSemaphorePermit>);
 
 /// Bytes of the values that are needed, of the keys that `counts` chooses.
 pub(super) fn needed(claims: &Claims, looks: &Looks, counts: fn(&Found) -> bool) -> u64 {

@@ -7,20 +7,22 @@
 mod configuration;
 mod former_owner;
 mod group;
+mod novelties;
 mod recover;
 mod timing;
 
 use crate::answer::{Answer, RouteError};
 use crate::api::{CHANNEL, FORWARD_CHANNEL, Request, Response};
 use crate::local::LocalServer;
-use crate::{feed, limits, older};
+use crate::{limits, older};
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use group::Group;
+pub use novelties::Novelty;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use timing::attempt_deadline;
 use tokio::sync::Notify;
-use world::clock::timeout;
+use world::clock::{Instant, timeout};
 use world::codec::encode;
 use world::net::{Hello, Limits, Link};
 use world::sync::lock;
@@ -80,6 +82,17 @@ struct State {
     looking_up: BTreeSet<GroupId>,
     /// Why the last request to the controllers failed.
     error: Option<String>,
+    /// When groups have last refused something as too new.
+    refused: BTreeMap<(GroupId, Novelty), Instant>,
+}
+
+impl State {
+    /// The group to ask for a shard.
+    fn group_of(&self, shard: ShardId) -> Option<GroupId> {
+        let hint = self.hints.get(&shard).copied();
+        let hint = hint.filter(|group| self.groups.contains_key(group));
+        hint.or_else(|| *self.config.as_ref()?.shards.get(shard as usize)?)
+    }
 }
 
 impl Router {
@@ -116,22 +129,18 @@ impl Router {
         lock(&self.state)
     }
 
+    /// The group that the next attempt for a shard goes to.
+    pub fn group_of(&self, shard: ShardId) -> Option<GroupId> {
+        self.state().group_of(shard)
+    }
+
     /// Where the next attempt for a shard goes. The error is [`RouteError::NoConfig`] or
     /// [`RouteError::NoOwner`].
     pub fn route(&self, shard: ShardId) -> Result<Route, RouteError> {
         let mut state = self.state();
-        let config = state.config.clone().ok_or(RouteError::NoConfig)?;
-        let owner = config.shards.get(shard as usize).copied().flatten();
-        let hint = state
-            .hints
-            .get(&shard)
-            .copied()
-            .filter(|group| state.groups.contains_key(group));
-        let nobody = RouteError::NoOwner {
-            shard,
-            config: config.num,
-        };
-        let group = hint.or(owner).ok_or(nobody.clone())?;
+        let config = state.config.as_ref().ok_or(RouteError::NoConfig)?.num;
+        let nobody = RouteError::NoOwner { shard, config };
+        let group = state.group_of(shard).ok_or(nobody.clone())?;
         let (server, forwarded, local) = match self.local_leader(group) {
             Some((server, local)) => (server, false, Some(local)),
             None => {
@@ -204,7 +213,7 @@ impl Route {
     /// Sends a request. `failures` in a row lengthen the time that the server gets. The error says
     /// why there is no response.
     pub async fn call(&self, request: Request, failures: u32) -> Result<Response, Answer> {
-        let held = feed::HOLD * u32::from(request.is_held());
+        let held = request.hold().unwrap_or_default();
         if let Some(local) = &self.local {
             let bytes = match &request {
                 Request::Write { ops, .. } => limits::size(ops),

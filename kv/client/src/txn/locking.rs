@@ -61,6 +61,16 @@ impl Locking {
         }
     }
 
+    /// The shards that it does not hold, in their order.
+    pub fn missing(&self) -> impl Iterator<Item = ShardId> {
+        self.missing.iter().copied()
+    }
+
+    /// The lowest shard that has refused since the last wait.
+    pub fn awaited(&self) -> Option<ShardId> {
+        self.refused
+    }
+
     /// A shard has locked its keys.
     pub fn granted(&mut self, shard: ShardId, id: TxnId) {
         self.id = Some(id);

@@ -3,11 +3,15 @@
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
+pub mod effects;
 pub mod locking;
 pub mod scratch;
 
 use crate::feed::TransactionId;
+use crate::limits::bounded;
 use crate::op::{MAX_BATCH_BYTES, Op, check_key};
+pub use crate::question::Presence;
+use crate::question::{Interest, Poll, Questions};
 use crate::{limits, slot};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -29,9 +33,6 @@ pub const ABSENT: u64 = 1 << 63;
 
 /// What the deletion of a page counts, in bytes: every member reads it.
 const DELETED_PAGE: usize = 512;
-
-/// The version and the kind of a key, if it holds a collection.
-pub type Presence = Option<(u64, Kind)>;
 
 /// The name of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -156,7 +157,8 @@ impl Change {
         }
     }
 
-    fn expires_mut(&mut self) -> Option<&mut Remaining> {
+    /// The same, to be changed.
+    pub fn expires_mut(&mut self) -> Option<&mut Remaining> {
         match self {
             Change::Delete => None,
             Change::Set(_, expires) | Change::Patch(_, expires) => expires.as_mut(),
@@ -305,7 +307,18 @@ pub enum Call {
     Pages(Fetch),
     /// Waits, for a while, until a key is not as the caller has last seen it.
     Await(Bytes, Presence),
+    /// Puts notices for several shards of a group into one log entry. Level 4.
+    TellAll(#[serde(deserialize_with = "bounded")] Vec<Addressed>),
+    /// Asks the leader questions about any shards of its group.
+    Questions(Arc<Questions>),
+    /// Tells the leader which keys are awaited. `Over`: it does not have their set.
+    Interest(Interest),
+    /// Waits at the leader, for a while, until one of them has changed. `Over` likewise.
+    Poll(Poll),
 }
+
+/// A notice about a transaction, with the shard that it is for.
+pub type Addressed = (ShardId, TxnId, Notice);
 
 /// Most pages that one [`Fetch`] names.
 pub const MAX_FETCH: usize = Threshold::FetchPages.usual();

@@ -1,14 +1,18 @@
 //! A copy of the keys of a transaction, on which its operations are executed.
 //!
 //! It has the heads of collections, and notes the pages and keys that a run [lacks](Lack). Such a
-//! run counts for nothing: its caller adds what was missing to a clean copy, and runs it again.
+//! run counts for nothing: its caller adds what was missing to a clean copy, and runs it again. On
+//! a group's leader it has a [`Source`] instead, and takes keys and pages from that as it goes.
 
 mod handing_in;
 mod lack;
+mod source;
 #[cfg(test)]
 mod tests;
+mod undo;
 
 pub use lack::Lack;
+pub use source::Source;
 
 use super::{ABSENT, Claim, Found, Look, MAX_KEYS, Part, Parts, Remaining};
 use crate::execute::{self, Atomic, check_length};
@@ -24,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
+use undo::Undo;
 
 /// Why a command is refused that is beyond the work, or the memory, of a coordinator.
 pub const TOO_MUCH: &str = "the command needs more than about 2 million elements or 64 MiB at \
@@ -38,6 +43,8 @@ struct Key {
     /// The version that a change gives it.
     next_version: u64,
     found: Found,
+    /// The version that it had at its look.
+    seen: u64,
     /// The deadline that it had at its look, until it gets a new one.
     kept: Option<Remaining>,
     /// It has a change that is not in its part yet.
@@ -51,6 +58,26 @@ struct Key {
 }
 
 impl Key {
+    fn new(shard: ShardId, next_version: u64, classes: Classes, found: Found) -> Key {
+        Key {
+            fetched: (found.kind != Kind::String).then(|| {
+                Arc::new(Fetched {
+                    version: found.version,
+                    ..Fetched::default()
+                })
+            }),
+            patch: None,
+            shard,
+            next_version,
+            seen: found.version,
+            kept: found.expires,
+            is_new: !found.exists(),
+            found,
+            changed: false,
+            classes,
+        }
+    }
+
     /// Bytes of the stored pages that a patch is the first to change.
     fn replaced_by(&self, next: &Patch) -> usize {
         let is_stored = |number: &&u64| {
@@ -72,7 +99,7 @@ impl Key {
 
 /// Keys of any shards. Its log time is 0: each key counts from the moment of its own look.
 #[derive(Clone, Default)]
-pub struct Scratch {
+pub struct Scratch<'a> {
     /// The [work](Keyspace::spend) that it may still do.
     pub work: u64,
     lacking_keys: BTreeSet<Bytes>,
@@ -91,6 +118,9 @@ pub struct Scratch {
     pub shows_time: bool,
     /// Bytes of stored pages that were replaced or deleted.
     replaced: usize,
+    source: Option<&'a dyn Source>,
+    /// While a write may be undone.
+    undo: Option<Undo>,
 }
 
 /// How much of its limits a [`Scratch`] had used at some moment.
@@ -101,9 +131,9 @@ pub struct Spending {
     replaced: usize,
 }
 
-impl Scratch {
+impl Scratch<'_> {
     /// No keys yet. Commands have the behaviour of this feature level.
-    pub fn new(level: u32) -> Scratch {
+    pub fn new(level: u32) -> Self {
         Scratch {
             work: Threshold::LightWork.get() as u64,
             level,
@@ -114,25 +144,16 @@ impl Scratch {
     /// Adds the keys of a shard.
     pub fn add(&mut self, shard: ShardId, claim: &Claim, look: Look) {
         self.now.unix_ms = self.now.unix_ms.max(look.unix_ms);
-        let key = |found: Found| Key {
-            fetched: (found.kind != Kind::String).then(|| {
-                Arc::new(Fetched {
-                    version: found.version,
-                    ..Fetched::default()
-                })
-            }),
-            patch: None,
-            shard,
-            next_version: look.version,
-            kept: found.expires,
-            is_new: !found.exists(),
-            found,
-            changed: false,
-            classes: look.classes,
-        };
+        let key = |found| Key::new(shard, look.version, look.classes, found);
         self.parts.insert(shard, Part::default());
         let keys = claim.keys.keys().cloned();
         self.keys.extend(keys.zip(look.found.into_iter().map(key)));
+    }
+
+    /// Adds the keys of another copy. Neither has changes.
+    pub fn extend(&mut self, other: Self) {
+        self.now.unix_ms = self.now.unix_ms.max(other.now.unix_ms);
+        self.keys.extend(other.keys);
     }
 
     /// Its keys.
@@ -141,7 +162,7 @@ impl Scratch {
     }
 
     /// Undoes all changes since a clone was made. What was lacked and spent stays.
-    pub fn roll_back(&mut self, to: Scratch) {
+    pub fn roll_back(&mut self, to: Self) {
         (self.keys, self.parts) = (to.keys, to.parts);
     }
 
@@ -201,12 +222,17 @@ impl Scratch {
     }
 
     fn key(&mut self, key: &Bytes) -> Result<&mut Key, String> {
-        if !self.keys.contains_key(key) {
+        let is_there = self.keys.contains_key(key);
+        if !is_there {
             check_key(key)?;
             self.count(key.len())?;
             if self.keys.len() >= MAX_KEYS {
                 return Err(format!("more than {MAX_KEYS} keys in one transaction"));
             }
+        }
+        let is_there = is_there || self.take_key(key)?;
+        self.note_use(key);
+        if !is_there {
             self.lacking_keys.insert(key.clone());
             self.keys.entry(key.clone()).or_default().found = self.guess(key);
         }
@@ -267,7 +293,7 @@ pub fn too_many_values(bytes: usize, level: u32) -> String {
     )
 }
 
-impl Keyspace for Scratch {
+impl Keyspace for Scratch<'_> {
     /// The limit that is exceeded.
     type Error = String;
 
@@ -312,6 +338,7 @@ impl Keyspace for Scratch {
             }
             (_, None) => return Ok(None),
         };
+        let page = page.or_else(|| self.take_page(name, number));
         page.ok_or_else(|| {
             self.lacking_pages
                 .entry(name.clone())
@@ -333,7 +360,7 @@ impl Keyspace for Scratch {
     }
 }
 
-impl KeyspaceMut for Scratch {
+impl KeyspaceMut for Scratch<'_> {
     fn set(&mut self, key: &Bytes, value: Bytes, at: Option<Deadline>) -> Result<(), String> {
         check_length(value.len())?;
         self.replace(key, Some(value), at)
@@ -442,7 +469,7 @@ impl KeyspaceMut for Scratch {
     }
 }
 
-impl Atomic for Scratch {
+impl Atomic for Scratch<'_> {
     type Fatal = Infallible;
 
     fn limit(reason: String) -> Result<String, Infallible> {

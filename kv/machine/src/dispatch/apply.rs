@@ -72,6 +72,9 @@ impl KvMachine {
                 let response = self.txns.notice(shards, keys, feeds, rows, place, notice)?;
                 return Ok(response.into());
             }
+            Command::Notices(notices) => {
+                return self.journaling(rows, |machine, rows| machine.notices(rows, at, &notices));
+            }
             Command::Feed(errand) => {
                 return self.journaling(rows, |machine, rows| {
                     machine

@@ -91,7 +91,8 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Pages(..)
         | Query::Presence(..)
         | Query::Sizes { .. }
-        | Query::Gets { .. }
+        | Query::Each(_)
+        | Query::Stocks(_)
         | Query::Look { .. }
         | Query::Record(_)
         | Query::Feed(_) => Some(Answer::Response(Response::Busy)),

@@ -7,6 +7,7 @@ pub mod inspect;
 mod level_1;
 pub(crate) mod machine;
 mod moves;
+mod questions;
 mod read;
 mod replica;
 mod step;

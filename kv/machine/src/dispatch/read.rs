@@ -56,16 +56,10 @@ impl KvMachine {
             } => self.read_free(rows, now_ms, shard, (reads, limit), |replies| {
                 within(replies, limit)
             })?,
-            Query::Gets { ref keys, limit } => {
-                let get = |(shard, key): &(ShardId, Bytes)| {
-                    let get = [kv_redis::Read::Get(key.clone())];
-                    let respond = |replies| within(replies, limit);
-                    match self.read_free(rows, now_ms, *shard, (&get, limit), respond) {
-                        Err(error) if error.is_cold() => Ok(None),
-                        answer => answer.map(Some),
-                    }
-                };
-                Answer::Each(keys.iter().map(get).collect::<Result<_, _>>()?)
+            Query::Each(ref asked) => self.answer_each(rows, now_ms, asked)?,
+            Query::Stocks(ref keys) => {
+                let stock = |key: &Bytes| reading::stock(&self.shards, rows, key);
+                Answer::Stocks(keys.iter().map(stock).collect::<Result<_, _>>()?)
             }
             Query::Scan { shard, from, count } => scan(shard, from, count, Sieve::default())?,
             Query::Sift(shard, from, count, sieve) => scan(shard, from, count, sieve)?,
@@ -169,7 +163,7 @@ impl KvMachine {
     }
 
     /// Executes reads on one state, unless one of their keys is locked.
-    fn read_free(
+    pub(super) fn read_free(
         &self,
         rows: &Rows,
         now_ms: u64,

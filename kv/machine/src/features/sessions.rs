@@ -5,6 +5,7 @@ use crate::formats::keys;
 use crate::formats::reply::Reply;
 use ctrler_client::config::ShardId;
 use kv_client::api::Response;
+use kv_client::step::Stepped;
 use raft::LogPosition;
 use raft::session::{MAX_REPLY, Refusal, Seq, Table, Verdict};
 use raft::store::{Rows, StoreError};
@@ -151,7 +152,9 @@ impl Sessions {
     ) -> Result<Reply, StoreError> {
         let table = self.table(shards, shard);
         let answer = encode(&response);
-        if answer.len() <= MAX_REPLY {
+        // The looks of a grant are long, and can be had again.
+        let is_grant = matches!(response, Response::Stepped(Stepped::GrantedAll(..)));
+        if answer.len() <= MAX_REPLY && !is_grant {
             table.store(rows, at, seq, &answer)?;
         } else {
             table.store(rows, at, seq, &encode(&shortened(&response)))?;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use kv_client::api::Op;
 use kv_client::feed::Errand;
-use kv_client::txn::{Notice, TxnId};
+use kv_client::txn::{Addressed, Notice, TxnId};
 use raft::protocol::NodeId;
 use raft::session::Seq;
 use raft::store::StoreError;
@@ -194,6 +194,8 @@ pub enum Command {
         /// The configuration in which it leaves.
         num: ConfigNum,
     },
+    /// Takes in several notices, each like a Notice. Level 4.
+    Notices(Vec<Addressed>),
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -264,11 +266,8 @@ impl Command {
             | Command::Sweep { .. }
             | Command::Skip(_)
             | Command::Expire { .. } => LEAST_LEVEL,
-            Command::Step { step, .. } => match **step {
-                kv_client::step::Step::Overdraw(..) => 4,
-                _ => step.ops().map(op_level).fold(3, u32::max),
-            },
-            Command::FreezePlain { .. } => 4,
+            Command::Step { step, .. } => step.ops().map(op_level).fold(step.level(), u32::max),
+            Command::FreezePlain { .. } | Command::Notices(_) => 4,
             Command::Dated { command, .. } => command.level().max(3),
             Command::Backup(_)
             | Command::Turn(_)
@@ -315,6 +314,7 @@ impl Command {
             | Command::Sweep { .. }
             // These may change several, and keep their journals themselves.
             | Command::Step { .. }
+            | Command::Notices(_)
             | Command::Feed(_)
             | Command::Trim
             | Command::EndFeeds => None,
@@ -340,12 +340,11 @@ impl Command {
     /// Whether one of its operations names a time of day.
     pub fn names_time_of_day(&self) -> bool {
         let names = |op: &_| matches!(op, kv_redis::Op::Write(write) if write.names_time_of_day());
+        let is_dated = |notice: &_| matches!(notice, Notice::Finish(part) if part.is_dated());
         match self {
             Command::Step { step, .. } if step.is_dated() => true,
-            Command::Notice {
-                notice: Notice::Finish(part),
-                ..
-            } => part.is_dated(),
+            Command::Notice { notice, .. } => is_dated(notice),
+            Command::Notices(all) => all.iter().any(|(.., notice)| is_dated(notice)),
             _ => self.redis().any(names),
         }
     }

@@ -10,8 +10,10 @@ use super::txn::{Backlog, Chore};
 use bytes::Bytes;
 use ctrler::report::Arriving;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
-use kv_client::api::{Response, ShardStatus};
+use kv_client::api::{Outcome, Response, ShardStatus};
 use kv_client::feed::Errand;
+use kv_client::question::{Answered, Questions, Stock};
+use kv_client::txn::scratch::Scratch;
 use kv_client::txn::{Claim, Parts, TxnId};
 use serde::{Deserialize, Serialize, Serializer};
 use std::sync::Arc;
@@ -120,13 +122,6 @@ pub enum Query {
     Arrivals,
     /// The quota, and how much of it is taken. Answered with a [`Usage`].
     Usage,
-    /// GETs of keys of any shards, each a read of its own. Answered with [`Answer::Each`].
-    Gets {
-        /// The keys, with their shards.
-        keys: Vec<(ShardId, Bytes)>,
-        /// Most bytes of each reply.
-        limit: u64,
-    },
     /// See [`kv_client::txn::Call::Look`]. Answered with [`Answer::Timed`].
     Look {
         /// The shard.
@@ -158,7 +153,43 @@ pub enum Query {
     Pages(ShardId, Box<kv_client::txn::Fetch>),
     /// Whether a key holds a collection. Answered with a `Response`.
     Presence(ShardId, Bytes),
+    /// What awaited keys hold. Answered with a list of [`Stock`].
+    Stocks(Vec<Bytes>),
+    /// Questions of a leader. Answered with [`Answer::Each`].
+    #[serde(skip)]
+    Each(Arc<Asked>),
 }
+
+/// [`Questions`], as the machine needs them.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Asked {
+    /// The questions.
+    pub questions: Arc<Questions>,
+    /// For each of those with programs, in their order. `None`: the first lacks its source.
+    pub programs: Vec<Option<Programs>>,
+    /// The time of the leader. `None`: it does not know both clocks, and runs no programs.
+    pub now: Option<kv_redis::Now>,
+}
+
+/// Runs programs on a copy, and returns the outcomes of the first. The others have had no effect.
+pub type Runner = dyn Fn(&mut Scratch<'_>) -> Vec<Vec<Outcome>> + Send + Sync;
+
+/// Programs that are ready to run. They may run several times.
+pub struct Programs(pub Box<Runner>);
+
+impl std::fmt::Debug for Programs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Programs")
+    }
+}
+
+impl PartialEq for Programs {
+    fn eq(&self, other: &Programs) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
+impl Eq for Programs {}
 
 /// The answer to a [`Query`]. Its encoding is that of the content alone.
 #[derive(Debug, Serialize)]
@@ -190,9 +221,8 @@ pub enum Answer {
     Arrivals(Vec<Arriving>),
     /// To `Usage`.
     Usage(Usage),
-    /// To `Gets`: the answer to each as a `Read`. `None`: it has to wait for the disk, and should
-    /// be asked alone.
-    Each(Vec<Option<Answer>>),
+    /// To `Each`: the answers to the first questions, each with the deadline until which it holds.
+    Each(#[serde(serialize_with = "answers")] Vec<(Option<kv_redis::Deadline>, Answered)>),
     /// To `Get`, `Read`, `Look` and `Unlocked`: it has to wait for these keys.
     Locked(Vec<Bytes>),
     /// To `Chores`.
@@ -203,6 +233,15 @@ pub enum Answer {
     Parts(Option<Parts>),
     /// To `Feeds`.
     Feeds(Summary),
+    /// To `Stocks`.
+    Stocks(Vec<Stock>),
+}
+
+fn answers<S: Serializer>(
+    all: &[(Option<kv_redis::Deadline>, Answered)],
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    to.collect_seq(all.iter().map(|(_, answered)| answered))
 }
 
 /// Encodes a deadline in the fixed length that [`Timed`] reads.
@@ -246,7 +285,8 @@ contents!(
     Chores(Vec<Chore>),
     Backlog(Backlog),
     Parts(Option<Parts>),
-    Feeds(Summary)
+    Feeds(Summary),
+    Stocks(Vec<Stock>)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.

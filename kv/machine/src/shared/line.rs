@@ -184,17 +184,22 @@ impl Line {
         self.keeps.load(Relaxed)
     }
 
-    /// Takes in a write, which carries no ticket: frees a place that was kept for one of its keys.
+    /// Whether a place is kept under this name.
+    pub fn is_kept(&self, name: Name) -> bool {
+        self.keeps_places() && self.present().kept.contains_key(&name)
+    }
+
+    /// Takes in writes, which carry no tickets: frees a place that was kept for each of their keys.
     pub fn written<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
         let mut state = self.present();
-        let mut waiters = keys
-            .flat_map(|key| state.front(key))
-            .map(|place| &state.waiters[&place]);
-        let own = waiters.find(|w| w.intent == Intent::Use && state.kept.contains_key(&w.name));
-        let name = own.map(|waiter| waiter.name);
-        drop(waiters);
-        if let Some(name) = name {
-            state.give_up(name);
+        for key in keys {
+            let mut waiters = state.front(key).map(|place| &state.waiters[&place]);
+            let own = waiters.find(|w| w.intent == Intent::Use && state.kept.contains_key(&w.name));
+            let name = own.map(|waiter| waiter.name);
+            drop(waiters);
+            if let Some(name) = name {
+                state.give_up(name);
+            }
         }
     }
 }

@@ -2,11 +2,14 @@
 //! They are not part of the state. A lost one delays the work until the next poll. The same
 //! parties share what this member has for backups, and the brake of moves.
 
+use super::awaited::Awaited;
 use super::bells::Bells;
 use super::brake::Brake;
 use super::door::Door;
 use super::kept::Kept;
 use super::line::Line;
+use bytes::Bytes;
+use kv_client::feed::Topic;
 use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -28,6 +31,7 @@ pub struct Wakeup {
     line: Line,
     bells: Bells,
     waits: Bells,
+    awaited: Awaited,
     chores: Notify,
 }
 
@@ -57,9 +61,26 @@ impl Wakeup {
         &self.bells
     }
 
-    /// Where blocking commands wait for a change of a collection.
+    /// Where a server of release 0.3.0 waits for a change of one collection.
     pub fn waits(&self) -> &Bells {
         &self.waits
+    }
+
+    /// Where newer servers wait for all of theirs.
+    pub fn awaited(&self) -> &Awaited {
+        &self.awaited
+    }
+
+    /// Notifies both that a collection has changed.
+    pub(crate) fn collection_changed(&self, key: Bytes) {
+        self.awaited.ring(&key);
+        self.waits.ring(&Topic::Key(key));
+    }
+
+    /// Notifies both that any may have.
+    pub(crate) fn collections_changed(&self) {
+        self.awaited.ring_all();
+        self.waits.ring_all();
     }
 
     /// Notifies that a committed transaction may have to be finished.

@@ -19,6 +19,7 @@ mod quota;
 mod rounds;
 mod rules;
 mod runs;
+mod shares;
 mod steps;
 mod tasks;
 mod walk;

@@ -1,19 +1,16 @@
 //! Commands on keys. On the proxy port the keys may be anywhere. Below feature level 3, and above
-//! the limits of a transaction, MGET, EXISTS and DEL are carried out in parts, one for each shard.
+//! the limits of a transaction, MGET and EXISTS are carried out in parts, one for each shard.
 
-use super::store::{Kind, Store, Unread, are_spread, in_part};
+use super::store::{Kind, PARTS, Store, Unread, are_spread, divide};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::{StreamExt, stream};
+use kv_client::Client;
 use kv_client::api::{MAX_VALUE, Op, Outcome};
-use kv_client::{Client, slot};
 use kv_redis::{Read, Reply, Write};
-use std::collections::BTreeMap;
 
 /// Parts of one MGET that are read at once.
 const GETS: usize = 16;
-/// Parts of one EXISTS or DEL that are under way at once.
-const PARTS: usize = 256;
 
 /// Carries out a command that changes nothing. `limit`: most bytes of the reply.
 pub(super) async fn read(
@@ -70,26 +67,8 @@ pub(super) async fn watch(store: &Store, keys: &[Bytes], read_only: bool) -> Res
 
 /// Carries out a command that may change keys.
 pub(super) async fn write(store: &Store, write: Write) -> Reply {
-    let whole = |write| async {
-        let outcomes = store
-            .write(vec![Op::Redis(kv_redis::Op::Write(write))])
-            .await;
-        outcomes.map_or_else(|error| error, only_reply)
-    };
-    match write {
-        Write::Delete(keys) if store.kind() == Kind::Proxy && are_spread(&keys) => {
-            match whole(Write::Delete(keys.clone())).await {
-                // It cannot be a transaction, and has had no effect.
-                Reply::Error(text)
-                    if text.starts_with("ERR ") || text.starts_with("CROSSSLOT ") =>
-                {
-                    delete(store, &keys).await.unwrap_or_else(|error| error)
-                }
-                reply => reply,
-            }
-        }
-        write => whole(write).await,
-    }
+    let outcomes = store.write(vec![Op::Redis(kv_redis::Op::Write(write))]);
+    outcomes.await.map_or_else(|error| error, only_reply)
 }
 
 fn no_reply() -> Reply {
@@ -98,30 +77,6 @@ fn no_reply() -> Reply {
 
 pub(super) fn only_reply(mut outcomes: Vec<Outcome>) -> Reply {
     outcomes.pop().map_or_else(no_reply, Store::reply)
-}
-
-/// The keys of a command that are in one shard.
-struct Part {
-    shard: ShardId,
-    keys: Vec<Bytes>,
-    /// Where each of them stands in the command.
-    places: Vec<usize>,
-}
-
-/// Divides keys among this number of shards.
-fn divide(keys: &[Bytes], shards: u32) -> Vec<Part> {
-    let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
-    for (place, key) in keys.iter().enumerate() {
-        let shard = slot::shard(key, shards);
-        let part = parts.entry(shard).or_insert_with(|| Part {
-            shard,
-            keys: Vec::new(),
-            places: Vec::new(),
-        });
-        part.keys.push(key.clone());
-        part.places.push(place);
-    }
-    parts.into_values().collect()
 }
 
 /// Reads keys of one shard. `limit`: most bytes of the reply.
@@ -207,31 +162,4 @@ async fn get_all(store: &Store, keys: Vec<Bytes>, limit: usize) -> Result<Reply,
         }
     }
     Ok(Reply::Array(all))
-}
-
-async fn delete(store: &Store, keys: &[Bytes]) -> Result<Reply, Reply> {
-    let parts = divide(keys, store.shards().await?).into_iter();
-    let deletes = parts.map(|part| delete_part(store, part.shard, part.keys));
-    let (mut deletes, mut sum) = (stream::iter(deletes).buffer_unordered(PARTS), 0);
-    while let Some(deleted) = deletes.next().await {
-        sum += deleted.map_err(|error| in_part(&error))?;
-    }
-    Ok(Reply::Integer(sum))
-}
-
-/// Deletes keys of one shard: in one write, or slot by slot if their values are too long for that.
-async fn delete_part(store: &Store, shard: ShardId, keys: Vec<Bytes>) -> Result<i64, Reply> {
-    let (mut writes, mut sum) = (vec![keys], 0);
-    while let Some(keys) = writes.pop() {
-        let op = Op::Redis(kv_redis::Op::Write(Write::Delete(keys.clone())));
-        let write = |client: Client| async move { client.batch(vec![op]).await };
-        match only_reply(store.change(shard, write).await?) {
-            Reply::Integer(deleted) => sum += deleted,
-            error => match divide(&keys, slot::SLOTS) {
-                slots if slots.len() > 1 => writes.extend(slots.into_iter().map(|part| part.keys)),
-                _ => return Err(error),
-            },
-        }
-    }
-    Ok(sum)
 }

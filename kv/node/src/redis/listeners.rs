@@ -103,9 +103,12 @@ impl RedisPorts {
         };
         let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::server));
         let topology = Topology::new(service.clone(), asking, limits);
-        let (running, hub) = (self.running, Arc::<Hub>::default());
+        let (running, hub) = (
+            self.running,
+            Hub::new(self.options.memory.unwrap_or(u64::MAX)),
+        );
         let waits = Waits::new(waiting, client.clone());
-        let shared = Shared::new(hub.clone(), waits, &self.options);
+        let shared = Shared::new(hub.clone(), waits, (&service, &client), &self.options);
         let mut reading = Box::pin(hub.run(client.clone()));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {

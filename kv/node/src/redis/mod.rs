@@ -26,6 +26,7 @@ mod listeners;
 mod options;
 mod port;
 mod pubsub;
+mod routing;
 mod scripts;
 mod session;
 mod stop;
@@ -36,4 +37,5 @@ mod waits;
 
 pub(crate) use listeners::RedisPorts;
 pub use options::RedisOptions;
+pub(crate) use scripts::LightRuns;
 pub(crate) use stop::Stop;

@@ -4,6 +4,7 @@ use super::clients::Clients;
 use super::instruments::Instruments;
 use super::options::RedisOptions;
 use super::pubsub::Hub;
+use super::routing::Routing;
 use super::scripts::Scripts;
 use super::store::{Kind, Store};
 use super::timeouts::TIMEOUT;
@@ -28,17 +29,24 @@ pub(super) struct Shared {
     pub(super) hub: Arc<Hub>,
     pub(super) waits: Arc<Waits>,
     pub(super) scripts: Scripts,
+    routing: Arc<Routing>,
     /// Bytes for long transactions that are being carried out.
     executing: Arc<Semaphore>,
 }
 
 impl Shared {
-    pub(super) fn new(hub: Arc<Hub>, waits: Arc<Waits>, options: &RedisOptions) -> Arc<Shared> {
+    pub(super) fn new(
+        hub: Arc<Hub>,
+        waits: Arc<Waits>,
+        (service, client): (&KvService, &Client),
+        options: &RedisOptions,
+    ) -> Arc<Shared> {
         let memory = options.memory.unwrap_or(u64::MAX).min(16 << 30);
         Arc::new(Shared {
             hub,
             waits,
             scripts: Scripts::new(memory),
+            routing: Routing::new(service, client, options.timeout.unwrap_or(TIMEOUT)),
             executing: Arc::new(Semaphore::new((memory / 16) as usize)),
         })
     }
@@ -98,6 +106,7 @@ impl Port {
                 service.clone(),
                 client.clone(),
                 topology.clone(),
+                shared.routing.clone(),
                 timeout,
             )
         };

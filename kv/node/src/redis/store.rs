@@ -1,21 +1,26 @@
-//! Where commands on keys are carried out: by this server's replica ([`cluster`]), or by the group
-//! that has the key ([`proxy`]). [`refusal`] has the errors of both.
+//! The keys as one command sees them. [`writes`] and [`reads`] take it along its route: to this
+//! server's replica ([`cluster`]), or to the group that has the key ([`proxy`]). [`refusal`] has
+//! the errors of both. What connections share on the way is in [`routing`](super::routing).
 
 mod cluster;
 mod doubts;
-mod gets;
 mod kind;
+mod older;
+mod parts;
 mod proxy;
 mod reads;
 mod refusal;
-mod sharing;
+mod together;
+mod turns;
 mod writes;
 
 pub(super) use doubts::Doubts;
 pub(super) use kind::Kind;
+pub(super) use parts::{PARTS, divide};
 pub(super) use refusal::{cross_slot, in_part};
 pub(super) use writes::Outcomes;
 
+use super::routing::{Entries, Job, Routing, To};
 use super::timeouts::{Allowed, CommandTime, Place, Timeouts};
 use super::topology::Topology;
 use crate::server::service::KvService;
@@ -25,7 +30,6 @@ use ctrler::access::{Guard, Rights};
 use ctrler_client::config::ShardId;
 use ctrler_client::users::Right;
 use kv_client::api::{Op, Outcome, Sieve};
-use kv_client::execute::HEAVY;
 use kv_client::feed::{Errand, Told};
 use kv_client::step::Lane;
 use kv_client::{Client, ShardSize, WriteError, slot};
@@ -52,7 +56,8 @@ struct Behind {
     topology: Arc<Topology>,
     /// The number of shards, once it is known. It never changes.
     shards: OnceLock<u32>,
-    sharing: Arc<sharing::Sharing>,
+    routing: Arc<Routing>,
+    turns: Arc<turns::Turns>,
     /// Each pipeline that goes to several groups holds a clone.
     spread: Arc<()>,
 }
@@ -77,6 +82,7 @@ impl Store {
         service: KvService,
         client: Client,
         topology: Arc<Topology>,
+        routing: Arc<Routing>,
         timeout: Duration,
     ) -> Store {
         let port = Behind {
@@ -85,7 +91,8 @@ impl Store {
             client,
             topology,
             shards: OnceLock::new(),
-            sharing: Arc::default(),
+            routing,
+            turns: Arc::default(),
             spread: Arc::default(),
         };
         Store {
@@ -136,21 +143,48 @@ impl Store {
         self.within(&time, Arc::default(), self.rights.clone())
     }
 
-    /// Like [`Store::change`], for a transaction whose shards are not known before. Its error names
-    /// its home.
-    pub(super) async fn compute<T, F: Future<Output = Result<T, (WriteError, ShardId)>>>(
+    /// Runs a job whose keys are not all known before. It follows the connection's earlier writes.
+    pub(super) async fn compute(&self, job: Arc<dyn Job>) -> Outcomes {
+        self.told(self.in_a_batch(job, &[], self.shards().await?).await)
+    }
+
+    /// Runs a job that names keys of the `named` shards, with others that want the same keys.
+    async fn in_a_batch(
         &self,
-        call: impl FnOnce(Client) -> F,
-    ) -> Result<T, Reply> {
-        self.settle().await?;
+        job: Arc<dyn Job>,
+        named: &[ShardId],
+        shards: u32,
+    ) -> Result<Vec<Outcome>, Refusal> {
+        self.any_group().settle().await?;
         let doubt = |(error, home)| {
             if matches!(error, WriteError::Unknown(_)) {
                 self.doubts.add(Lane::Steps(home));
             }
             error
         };
-        let call = |client| async { call(client).await.map_err(doubt) };
-        self.told(self.any_group().carry_across(&[], call).await)
+        let batches = &self.port.routing.batches;
+        let call = |client: Client| async move {
+            batches
+                .submit(job, shards, client.timeout())
+                .await
+                .map_err(doubt)
+        };
+        self.any_group().carry_across(named, call).await
+    }
+
+    /// Where a command on a shard may share a request, and its time. `None`: it has too little left
+    /// to go alone afterwards, or this member does not serve it. `read_only`: a follower may.
+    fn shared_with(&self, shard: ShardId, read_only: bool) -> Option<(To, Allowed)> {
+        let (to, place) = match self.port.kind {
+            Kind::Cluster if read_only || self.leads() => (To::Here, Place::Shard(shard)),
+            Kind::Cluster => return None,
+            Kind::Proxy => {
+                let group = self.port.client.group_of(shard)?;
+                (To::Group(group), Place::Group(Some(group)))
+            }
+        };
+        let allowed = self.time.allow(place)?;
+        (allowed.left() >= Entries::LEAST_TIME.max(self.timeout() / 2)).then_some((to, allowed))
     }
 
     /// The server's users.
@@ -181,13 +215,16 @@ impl Store {
         }
     }
 
-    fn own_group(&self, slot: u32, shard: ShardId) -> Result<OwnGroup<'_>, Reply> {
+    fn own_group(&self, slot: u32, shard: ShardId) -> Result<OwnGroup<'_>, Refusal> {
         Ok(OwnGroup {
             service: &self.port.service,
             topology: &self.port.topology,
             slot,
             shard,
-            allowed: self.allow(Place::Shard(shard))?,
+            allowed: self
+                .time
+                .allow(Place::Shard(shard))
+                .ok_or(Refusal::Overdue)?,
         })
     }
 
@@ -324,45 +361,12 @@ impl Store {
             .read_across(self.shards().await?, read, limit as u64)
             .await
         {
-            Err(never @ (Refusal::Invalid(_) | Refusal::CrossSlot)) => Ok(self.told(Err(never))),
+            Err(never) if never.stop().is_some() => Ok(self.told(Err(never.of(read.key_list())))),
             found => self
                 .told(found)?
                 .map(Ok)
                 .map_err(|bytes| Unread::Long(bytes as usize)),
         }
-    }
-
-    /// Carries operations out, atomically.
-    pub(super) async fn write(&self, ops: Vec<Op>) -> Outcomes {
-        self.write_once(ops, true).await
-    }
-
-    /// `repeats`: after a refusal that may pass, the cluster port waits and proposes it again.
-    async fn write_once(&self, ops: Vec<Op>, repeats: bool) -> Outcomes {
-        let needs_step = || {
-            are_spread(ops.iter().flat_map(Op::key_list))
-                || ops.iter().any(|op| op.words().is_some())
-        };
-        if self.sends_steps() || self.port.kind == Kind::Proxy && needs_step() {
-            let shards = self.shards().await?;
-            return self.told(self.any_group().write_across(shards, ops).await);
-        }
-        let slot = self.told(one_slot(ops.iter().flat_map(Op::key_list)))?;
-        let shard = slot::shard_of(slot, self.shards().await?);
-        self.told(match self.port.kind {
-            Kind::Cluster => {
-                match self.told(self.own_group(slot, shard)?.write(ops, repeats).await)? {
-                    Ok(outcomes) => Ok(outcomes),
-                    Err(heavy) => {
-                        Box::pin(self.any_group().write_across(self.shards().await?, heavy)).await
-                    }
-                }
-            }
-            Kind::Proxy => {
-                self.settle().await?;
-                self.any_group().write(shard, ops).await
-            }
-        })
     }
 
     /// Carries out a command that changes nothing. All its keys are in one slot. `read_only`: any
@@ -376,9 +380,7 @@ impl Store {
         let slot = self.told(one_slot(read.key_list()))?;
         let may_be_heavy = matches!(read, Read::Words(_) | Read::Dump(_)).then(|| read.clone());
         let found = self.read_in(slot, vec![read], read_only, limit).await?;
-        if let (Err(Refusal::Invalid(why)), Some(read)) = (&found, may_be_heavy)
-            && why == HEAVY
-        {
+        if let (Err(Refusal::Heavy), Some(read)) = (&found, may_be_heavy) {
             return Ok(Box::pin(self.read_across(&read, limit)).await??);
         }
         let mut replies = self
@@ -399,7 +401,9 @@ impl Store {
         let (mut keys, next) = self.told(match self.port.kind {
             Kind::Cluster => {
                 let slot = slot::slots(shard, self.shards().await?).0;
-                self.own_group(slot, shard)?.scan(from, count, sieve).await
+                self.told(self.own_group(slot, shard))?
+                    .scan(from, count, sieve)
+                    .await
             }
             Kind::Proxy => self.any_group().scan(shard, from, count, sieve).await,
         })?;

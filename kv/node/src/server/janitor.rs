@@ -2,25 +2,32 @@
 
 use super::local::Local;
 use super::service::KvService;
-use ctrler_client::config::ShardId;
+use crate::gather::{Carrier, Gatherer};
+use ctrler_client::config::{GroupId, ShardId};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use kv_client::Client;
+use kv_client::api::MAX_BATCH;
 use kv_client::step::Stepped;
-use kv_client::txn::{Call, Notice, Parts, TxnId};
+use kv_client::txn::{Addressed, Call, Notice, Parts, TxnId};
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
 use kv_machine::txn::Chore;
-use std::collections::BTreeSet;
+use kv_thresholds::Threshold;
+use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use world::clock::{sleep, timeout};
 use world::net::{Hello, Limits};
 
 /// Time between two looks for chores that come with age, and before one is tried again.
 const TICK: Duration = Duration::from_millis(250);
+/// The time of notices that go together. One shard that does not answer must not hold up the
+/// others.
+const SHARED: Duration = Duration::from_secs(1);
 
 /// Runs until the future is dropped. Does nothing on a member that does not lead.
 pub(super) async fn run(service: KvService, controllers: Vec<String>, limits: Limits) {
@@ -30,7 +37,12 @@ pub(super) async fn run(service: KvService, controllers: Vec<String>, limits: Li
     let Ok(client) = builder.send_queue(limits.send_queue).build_inside(inside) else {
         return;
     };
-    let janitor = Janitor { service, client };
+    let notices = Gatherer::new(Notices(client.clone()));
+    let janitor = Janitor {
+        service,
+        client,
+        notices,
+    };
     let (mut begun, mut running) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
         let (mut next, mut ended) = (pin!(janitor.next_chores()), Vec::new());
@@ -55,6 +67,34 @@ pub(super) async fn run(service: KvService, controllers: Vec<String>, limits: Li
 struct Janitor {
     service: KvService,
     client: Client,
+    notices: Arc<Gatherer<Notices>>,
+}
+
+/// Sends the notices for one group in one entry, whatever their transactions are.
+struct Notices(Client);
+
+impl Carrier for Notices {
+    type Destination = Option<GroupId>;
+    type Item = (Addressed, oneshot::Sender<bool>);
+
+    fn fit(&self, _: Option<GroupId>, items: &VecDeque<Self::Item>) -> usize {
+        let mut bytes = 0;
+        let fits = |((.., notice), _): &&Self::Item| {
+            if let Notice::Finish(part) = notice {
+                bytes += part.bytes();
+            }
+            bytes <= Threshold::SharedRunBytes.get()
+        };
+        items.iter().take(MAX_BATCH).take_while(fits).count()
+    }
+
+    async fn send(&self, _: Option<GroupId>, items: Vec<Self::Item>) {
+        let (notices, owners): (_, Vec<_>) = items.into_iter().unzip();
+        let confirmed = self.0.with_timeout(SHARED).tell_all(notices).await;
+        for (owner, is_confirmed) in owners.into_iter().zip(confirmed) {
+            let _ = owner.send(is_confirmed);
+        }
+    }
 }
 
 impl Janitor {
@@ -98,6 +138,10 @@ impl Janitor {
 
     /// Whether a shard has confirmed a notice from its log.
     async fn tell(&self, shard: ShardId, id: TxnId, notice: Notice) -> bool {
-        self.client.call(shard, Call::Tell(id, notice)).await == Ok(Stepped::Done)
+        let (done, confirmed) = oneshot::channel();
+        let item = ((shard, id, notice.clone()), done);
+        self.notices.add(self.client.group_of(shard), item);
+        confirmed.await == Ok(true)
+            || self.client.call(shard, Call::Tell(id, notice)).await == Ok(Stepped::Done)
     }
 }

@@ -1,7 +1,7 @@
 //! The kind of a request and the outcome of a response, as the metrics have them.
 
 use kv_client::api::{self, Request, Response};
-use kv_client::step::Stepped;
+use kv_client::step::{Stepped, Written};
 use kv_client::txn::Call;
 use kv_machine::reply::Reply;
 use raft::measure::{Kind, Limit, Measures, Operation, Outcome, Port};
@@ -18,8 +18,11 @@ pub(super) fn begin<'a>(
         Request::Write { shard, .. } | Request::Step { shard, .. } => (Kind::Write, Some(*shard)),
         Request::Txn { shard, call } => match **call {
             Call::Look { .. } | Call::Ask(_) | Call::Pages(_) => (Kind::Read, Some(*shard)),
-            Call::Tell(..) => (Kind::Write, Some(*shard)),
-            Call::Wait { .. } | Call::Await(..) => (Kind::Other, None),
+            Call::Questions(_) => (Kind::Read, None),
+            Call::Tell(..) | Call::TellAll(_) => (Kind::Write, Some(*shard)),
+            Call::Wait { .. } | Call::Await(..) | Call::Interest(_) | Call::Poll(_) => {
+                (Kind::Other, None)
+            }
         },
         Request::Scan { shard, .. } | Request::Sift { shard, .. } => (Kind::Scan, Some(*shard)),
         Request::Open { shard } | Request::Close { shard, .. } => (Kind::Session, Some(*shard)),
@@ -52,18 +55,18 @@ pub(super) fn count_limits(measures: &Measures, reply: &Reply) {
     let (Reply::Client(response) | Reply::Written(response, _)) = reply else {
         return;
     };
+    let count = |written: &Written| match written {
+        Ok(all) if all.iter().any(is_too_large) => measures.hit(Limit::RequestSize),
+        Ok(_) => {}
+        Err(_) => measures.hit(Limit::DiskFull),
+    };
     match response {
         Response::Refused(Refusal::Busy) => measures.hit(Limit::Sessions),
         Response::Full(_) | Response::Stepped(Stepped::Full(_)) => measures.hit(Limit::DiskFull),
         Response::Written(all) if all.iter().any(is_too_large) => measures.hit(Limit::RequestSize),
-        Response::Stepped(Stepped::Ran(written, _)) => {
-            for written in written {
-                match written {
-                    Ok(all) if all.iter().any(is_too_large) => measures.hit(Limit::RequestSize),
-                    Ok(_) => {}
-                    Err(_) => measures.hit(Limit::DiskFull),
-                }
-            }
+        Response::Stepped(Stepped::Ran(written, _)) => written.iter().for_each(count),
+        Response::Stepped(Stepped::Shared(all)) => {
+            all.iter().flat_map(|ran| &ran.0).for_each(count)
         }
         _ => {}
     }

@@ -12,7 +12,7 @@ mod served;
 pub(crate) mod service;
 
 use crate::mover::{Mover, Peers};
-use crate::redis::{RedisOptions, RedisPorts, Stop};
+use crate::redis::{LightRuns, RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
 use ctrler::access::Guard;
 use ctrler::report::Reporter;
@@ -307,6 +307,7 @@ impl Member {
             backups: Arc::new(backups),
             reporter: self.reporter.clone(),
             ports: Arc::new(redis.addresses()),
+            runner: Arc::new(LightRuns::default()),
             reads: self.reads,
         }
     }

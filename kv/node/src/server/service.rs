@@ -7,8 +7,11 @@
 mod feeds;
 mod keys;
 mod locks;
+mod questions;
 mod status;
 mod waits;
+
+pub(crate) use questions::Runner;
 
 use super::backup::BackupService;
 use super::forwarder::Forwarder;
@@ -64,6 +67,7 @@ pub(crate) struct KvService {
     pub(super) backups: Arc<BackupService>,
     pub(super) reporter: Arc<Reporter<KvMachine>>,
     pub(super) ports: Arc<PortAddresses>,
+    pub(super) runner: Arc<dyn Runner>,
     /// The highest level that this member reads.
     pub(super) reads: u32,
 }
@@ -159,7 +163,7 @@ impl KvService {
         };
         // The body may be long. While the request waits, only the decoded copy is needed.
         drop(body);
-        if Request::is_held(&request) {
+        if Request::hold(&request).is_some() {
             return Box::pin(self.serve_unmeasured(request, deadline))
                 .await
                 .into_bytes();
@@ -289,7 +293,7 @@ impl KvService {
 
     /// Answers a client's request.
     pub(crate) async fn answer(&self, request: Request, deadline: Duration) -> Response {
-        if request.is_held() {
+        if request.hold().is_some() {
             return Box::pin(self.serve_unmeasured(request, deadline))
                 .await
                 .into_response();

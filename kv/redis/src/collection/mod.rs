@@ -43,6 +43,13 @@ pub fn paged(head: &[u8]) -> u64 {
     Reader(head).count().unwrap_or(0)
 }
 
+/// Number of the elements of the collection that has this head.
+pub fn len(head: &[u8]) -> u64 {
+    let mut reader = Reader(head);
+    let [.., items] = [(); 4].map(|()| reader.count().unwrap_or(0));
+    items
+}
+
 /// The error for a command on a key of another kind.
 pub(crate) fn wrong_type() -> Reply {
     Reply::Error("WRONGTYPE Operation against a key holding the wrong kind of value".into())

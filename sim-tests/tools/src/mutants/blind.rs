@@ -10,7 +10,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "when a GET of a batch is asked again, the older replies behind it are kept",
         seen: "pipelined GETs take effect out of order",
         edits: &[edit(
-            "kv-node::get_some",
+            "kv-node::read_shared",
             "replies.truncate(first);\n            replies.push(join_all(again).await.into_iter().next());\n        }\n        replies.into_iter().flatten().collect()",
             "let repeated = join_all(again).await.into_iter().next();\n            replies[first] = repeated;\n        }\n        replies.into_iter().map_while(|reply| reply).collect()",
         )],
@@ -22,7 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the scripts of a batch whose commit is unknown are run again alone if they have time left",
         seen: "a script runs twice, or gets UNAVAILABLE although it ran",
         edits: &[edit(
-            "kv-node::work_off",
+            "kv-node::run",
             "batch.len() == 1 || matches!(error.0, WriteError::Unknown(_))",
             "batch.len() == 1",
         )],
@@ -33,11 +33,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a waiter whose try was slow never counts as first again",
         seen: "a client stays blocked for ever although elements arrive",
-        edits: &[edit(
-            "kv-node::next_turn",
-            "self.waiter.is_slow.store(false, Relaxed);",
-            "",
-        )],
+        edits: &[
+            edit(
+                "kv-node::rest",
+                "if let Some((keys, rivalry)) = self.stop_counting(ticket) {",
+                "let was_slow = self.waiters.get(&ticket).is_some_and(|one| one.turn.is_some() && !one.counts);\n if let Some((keys, rivalry)) = self.stop_counting(ticket) {",
+            ),
+            edit(
+                "kv-node::rest",
+                "_ = line.idle.insert(ticket)",
+                "_ = !was_slow && line.idle.insert(ticket)",
+            ),
+        ],
         tests: &[],
     },
     Mutant {
@@ -59,8 +66,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "an acknowledged script has written nothing",
         edits: &[edit(
             "kv-node::run_within",
-            "keys.roll_back(before);\n                return failed(",
-            "match limits.lacks_memory() {\n                    true => keys.roll_back(before),\n                    false => keys.discard(),\n                }\n                return failed(",
+            "keys.undo_write();",
+            "keys.undo_write();\n if !limits.lacks_memory() { keys.discard(); }",
         )],
         tests: &[],
     },
@@ -118,9 +125,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "between the scripts of a batch, only keys that existed before get their event",
         seen: "a watch misses the change that created a key",
         edits: &[edit(
-            "kv-node::run_within",
-            "before.found().map(|(name, _)| name)",
-            "before.found().filter(|(_, found)| found.exists()).map(|(name, _)| name)",
+            "kv-client::keep_write",
+            "self.end_write(used.iter())",
+            "{ let old = |name: &&Bytes| self.undo.as_ref().is_some_and(|undo| undo.keys[*name].as_ref().is_some_and(|key| key.found.exists())); let old: Vec<&Bytes> = used.iter().filter(old).collect(); self.end_write(old.into_iter()) }",
         )],
         tests: &[],
     },
@@ -142,9 +149,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "on the cluster port, a run of writes with an unknown outcome is sent again one by one",
         seen: "pipelined writes are doubled, or get MOVED although they ran",
         edits: &[edit(
-            "kv-node::write_in_order",
-            "Err(Refusal::Unknown(reason)) => {",
-            "Err(Refusal::Unknown(reason)) if self.port.kind == Kind::Proxy => {",
+            "kv-node::propose",
+            "Response::Unknown => Err(",
+            "Response::Busy if false => Err(",
         )],
         tests: &[],
     },
@@ -270,8 +277,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a client stays blocked although its list has an element",
         edits: &[edit(
             "kv-node::found_nothing",
-            "|_, line| line.exhausted = before.next().unwrap_or(UNSEEN)",
-            "|seen, line| line.exhausted = seen",
+            "let turn = self.turn(ticket).unwrap_or_default();",
+            "let keys = self.waiters[&ticket].keys.iter().take(self.turn(ticket).unwrap_or_default().len());\n let turn: Turn = keys.map(|key| self.keys[key].seen).collect();",
         )],
         tests: &[],
     },

@@ -21,7 +21,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a new line of waiters takes the last seen state of its key for exhausted",
         seen: "a blocked stream reader sleeps although an entry for it is there",
         edits: &[edit(
-            "kv-node::line_up",
+            "kv-node::join",
             "exhausted: UNSEEN,",
             "exhausted: awaited.seen,",
         )],
@@ -34,12 +34,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "two scripts hold one key at once, and an update is lost",
         edits: &[
             edit(
-                "kv-machine::take_locks",
+                "kv-machine::judge_claim",
                 ".filter_map(holder)",
                 ".find_map(holder)",
             ),
             edit(
-                "kv-machine::take_locks",
+                "kv-machine::judge_claim",
                 ".any(|holder| *holder != id)",
                 ".is_some_and(|holder| *holder != id)",
             ),
@@ -64,9 +64,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a pipeline that became a transaction is sent again in runs when its outcome is unknown",
         seen: "pipelined writes are applied twice, or are called not carried out although they were",
         edits: &[edit(
-            "kv-node::write_runs",
-            "Err(unknown @ Refusal::Unknown(_)) => {",
-            "Err(unknown @ Refusal::Overdue) => {",
+            "kv-node::as_transaction",
+            "Err(unknown @ Refusal::Unknown(_)) =>",
+            "Err(unknown @ Refusal::Overdue) =>",
         )],
         tests: &[],
     },
@@ -144,9 +144,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a change of an awaited key wakes only the first of its lines",
         seen: "a blocked stream reader is not woken while another one waits for the same stream",
         edits: &[edit(
-            "kv-node::follow_key",
-            "awaited.lines.values().for_each(Line::wake);",
-            "awaited.lines.values().take(1).for_each(Line::wake);",
+            "kv-node::saw",
+            "awaited.lines.keys().cloned()",
+            "awaited.lines.keys().take(1).cloned()",
         )],
         tests: &[],
     },
@@ -180,9 +180,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "of the connections that share a failed step, only the first is told its error",
         seen: "a write is applied twice, or is called not carried out although it was",
         edits: &[edit(
-            "kv-node::send_gathered",
-            "Err(error) => Err(error.clone()),",
-            "Err(error) => Err(std::mem::replace(error, WriteError::Unavailable(\"its step has failed\".into()))),",
+            "kv-node::send",
+            "return owners.into_iter().for_each(unknown);",
+            "let mut owners = owners.into_iter();\n owners.by_ref().take(1).for_each(unknown);\n return owners.for_each(|owner| owner.tell(Carried::Unavailable(why.clone())));",
         )],
         tests: &[],
     },
@@ -263,7 +263,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a script does not wait for the connection's writes with an unknown outcome",
         seen: "an earlier write of a connection takes effect after its later script",
-        edits: &[edit("kv-node::compute", "self.settle().await?;", "")],
+        edits: &[edit(
+            "kv-node::in_a_batch",
+            "self.any_group().settle().await?;",
+            "",
+        )],
         tests: &[],
     },
     Mutant {

@@ -45,7 +45,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a run keeps room for its replies in the session only if all of its commands are on collections",
         seen: "popped elements are lost, with the error that the reply is lost",
         edits: &[edit(
-            "kv-machine::run_each",
+            "kv-machine::step",
             ".any(|op| op.words().is_some())",
             ".all(|op| op.words().is_some())",
         )],
@@ -142,8 +142,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a script that has committed is told that it changed nothing, and others run twice",
         edits: &[edit(
             "kv-node::transact",
-            "return if all.is_empty() { vec![outcomes] } else { all };",
-            "return vec![outcomes];",
+            "return if all.is_empty() { vec![done] } else { all };",
+            "return vec![done];",
         )],
         tests: &[],
     },
@@ -245,8 +245,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "MISCONF for a transaction that has taken effect, or half of it",
         edits: &[edit(
             "kv-client::decide",
-            "Err(WriteError::Invalid(_)) => full,",
-            "Err(_) => full,",
+            "return answer;",
+            "if answer.is_ok() { return answer; }",
         )],
         tests: &[],
     },

@@ -137,7 +137,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a pop has a reply that its session cannot keep",
         seen: "a retry loses the elements",
         edits: &[edit(
-            "kv-machine::run_each",
+            "kv-machine::step",
             "keeps_all.then_some(MAX_REPLY - FRAME)",
             "keeps_all.then_some((MAX_REPLY - FRAME) << 10)",
         )],
@@ -221,7 +221,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a script takes keys that another has locked",
         seen: "both change them",
         edits: &[edit(
-            "kv-machine::take_locks",
+            "kv-machine::judge_claim",
             "*holder != id",
             "*holder != id && self.target_of(shards, shard, id).is_none()",
         )],
@@ -232,7 +232,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "the newest waiter is woken",
         seen: "the oldest starves",
-        edits: &[edit("kv-node::first", ".find(|waiter|", ".rfind(|waiter|")],
+        edits: &[edit(
+            "kv-node::next_due",
+            "line.idle.first()",
+            "line.idle.last()",
+        )],
         tests: &["sim-tests/redis::blocking::they_are_served"],
     },
     Mutant {
@@ -286,7 +290,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a worker waits beside a job, at a former leader that is silent",
         edits: &[edit(
             "kv-node::follow_key",
-            "self.client.route_like(&self.commands, &key);",
+            "self.held.route_like(&self.commands, &key);",
             "",
         )],
         tests: &["sim-tests/redis::blocking::a_new_wait"],

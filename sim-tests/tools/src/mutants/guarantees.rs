@@ -148,11 +148,23 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a server of level 2 sends all writes of a pipeline at once",
         seen: "the campaign: a write of a collection overtakes that of a string",
-        edits: &[edit(
-            "kv-node::write_in_order",
-            "self.port.kind == Kind::Cluster || session(a)",
-            "true || session(a)",
-        )],
+        edits: &[
+            edit(
+                "kv-node::write_older",
+                "work.needs_steps || !is_along(first)",
+                "false && !is_along(first)",
+            ),
+            edit(
+                "kv-node::write_older",
+                "if work.needs_steps {",
+                "if false {",
+            ),
+            edit(
+                "kv-node::write_older",
+                "self.write_alone(Route::Older, home",
+                "self.write_alone(if ops.iter().any(|op| op.words().is_some()) { Route::Alone } else { Route::Older }, home",
+            ),
+        ],
         tests: &["sim-tests/redis::order::a_server_of_level_2"],
     },
     Mutant {

@@ -11,9 +11,9 @@
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
 //!   leadership), U (upgrades), A (backups), G (users and TLS), P (runs of the state), J (moves
 //!   in rounds), D (quota, dropped families, cold reads), T (transactions), F (feeds), Y
-//!   (collections and scripts) and X: bugs that this code base had, and shortcuts that would lose
-//!   data or availability in this design. Instead of a reference they name the consequence or the
-//!   broken rule.
+//!   (collections and scripts), O (routes and batches) and X: bugs that this code base had, and
+//!   shortcuts that would lose data or availability in this design. Instead of a reference they
+//!   name the consequence or the broken rule.
 //! - Z: bugs that were written without sight of the tests.
 
 mod access;
@@ -41,6 +41,7 @@ mod reads;
 mod redis;
 mod replication;
 mod rounds;
+mod routes;
 mod runs;
 mod sessions;
 mod shards;
@@ -94,7 +95,8 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
     (
         "the bug costs only time or memory",
         &[
-            "S07", "V04", "X55", "X95", "X97", "X117", "N13", "J09", "J10", "J11", "D07",
+            "S07", "V04", "X55", "X95", "X97", "X117", "N13", "J09", "J10", "J11", "D07", "O03",
+            "O13", "O14", "O19", "O20",
         ],
     ),
 ];
@@ -129,6 +131,7 @@ const FAMILIES: &[&[Mutant]] = &[
     feeds::MUTANTS,
     collections::MUTANTS,
     guarantees::MUTANTS,
+    routes::MUTANTS,
     blind::MUTANTS,
     blind_2::MUTANTS,
     blind_3::MUTANTS,

@@ -134,14 +134,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         tests: &["sim-tests/redis::a_pipeline_keeps"],
     },
     Mutant {
-        id: "K11",
-        star: false,
-        what: "a refused command of a pipeline is proposed again after those behind it",
-        seen: "the commands of a pipeline take effect in their order",
-        edits: &[edit("kv-node::write_in_order", "length == 1)", "true)")],
-        tests: &["sim-tests/redis::a_pipeline_keeps"],
-    },
-    Mutant {
         id: "K12",
         star: false,
         what: "the writes of a pipeline begin while those before them are under way",
@@ -158,18 +150,23 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "the proxy port repeats a write that takes long under a new number",
         seen: "a write through the proxy port takes effect once",
-        edits: &[edit(
-            "kv-node::write_across",
-            "async move { client.write_across(ops).await };",
-            "async move {
-                let first = client.write_across(ops.clone());
-                let wait = std::time::Duration::from_millis(300);
-                match world::clock::timeout(wait, first).await {
-                    Ok(written) => written,
-                    Err(_) => client.write_across(ops).await,
-                }
-            };",
-        )],
+        edits: &[
+            edit(
+                "kv-node::write_shared",
+                "Carried::Unknown(home, why) => {",
+                "Carried::Unknown(..) if again.is_some() => {\n writes.rest.push_front(again?);\n Some((Stop::Unshared, None))\n }\n Carried::Unknown(home, why) => {",
+            ),
+            edit(
+                "kv-node::write_shared",
+                "let run = Share::Run(",
+                "let again = writes.rest.front().filter(|_| count == 1).cloned();\n let time = allowed.left().min(std::time::Duration::from_millis(300));\n let run = Share::Run(",
+            ),
+            edit(
+                "kv-node::write_shared",
+                "now() + allowed.left()",
+                "now() + time",
+            ),
+        ],
         tests: &["sim-tests/redis::an_addition"],
     },
     Mutant {
@@ -251,7 +248,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "joined",
         )],
         tests: &[
-            "sim-tests/redis::a_leader_is_named_when",
+            "sim-tests/redis::redirects::a_leader_is_named_when",
             "sim-tests/campaign::campaign",
         ],
     },
@@ -286,7 +283,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "replies belong to other commands",
         edits: &[edit(
             "kv-machine::run_each",
-            "return Ok(Stepped::Ran(written, obstacle));",
+            "return Ok((written, obstacle));",
             "continue;",
         )],
         tests: &[

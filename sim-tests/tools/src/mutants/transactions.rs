@@ -313,11 +313,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "all absent keys have one version",
         seen: "a key is set and deleted between two looks",
-        edits: &[edit(
-            "kv-machine::look",
-            "ABSENT | view.last_version(key)?",
-            "ABSENT",
-        )],
+        edits: &[edit("kv-machine::look_at_key", "ABSENT | view.last_version(key)?", "ABSENT")],
         tests: &["kv-machine/shards::locks::a_key_that_came"],
     },
     Mutant {
@@ -325,15 +321,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "the runs of a pipeline go to their groups at once",
         seen: "a worker finds the id of a job before the job",
-        edits: &[edit(
-            "kv-node::write_runs",
-            "for length in runs {",
-            "if let [a, b] = runs[..] {
-            let run = |n| self.write_in_order(writes.by_ref().take(n).collect(), shards);
-            return join_all([a, b].map(run)).await.concat();
-        }
-        for length in runs {",
-        )],
+        edits: &[edit("kv-node::write_each", "let (done, rest) = (", "if let [_, _] = writes[..] {\n let each = writes.into_iter().map(|one| -> world::Boxed<'_, Outcomes> { Box::pin(async move { let mut own = Writes { rest: [one].into(), done: Vec::new(), shards, spread: None }; let home = self.work_of(&own.rest[0].0, shards).map_or(0, |of| of.0); self.write_first(Route::Alone, home, &mut own).await; own.done.pop().unwrap_or(Ok(Vec::new())) }) });\n return futures_util::future::join_all(each).await;\n }\n let (done, rest) = (")],
         tests: &["sim-tests/redis::runs::a_write_waits"],
     },
     Mutant {
@@ -357,7 +345,8 @@ edits: &[edit("kv-machine::step", "let at_home = self.shards.time_in(home, at);"
             return Ok(Response::Stepped(Stepped::Ran(Vec::new(), Some(Obstacle::Split))).into());
         }")], tests: &["kv-machine/shards::runs::a_run_stops"] },
 Mutant { id: "T31", star: false, what: "the results of a shared step are handed out in another order", seen: "a connection gets the replies of another",
-edits: &[edit("kv-node::send_gathered", "in runs {", "in runs.into_iter().rev() {")], tests: &["sim-tests/redis::runs::connections_that"] },
+edits: &[edit("kv-node::send", "Ok(Stepped::Shared(all)) => (all, None),", "Ok(Stepped::Shared(all)) => (all.into_iter().rev().collect(), None),")],
+        tests: &["sim-tests/redis::runs::connections_that"] },
     Mutant {
         id: "T36",
         star: false,

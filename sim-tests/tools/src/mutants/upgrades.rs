@@ -43,7 +43,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "kv-admin::too_old",
             "(reads < to)",
-            "(reads + 1 < to)",
+            "(reads < to.min(2))",
         )],
         tests: &["sim-tests/kv_scenarios::upgrades::one_old_or_silent_server"],
     },

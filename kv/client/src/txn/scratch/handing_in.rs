@@ -2,6 +2,7 @@
 
 use super::lack::Fetched;
 use super::{Key, Scratch};
+use crate::txn::effects::{Effects, Seen};
 use crate::txn::{Change, Part, Parts};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -36,7 +37,7 @@ impl Key {
     }
 }
 
-impl Scratch {
+impl Scratch<'_> {
     /// Lets the watchers of these keys get an event for what has changed so far. A key that was
     /// created is stored even if a later write deletes it, so that a `WATCH` notices.
     ///
@@ -70,6 +71,21 @@ impl Scratch {
         self.parts
             .values_mut()
             .for_each(|part| *part = Part::default());
+    }
+
+    /// Its changes, with the keys that they rest on.
+    pub fn into_effects(self) -> Effects {
+        let seen = |(name, key): (&Bytes, &Key)| Seen {
+            key: name.clone(),
+            version: key.seen,
+            kept: key.kept,
+            audience: key.found.audience,
+            classes: key.classes,
+        };
+        let (seen, adds) = (self.keys.iter().map(seen).collect(), self.adds);
+        let mut parts = self.into_parts();
+        parts.retain(|_, part| part.subjects().next().is_some());
+        Effects { seen, parts, adds }
     }
 
     /// Its changes, if all keys were looked at just now.

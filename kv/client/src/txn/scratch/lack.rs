@@ -49,7 +49,7 @@ impl Fetched {
     }
 }
 
-impl Scratch {
+impl Scratch<'_> {
     /// What the last run has lacked.
     pub fn lack(&self) -> Option<Lack> {
         if !self.lacking_keys.is_empty() {
@@ -131,7 +131,7 @@ impl Scratch {
 
     /// Takes over the time of day of an earlier copy whose locks are still held, if all keys that
     /// were locked since are absent. A script may have made their names of that time.
-    pub fn keep_time_of(&mut self, earlier: &Scratch) {
+    pub fn keep_time_of(&mut self, earlier: &Self) {
         let is_new = |name| !earlier.keys.contains_key(name);
         let has_found = self
             .found()
@@ -142,7 +142,7 @@ impl Scratch {
     }
 
     /// Takes over the work of an earlier copy, and its pages where the keys have not changed since.
-    pub fn inherit(&mut self, earlier: Scratch) {
+    pub fn inherit(&mut self, earlier: Self) {
         self.work = earlier.work;
         for (name, Key { fetched, found, .. }) in earlier.keys {
             if let Some(key) = self

@@ -89,6 +89,7 @@ impl Backups {
             | Command::Write { .. }
             | Command::Step { .. }
             | Command::Notice { .. }
+            | Command::Notices(_)
             | Command::Feed(_)
             | Command::Execute { .. } => Response::Busy.into(),
             _ => Reply::Ack(Ack::Refused("the group holds for a backup".to_owned())),

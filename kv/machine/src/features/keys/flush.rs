@@ -70,7 +70,7 @@ impl Keys {
         let ledger = Ledger(shard, here.incarnation);
         ledger.clear(rows)?;
         keep_libraries(rows, ledger, [old, here.generation()], counters)?;
-        self.wakeup.waits().ring_all();
+        self.wakeup.collections_changed();
         shards.put_again(rows, shard)?;
         self.put_counters(rows, shard)?;
         // A key that was absent when it was watched, and is deleted here, was created since.

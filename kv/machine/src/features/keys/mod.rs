@@ -23,7 +23,6 @@ use crate::formats::state::Counters;
 use crate::formats::target::Target;
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::ShardId;
-use kv_client::feed::Topic;
 use raft::store::{Rows, StoreError};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -55,7 +54,7 @@ impl Keys {
 
     /// Forgets all copies, before they are read anew. Commands that block look again.
     pub(crate) fn clear(&mut self) {
-        self.wakeup.waits().ring_all();
+        self.wakeup.collections_changed();
         self.copies.clear();
     }
 
@@ -127,7 +126,7 @@ impl Keys {
             self.wakeup.expires();
         }
         for key in report.collections {
-            self.wakeup.waits().ring(&Topic::Key(key));
+            self.wakeup.collection_changed(key);
         }
         feeds.announce(rows, (shard, now.log_ms), report.entries)?;
         Ok(changed)

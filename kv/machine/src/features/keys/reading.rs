@@ -10,6 +10,7 @@ use crate::formats::txn::Locked;
 use crate::formats::{keys, value};
 use ctrler_client::config::ShardId;
 use kv_client::api::Response;
+use kv_client::question::Stock;
 use kv_client::slot;
 use kv_client::step::Stepped;
 use kv_client::txn::{Fetch, MAX_FETCH};
@@ -153,4 +154,19 @@ pub(crate) fn presence(
     Ok(Response::Stepped(Stepped::Seen(
         seen.filter(|(_, kind)| *kind != Kind::String),
     )))
+}
+
+/// The same with the number of elements, for [`kv_client::txn::Call::Poll`].
+pub(crate) fn stock(shards: &Shards, rows: &Rows, key: &[u8]) -> Result<Stock, StoreError> {
+    let shard = slot::shard(key, shards.total().max(1));
+    if !shards.serves(shard) {
+        return Ok(Stock::Elsewhere);
+    }
+    let head = Pages(shard, shards[shard].generation()).head(rows, key)?;
+    Ok(match head.map(|head| (head.change, head.value)) {
+        Some((version, value::Stored::Collection(kind, _, head))) => {
+            Stock::Here(Some((version, kind)), kv_redis::collection::len(&head))
+        }
+        _ => Stock::Here(None, 0),
+    })
 }

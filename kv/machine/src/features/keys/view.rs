@@ -119,6 +119,11 @@ impl<'a> View<'a> {
         Ok(absence::last_version(rows, &target, key, self.row(key)?)?)
     }
 
+    /// Whether a key had not expired yet at an earlier time.
+    pub(crate) fn lives_at(&mut self, key: &Bytes, earlier: Now) -> Result<bool, Failure> {
+        Ok(self.row(key)?.is_some_and(|head| head.lives(earlier)))
+    }
+
     fn head(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
         let now = self.target.now;
         Ok(self.row(key)?.filter(|head| head.lives(now)))

@@ -75,7 +75,7 @@ impl Moves {
         let row = shards.get(shard);
         self.moving.update(shard, row);
         if row.is_none_or(|row| row.frozen) {
-            self.wakeup.waits().ring_all();
+            self.wakeup.collections_changed();
         }
         let event = Ownership {
             shard: u64::from(shard),

@@ -10,7 +10,9 @@
 
 pub(crate) mod across;
 mod chores;
+mod effects;
 pub(crate) mod protocol;
+mod source;
 mod table;
 mod values;
 

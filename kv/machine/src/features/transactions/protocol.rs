@@ -12,17 +12,56 @@ use crate::formats::txn::{Lock, Record};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_FOUND_BYTES, Response};
-use kv_client::step::{Obstacle, Stepped};
-use kv_client::txn::{Claim, Notice, Part, Parts, TxnId, check_parts};
+use kv_client::step::{Locker, Obstacle, Stepped};
+use kv_client::txn::{Claim, Claims, Notice, Part, Parts, TxnId, check_parts};
 use kv_thresholds::Threshold;
+use raft::LogPosition;
 use raft::store::{Rows, StoreError};
+use std::collections::BTreeMap;
 
 /// Most records of a group. Shards that arrive may bring more.
 pub const MAX_RECORDS: usize = Threshold::Records.usual();
 /// Most bytes of the locks and records of a group. Shards that arrive may bring more.
 pub const MAX_BYTES: usize = 32 << 20;
 
+/// The shards of a step's looks share this many times the room of one.
+const ROOM_OF_ALL: usize = 16;
+
+/// Where a commit changes keys at once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Commit {
+    /// In the home.
+    AtHome,
+    /// In all shards that are served here. Unless it `adds` data, it may exceed the quota a little.
+    InGroup { adds: bool },
+}
+
 impl Transactions {
+    fn has_room_for_a_record(&self) -> bool {
+        let records = self.tables.values().map(|table| table.records.len());
+        let has = records.sum::<usize>() < Threshold::Records.get();
+        if !has {
+            world::mark!("txn: a group has too many");
+        }
+        has
+    }
+
+    fn open(
+        &mut self,
+        shards: &Shards,
+        rows: &mut Rows,
+        id: TxnId,
+        now_ms: u64,
+    ) -> Result<(), StoreError> {
+        let record = Record {
+            id,
+            begun_ms: now_ms,
+            renewed_ms: now_ms,
+            committed: None,
+        };
+        self.with_table(shards, id.home, |table| table.put(rows, record))
+    }
+
     fn is_crowded(&self, more_bytes: usize) -> bool {
         self.tables.values().map(|table| table.bytes).sum::<usize>() + more_bytes > MAX_BYTES
     }
@@ -37,14 +76,7 @@ impl Transactions {
         (target, secret): (Target, u64),
         claim: &Claim,
     ) -> Result<Stepped, StoreError> {
-        if self
-            .tables
-            .values()
-            .map(|table| table.records.len())
-            .sum::<usize>()
-            >= Threshold::Records.get()
-        {
-            world::mark!("txn: a group has too many");
+        if !self.has_room_for_a_record() {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
         let (home, version, now_ms) = (target.shard, target.change, target.now.log_ms);
@@ -55,13 +87,7 @@ impl Transactions {
         };
         let answer = self.lock_keys(shards, feeds, space, rows, (target, id), claim)?;
         if matches!(answer, Stepped::Granted(..)) {
-            let record = Record {
-                id,
-                begun_ms: now_ms,
-                renewed_ms: now_ms,
-                committed: None,
-            };
-            self.with_table(shards, home, |table| table.put(rows, record))?;
+            self.open(shards, rows, id, now_ms)?;
         }
         Ok(answer)
     }
@@ -83,16 +109,83 @@ impl Transactions {
         self.take_locks(shards, feeds, space, rows, (target, id), claim)
     }
 
+    /// Locks the keys of several shards, or of none. The session's shard is `home`.
+    pub(crate) fn lock_all(
+        &mut self,
+        shards: &Shards,
+        feeds: &Feeds,
+        space: &Space,
+        rows: &mut Rows,
+        (at, home, locker): (LogPosition, ShardId, Locker),
+        claims: &Claims,
+    ) -> Result<Stepped, StoreError> {
+        if !claims.contains_key(&home) {
+            return Ok(Stepped::Invalid(format!("expected keys of shard {home}")));
+        } else if !claims.keys().all(|shard| shards.serves(*shard)) {
+            return Ok(Stepped::Stopped(Obstacle::Split));
+        }
+        let first = shards.target_at(home, at);
+        let id = match locker {
+            Locker::Lock(id) | Locker::Widen(id) => id,
+            Locker::Begin(secret) if self.has_room_for_a_record() => {
+                let version = first.change;
+                TxnId {
+                    home,
+                    version,
+                    secret,
+                }
+            }
+            Locker::Begin(_) => return Ok(Stepped::Stopped(Obstacle::Crowded)),
+        };
+        if self.is_crowded(claims.values().map(lock_bytes).sum()) {
+            return Ok(Stepped::Stopped(Obstacle::Crowded));
+        }
+        let room = Threshold::ShortValues.get() * ROOM_OF_ALL.div_ceil(claims.len());
+        let mut looks = BTreeMap::new();
+        for (shard, claim) in claims {
+            let holder = (shards.target_at(*shard, at), id);
+            match self.judge_claim(shards, feeds, space, rows, holder, (claim, room))? {
+                Stepped::Granted(_, look) => looks.insert(*shard, look),
+                refusal => return Ok(refusal),
+            };
+        }
+        for (shard, claim) in claims {
+            self.grant(shards, rows, (shards.target_at(*shard, at), id), claim)?;
+        }
+        if matches!(locker, Locker::Begin(_)) {
+            self.open(shards, rows, id, first.now.log_ms)?;
+        }
+        Ok(Stepped::GrantedAll(id, looks))
+    }
+
     /// Locks all keys of a claim, or none, in the place of those that the transaction holds in the
-    /// shard. Here the shard judges its limits.
+    /// shard.
     pub(crate) fn take_locks(
         &mut self,
         shards: &Shards,
         feeds: &Feeds,
         space: &Space,
         rows: &mut Rows,
-        (target, id): (Target, TxnId),
+        holder: (Target, TxnId),
         claim: &Claim,
+    ) -> Result<Stepped, StoreError> {
+        let asked = (claim, Threshold::ShortValues.get());
+        let answer = self.judge_claim(shards, feeds, space, rows, holder, asked)?;
+        if matches!(answer, Stepped::Granted(..)) {
+            self.grant(shards, rows, holder, claim)?;
+        }
+        Ok(answer)
+    }
+
+    /// The answer to a claim, with `room` for values. Here a shard judges its limits.
+    fn judge_claim(
+        &self,
+        shards: &Shards,
+        feeds: &Feeds,
+        space: &Space,
+        rows: &Rows,
+        (target, id): (Target, TxnId),
+        (claim, room): (&Claim, usize),
     ) -> Result<Stepped, StoreError> {
         let shard = target.shard;
         if let Err(reason) = check_claim(shards, shard, claim) {
@@ -107,7 +200,7 @@ impl Transactions {
         {
             return Ok(Stepped::Stopped(Obstacle::Locked(shard)));
         }
-        if self.is_crowded(claim.keys.keys().map(|key| key.len() + LOCK_BYTES).sum()) {
+        if self.is_crowded(lock_bytes(claim)) {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
         if let Some(reason) = claim
@@ -117,17 +210,21 @@ impl Transactions {
             return Ok(Stepped::Full(reason));
         }
         let mut left = MAX_FOUND_BYTES as u64;
-        let look = match look_to_change(
-            feeds,
-            rows,
-            target,
-            claim,
-            Threshold::ShortValues.get() as u64,
-            &mut left,
-        ) {
-            Ok(look) => look,
-            Err(failure) => return failure.limit().map(Stepped::Invalid),
-        };
+        match look_to_change(feeds, rows, target, claim, room as u64, &mut left) {
+            Ok(look) => Ok(Stepped::Granted(id, look)),
+            Err(failure) => failure.limit().map(Stepped::Invalid),
+        }
+    }
+
+    /// Locks the keys of a claim that was judged.
+    fn grant(
+        &mut self,
+        shards: &Shards,
+        rows: &mut Rows,
+        (target, id): (Target, TxnId),
+        claim: &Claim,
+    ) -> Result<(), StoreError> {
+        let shard = target.shard;
         let (version, since) = (target.change, (target.now.log_ms, target.now.unix_ms));
         let lock = Lock { id, version, since };
         if self.target_of(shards, shard, id).is_some() {
@@ -144,16 +241,16 @@ impl Transactions {
         });
         world::mark!("txn: keys are locked");
         self.wakeup.line().lock(claim.keys.keys());
-        Ok(Stepped::Granted(id, look))
+        Ok(())
     }
 
-    /// Decides a transaction: changes the home, and keeps the other changes in the record.
+    /// Decides a transaction: changes keys here, and keeps the other changes in the record.
     pub(crate) fn commit_txn(
         &mut self,
         shards: &Shards,
         keys: &mut Keys,
         feeds: &mut Feeds,
-        (space, adds): (&Space, bool),
+        (space, commit): (&Space, Commit),
         rows: &mut Rows,
         (home, id, parts): (ShardId, TxnId, &Parts),
     ) -> Result<Stepped, StoreError> {
@@ -166,6 +263,7 @@ impl Transactions {
                 "a change in a shard that cannot be locked".to_owned(),
             ));
         }
+        let adds = commit != Commit::InGroup { adds: false };
         let stored = parts
             .values()
             .filter(|part| part.stores())
@@ -177,14 +275,25 @@ impl Transactions {
             return Ok(Stepped::Full(reason));
         }
         let mut others = parts.clone();
-        let own = others.remove(&home).unwrap_or_default();
+        let mut own = vec![(home, others.remove(&home).unwrap_or_default())];
+        if commit != Commit::AtHome {
+            let served = others.keys().copied().filter(|shard| shards.serves(*shard));
+            let served: Vec<ShardId> = served.collect();
+            own.extend(served.iter().filter_map(|shard| others.remove_entry(shard)));
+        }
         if self.is_crowded(others.values().map(|part| part.bytes()).sum()) {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
-        self.finish_txn(shards, keys, feeds, rows, (home, id), &own)?;
-        self.with_table(shards, home, |table| table.decide(rows, id, others));
+        for (shard, part) in own {
+            self.finish_txn(shards, keys, feeds, rows, (shard, id), &part)?;
+        }
         world::mark!("txn: it is decided");
-        self.wakeup.has_chores();
+        if commit != Commit::AtHome && others.is_empty() {
+            self.with_table(shards, home, |table| table.remove(rows, id))?;
+        } else {
+            self.with_table(shards, home, |table| table.decide(rows, id, others));
+            self.wakeup.has_chores();
+        }
         Ok(Stepped::Done)
     }
 
@@ -262,4 +371,9 @@ impl Transactions {
             Ok(_) => Response::Stepped(Stepped::Over),
         }
     }
+}
+
+/// What the locks of a claim count against the limit of the group.
+fn lock_bytes(claim: &Claim) -> usize {
+    claim.keys.keys().map(|key| key.len() + LOCK_BYTES).sum()
 }

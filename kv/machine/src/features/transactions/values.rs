@@ -34,6 +34,33 @@ pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Res
     }
 }
 
+/// Looks at a key. It comes with its value if that has at most `room` bytes.
+pub(super) fn look_at_key(
+    view: &mut View<'_>,
+    hearers: Hearers<'_>,
+    key: &Bytes,
+    room: Option<u64>,
+) -> Result<Found, Failure> {
+    let (now, stat) = (view.now(), view.stat(key)?);
+    let len = stat.map_or(0, |stat| stat.len as u64);
+    Ok(Found {
+        value: match Some(len) <= room {
+            true => view.get(key)?,
+            false => None,
+        },
+        version: match stat {
+            Some(stat) => stat.version,
+            None => ABSENT | view.last_version(key)?,
+        },
+        expires: stat
+            .and_then(|stat| stat.deadline)
+            .map(|at| Remaining::of(at, now)),
+        len,
+        audience: hearers.of(key),
+        kind: stat.map(|stat| stat.kind).unwrap_or_default(),
+    })
+}
+
 /// Looks at keys, with up to `room` bytes of their values. Changes will get `version`.
 fn look(
     view: &mut View<'_>,
@@ -44,24 +71,9 @@ fn look(
 ) -> Result<Look, Failure> {
     let (now, mut found) = (view.now(), Vec::with_capacity(claim.keys.len()));
     for (key, needed) in &claim.keys {
-        let stat = view.stat(key)?;
-        let (len, mut value) = (stat.map_or(0, |stat| stat.len as u64), None);
-        if *needed && len <= room {
-            (room, value) = (room - len, view.get(key)?);
-        }
-        found.push(Found {
-            version: match stat {
-                Some(stat) => stat.version,
-                None => ABSENT | view.last_version(key)?,
-            },
-            expires: stat
-                .and_then(|stat| stat.deadline)
-                .map(|at| Remaining::of(at, now)),
-            len,
-            value,
-            audience: hearers.of(key),
-            kind: stat.map(|stat| stat.kind).unwrap_or_default(),
-        });
+        let one = look_at_key(view, hearers, key, needed.then_some(room))?;
+        room -= one.value.as_ref().map_or(0, |_| one.len);
+        found.push(one);
     }
     let unix_ms = now.unix_ms;
     Ok(Look {

@@ -10,6 +10,8 @@ mod source;
 mod variants;
 
 use groups::{Entry, Groups};
+use kv_client::step::{Locker, Share, Step};
+use kv_client::txn::TxnId;
 use kv_machine::command::Command;
 use kv_redis::table::{self, Action};
 use variants::Variants;
@@ -19,17 +21,39 @@ const RELEASED: u32 = 3;
 
 /// A command for each variant that the release does not have.
 fn later_commands() -> Vec<Command> {
-    let (shard, seq, version, secret) = (0, None, 0, 0);
-    let id = kv_client::txn::TxnId {
-        home: shard,
+    let (home, version, secret) = (0, 0, 0);
+    let id = TxnId {
+        home,
         version,
         secret,
     };
-    let step = kv_client::step::Step::Overdraw(id, Default::default()).into();
-    vec![
-        Command::FreezePlain { shard, num: 1 },
-        Command::Step { shard, seq, step },
-    ]
+    let (parts, adds) = (Default::default(), false);
+    let shares = vec![Share::Run(Vec::new()), Share::Effects(Box::default())];
+    let lockers = [Locker::Begin(secret), Locker::Lock(id), Locker::Widen(id)];
+    let steps = [
+        Step::Shared(shares),
+        Step::CommitAll { id, parts, adds },
+        Step::YieldIn(home),
+    ];
+    let locks = lockers.map(|locker| Step::LockAll(locker, Default::default()));
+    let step = |step: Step| Command::Step {
+        shard: home,
+        seq: None,
+        step: step.into(),
+    };
+    let others = [
+        Command::FreezePlain {
+            shard: home,
+            num: 1,
+        },
+        Command::Notices(Vec::new()),
+    ];
+    steps
+        .into_iter()
+        .chain(locks)
+        .map(step)
+        .chain(others)
+        .collect()
 }
 
 /// The entries, each with its pinned effect and its description.

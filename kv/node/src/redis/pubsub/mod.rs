@@ -26,7 +26,6 @@ use tracing::warn;
 use world::sync::lock;
 
 /// What the subscribers of a server share.
-#[derive(Default)]
 pub(super) struct Hub {
     registry: Mutex<Registry>,
     changed: Notify,
@@ -52,6 +51,15 @@ impl Drop for Announced {
 }
 
 impl Hub {
+    /// For a server that may use `memory` bytes.
+    pub(super) fn new(memory: u64) -> Arc<Hub> {
+        Arc::new(Hub {
+            registry: Mutex::new(Registry::new(memory)),
+            changed: Notify::new(),
+            advanced: Notify::new(),
+        })
+    }
+
     pub(super) fn registry(&self) -> MutexGuard<'_, Registry> {
         lock(&self.registry)
     }

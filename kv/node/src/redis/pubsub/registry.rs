@@ -16,11 +16,12 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use world::clock::{Duration, Instant, now};
 
-/// Most [weight](Registry::weight) of the filters of a server, and again of its changes that are
-/// under way. Beyond it, a subscription is refused.
-const MAX_WEIGHT: usize = 8 << 20;
-/// Most bytes of the filters of all its connections together. Beyond it, the same.
+/// Most [weight](Registry::weight) of one subscription. The least that a server takes of all.
+const ONE_CHANGE: usize = 8 << 20;
+/// Most bytes of the filters of all its connections together. Beyond it, a subscription is refused.
 const MAX_HELD: usize = 256 << 20;
+/// The weight of the changes that one call carries, beyond the first.
+const CALL: usize = 1 << 20;
 const FOREVER: u64 = u64::MAX;
 
 /// Resolves when all shards have a change. The error says why they never will.
@@ -62,6 +63,12 @@ pub(in crate::redis) struct Registry {
     joins: BTreeMap<u64, (Instant, bool)>,
     pub(in crate::redis) announced: Announcements,
     held: usize,
+    /// Most weight of its filters, and again of its changes, if that is above [`ONE_CHANGE`].
+    room: usize,
+    /// The weight and the bytes of each mailbox that has filters.
+    shares: BTreeMap<u64, (usize, usize)>,
+    /// A call had no room for all changes.
+    is_behind: bool,
     /// The last number of a change or of a mailbox.
     last: u64,
     changed: Option<Instant>,
@@ -75,6 +82,14 @@ pub(in crate::redis) struct Registry {
 }
 
 impl Registry {
+    /// For a server that may use `memory` bytes.
+    pub(super) fn new(memory: u64) -> Registry {
+        Registry {
+            room: (memory / 32).min(MAX_HELD as u64) as usize,
+            ..Registry::default()
+        }
+    }
+
     pub(in crate::redis) fn mailbox(&mut self) -> Arc<Mailbox> {
         self.last += 1;
         Arc::new(Mailbox::new(self.last))
@@ -84,6 +99,10 @@ impl Registry {
     fn weight(&self, filter: &Filter) -> usize {
         let times = sources(filter, self.shards).map_or(self.shards.div_ceil(16), |_| 1);
         (filter.name.len() + 32) * times as usize
+    }
+
+    fn weights_of(&self, filters: &[Filter]) -> usize {
+        filters.iter().map(|filter| self.weight(filter)).sum()
     }
 
     /// Adds filters that a mailbox does not have. The error names the limit.
@@ -98,11 +117,21 @@ impl Registry {
             .iter()
             .filter(|filter| !self.filters.contains_key(filter));
         let weight = self.weights.0 + new.map(|filter| self.weight(filter)).sum::<usize>();
-        let most = weight.max(self.weights.1);
-        if most > MAX_WEIGHT {
-            return Err(format!(
-                "the channels and patterns of a server may have {MAX_WEIGHT} bytes, not {most}"
-            ));
+        let (room, more) = (self.room.max(ONE_CHANGE), self.weights_of(&filters));
+        let share = self.shares.get(&mailbox.id).copied().unwrap_or_default();
+        let share = (share.0 + more, share.1 + held(&filters));
+        // One connection leaves a quarter of each limit to the others.
+        for (whose, seen, most) in [
+            ("one subscription", more, ONE_CHANGE),
+            ("a connection", share.0, room / 4 * 3),
+            ("a connection", share.1, MAX_HELD / 4 * 3),
+            ("a server", weight.max(self.weights.1), room),
+        ] {
+            if seen > most {
+                return Err(format!(
+                    "the channels and patterns of {whose} may have {most} bytes, not {seen}"
+                ));
+            }
         }
         if self.held + held(&filters) > MAX_HELD {
             return Err(format!(
@@ -110,6 +139,7 @@ impl Registry {
                 self.held + held(&filters)
             ));
         }
+        self.shares.insert(mailbox.id, share);
         (self.weights.0, self.held) = (weight, self.held + held(&filters));
         for filter in &filters {
             let members = self.filters.entry(filter.clone()).or_default();
@@ -130,6 +160,22 @@ impl Registry {
         mailbox: &Mailbox,
         mut filters: Vec<Filter>,
     ) -> Registered {
+        // A change must fit into a log entry. The shards get them in their order.
+        loop {
+            let mut weight = 0;
+            let fits = |filter: &&Filter| {
+                weight += self.weight(filter);
+                weight <= CALL
+            };
+            let count = filters.iter().rev().take_while(fits).count().max(1);
+            if count >= filters.len() {
+                return self.leave_some(mailbox, filters);
+            }
+            drop(self.leave_some(mailbox, filters.split_off(filters.len() - count)));
+        }
+    }
+
+    fn leave_some(&mut self, mailbox: &Mailbox, mut filters: Vec<Filter>) -> Registered {
         let mut leave = |filter: &Filter| {
             let members = self.filters.get_mut(filter)?;
             let (_, span) = members.all.get_mut(&mailbox.id)?;
@@ -140,6 +186,13 @@ impl Registry {
         };
         filters.retain(|filter| leave(filter).is_some());
         self.held -= held(&filters);
+        let share = self.shares.remove(&mailbox.id).unwrap_or_default();
+        let share = (
+            share.0 - self.weights_of(&filters),
+            share.1 - held(&filters),
+        );
+        self.shares
+            .extend((share.1 > 0).then_some((mailbox.id, share)));
         self.begin(mailbox, filters)
     }
 
@@ -152,10 +205,7 @@ impl Registry {
             Some(each) => each.into_iter().flatten().collect(),
             None => (0..self.shards).collect(),
         };
-        self.weights.1 += filters
-            .iter()
-            .map(|filter| self.weight(filter))
-            .sum::<usize>();
+        self.weights.1 += self.weights_of(&filters);
         self.unsent.extend(&shards);
         (self.last, self.changed) = (self.last + 1, Some(now()));
         let (mailbox, (done, registered)) = (mailbox.id, oneshot::channel());
@@ -223,13 +273,19 @@ impl Registry {
         recent.any(|(since, notifies)| *since <= moment && (any || *notifies))
     }
 
-    /// The call that brings these shards up to date.
-    pub(super) fn listen(&self, server: u64, shards: &BTreeSet<ShardId>) -> Call {
-        let lacked = self
-            .changes
-            .values()
-            .filter(|change| !change.shards.is_disjoint(shards));
-        let filters: BTreeSet<&Filter> = lacked.flat_map(|change| &change.filters).collect();
+    /// The call that brings these shards up to date, or as far as one call can.
+    pub(super) fn listen(&mut self, server: u64, shards: &BTreeSet<ShardId>) -> Call {
+        let (mut filters, mut weight, mut number) = (BTreeSet::new(), 0, self.last);
+        let lacks = |(_, change): &(&u64, &Change)| !change.shards.is_disjoint(shards);
+        for (next, change) in self.changes.iter().filter(lacks) {
+            let more = self.weights_of(&change.filters);
+            if weight > 0 && weight + more > CALL {
+                (number, self.is_behind) = (next - 1, true);
+                break;
+            }
+            weight += more;
+            filters.extend(&change.filters);
+        }
         let count = |filter: &Filter| {
             (
                 filter.clone(),
@@ -238,7 +294,7 @@ impl Registry {
         };
         Call::Listen {
             server,
-            number: self.last,
+            number,
             counts: filters.into_iter().map(count).collect(),
         }
     }
@@ -256,6 +312,11 @@ impl Registry {
                     ended
                         .into_iter()
                         .for_each(|(number, change)| self.end(number, change));
+                    self.is_behind &= !self.changes.is_empty();
+                    let lacks = |change: &Change| change.shards.contains(&shard);
+                    if self.is_behind && self.changes.values().any(lacks) {
+                        self.unsent.insert(shard);
+                    }
                 }
                 Entry::Changed(_) => {}
             }
@@ -292,6 +353,7 @@ impl Registry {
             let _ = change.done.send(Err(reason.to_owned()));
         }
         (self.weights, self.held, self.unsent, self.joins) = Default::default();
+        self.shares.clear();
     }
 
     /// Whether nobody has listened for a while.
@@ -312,82 +374,4 @@ impl Registry {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::task::{Context, Waker};
-
-    fn channel(name: impl Into<Bytes>) -> Vec<Filter> {
-        vec![Filter {
-            kind: Kind::Channel,
-            name: name.into(),
-        }]
-    }
-
-    fn publish(registry: &mut Registry, payload: impl Into<Bytes>) {
-        let message = Message {
-            channel: "c".into(),
-            payload: payload.into(),
-            sharded: false,
-        };
-        registry.take_in(vec![(0, 0, Entry::Published(message, "c".into()))]);
-    }
-
-    fn confirm(registry: &mut Registry) {
-        registry.take_in(vec![(0, 0, Entry::Listening(registry.last))]);
-    }
-
-    fn is_open(mailbox: &Mailbox) -> bool {
-        mailbox.is_open(&Context::from_waker(Waker::noop()))
-    }
-
-    #[test]
-    fn a_subscriber_gets_the_messages_between_its_two_changes() {
-        let mut registry = Registry::default();
-        let mailbox = registry.mailbox();
-        let mut joined = registry.join(&mailbox, channel("c"), 1).unwrap();
-        publish(&mut registry, "early");
-        assert!(joined.try_recv().is_err());
-        confirm(&mut registry);
-        assert_eq!(joined.try_recv(), Ok(Ok(())));
-        drop(registry.leave(&mailbox, channel("c")));
-        publish(&mut registry, "counted");
-        let next = Message {
-            channel: "c".into(),
-            payload: "".into(),
-            sharded: false,
-        };
-        let [joined, left] = registry.last_changes(&next);
-        assert!(!registry.lacks(&next, joined) && registry.lacks(&next, left));
-        confirm(&mut registry);
-        assert!(registry.is_settled() && !registry.lacks(&next, left));
-        publish(&mut registry, "late");
-        assert_eq!(mailbox.take().unwrap().letter.message.payload, "counted");
-        assert!(mailbox.take().is_none() && registry.filters.is_empty());
-        assert_eq!((registry.weights, registry.held), ((0, 0), 0));
-    }
-
-    #[test]
-    fn only_a_subscriber_that_would_miss_messages_is_disconnected() {
-        let mut registry = Registry::default();
-        let [slow, quick, new] = [(); 3].map(|()| registry.mailbox());
-        for mailbox in [&slow, &quick] {
-            drop(registry.join(mailbox, channel("c"), 1));
-        }
-        confirm(&mut registry);
-        for _ in 0..10 {
-            assert!(is_open(&slow));
-            publish(&mut registry, vec![0; 1 << 20]);
-            assert!(quick.take().is_some());
-        }
-        assert!(!is_open(&slow) && is_open(&quick));
-        assert!(
-            registry
-                .join(&new, channel(vec![0; MAX_WEIGHT]), 1)
-                .is_err()
-        );
-        let mut joined = registry.join(&new, channel("c"), 1).unwrap();
-        registry.fail("lost");
-        assert!(!is_open(&quick) && is_open(&new));
-        assert_eq!(joined.try_recv(), Ok(Err("lost".into())));
-    }
-}
+mod tests;

@@ -17,8 +17,8 @@ use kv_script::Limits;
 use std::sync::OnceLock;
 use world::rng::Rng;
 
-pub(super) struct Host<'a> {
-    pub(super) keys: &'a mut Scratch,
+pub(super) struct Host<'a, 'source> {
+    pub(super) keys: &'a mut Scratch<'source>,
     pub(super) rights: &'a Rights,
     pub(super) listings: &'a Listings,
     pub(super) limits: &'a Limits,
@@ -48,7 +48,7 @@ fn row(request: &[Bytes]) -> Result<&'static Command, Reply> {
     }
 }
 
-impl Host<'_> {
+impl Host<'_, '_> {
     fn op(&self, row: &Command, parser: Parser, request: &[Bytes]) -> Result<Op, Reply> {
         parser.parse(
             &row.in_database(self.database, request),
@@ -115,7 +115,7 @@ impl Host<'_> {
     }
 }
 
-impl kv_script::Host for Host<'_> {
+impl kv_script::Host for Host<'_, '_> {
     fn call(&mut self, request: &[Bytes], protocol: Protocol) -> Result<Reply, String> {
         let (row, all) = (
             row(request),
@@ -135,6 +135,13 @@ impl kv_script::Host for Host<'_> {
         }
         let op = match row.and_then(|row| self.admit_call(row, request)) {
             Ok(op) => op.for_client(protocol, || self.rng.next_u64()),
+            // Only locks keep the time from going back, and only its own server logs a denial.
+            Err(_)
+                if self.limits.is_light
+                    && (self.keys.shows_time || self.denied.get().is_some()) =>
+            {
+                return Err("a leader does not run such a script".into());
+            }
             Err(reply) => return Ok(reply),
         };
         // What it stores is outside of the interpreter's memory.

@@ -82,13 +82,13 @@ pub(super) fn answer(keys: &mut Scratch, limits: &Limits, asked: Library, args: 
 }
 
 /// One of the two hashes.
-struct Shelf<'a> {
-    keys: &'a mut Scratch,
+struct Shelf<'a, 'source> {
+    keys: &'a mut Scratch<'source>,
     limits: &'a Limits,
     hash: &'static str,
 }
 
-impl Shelf<'_> {
+impl Shelf<'_, '_> {
     fn answer(&mut self, asked: Library, args: &[Bytes]) -> Result<Reply, Reply> {
         let is = |word: &Bytes, option: &str| word.eq_ignore_ascii_case(option.as_bytes());
         match (asked, args) {

@@ -1,23 +1,23 @@
-//! Scripts and functions. The server that has the connection runs them on a copy of their keys,
-//! under locks, and commits their changes: no member runs Lua when it applies its log.
+//! Scripts and functions. They run on a copy of their keys, and only their changes go into the log:
+//! no member runs Lua when it applies it.
 //!
-//! ```text
-//!  Task ──finds its code──▶ Program ──joins others with its first key──▶ one transaction
-//!        (cache, library)                        (batches)
-//! ```
+//! A [`Task`] finds its code in the cache or the library, and becomes a [`Program`].
+//! [Routing](super::routing) lets its group's leader run that ([`light`]), or this server.
 
-mod batches;
 mod cache;
 mod host;
+mod job;
 mod library;
+mod light;
 mod listings;
 mod program;
 mod runs;
 mod sharing;
 
+pub(crate) use light::LightRuns;
+
 use super::errors::noperm;
 use super::store::{Kind, Outcomes, Store, are_spread, is_slotless};
-use batches::Batches;
 use bytes::Bytes;
 use cache::{Cache, STORED};
 use ctrler::access::{Rights, audit};
@@ -38,7 +38,6 @@ pub(super) struct Scripts {
     cache: Cache,
     runs: Arc<Runs>,
     pace: sharing::Pace,
-    batches: Arc<Batches>,
 }
 
 /// The connection that has sent tasks.
@@ -120,7 +119,6 @@ impl Scripts {
             cache: Cache::new(memory),
             runs: Arc::new(Runs::new(memory)),
             pace: Default::default(),
-            batches: Arc::default(),
         }
     }
 
@@ -186,11 +184,8 @@ impl Scripts {
             };
             return Ok(program.with_replies(outcomes));
         }
-        let shards = store.shards().await?;
         loop {
-            let outcomes = store
-                .compute(|client| self.batches.submit(client, shards, program.clone()))
-                .await?;
+            let outcomes = store.compute(program.clone()).await?;
             if !outcomes.iter().any(Outcome::fails) || !program.listings.supply(store).await? {
                 return Ok(outcomes);
             }

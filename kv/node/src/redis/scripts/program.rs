@@ -4,6 +4,7 @@ use super::host::Host;
 use super::library;
 use super::listings::Listings;
 use super::runs::Runs;
+use crate::redis::routing::Done;
 use bytes::Bytes;
 use ctrler::access::Rights;
 use kv_client::api::{MAX_BATCH, Op, Outcome};
@@ -12,7 +13,6 @@ use kv_client::txn::scratch::Scratch;
 use kv_redis::table::{Killed, Library};
 use kv_redis::{Reply, Words, database};
 use kv_script::{Code, Invocation, Limits};
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use world::clock::{Instant, now};
@@ -32,8 +32,8 @@ pub(super) struct Program {
 #[derive(Default)]
 pub(super) struct Fate {
     /// How often it has run out of memory.
-    failures: AtomicUsize,
-    killed: Arc<AtomicBool>,
+    pub(super) failures: AtomicUsize,
+    pub(super) killed: Arc<AtomicBool>,
     /// The first reason for which one of its commands was denied. A script may catch that.
     pub(super) denied: OnceLock<String>,
 }
@@ -92,56 +92,28 @@ impl Program {
         })
     }
 
-    /// Whether it may make the stored data grow.
-    pub(super) fn stores(&self) -> bool {
-        self.steps.iter().any(|step| match step {
-            Step::Op(op) => op.stores(),
-            Step::Script { writes, .. } => *writes,
-            Step::Library(..) | Step::Share(_) | Step::Reply(_) => false,
-        })
+    /// One run with little memory and time, beside the rows of a group. `None`: that was not
+    /// enough.
+    pub(super) fn run_lightly(&self, keys: &mut Scratch<'_>, unix_us: i64) -> Option<Vec<Outcome>> {
+        let mut limits = Limits::new(self.runs.size(0)?, self.fate.killed.clone());
+        limits.is_light = true;
+        let (outcomes, _) = self.run_within(keys, &limits, unix_us, None);
+        let is_too_large = |outcome: &Outcome| matches!(outcome, Outcome::TooLarge(_));
+        (!outcomes.iter().any(is_too_large)).then_some(outcomes)
     }
 
-    /// Runs it at a time of day, in microseconds, with as much memory as it turns out to need. If
-    /// an outcome fails, it has changed nothing.
-    pub(super) fn run_on(
-        &self,
-        keys: &mut Scratch,
-        unix_us: i64,
-        deadline: Instant,
-    ) -> Vec<Outcome> {
-        let (failures, spent) = (&self.fate.failures, keys.spending());
-        let size = || self.runs.size(failures.load(Relaxed));
-        loop {
-            let Some((memory, _taken)) =
-                size().and_then(|bytes| Some((bytes, self.runs.take(bytes, deadline)?)))
-            else {
-                let why =
-                    "other scripts have held the memory that it needs; it has changed nothing";
-                return failed(self.steps.len(), 0, Outcome::TooLarge(why.into()));
-            };
-            let limits = Limits::new(memory, self.fate.killed.clone());
-            let outcomes = self.run_within(keys, &limits, unix_us, deadline);
-            if !limits.lacks_memory() || self.runs.size(failures.load(Relaxed) + 1) <= Some(memory)
-            {
-                return outcomes;
-            }
-            world::mark!("script: runs again with more memory");
-            failures.fetch_add(1, Relaxed);
-            keys.refund(spent);
-        }
-    }
-
-    fn run_within(
+    pub(super) fn run_within(
         &self,
         keys: &mut Scratch,
         limits: &Limits,
         unix_us: i64,
-        deadline: Instant,
-    ) -> Vec<Outcome> {
-        let (before, mut outcomes) = (keys.clone(), Vec::with_capacity(self.steps.len()));
+        deadline: Option<Instant>,
+    ) -> Done {
+        let mut outcomes = Vec::with_capacity(self.steps.len());
+        keys.begin_write();
         for step in &self.steps {
             // Nobody waits for its result any more, and its thread is needed.
-            let is_late = now() > deadline;
+            let is_late = deadline.is_some_and(|deadline| now() > deadline);
             let outcome = match is_late {
                 true => Outcome::TooLarge("the time of the transaction is over".into()),
                 false => self
@@ -153,21 +125,26 @@ impl Program {
                 Outcome::Reply(Reply::Error(why)) if limits.lacks_memory() => {
                     Outcome::TooLarge(why.trim_start_matches("ERR ").into())
                 }
+                _ if keys.is_stuck() => Outcome::TooLarge("it needs more than a leader has".into()),
                 outcome => outcome,
             };
             // A run that lacks pages counts for nothing. It goes on to find more of them.
-            if is_late || limits.lacks_memory() || outcome.fails() && !keys.lacks_pages() {
-                keys.roll_back(before);
-                return failed(self.steps.len(), outcomes.len(), outcome);
+            let goes_on = keys.lacks_pages() && !keys.is_stuck();
+            if is_late || limits.lacks_memory() || outcome.fails() && !goes_on {
+                keys.undo_write();
+                return (
+                    failed(self.steps.len(), outcomes.len(), outcome),
+                    Vec::new(),
+                );
             }
             outcomes.push(outcome);
         }
-        match keys.end_write(before.found().map(|(name, _)| name)) {
-            Ok(()) => outcomes,
-            Err(limit) => {
-                keys.roll_back(before);
-                failed(self.steps.len(), 0, Outcome::TooLarge(limit))
-            }
+        match keys.keep_write() {
+            Ok(used) => (outcomes, used),
+            Err(limit) => (
+                failed(self.steps.len(), 0, Outcome::TooLarge(limit)),
+                Vec::new(),
+            ),
         }
     }
 

@@ -9,6 +9,7 @@ use crate::redis::keys;
 use crate::redis::port::Port;
 use crate::redis::store::{Store, Unread};
 use crate::redis::waits::{PAUSE, Place};
+use futures_util::future::try_join_all;
 use kv_client::api::MAX_FOUND_BYTES;
 use kv_redis::blocking::Blocking;
 use kv_redis::{Kind, Op, Reply, Write};
@@ -99,22 +100,15 @@ impl Blocked {
                 .command
                 .timeout
                 .map_or(FOREVER, |time| time.min(FOREVER));
-        // A read first, so that a worker at an empty queue costs no log entry.
-        let may_find = match self.command.probe() {
-            Some(probe) => {
-                let reply = self.perform(&self.store, Op::Read(probe)).await;
-                self.command.probed(reply)?
-            }
-            None => true,
-        };
-        if may_find {
-            let reply = self.perform(&self.store, self.command.op(false)).await;
-            if !Blocking::is_nothing(&reply) {
-                return Ok(reply);
-            }
+        if let Some(reply) = self.try_at_once().await? {
+            return Ok(reply);
         }
+        let shards = self.store.shards().await?;
         let (place, interrupt) = (
-            self.port.shared.waits.line_up(&self.command, ticket),
+            self.port
+                .shared
+                .waits
+                .line_up(&self.command, ticket, shards),
             &self.client.interrupt,
         );
         let _counted = Counted::new(self.port.instruments.measures());
@@ -130,24 +124,65 @@ impl Blocked {
                 }
             };
             self.waited += since.elapsed();
-            let turn = turn?;
+            let keys = turn?;
             world::mark!("blocked: a waiter is woken");
-            match self.try_again(&place, end).await? {
-                reply if Blocking::is_nothing(&reply) => place.found_nothing(turn),
-                Reply::Error(text) if text.starts_with("UNAVAILABLE ") => sleep(PAUSE).await,
+            match self.try_again(&place, keys, end).await? {
+                reply if Blocking::is_nothing(&reply) => place.found_nothing(),
+                Reply::Error(text) if text.starts_with("UNAVAILABLE ") => {
+                    place.let_pass();
+                    sleep(PAUSE).await;
+                    place.failed();
+                }
                 reply => return Ok(reply),
             }
         }
     }
 
-    /// Nothing ends a try that is under way: its element would be lost.
-    async fn try_again(&self, place: &Place<'_>, end: Instant) -> Result<Reply, Reply> {
+    /// The reply, if there is one without waiting. It reads first, so that a worker at an empty
+    /// queue costs no log entry. And a pop leaves out the keys behind the first that may have an
+    /// element: they may be of other groups, and would need locks.
+    async fn try_at_once(&mut self) -> Result<Option<Reply>, Reply> {
+        let mut tries = Vec::new();
+        if self.command.kind != Kind::Stream {
+            let probe = |key| self.store.probe(key, self.read_only);
+            let found = try_join_all(self.command.keys.iter().map(probe)).await?;
+            tries.extend(
+                (1..)
+                    .zip(found)
+                    .filter_map(|(keys, exists)| exists.then_some(keys)),
+            );
+        } else if let Some(probe) = self.command.probe() {
+            let reply = self.perform(&self.store, Op::Read(probe)).await;
+            tries.extend(self.command.probed(reply)?.then_some(usize::MAX));
+        } else {
+            tries.push(usize::MAX);
+        }
+        // If the first is empty by now, the second try has all the others.
+        let last = tries.last().filter(|_| tries.len() > 1);
+        for keys in tries.first().into_iter().chain(last) {
+            let op = self.command.op_of_first(*keys, false);
+            let reply = self.perform(&self.store, op).await;
+            if !Blocking::is_nothing(&reply) {
+                return Ok(Some(reply));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Tries the first `keys`. Nothing ends a try that is under way: its element would be lost.
+    async fn try_again(
+        &self,
+        place: &Place<'_>,
+        keys: usize,
+        end: Instant,
+    ) -> Result<Reply, Reply> {
         let (op, rights) = (
             self.command.op(true),
             rights_of(self.store.guard(), self.login.as_ref()),
         );
         let rights = rights.map_err(|denied| Reply::Error(format!("NOAUTH {denied}")))?;
         access::check_redis(&rights, &op).map_err(noperm)?;
+        let op = self.command.op_of_first(keys, true);
         let store = self
             .store
             .anew(end.saturating_duration_since(now()).min(LONGEST_READ));

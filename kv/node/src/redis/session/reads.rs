@@ -38,7 +38,7 @@ impl Session {
         let (store, read_only) = (self.store(), reads.read_only);
         Box::pin(async move {
             let short = Threshold::LongReply.get();
-            let together = store.read_some(&reads.all, (read_only, short), &mut reads.has_failed);
+            let together = store.read_some(&reads.all, read_only, &mut reads.has_failed);
             let mut found = together.await;
             if found.is_empty() {
                 // Boxed, or the future of every GET would be larger.

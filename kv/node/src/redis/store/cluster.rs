@@ -7,9 +7,10 @@ use crate::redis::topology::Topology;
 use crate::server::service::KvService;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::{Op, Outcome, Request, Response, Sieve};
+use kv_client::Tried;
+use kv_client::api::{Op, Request, Response, Sieve};
 use kv_client::execute::is_heavy;
-use kv_client::step::{Step, Stepped};
+use kv_client::route::Stop;
 use kv_machine::command::Command;
 use kv_redis::{Read, Reply};
 use std::pin::Pin;
@@ -42,12 +43,8 @@ enum Next {
 }
 
 impl OwnGroup<'_> {
-    /// The outcomes, or the operations if they are left to a coordinator.
-    pub(super) async fn write(
-        self,
-        ops: Vec<Op>,
-        repeats: bool,
-    ) -> Result<Result<Vec<Outcome>, Vec<Op>>, Refusal> {
+    /// `repeats`: after a refusal that may pass, it waits and proposes the write again.
+    pub(super) async fn write(self, ops: Vec<Op>, repeats: bool) -> Result<Tried, Refusal> {
         let (shard, allowed) = (self.shard, &self.allowed);
         let grows = ops.iter().any(Op::stores);
         let command = Command::Execute { shard, ops };
@@ -58,35 +55,14 @@ impl OwnGroup<'_> {
                 .execute(&command, (grows, repeats), allowed.left())
                 .await
             {
-                Response::Written(outcomes) => {
-                    return Ok(match command {
-                        Command::Execute { ops, .. } if is_heavy(&outcomes) => Err(ops),
-                        _ => Ok(outcomes),
-                    });
-                }
+                Response::Written(outcomes) if is_heavy(&outcomes) => return Ok(Err(Stop::Heavy)),
+                Response::Written(outcomes) => return Ok(Ok(outcomes)),
                 other => self.next(other, started).await,
             };
             match next {
                 Next::Refuse(refusal) => return Err(refusal),
                 Next::Wait(_) if repeats && !gives_up(started, allowed) => sleep(PAUSE).await,
                 Next::Wait(refusal) => return Err(refusal),
-            }
-        }
-    }
-
-    /// Proposes a step, once.
-    pub(super) async fn step(self, step: Arc<Step>) -> Result<Stepped, Refusal> {
-        let (shard, seq, grows) = (self.shard, None, step.stores());
-        let command = Command::Step { shard, seq, step };
-        match self
-            .service
-            .execute(&command, (grows, false), self.allowed.left())
-            .await
-        {
-            Response::Stepped(stepped) => Ok(stepped),
-            other => {
-                self.allowed.failed();
-                Err(other.into())
             }
         }
     }

@@ -6,9 +6,8 @@ use super::refusal::Refusal;
 use crate::redis::timeouts::{Allowed, CommandTime, Place};
 use bytes::Bytes;
 use ctrler_client::config::{Config, ShardId};
-use kv_client::api::{Op, Outcome, Sieve, check_write};
+use kv_client::api::Sieve;
 use kv_client::feed::{Errand, Told};
-use kv_client::older::TOO_NEW;
 use kv_client::step::Lane;
 use kv_client::{Client, ShardSize, WriteError, slot};
 use kv_redis::{Read, Reply};
@@ -24,28 +23,8 @@ pub(super) struct AnyGroup<'a> {
 }
 
 impl AnyGroup<'_> {
-    pub(super) async fn write(self, shard: ShardId, ops: Vec<Op>) -> Result<Vec<Outcome>, Refusal> {
-        let write = |client: Client| async move { client.batch(ops).await };
-        self.change(shard, write).await
-    }
-
-    /// A write to any of the cluster's `total` shards.
-    pub(super) async fn write_across(
-        self,
-        total: u32,
-        ops: Vec<Op>,
-    ) -> Result<Vec<Outcome>, Refusal> {
-        check_write(&ops).map_err(Refusal::Invalid)?;
-        let shards: SmallVec<[ShardId; 4]> = ops
-            .iter()
-            .flat_map(Op::key_list)
-            .map(|key| slot::shard(key, total))
-            .collect();
-        let write = |client: Client| async move { client.write_across(ops).await };
-        self.change_across(&shards, write).await
-    }
-
-    /// A call that writes to any shards, behind the connection's earlier writes.
+    /// A call that takes steps in the session of the lowest of its shards, behind the connection's
+    /// earlier writes.
     pub(super) async fn change_across<T, F: Future<Output = Result<T, WriteError>>>(
         self,
         shards: &[ShardId],
@@ -55,8 +34,6 @@ impl AnyGroup<'_> {
         let result = self.carry_across(shards, call).await;
         if matches!(result, Err(Refusal::Unknown(_))) {
             let home = shards.iter().copied().min().unwrap_or(0);
-            // A group below level 3 has got it as an ordinary write.
-            self.doubts.add(Lane::Writes(home));
             self.doubts.add(Lane::Steps(home));
         }
         result
@@ -170,12 +147,7 @@ impl AnyGroup<'_> {
         };
         call(client).await.map_err(|error| {
             allowed.failed();
-            match error.into() {
-                WriteError::Invalid(why) if shards.len() > 1 && why.starts_with(TOO_NEW) => {
-                    Refusal::CrossSlot
-                }
-                error => error.into(),
-            }
+            Into::<WriteError>::into(error).into()
         })
     }
 

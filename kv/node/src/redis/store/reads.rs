@@ -1,67 +1,127 @@
-//! Serves consecutive reads of a connection at one moment, so that none overtakes another.
+//! Consecutive reads of a connection. None overtakes another.
 //!
-//! The reads of one shard are one request. With several shards, each request also gets the versions
-//! of its keys, and a second round asks for those again. Keys whose versions are equal were as they
-//! were read at every moment between the rounds.
+//! Those of one group join the query that all connections share, which answers them in their order.
+//! One that the query leaves open is asked again alone: it may wait for a lock, the disk or a move.
 
-use super::gets::MAX_GETS;
 use super::refusal::Refusal;
 use super::{Kind, Store, Unread, one_slot};
+use crate::redis::routing::To;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use futures_util::future::try_join_all;
-use kv_client::api::MAX_BATCH;
-use kv_client::slot;
+use futures_util::future::join_all;
+use kv_client::question::{Answered, Question};
+use kv_client::{Novelty, slot};
 use kv_redis::{Read, Reply};
-use std::collections::BTreeMap;
+use kv_thresholds::Threshold;
 use world::clock::timeout;
 
-/// Most bytes of a version in a reply.
-const VERSION_BYTES: usize = 32;
-
-/// The reads of one shard.
-#[derive(Default)]
-struct Part<'a> {
-    /// That of any of them.
-    slot: u32,
-    /// Each with its place among all.
-    reads: Vec<(usize, &'a Read)>,
-}
-
-impl Part<'_> {
-    fn keys(&self) -> Vec<Bytes> {
-        let keys = self.reads.iter().flat_map(|(_, read)| read.key_list());
-        keys.cloned().collect()
-    }
-}
+/// Most reads of one connection in a query, after one has stayed open.
+const AFTER_OPEN: usize = 32;
+/// A pipeline that changes its group more than this many times `FewRuns` is read at one moment.
+const MANY_RUNS: usize = 4;
 
 impl Store {
-    /// Like [`Store::read`] for the first of these reads, as many as can be served at one moment.
-    /// None: the first has to be read alone. `has_failed` is set when another attempt would not
-    /// pay.
+    /// Like [`Store::read`] for the first of these reads, with replies that are not long. None: the
+    /// first has to be read alone. `has_failed` is set when another attempt at all would not pay.
     pub(in crate::redis) async fn read_some(
         &self,
         reads: &[Read],
-        (read_only, limit): (bool, usize),
+        read_only: bool,
         has_failed: &mut bool,
     ) -> Vec<Result<Reply, Unread>> {
-        let led = |read: &Read| match read {
-            Read::Get(key) => Some((self.led_shard(key)?, key.clone())),
+        let shards = self.port.shards.get().copied();
+        let shard = |read: &Read| {
+            let keys = read.key_list();
+            let slot = one_slot(keys.iter().copied())
+                .ok()
+                .filter(|_| !keys.is_empty());
+            Some(slot::shard_of(slot?, shards?))
+        };
+        let homes: Vec<ShardId> = reads.iter().map_while(shard).collect();
+        let group = |shard: &ShardId| {
+            (self.port.kind == Kind::Proxy).then(|| self.port.client.group_of(*shard))
+        };
+        let mut runs = homes.chunk_by(|a, b| a == b || group(a) == group(b));
+        let run = runs.next().unwrap_or_default();
+        let is_spread = !*has_failed && runs.nth(MANY_RUNS * Threshold::FewRuns.get()).is_some();
+        match run
+            .first()
+            .and_then(|home| self.queried_with(*home, read_only))
+        {
+            Some(to) if !is_spread => {
+                self.read_shared((to, run), reads, read_only, has_failed)
+                    .await
+            }
+            _ if *has_failed || reads.len() == 1 => Vec::new(),
+            _ => Box::pin(self.read_at_one_moment(reads, read_only, has_failed)).await,
+        }
+    }
+
+    /// Where a read of a shard may share a query.
+    fn queried_with(&self, shard: ShardId, read_only: bool) -> Option<To> {
+        let (to, _) = self.shared_with(shard, read_only)?;
+        let is_old =
+            matches!(to, To::Group(group) if !self.port.client.may_have(group, Novelty::Questions));
+        (!is_old).then_some(to)
+    }
+
+    /// The first reads, which have these shards, up to one that the query leaves open.
+    async fn read_shared(
+        &self,
+        (to, homes): (To, &[ShardId]),
+        reads: &[Read],
+        read_only: bool,
+        has_failed: &mut bool,
+    ) -> Vec<Result<Reply, Unread>> {
+        let most = if *has_failed { AFTER_OPEN } else { homes.len() };
+        let question = |(shard, read): (&ShardId, &Read)| Question::Read(*shard, read.clone());
+        let questions = homes.iter().zip(reads).take(most).map(question).collect();
+        let answers = self
+            .port
+            .routing
+            .queries
+            .ask((to, homes[0]), questions)
+            .await;
+        let reply = |answered| match answered {
+            Answered::Reply(reply) => Some(Ok(reply)),
+            Answered::Long(bytes) => Some(Err(Unread::Long(bytes as usize))),
             _ => None,
         };
-        let gets: Vec<_> = reads.iter().take(MAX_GETS).map_while(led).collect();
-        if gets.len() == reads.len().min(MAX_GETS) {
-            return self.get_some(&gets, (read_only, limit), has_failed).await;
+        let mut replies: Vec<_> = answers.into_iter().map(reply).collect();
+        if let Some(first) = replies.iter().position(Option::is_none) {
+            world::mark!("read: one of a shared query is asked again alone");
+            let open = replies
+                .iter()
+                .zip(reads)
+                .filter(|(reply, _)| reply.is_none());
+            // Only the first counts. The others have their blocks loaded for the next query.
+            let wanted = if std::mem::replace(has_failed, true) {
+                1
+            } else {
+                AFTER_OPEN
+            };
+            let limit = Threshold::LongReply.get();
+            let again = |(_, read): (_, &Read)| self.read(read.clone(), read_only, limit);
+            let again: Vec<_> = open.take(wanted).map(again).collect();
+            replies.truncate(first);
+            replies.push(join_all(again).await.into_iter().next());
         }
-        if *has_failed || reads.len() == 1 {
-            return Vec::new();
-        }
+        replies.into_iter().flatten().collect()
+    }
+
+    async fn read_at_one_moment(
+        &self,
+        reads: &[Read],
+        read_only: bool,
+        has_failed: &mut bool,
+    ) -> Vec<Result<Reply, Unread>> {
         // Most of the time stays for reading them alone: one shard may be down, and others not.
+        let limit = Threshold::LongReply.get();
         let together = timeout(
             self.timeout() / 4,
             self.read_together(reads, read_only, limit),
         );
-        let (replies, tried) = Box::pin(together)
+        let (replies, tried) = together
             .await
             .ok()
             .flatten()
@@ -74,55 +134,32 @@ impl Store {
         replies.into_iter().map(within).collect()
     }
 
-    /// The replies to the first reads, and the number of those that were tried. `None`: a shard
-    /// has refused its part.
-    async fn read_together(
+    /// Whether a key may exist. A locked one may.
+    pub(in crate::redis) async fn probe(
         &self,
-        reads: &[Read],
+        key: &Bytes,
         read_only: bool,
-        limit: usize,
-    ) -> Option<(Vec<Reply>, usize)> {
-        let parts = divide(reads, self.shards().await.ok()?);
-        let tried = parts.iter().map(|part| part.reads.len()).sum();
-        if tried < 2 {
-            return Some((Vec::new(), 0));
-        }
-        let ask = async |part: &Part<'_>, with_reads: bool, with_versions: bool| {
-            let own = part.reads.iter().filter(|_| with_reads);
-            let mut asked: Vec<Read> = own.map(|(_, read)| (*read).clone()).collect();
-            let (keys, most) = (part.keys(), limit * asked.len());
-            let most = most + VERSION_BYTES * (keys.len() + 1);
-            asked.extend(with_versions.then_some(Read::Watch(keys)));
-            let count = asked.len();
-            match self.read_in(part.slot, asked, read_only, most).await {
-                Ok(Ok(Ok(replies))) if replies.len() == count => Ok(replies),
-                _ => Err(()),
+    ) -> Result<bool, Reply> {
+        let shard = slot::shard(key, self.shards().await?);
+        let answered = match self.queried_with(shard, read_only) {
+            Some(to) => {
+                let question = Question::Probe(shard, key.clone());
+                self.port
+                    .routing
+                    .queries
+                    .ask_one((to, shard), question)
+                    .await
             }
+            None => Answered::Open,
         };
-        if let [only] = &parts[..] {
-            return Some((ask(only, true, false).await.ok()?, tried));
+        let found = match answered {
+            Answered::Reply(reply) => Ok(reply),
+            _ => Box::pin(self.read(Read::Exists(vec![key.clone()]), read_only, usize::MAX)).await,
+        };
+        match found {
+            Ok(error @ Reply::Error(_)) | Err(Unread::Error(error)) => Err(error),
+            found => Ok(!matches!(found, Ok(Reply::Integer(0)))),
         }
-        world::mark!("read: a pipeline reads several shards at one moment");
-        let first: Vec<_> = parts.iter().map(|part| ask(part, true, true)).collect();
-        let first = try_join_all(first).await.ok()?;
-        let second: Vec<_> = parts.iter().map(|part| ask(part, false, true)).collect();
-        let second = try_join_all(second).await.ok()?;
-        let mut all = vec![None; tried];
-        for ((part, mut replies), mut again) in parts.iter().zip(first).zip(second) {
-            let (Reply::Array(before), Reply::Array(after)) = (replies.pop()?, again.pop()?) else {
-                return None;
-            };
-            // Below level 3 an absent key has no version.
-            let is_same = |(before, after): (Reply, Reply)| before == after && after != Reply::Null;
-            let mut same = before.into_iter().zip(after).map(is_same);
-            for ((place, read), reply) in part.reads.iter().zip(replies) {
-                let keys = read.key_list().len();
-                let holds = same.by_ref().take(keys).filter(|same| *same).count() == keys;
-                // The first took effect in the first round, and so before the others.
-                all[*place] = (holds || *place == 0).then_some(reply);
-            }
-        }
-        Some((all.into_iter().map_while(|reply| reply).collect(), tried))
     }
 
     /// Carries out reads of the shard that has a slot, at one moment. Returns their replies, or the
@@ -137,36 +174,10 @@ impl Store {
         let (shard, limit) = (slot::shard_of(slot, self.shards().await?), limit as u64);
         Ok(match self.port.kind {
             Kind::Cluster => {
-                let own = self.own_group(slot, shard)?;
+                let own = self.told(self.own_group(slot, shard))?;
                 own.read(reads, read_only, limit).await
             }
             Kind::Proxy => self.any_group().read(shard, reads, limit).await,
         })
     }
-}
-
-/// Divides the first reads among their shards, up to one that is not of a single slot.
-fn divide(reads: &[Read], shards: u32) -> Vec<Part<'_>> {
-    let mut keys = 0;
-    let home = |read: &Read| {
-        let own = read.key_list();
-        keys += own.len();
-        let fits = !own.is_empty() && keys < MAX_BATCH;
-        let slot = one_slot(own).ok().filter(|_| fits)?;
-        Some((slot::shard_of(slot, shards), slot))
-    };
-    let homes: Vec<(ShardId, u32)> = reads.iter().map_while(home).collect();
-    let mut runs = homes.chunk_by(|a, b| a.0 == b.0);
-    // Two runs, one after the other, take no longer than two rounds.
-    let homes = match (runs.next(), runs.nth(1)) {
-        (Some(first), None) => first,
-        _ => &homes,
-    };
-    let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
-    for (place, (read, (shard, slot))) in reads.iter().zip(homes).enumerate() {
-        let part = parts.entry(*shard).or_default();
-        part.slot = *slot;
-        part.reads.push((place, read));
-    }
-    parts.into_values().collect()
 }

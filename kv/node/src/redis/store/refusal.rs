@@ -4,14 +4,23 @@
 //! the command again. Only a command that had no effect may get one of these.
 
 use super::kind::Kind;
+use crate::redis::routing::NOT_COMMITTED;
+use bytes::Bytes;
 use kv_client::WriteError;
 use kv_client::api::Response;
+use kv_client::execute::HEAVY;
+use kv_client::route::Stop;
 use kv_redis::Reply;
 
 /// Why a command has no result. All but [`Refusal::Unknown`] say that it had no effect.
+#[derive(Clone)]
 pub(super) enum Refusal {
     /// It exceeds a limit, or cannot be understood.
     Invalid(String),
+    /// The feature level of a group is too low for it.
+    TooNew(String),
+    /// It is too much work for a group's own turn.
+    Heavy,
     /// Its keys are in several slots.
     CrossSlot,
     /// A disk is nearly full.
@@ -34,7 +43,8 @@ impl Refusal {
     /// The error that a client of a port gets.
     pub(super) fn reply(self, kind: Kind) -> Reply {
         Reply::Error(match self {
-            Refusal::Invalid(reason) => return Reply::error(reason),
+            Refusal::Invalid(reason) | Refusal::TooNew(reason) => return Reply::error(reason),
+            Refusal::Heavy => return Reply::error(HEAVY),
             Refusal::CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot".into(),
             Refusal::Full(reason) => format!("MISCONF {reason}"),
             Refusal::Busy => "TRYAGAIN The server is busy".into(),
@@ -60,6 +70,24 @@ impl Refusal {
         })
     }
 
+    /// Why its route has not taken the command, if another one may.
+    pub(super) fn stop(&self) -> Option<Stop> {
+        match self {
+            Refusal::Invalid(_) => Some(Stop::Limit),
+            Refusal::TooNew(_) => Some(Stop::TooNew),
+            Refusal::Heavy => Some(Stop::Heavy),
+            _ => None,
+        }
+    }
+
+    /// The same for a command with these keys. Below level 3 they must be in one slot.
+    pub(super) fn of<'a>(self, keys: impl IntoIterator<Item = &'a Bytes>) -> Refusal {
+        match self {
+            Refusal::TooNew(_) if keys.into_iter().nth(1).is_some() => Refusal::CrossSlot,
+            other => other,
+        }
+    }
+
     pub(super) fn unavailable(reason: impl ToString) -> Refusal {
         Refusal::Unavailable(reason.to_string())
     }
@@ -71,11 +99,9 @@ impl From<Response> for Refusal {
         match response {
             Response::Busy => Refusal::Busy,
             Response::Full(reason) => Refusal::Full(reason),
-            Response::Invalid(reason) => Refusal::Invalid(reason),
-            Response::Malformed(reason) => Refusal::Invalid(kv_client::older::refusal(&reason)),
-            Response::Unknown => {
-                Refusal::Unknown("the leader changed, or did not commit it in time".into())
-            }
+            Response::Invalid(reason) => WriteError::Invalid(reason).into(),
+            Response::Malformed(reason) => Refusal::TooNew(kv_client::older::refusal(&reason)),
+            Response::Unknown => Refusal::Unknown(NOT_COMMITTED.into()),
             other => Refusal::Invalid(format!("unexpected answer {other:?}")),
         }
     }
@@ -83,8 +109,13 @@ impl From<Response> for Refusal {
 
 impl From<WriteError> for Refusal {
     fn from(error: WriteError) -> Refusal {
+        let stop = error.stop();
         match error {
-            WriteError::Invalid(reason) => Refusal::Invalid(reason),
+            WriteError::Invalid(reason) => match stop {
+                Some(Stop::TooNew) => Refusal::TooNew(reason),
+                Some(Stop::Heavy) => Refusal::Heavy,
+                _ => Refusal::Invalid(reason),
+            },
             WriteError::Full(reason) => Refusal::Full(reason),
             WriteError::Unavailable(reason) => Refusal::Unavailable(reason),
             WriteError::Unknown(reason) => Refusal::Unknown(reason),

@@ -4,14 +4,13 @@ use super::KvService;
 use crate::server::measuring;
 use crate::server::proposer::Unfit;
 use crate::server::served::Served;
-use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::Response;
 use kv_machine::command::Command;
 use kv_machine::line::Intent;
 use kv_machine::query::{Answer, Query};
 use kv_redis::Deadline;
-use raft::measure::{Kind, Limit, Operation, Outcome, Stopwatch};
+use raft::measure::{Kind, Limit, Operation, Stopwatch};
 use raft::replica::{Charge, Class, FullDisk, ProposeError, ReadError};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -67,36 +66,9 @@ impl KvService {
     }
 
     /// Whether a deadline has passed for a leader whose log time is `log_ms`.
-    fn has_come(&self, deadline: Deadline, log_ms: u64) -> bool {
+    pub(super) fn has_come(&self, deadline: Deadline, log_ms: u64) -> bool {
         let has_come = |date| self.replica.time_of_day().is_some_and(|now| date <= now);
         deadline.log_ms <= log_ms || deadline.unix_ms.is_some_and(has_come)
-    }
-
-    /// Reads the values of several keys with one query, on a leader. Has the response to each GET
-    /// that needs nothing more: its reply, or the size of that if it is above `limit`.
-    pub(crate) async fn get_each(
-        &self,
-        keys: Vec<(ShardId, Bytes)>,
-        limit: u64,
-        deadline: Duration,
-    ) -> Vec<Option<Response>> {
-        let operation = Operation::begin(self.replica.measures(), None, Kind::Read, None);
-        let read = self.read(Query::Gets { keys, limit }, deadline, operation.watch());
-        let answers = match read.await {
-            Ok((Answer::Each(answers), _charge)) => answers,
-            _ => Vec::new(),
-        };
-        let log_ms = self.replica.log_time();
-        let holds = |deadline| log_ms.is_some_and(|log_ms| !self.has_come(deadline, log_ms));
-        let response = |answer| match answer? {
-            Answer::Timed(deadline, found @ (Response::Replies(_) | Response::Long(_))) => {
-                deadline.is_none_or(holds).then_some(found)
-            }
-            _ => None,
-        };
-        let responses: Vec<_> = answers.into_iter().map(response).collect();
-        operation.end_all(Outcome::Ok, responses.iter().flatten().count());
-        responses
     }
 
     pub(super) async fn read(

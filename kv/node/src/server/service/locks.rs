@@ -9,10 +9,10 @@ use ctrler_client::config::ShardId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kv_client::api::{Op, Response};
-use kv_client::step::{Obstacle, Step, Stepped};
-use kv_client::txn::{Call, TxnId, check_keys};
+use kv_client::step::{Locker, Obstacle, Step, Stepped};
+use kv_client::txn::{Call, Claim, TxnId, check_keys};
 use kv_machine::command::Command;
-use kv_machine::line::Intent;
+use kv_machine::line::{Intent, Place};
 use kv_machine::query::{Answer, Query};
 use kv_machine::reply::Reply;
 use kv_machine::write::is_flush;
@@ -62,18 +62,35 @@ impl KvService {
         watch: &Stopwatch,
     ) -> Served {
         let (line, grows) = (self.wakeup.line(), step.stores());
-        let mut place = match &*step {
-            Step::Begin(secret, claim) | Step::Lock(TxnId { secret, .. }, claim) => {
-                Some(line.join(
-                    (shard, *secret),
-                    claim.keys.keys().cloned().collect(),
-                    Intent::Lock,
-                ))
-            }
-            _ => None,
+        let join = |(shard, claim): (&ShardId, &Claim), secret| {
+            let (name, keys) = ((*shard, secret), claim.keys.keys().cloned().collect());
+            (
+                *shard,
+                line.is_kept(name),
+                line.join(name, keys, Intent::Lock),
+            )
         };
-        if place.take_if(|place| !place.is_first()).is_some() {
-            step = Arc::new(Step::Yield);
+        let mut places = match &*step {
+            Step::Begin(secret, claim) | Step::Lock(TxnId { secret, .. }, claim) => {
+                vec![join((&shard, claim), *secret)]
+            }
+            Step::LockAll(Locker::Begin(secret) | Locker::Lock(TxnId { secret, .. }), claims) => {
+                claims.iter().map(|one| join(one, *secret)).collect()
+            }
+            _ => Vec::new(),
+        };
+        // After its turn in one shard it passes the lines of the others. Else two might never meet
+        // with both their turns.
+        let has_waited = places.iter().any(|(_, is_kept, _)| *is_kept);
+        let is_behind = |(_, is_kept, place): &&(_, bool, Place<'_>)| {
+            *is_kept == has_waited && !place.is_first()
+        };
+        if let Some(&(behind, ..)) = places.iter().find(is_behind) {
+            places.clear();
+            step = Arc::new(match behind == shard {
+                true => Step::Yield,
+                false => Step::YieldIn(behind),
+            });
         }
         let (seq, awaited) = (Some(seq), line.keeps_places().then(|| step.clone()));
         let command = Cow::Owned(Command::Step { shard, seq, step });
@@ -180,6 +197,23 @@ impl KvService {
                 let command = Cow::Owned(Command::Notice { shard, id, notice });
                 self.write(command, false, deadline, watch).await
             }
+            Call::TellAll(notices) => {
+                let command = Cow::Owned(Command::Notices(notices));
+                self.write(command, false, deadline, watch).await
+            }
+            // As release 0.3.0, for which such a member stands in the simulation.
+            Call::Questions(_) | Call::Interest(_) | Call::Poll(_) if self.reads < 4 => {
+                Response::Malformed("a request that this version does not know".into()).into()
+            }
+            // A follower hears of changes later, and knows less of the time.
+            Call::Questions(_) | Call::Interest(_) | Call::Poll(_)
+                if !self.replica.is_elected() =>
+            {
+                self.not_the_leader().into()
+            }
+            Call::Questions(questions) => self.answer_each(questions, deadline, watch).await,
+            Call::Interest(interest) => self.take_interest(&interest).into(),
+            Call::Poll(poll) => self.poll_awaited(poll, deadline).await.into(),
         }
     }
 

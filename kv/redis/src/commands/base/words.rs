@@ -119,6 +119,16 @@ impl Words {
         words
     }
 
+    /// The same command with fewer keys, which stand together. `is_counted`: behind their number.
+    pub(crate) fn with_first_keys(&self, count: usize, is_counted: bool) -> Option<Words> {
+        let (mut sent, places) = (self.sent().clone(), &self.0.places);
+        sent.words.drain(*places.get(count)?..=*places.last()?);
+        if is_counted {
+            sent.words[places[0] - 1] = count.to_string().into();
+        }
+        Words::new(&self.0.executor, sent)
+    }
+
     /// Its reply if no key exists.
     pub(crate) fn without_keys(&self) -> Reply {
         let Ok(reply) = writing(&mut Memory::default(), |db| self.run(db));

@@ -31,7 +31,7 @@ pub(in crate::redis::scripts) fn share(keys: &mut Scratch, limits: &Limits, code
     })
 }
 
-impl Shelf<'_> {
+impl Shelf<'_, '_> {
     /// Stores the number of flushes, which was `last`.
     pub(super) fn count_flush(&mut self, last: Reply) -> Result<(), Reply> {
         let last = match last {

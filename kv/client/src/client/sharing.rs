@@ -1,0 +1,64 @@
+//! For Holdfast's own servers: what they need to send one request per group, for many commands.
+
+use super::Client;
+use crate::error::WriteError;
+use crate::route::Stop;
+use crate::router::Novelty;
+use crate::step::Stepped;
+use crate::txn::{Addressed, Call};
+use ctrler_client::config::{GroupId, ShardId};
+use futures_util::future::join_all;
+use world::clock::now;
+
+#[doc(hidden)]
+impl Client {
+    /// The group that seems to serve a shard.
+    pub fn group_of(&self, shard: ShardId) -> Option<GroupId> {
+        self.inner.router.group_of(shard)
+    }
+
+    /// Whether a group may have something: it has not refused that lately.
+    pub fn may_have(&self, group: GroupId, novelty: Novelty) -> bool {
+        self.inner.router.may_have(group, novelty)
+    }
+
+    /// The result of a request that needs a novelty. `None`: the group lacks that.
+    pub fn if_it_has<T>(
+        &self,
+        group: GroupId,
+        novelty: Novelty,
+        result: Result<T, impl Into<WriteError>>,
+    ) -> Option<Result<T, WriteError>> {
+        let result = result.map_err(Into::into);
+        if result
+            .as_ref()
+            .is_err_and(|error| error.stop() == Some(Stop::TooNew))
+        {
+            self.inner.router.lacks(group, novelty);
+            return None;
+        }
+        Some(result)
+    }
+
+    /// Sends notices for shards that seem to be of one group, in one entry if it can. Returns which
+    /// of them are confirmed from a log.
+    pub async fn tell_all(&self, notices: Vec<Addressed>) -> Vec<bool> {
+        let (mut confirmed, deadline) = (Vec::new(), now() + self.timeout);
+        if let [(first, ..), _, ..] = notices[..]
+            && let Some(group) = self.group_of(first)
+            && self.may_have(group, Novelty::Level4)
+        {
+            let told = self.call(first, Call::TellAll(notices.clone())).await;
+            if let Some(Ok(Stepped::Confirmed(all))) = self.if_it_has(group, Novelty::Level4, told)
+            {
+                confirmed = all;
+            }
+        }
+        confirmed.resize(notices.len(), false);
+        let client = &self.until(deadline);
+        let alone = |((shard, id, notice), is_confirmed): (Addressed, bool)| async move {
+            is_confirmed || client.call(shard, Call::Tell(id, notice)).await == Ok(Stepped::Done)
+        };
+        join_all(notices.into_iter().zip(confirmed).map(alone)).await
+    }
+}

@@ -1,0 +1,157 @@
+//! Chooses how work reaches the log, and what follows when that way does not take it. Pure.
+//!
+//! Nothing here is about safety: after each [`Stop`] the work has had no effect. An unknown outcome
+//! is no stop, and is never tried again under another number.
+
+use crate::step::Obstacle;
+use ctrler_client::config::ShardId;
+use kv_thresholds::Threshold;
+
+/// A way to the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// In the entry that all writes of a turn share, for one group.
+    Shared,
+    /// In an entry of its own, in the session of its own shard.
+    Alone,
+    /// As a write of feature level 2, which has neither steps nor locks.
+    Older,
+    /// The group's leader runs it on its rows. Its effects then go into a shared entry.
+    Leader,
+    /// Under locks, in one transaction with others that want the same keys.
+    Locks,
+    /// As one write for each shard, and so not atomically.
+    Parts,
+}
+
+/// Where the keys of some work seem to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Span {
+    /// In one shard.
+    Shard,
+    /// In several shards of one group.
+    Group,
+    /// In several groups.
+    Groups,
+}
+
+/// What some work is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A write with a short reply.
+    Write,
+    /// One that may return a long value. In a shared entry, the session could not keep all replies.
+    WriteWithValue,
+    /// A `DEL`, which may be done in parts.
+    Delete,
+    /// Scripts, and the commands of their transaction.
+    Script,
+    /// Something else that only a coordinator can do.
+    Program,
+}
+
+/// One write, or one batch of programs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Work {
+    /// What it is.
+    pub kind: Kind,
+    /// Where its keys are.
+    pub span: Span,
+    /// Level 2 has no form of it.
+    pub needs_steps: bool,
+}
+
+/// What its sender knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct View {
+    /// The feature level that the group seems to have.
+    pub level: u32,
+    /// It sends through sessions, and so to any group. The cluster port has none.
+    pub has_sessions: bool,
+    /// It has others to share an entry with, and the time to fall back from that.
+    pub shares: bool,
+}
+
+/// Why a route has not taken some work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// Its entry had no room left for it.
+    Unreached,
+    /// Its shared entry was refused as a whole, perhaps for another one's sake.
+    Unshared,
+    /// A transaction has locked one of its keys in this shard.
+    Locked(ShardId),
+    /// One of its shards is served by another group.
+    Split,
+    /// It is too much work for the group's own turn.
+    Heavy,
+    /// A key has changed since it was read.
+    Changed,
+    /// The group's feature level is too low.
+    TooNew,
+    /// It exceeds a limit.
+    Limit,
+}
+
+impl From<Obstacle> for Stop {
+    fn from(obstacle: Obstacle) -> Stop {
+        match obstacle {
+            Obstacle::Split => Stop::Split,
+            Obstacle::Locked(shard) => Stop::Locked(shard),
+            Obstacle::Crowded | Obstacle::Heavy => Stop::Heavy,
+            Obstacle::Changed => Stop::Changed,
+        }
+    }
+}
+
+/// What follows a stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// It takes this route.
+    Take(Route),
+    /// It waits for its turn at its keys in this shard, and takes the same route again.
+    AfterTurn(ShardId),
+    /// Its sender gets an error.
+    Refuse,
+}
+
+/// The first route.
+pub fn route(work: Work, view: View) -> Route {
+    let is_older = view.level < 3 && (!view.has_sessions || !work.needs_steps);
+    match (work.kind, work.span) {
+        (Kind::Program, _) | (_, Span::Groups) => Route::Locks,
+        (Kind::Script, _) if view.level < 4 => Route::Locks,
+        (Kind::Script, _) => Route::Leader,
+        (_, Span::Shard) if is_older => Route::Older,
+        (Kind::Write | Kind::Delete, _) if view.shares && view.level >= 3 => Route::Shared,
+        _ => Route::Alone,
+    }
+}
+
+/// What follows the stop of a route. It is the work's `stops`-th for a lock or a change.
+pub fn next(tried: Route, stop: Stop, stops: usize, work: Work, view: View) -> Next {
+    use Route::{Alone, Leader, Locks, Older, Parts, Shared};
+    let is_patient = stops < Threshold::WriteTries.get();
+    match (tried, stop) {
+        (Shared | Leader, Stop::Unreached) => Next::Take(tried),
+        (Shared | Alone, Stop::Locked(shard)) if view.has_sessions && is_patient => {
+            Next::AfterTurn(shard)
+        }
+        // Without a session it waits in the leader's line by itself.
+        (Shared, Stop::Locked(_)) if view.has_sessions => Next::Take(Locks),
+        (Shared, _) => Next::Take(Alone),
+        (Leader, Stop::Changed) if is_patient => Next::Take(Leader),
+        (Leader, _) => Next::Take(Locks),
+        (Alone, Stop::TooNew) if work.span == Span::Shard => Next::Take(Older),
+        (Alone | Older, Stop::Locked(_) | Stop::Split | Stop::Heavy) => Next::Take(Locks),
+        (Alone | Locks, Stop::TooNew | Stop::Limit)
+            if work.kind == Kind::Delete && view.has_sessions =>
+        {
+            Next::Take(Parts)
+        }
+        (Alone | Older | Locks | Parts, _) => Next::Refuse,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,85 @@
+//! Takes back one write of several that share a copy. The cost follows the keys it has used.
+
+use super::{Key, Scratch};
+use crate::execute;
+use crate::op::{Op, Outcome};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Default)]
+pub(super) struct Undo {
+    /// The keys that the write has used, as they were before. `None`: the copy lacked it.
+    keys: BTreeMap<Bytes, Option<Key>>,
+    /// The numbers of the changes and notes of each part.
+    parts: BTreeMap<ShardId, (usize, usize)>,
+}
+
+impl Scratch<'_> {
+    /// Begins a write. [`Scratch::keep_write`] or [`Scratch::undo_write`] ends it.
+    pub fn begin_write(&mut self) {
+        let parts = self.parts.iter();
+        let lengths = parts.map(|(shard, part)| (*shard, (part.changes.len(), part.notes.len())));
+        self.undo = Some(Undo {
+            keys: BTreeMap::new(),
+            parts: lengths.filter(|(_, lengths)| *lengths != (0, 0)).collect(),
+        });
+    }
+
+    /// Executes one of several writes. If an outcome fails, it has changed nothing.
+    pub fn run_write(&mut self, ops: &[Op]) -> Vec<Outcome> {
+        self.begin_write();
+        self.adds |= ops.iter().any(Op::adds);
+        let Ok(outcomes) = execute::all(self, ops);
+        if outcomes.iter().any(Outcome::fails) {
+            self.scout(ops);
+            self.undo_write();
+            return outcomes;
+        }
+        let too_large = |limit| execute::failed(ops.len(), 0, Outcome::TooLarge(limit));
+        self.keep_write().map_or_else(too_large, |_| outcomes)
+    }
+
+    pub(super) fn note_use(&mut self, name: &Bytes) {
+        if let Some(undo) = self
+            .undo
+            .as_mut()
+            .filter(|undo| !undo.keys.contains_key(name))
+        {
+            undo.keys.insert(name.clone(), self.keys.get(name).cloned());
+        }
+    }
+
+    /// Lets the write stand, with [`Scratch::end_write`]. Returns the keys that it has used.
+    ///
+    /// # Errors
+    /// The reason names a limit. The write is undone.
+    pub fn keep_write(&mut self) -> Result<Vec<Bytes>, String> {
+        let used = self.undo.iter().flat_map(|undo| undo.keys.keys().cloned());
+        let used: Vec<Bytes> = used.collect();
+        let ended = self.end_write(used.iter());
+        match ended {
+            Ok(()) => self.undo = None,
+            Err(_) => self.undo_write(),
+        }
+        ended.map(|()| used)
+    }
+
+    /// Undoes the changes of the write. What was lacked and spent stays.
+    pub fn undo_write(&mut self) {
+        let Some(undo) = self.undo.take() else {
+            return;
+        };
+        for (name, before) in undo.keys {
+            match before {
+                Some(key) => self.keys.insert(name, key),
+                None => self.keys.remove(&name),
+            };
+        }
+        for (shard, part) in &mut self.parts {
+            let (changes, notes) = undo.parts.get(shard).copied().unwrap_or_default();
+            part.changes.truncate(changes);
+            part.notes.truncate(notes);
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Answers the [questions](kv_client::question) of many connections in one query.
+
+use super::machine::KvMachine;
+use crate::features::keys::reading::within;
+use crate::formats::query::{Answer, Asked};
+use crate::formats::row::encoded_len;
+use kv_client::api::{Response, check_key, check_read};
+use kv_client::question::{Answered, Question};
+use kv_client::step::Obstacle;
+use kv_redis::{Deadline, Read, Reply};
+use kv_thresholds::Threshold;
+use raft::store::{Rows, StoreError};
+use std::slice::from_ref;
+use world::clock::{Duration, now};
+
+/// A query takes no further question after this long: entries and ticks wait meanwhile.
+const TURN: Duration = Duration::from_millis(5);
+
+/// An answer, and the deadline until which it holds.
+type Timed = (Option<Deadline>, Answered);
+
+impl KvMachine {
+    /// Answers the first questions, at least one. One that would hold up the others stays open.
+    pub(super) fn answer_each(
+        &self,
+        rows: &Rows,
+        now_ms: u64,
+        asked: &Asked,
+    ) -> Result<Answer, StoreError> {
+        let (questions, limit) = (&asked.questions.all, asked.questions.limit);
+        let (began, mut bytes, mut programs) = (now(), 0, asked.programs.iter());
+        let mut answers = Vec::with_capacity(questions.len());
+        for question in questions {
+            let answer = match question {
+                Question::Read(_, read) if check_read(from_ref(read)).is_err() => Ok(open()),
+                Question::Read(shard, read) => {
+                    let respond = |replies| within(replies, limit);
+                    let read =
+                        self.read_free(rows, now_ms, *shard, (from_ref(read), limit), respond);
+                    read.map(timed)
+                }
+                Question::Probe(_, key) if check_key(key).is_err() => Ok(open()),
+                Question::Probe(shard, key) => {
+                    let exists = (&[Read::Exists(vec![key.clone()])][..], limit);
+                    let read = self.read_free(rows, now_ms, *shard, exists, Response::Replies);
+                    read.map(|answer| match answer {
+                        Answer::Locked(_) => (None, Answered::Reply(Reply::Integer(1))),
+                        answer => timed(answer),
+                    })
+                }
+                Question::Programs(_) => match (programs.next(), asked.now) {
+                    (Some(Some(programs)), Some(now)) => {
+                        let (shards, feeds) = (&self.shards, &self.feeds);
+                        let ran =
+                            self.txns
+                                .run_programs(shards, feeds, rows, (now_ms, now), programs);
+                        ran.map(|answered| (None, answered))
+                    }
+                    (Some(None), _) => Ok((None, Answered::NoSource)),
+                    _ => Ok((None, Answered::Stopped(Obstacle::Heavy))),
+                },
+            };
+            let answer = match answer {
+                Err(error) if error.is_cold() && questions.len() > 1 => open(),
+                answer => answer?,
+            };
+            bytes += match &answer.1 {
+                Answered::Reply(reply) => reply.size(),
+                other => encoded_len(other),
+            };
+            answers.push(answer);
+            let is_quick = matches!(question, Question::Read(_, Read::Get(_)));
+            if bytes > Threshold::RunBytes.get() || !is_quick && began.elapsed() > TURN {
+                break;
+            }
+        }
+        Ok(Answer::Each(answers))
+    }
+}
+
+fn open() -> Timed {
+    (None, Answered::Open)
+}
+
+/// What the answer to a single read says.
+fn timed(answer: Answer) -> Timed {
+    match answer {
+        Answer::Timed(deadline, Response::Replies(mut replies)) => (
+            deadline,
+            replies.pop().map_or(Answered::Open, Answered::Reply),
+        ),
+        Answer::Timed(deadline, Response::Long(bytes)) => (deadline, Answered::Long(bytes)),
+        _ => open(),
+    }
+}

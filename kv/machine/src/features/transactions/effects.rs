@@ -1,0 +1,110 @@
+//! Commits what scripts have done on a copy, if their keys are as they were. It takes no locks.
+
+use super::Transactions;
+use super::values::{look_at_key, store_part};
+use crate::features::feeds::Feeds;
+use crate::features::keys::Keys;
+use crate::features::keys::view::View;
+use crate::features::quota::Space;
+use crate::features::shards::Shards;
+use bytes::Bytes;
+use kv_client::api::MAX_FOUND_BYTES;
+use kv_client::feed::TransactionId;
+use kv_client::slot;
+use kv_client::step::{Obstacle, Ran};
+use kv_client::txn::effects::Effects;
+use kv_client::txn::{Found, Part};
+use raft::LogPosition;
+use raft::store::{Rows, StoreError};
+use std::borrow::Cow;
+
+impl Transactions {
+    /// Stores all the effects, or none. At a limit it is `Crowded`: a coordinator knows what to do.
+    pub(crate) fn take_effects(
+        &self,
+        shards: &Shards,
+        keys: &mut Keys,
+        feeds: &mut Feeds,
+        space: &Space,
+        rows: &mut Rows,
+        (at, effects): (LogPosition, &Effects),
+    ) -> Result<Ran, StoreError> {
+        let stopped = |obstacle| Ok((Vec::new(), Some(obstacle)));
+        let found = match self.find_again(shards, feeds, rows, at, effects)? {
+            Ok(found) => found,
+            Err(obstacle) => return stopped(obstacle),
+        };
+        if !effects.parts.keys().all(|shard| shards.serves(*shard)) {
+            return stopped(Obstacle::Split);
+        }
+        let stored = effects.parts.values().filter(|part| part.stores());
+        let lacks = |bytes| space.lacks_space_to(rows, shards.level(), bytes, effects.adds);
+        let bytes = stored.map(|part| part.bytes() as u64).reduce(|a, b| a + b);
+        if bytes.and_then(lacks).is_some() {
+            return stopped(Obstacle::Crowded);
+        }
+        let mut first = None;
+        for (&shard, part) in &effects.parts {
+            let target = shards.target_at(shard, at);
+            let version = target.change;
+            let id = *first.get_or_insert(TransactionId { shard, version });
+            let part = with_exact_deadlines(part, effects, &found);
+            let holds = |key: &Bytes| {
+                effects.place_of(key).is_some() && slot::shard(key, shards.total()) == shard
+            };
+            store_part(keys, feeds, rows, target, (id, &part), holds)?;
+            shards.observe_execute(at, shard);
+        }
+        Ok((vec![Ok(Vec::new())], None))
+    }
+
+    /// The keys as they are now, if they are free, here, and as they were seen.
+    fn find_again(
+        &self,
+        shards: &Shards,
+        feeds: &Feeds,
+        rows: &Rows,
+        at: LogPosition,
+        effects: &Effects,
+    ) -> Result<Result<Vec<Found>, Obstacle>, StoreError> {
+        let (mut all, mut bytes) = (Vec::with_capacity(effects.seen.len()), 0);
+        for seen in &effects.seen {
+            let shard = slot::shard(&seen.key, shards.total());
+            if let Some(obstacle) = self.obstacle(shards, shard, [&seen.key].into_iter()) {
+                return Ok(Err(obstacle));
+            }
+            let (hearers, target) = (feeds.report(shard).hearers, shards.target_at(shard, at));
+            let found = match look_at_key(&mut View::of(rows, target), hearers, &seen.key, None) {
+                Ok(found) => found,
+                Err(failure) => return failure.limit().map(|_| Err(Obstacle::Crowded)),
+            };
+            if found.version != seen.version
+                || (found.audience, hearers.classes()) != (seen.audience, seen.classes)
+            {
+                world::mark!("script: a key has changed since the leader ran it");
+                return Ok(Err(Obstacle::Changed));
+            }
+            bytes += found.len as usize;
+            all.push(found);
+        }
+        // Changing a key reads its old value.
+        Ok((bytes <= MAX_FOUND_BYTES)
+            .then_some(all)
+            .ok_or(Obstacle::Crowded))
+    }
+}
+
+/// A part in which the deadlines that keys keep count from now, as the new ones do.
+fn with_exact_deadlines<'a>(part: &'a Part, effects: &Effects, found: &[Found]) -> Cow<'a, Part> {
+    let mut exact = Cow::Borrowed(part);
+    for (number, (key, change)) in part.changes.iter().enumerate() {
+        if let Some(place) = effects.place_of(key)
+            && change.expires() == effects.seen[place].kept
+            && let Some(left) = found[place].expires
+            && let Some(expires) = exact.to_mut().changes[number].1.expires_mut()
+        {
+            *expires = left;
+        }
+    }
+    exact
+}

@@ -1,0 +1,141 @@
+//! Runs programs beside the rows of this group. That is a read: their changes are only returned.
+
+use super::Transactions;
+use super::values::look_at_key;
+use crate::features::feeds::Feeds;
+use crate::features::keys::budget::Failure;
+use crate::features::keys::view::View;
+use crate::features::shards::Shards;
+use crate::formats::query::Programs;
+use crate::formats::target::Target;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::question::Answered;
+use kv_client::slot;
+use kv_client::step::Obstacle;
+use kv_client::txn::Found;
+use kv_client::txn::scratch::{Scratch, Source};
+use kv_redis::channels::Classes;
+use kv_redis::{Keyspace, Now};
+use kv_thresholds::Threshold;
+use raft::store::{Rows, StoreError};
+use std::sync::Mutex;
+use world::sync::lock;
+
+/// The keys of the group at the leader's time, which is ahead of the state's.
+struct Here<'a> {
+    txns: &'a Transactions,
+    shards: &'a Shards,
+    feeds: &'a Feeds,
+    rows: &'a Rows,
+    state_ms: u64,
+    now: Now,
+    trouble: Mutex<Trouble>,
+}
+
+#[derive(Default)]
+struct Trouble {
+    obstacle: Option<Obstacle>,
+    error: Option<StoreError>,
+    /// A key has expired by the leader's time alone. Under the next leader it could come back.
+    is_ahead: bool,
+}
+
+impl Here<'_> {
+    fn target(&self, shard: ShardId) -> Target {
+        let here = &self.shards[shard];
+        let mut target = self
+            .shards
+            .target(shard, here, here.time(self.now.log_ms), 0);
+        target.now.unix_ms = self.now.unix_ms;
+        target
+    }
+
+    fn find(&self, shard: ShardId, key: &Bytes) -> Result<(Classes, Found), Failure> {
+        let (hearers, room) = (
+            self.feeds.report(shard).hearers,
+            Threshold::HeavyBytes.get(),
+        );
+        let mut view = View::of(self.rows, self.target(shard));
+        let found = look_at_key(&mut view, hearers, key, Some(room as u64))?;
+        let here = &self.shards[shard];
+        let state = self.shards.target(shard, here, here.time(self.state_ms), 0);
+        if !found.exists() && view.lives_at(key, state.now)? {
+            world::mark!("script: a key has expired since the last command");
+            lock(&self.trouble).is_ahead = true;
+        }
+        Ok((hearers.classes(), found))
+    }
+
+    fn noting<T>(&self, result: Result<T, Failure>) -> Option<T> {
+        let note = |failure: Failure| {
+            let mut trouble = lock(&self.trouble);
+            trouble.error = trouble.error.take().or(failure.limit().err());
+        };
+        result.map_err(note).ok()
+    }
+}
+
+impl Source for Here<'_> {
+    fn key(&self, key: &Bytes) -> Option<(ShardId, Classes, Found)> {
+        let shard = slot::shard(key, self.shards.total().max(1));
+        let obstacle = match self.shards.served_for_read(shard) {
+            Ok(_) => self.txns.obstacle(self.shards, shard, [key].into_iter()),
+            Err(_) => Some(Obstacle::Split),
+        };
+        if let Some(obstacle) = obstacle {
+            lock(&self.trouble).obstacle.get_or_insert(obstacle);
+            return None;
+        }
+        let (classes, found) = self.noting(self.find(shard, key))?;
+        Some((shard, classes, found))
+    }
+
+    fn page(&self, shard: ShardId, key: &Bytes, number: u64) -> Option<Option<Bytes>> {
+        self.noting(View::of(self.rows, self.target(shard)).page(key, number))
+    }
+}
+
+impl Transactions {
+    /// The answer to [`kv_client::question::Question::Programs`]. `state_ms` is the log time of the
+    /// state, and `now` the leader's time.
+    pub(crate) fn run_programs(
+        &self,
+        shards: &Shards,
+        feeds: &Feeds,
+        rows: &Rows,
+        (state_ms, now): (u64, Now),
+        programs: &Programs,
+    ) -> Result<Answered, StoreError> {
+        let now = Now {
+            log_ms: now.log_ms.max(state_ms),
+            unix_ms: now.unix_ms.max(shards.unix_ms()),
+        };
+        let (txns, trouble) = (self, Mutex::default());
+        let here = Here {
+            txns,
+            shards,
+            feeds,
+            rows,
+            state_ms,
+            now,
+            trouble,
+        };
+        let mut scratch = Scratch::of(&here, shards.level(), now.unix_ms);
+        let outcomes = (programs.0)(&mut scratch);
+        let effects = scratch.into_effects();
+        let trouble = std::mem::take(&mut *lock(&here.trouble));
+        if let Some(error) = trouble.error {
+            return Err(error);
+        } else if outcomes.is_empty() {
+            return Ok(Answered::Stopped(
+                trouble.obstacle.unwrap_or(Obstacle::Heavy),
+            ));
+        }
+        let needs_entry = trouble.is_ahead || !effects.parts.is_empty();
+        Ok(Answered::Computed(
+            outcomes,
+            needs_entry.then(|| effects.into()),
+        ))
+    }
+}

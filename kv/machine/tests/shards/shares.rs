@@ -1,0 +1,165 @@
+//! The steps of level 4: shared entries, the effects of scripts, and locks in several shards.
+
+use super::cluster::done;
+use super::group::Group;
+use bytes::Bytes;
+use kv_client::api::{Op, Outcome, Request, Response};
+use kv_client::step::{Batch, Locker, Obstacle, Share, Step, Stepped};
+use kv_client::txn::effects::{Effects, Seen};
+use kv_client::txn::{ABSENT, Change, Claims, Part, Parts, TxnId, claims};
+use kv_machine::command::{Command, Enter};
+use kv_machine::query::Query;
+use kv_machine::state::to_runs;
+
+/// A group that has the first two of three shards.
+fn group() -> Group {
+    let mut group = Group::new(1, 1, 0);
+    group.set(4, usize::MAX);
+    let (num, owners) = (1, to_runs(&[Some(1), Some(1), Some(2)]));
+    let uids = vec![(1, 1), (2, 2)];
+    done(&mut group, &Command::Enter(Enter { num, owners, uids }));
+    group
+}
+
+fn key(shard: u32) -> Bytes {
+    super::steps::key(shard, 3, 0)
+}
+
+fn step(group: &mut Group, shard: u32, step: Step) -> Stepped {
+    let (seq, step) = (None, step.into());
+    match postcard::from_bytes(&group.commit(&Command::Step { shard, seq, step }, 1)) {
+        Ok(Response::Stepped(stepped)) => stepped,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn append(shard: u32) -> Op {
+    let (key, value) = (key(shard), "x".into());
+    Op::Append { key, value }
+}
+
+fn claim(shards: &[u32]) -> Claims {
+    claims(&Vec::from_iter(shards.iter().copied().map(append)), 3)
+}
+
+fn begin(group: &mut Group, shards: &[u32]) -> Result<TxnId, Stepped> {
+    match step(
+        group,
+        shards[0],
+        Step::LockAll(Locker::Begin(7), claim(shards)),
+    ) {
+        Stepped::GrantedAll(id, looks) if looks.keys().eq(shards) => Ok(id),
+        other => Err(other),
+    }
+}
+
+fn set(shards: &[u32]) -> Parts {
+    let part = |shard| Part {
+        changes: vec![(key(shard), Change::Set("set".into(), None))],
+        notes: Vec::new(),
+    };
+    shards
+        .iter()
+        .map(|shard| (*shard, part(*shard).into()))
+        .collect()
+}
+
+fn value(group: &mut Group, shard: u32) -> Response {
+    group.serve(
+        Request::Get {
+            shard,
+            key: key(shard),
+        },
+        1,
+    )
+}
+
+#[test]
+fn an_obstacle_stops_only_its_own_share() {
+    let mut group = group();
+    begin(&mut group, &[1]).expect("it is free");
+    let run =
+        |shards: &[u32]| Share::Run(shards.iter().map(|of| Batch(vec![append(*of)])).collect());
+    let written = |len| Ok(vec![Outcome::Written { len }]);
+    assert_eq!(
+        step(
+            &mut group,
+            0,
+            Step::Shared(vec![run(&[0, 1, 0]), run(&[2]), run(&[0])])
+        ),
+        Stepped::Shared(vec![
+            (vec![written(1)], Some(Obstacle::Locked(1))),
+            (vec![], Some(Obstacle::Split)),
+            (vec![written(2)], None),
+        ])
+    );
+}
+
+#[test]
+fn effects_wait_for_locks_and_change_only_keys_that_they_have_seen() {
+    let effects = |seen: u32, changed: &[u32]| {
+        let seen = vec![Seen {
+            key: key(seen),
+            version: ABSENT,
+            kept: None,
+            audience: Default::default(),
+            classes: Default::default(),
+        }];
+        Share::Effects(Box::new(Effects {
+            seen,
+            parts: set(changed),
+            adds: true,
+        }))
+    };
+    let mut group = group();
+    begin(&mut group, &[1]).expect("it is free");
+    let shares = vec![
+        effects(1, &[1]),
+        effects(0, &[0, 2]),
+        effects(0, &[0, 1]),
+        effects(0, &[0]),
+    ];
+    let stopped = |obstacle| (Vec::new(), Some(obstacle));
+    assert_eq!(
+        step(&mut group, 0, Step::Shared(shares)),
+        Stepped::Shared(vec![
+            stopped(Obstacle::Locked(1)),
+            stopped(Obstacle::Split),
+            (vec![Ok(Vec::new())], None),
+            stopped(Obstacle::Changed),
+        ])
+    );
+    assert_eq!(value(&mut group, 0), Response::Value(Some("set".into())));
+    assert_eq!(group.page().shards[1].keys, 0);
+}
+
+#[test]
+fn a_step_locks_all_its_shards_or_none() {
+    let mut group = group();
+    assert_eq!(
+        begin(&mut group, &[0, 2]),
+        Err(Stepped::Stopped(Obstacle::Split))
+    );
+    begin(&mut group, &[1]).expect("it is free");
+    assert_eq!(
+        begin(&mut group, &[0, 1]),
+        Err(Stepped::Stopped(Obstacle::Locked(1)))
+    );
+    begin(&mut group, &[0]).expect("it is still free");
+}
+
+#[test]
+fn a_commit_finishes_in_its_group_and_keeps_a_record_only_for_the_others() {
+    for shards in [&[0, 1][..], &[0, 1, 2]] {
+        let mut group = group();
+        let id = begin(&mut group, &[0, 1]).expect("they are free");
+        let (parts, adds) = (set(shards), true);
+        assert_eq!(
+            step(&mut group, 0, Step::CommitAll { id, parts, adds }),
+            Stepped::Done
+        );
+        assert_eq!(value(&mut group, 1), Response::Value(Some("set".into())));
+        let kept: Option<Parts> = group.ask(&Query::Parts(id));
+        assert_eq!(kept, (shards.len() > 2).then(|| set(&[2])));
+    }
+}

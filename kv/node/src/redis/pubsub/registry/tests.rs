@@ -1,0 +1,103 @@
+use super::*;
+use std::task::{Context, Waker};
+
+fn channel(name: impl Into<Bytes>) -> Vec<Filter> {
+    vec![Filter {
+        kind: Kind::Channel,
+        name: name.into(),
+    }]
+}
+
+fn publish(registry: &mut Registry, payload: impl Into<Bytes>) {
+    let message = Message {
+        channel: "c".into(),
+        payload: payload.into(),
+        sharded: false,
+    };
+    registry.take_in(vec![(0, 0, Entry::Published(message, "c".into()))]);
+}
+
+fn confirm(registry: &mut Registry) {
+    registry.take_in(vec![(0, 0, Entry::Listening(registry.last))]);
+}
+
+fn is_open(mailbox: &Mailbox) -> bool {
+    mailbox.is_open(&Context::from_waker(Waker::noop()))
+}
+
+#[test]
+fn a_subscriber_gets_the_messages_between_its_two_changes() {
+    let mut registry = Registry::default();
+    let mailbox = registry.mailbox();
+    let mut joined = registry.join(&mailbox, channel("c"), 1).unwrap();
+    publish(&mut registry, "early");
+    assert!(joined.try_recv().is_err());
+    confirm(&mut registry);
+    assert_eq!(joined.try_recv(), Ok(Ok(())));
+    drop(registry.leave(&mailbox, channel("c")));
+    publish(&mut registry, "counted");
+    let next = Message {
+        channel: "c".into(),
+        payload: "".into(),
+        sharded: false,
+    };
+    let [joined, left] = registry.last_changes(&next);
+    assert!(!registry.lacks(&next, joined) && registry.lacks(&next, left));
+    confirm(&mut registry);
+    assert!(registry.is_settled() && !registry.lacks(&next, left));
+    publish(&mut registry, "late");
+    assert_eq!(mailbox.take().unwrap().letter.message.payload, "counted");
+    assert!(mailbox.take().is_none() && registry.filters.is_empty());
+    assert_eq!((registry.weights, registry.held), ((0, 0), 0));
+}
+
+#[test]
+fn a_connection_that_leaks_channels_meets_its_own_limit_and_leaves_in_short_calls() {
+    let mut registry = Registry::new(512 << 20);
+    let [leaking, other] = [(); 2].map(|()| registry.mailbox());
+    let (long, mut all) = (|n: usize| channel(format!("{n:0992}")), Vec::new());
+    while registry.join(&leaking, long(all.len()), 1).is_ok() {
+        all.extend(long(all.len()));
+        confirm(&mut registry);
+    }
+    assert_eq!(all.len(), 12 << 10);
+    assert!(registry.join(&other, long(all.len()), 1).is_ok());
+    confirm(&mut registry);
+
+    let (mut left, mut calls) = (registry.leave(&leaking, all), 0);
+    while !std::mem::take(&mut registry.unsent).is_empty() {
+        let Call::Listen { number, counts, .. } = registry.listen(1, &[0].into()) else {
+            panic!("another call");
+        };
+        assert!(counts.len() <= 1024 && left.try_recv().is_err());
+        registry.take_in(vec![(0, 0, Entry::Listening(number))]);
+        calls += 1;
+    }
+    assert_eq!((calls, left.try_recv()), (12, Ok(Ok(()))));
+    assert_eq!((registry.filters.len(), registry.shares.len()), (1, 1));
+}
+
+#[test]
+fn only_a_subscriber_that_would_miss_messages_is_disconnected() {
+    let mut registry = Registry::default();
+    let [slow, quick, new] = [(); 3].map(|()| registry.mailbox());
+    for mailbox in [&slow, &quick] {
+        drop(registry.join(mailbox, channel("c"), 1));
+    }
+    confirm(&mut registry);
+    for _ in 0..10 {
+        assert!(is_open(&slow));
+        publish(&mut registry, vec![0; 1 << 20]);
+        assert!(quick.take().is_some());
+    }
+    assert!(!is_open(&slow) && is_open(&quick));
+    assert!(
+        registry
+            .join(&new, channel(vec![0; ONE_CHANGE]), 1)
+            .is_err()
+    );
+    let mut joined = registry.join(&new, channel("c"), 1).unwrap();
+    registry.fail("lost");
+    assert!(!is_open(&quick) && is_open(&new));
+    assert_eq!(joined.try_recv(), Ok(Err("lost".into())));
+}

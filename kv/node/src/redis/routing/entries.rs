@@ -1,0 +1,241 @@
+//! The writes of all connections for one group share a log entry, a session number and a timer.
+//!
+//! The step is repeated under its number like any other, and an unknown outcome reaches everybody
+//! in it. It is never taken back before its time is over: a late copy of it could still arrive.
+
+use super::{PATIENT, To};
+use crate::gather::{Carrier, Gatherer};
+use crate::server::service::KvService;
+use ctrler_client::config::{GroupId, ShardId};
+use kv_client::api::{MAX_BATCH, Op, Response};
+use kv_client::route::Stop;
+use kv_client::step::{Batch, MAX_RUN, Ran, SHARED_RUNS, Share, Step, Stepped, Written};
+use kv_client::{Client, Novelty, WriteError};
+use kv_machine::command::Command;
+use kv_redis::Words;
+use kv_thresholds::Threshold;
+use std::collections::{BTreeSet, VecDeque};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use tokio::sync::oneshot;
+use world::clock::{Duration, Instant, now, timeout};
+use world::sync::lock;
+
+/// A shard whose step takes longer is no home for strangers: it may be stuck, and their shards not.
+const SLOW: Duration = Duration::from_millis(100);
+
+/// What has come of a share.
+pub(in crate::redis) enum Carried {
+    /// The results of its first writes. With a stop, the other writes: they have had no effect.
+    Ran(Vec<Written>, Option<(Stop, Vec<Batch>)>),
+    /// It may take effect until the session of the steps with this home has used up its numbers.
+    Unknown(ShardId, String),
+    /// Its time is over, and it has had no effect.
+    Unavailable(String),
+}
+
+struct Owner {
+    deadline: Instant,
+    done: oneshot::Sender<Carried>,
+}
+
+impl Owner {
+    fn tell(self, carried: Carried) {
+        let _ = self.done.send(carried);
+    }
+}
+
+struct Item {
+    share: Share,
+    /// One of its shards.
+    shard: ShardId,
+    owner: Owner,
+}
+
+struct Sender {
+    service: KvService,
+    client: Client,
+    /// The homes whose last step was slow, and has had no answer.
+    slow: Mutex<BTreeSet<ShardId>>,
+}
+
+#[derive(Clone)]
+pub(in crate::redis) struct Entries(Arc<Gatherer<Sender>>);
+
+impl Entries {
+    /// The least time that a share must have left.
+    pub(in crate::redis) const LEAST_TIME: Duration = Duration::from_millis(50);
+
+    pub(super) fn new(service: KvService, client: Client) -> Entries {
+        let slow = Mutex::default();
+        Entries(Gatherer::new(Sender {
+            service,
+            client,
+            slow,
+        }))
+    }
+
+    /// Carries out a share, of which `shard` is one shard. A connection has one at a time.
+    pub(in crate::redis) async fn carry(
+        &self,
+        (to, shard): (To, ShardId),
+        share: Share,
+        deadline: Instant,
+    ) -> Carried {
+        let (done, carried) = oneshot::channel();
+        let owner = Owner { deadline, done };
+        // A step has the time of its most hurried owner, which is too little for a blocking pop.
+        let is_patient = deadline > now() + PATIENT;
+        self.0.add(
+            (to, is_patient),
+            Item {
+                share,
+                shard,
+                owner,
+            },
+        );
+        let stops = |_| Carried::Unknown(shard, "the server stops".into());
+        carried.await.unwrap_or_else(stops)
+    }
+}
+
+impl Carrier for Sender {
+    type Destination = (To, bool);
+    type Item = Item;
+
+    fn fit(&self, (to, _): (To, bool), items: &VecDeque<Item>) -> usize {
+        let runs = if self.has_level_4(to) { SHARED_RUNS } else { 1 };
+        let (mut writes, mut ops, mut pops, mut bytes) = (0, 0, 0, 0);
+        let fits = |Item { share, .. }: &&Item| {
+            let all = || share.writes().iter().flat_map(|write| &write.0);
+            writes += share.writes().len().max(1);
+            ops += all().count() + share.effects().map_or(0, |effects| effects.seen.len());
+            // The session keeps their replies, and has room for few long ones.
+            pops += all()
+                .filter_map(Op::words)
+                .filter(|w| Words::returns_elements(w))
+                .count();
+            bytes += share.bytes();
+            writes <= runs * MAX_RUN
+                && ops <= runs * MAX_BATCH
+                && pops <= SHARED_RUNS * Threshold::RunPops.get()
+                && bytes <= Threshold::SharedRunBytes.get()
+        };
+        items.iter().take_while(fits).count()
+    }
+
+    async fn send(&self, (to, _): (To, bool), items: Vec<Item>) {
+        let home = {
+            let (slow, mut shards) = (lock(&self.slow), items.iter().map(|item| item.shard));
+            shards
+                .find(|shard| !slow.contains(shard))
+                .unwrap_or(items[0].shard)
+        };
+        let split = |item: Item| (item.share, item.owner);
+        let (shares, owners): (Vec<_>, Vec<_>) = items.into_iter().map(split).unzip();
+        if shares.len() > 1 {
+            world::mark!("write: several connections share an entry");
+        }
+        // Level 3 has only runs, which end at the first obstacle. Effects then have no result.
+        let lengths: Vec<usize> = shares.iter().map(|share| share.writes().len()).collect();
+        let step = Arc::new(match self.has_level_4(to) {
+            true => Step::Shared(shares),
+            false => Step::Run(shares.iter().flat_map(Share::writes).cloned().collect()),
+        });
+        let first = owners.iter().map(|owner| owner.deadline).min();
+        let left = first.map_or(Duration::ZERO, |at| at.saturating_duration_since(now()));
+        let answer = match to {
+            To::Here => self.propose(home, &step, left).await,
+            To::Group(group) => self.send_numbered((group, home), &step, left).await,
+        };
+        let (results, late) = match answer {
+            Ok(Stepped::Shared(all)) => (all, None),
+            Ok(Stepped::Ran(written, obstacle)) => (divide((written, obstacle), &lengths), None),
+            Err(WriteError::Unknown(why)) => {
+                let unknown = |owner: Owner| owner.tell(Carried::Unknown(home, why.clone()));
+                return owners.into_iter().for_each(unknown);
+            }
+            Err(WriteError::Unavailable(why)) => (Vec::new(), Some(why)),
+            _ => (Vec::new(), None),
+        };
+        let (mut results, mut writes) = (results.into_iter(), step.writes());
+        for (owner, length) in owners.into_iter().zip(lengths) {
+            let (written, stop) = match results.next() {
+                Some((written, Some(obstacle))) => (written, Some(obstacle.into())),
+                Some((written, None)) if written.len() < length.max(1) => {
+                    (written, Some(Stop::Unreached))
+                }
+                Some((written, None)) => (written, None),
+                None => (Vec::new(), Some(Stop::Unshared)),
+            };
+            let left = writes.by_ref().take(length).skip(written.len());
+            let left: Vec<Batch> = left.cloned().collect();
+            let is_late = |_: &&String| owner.deadline <= now() + Entries::LEAST_TIME;
+            match late.as_ref().filter(is_late) {
+                Some(why) => owner.tell(Carried::Unavailable(why.clone())),
+                None => owner.tell(Carried::Ran(written, stop.map(|stop| (stop, left)))),
+            }
+        }
+    }
+}
+
+impl Sender {
+    fn has_level_4(&self, to: To) -> bool {
+        match to {
+            To::Here => self.service.wakeup.level() >= 4,
+            To::Group(group) => self.client.may_have(group, Novelty::Level4),
+        }
+    }
+
+    /// Without a session it is proposed once.
+    async fn propose(
+        &self,
+        shard: ShardId,
+        step: &Arc<Step>,
+        left: Duration,
+    ) -> Result<Stepped, WriteError> {
+        let (seq, grows, step) = (None, step.stores(), step.clone());
+        let command = Command::Step { shard, seq, step };
+        match self.service.execute(&command, (grows, false), left).await {
+            Response::Stepped(stepped) => Ok(stepped),
+            Response::Unknown => Err(WriteError::Unknown(NOT_COMMITTED.into())),
+            _ => Ok(Stepped::Nothing),
+        }
+    }
+
+    async fn send_numbered(
+        &self,
+        (group, home): (GroupId, ShardId),
+        step: &Arc<Step>,
+        left: Duration,
+    ) -> Result<Stepped, WriteError> {
+        let client = self.client.with_timeout(left);
+        let mut stepping = pin!(client.step(home, step.clone()));
+        let answer = match timeout(SLOW, &mut stepping).await {
+            Ok(answer) => answer,
+            Err(_) => {
+                lock(&self.slow).insert(home);
+                stepping.await
+            }
+        };
+        if answer.is_ok() {
+            lock(&self.slow).remove(&home);
+        }
+        let answer = self.client.if_it_has(group, Novelty::Level4, answer);
+        answer.unwrap_or(Ok(Stepped::Nothing))
+    }
+}
+
+/// Why the outcome of a proposal is unknown.
+pub(in crate::redis) const NOT_COMMITTED: &str = "the leader changed, or did not commit it in time";
+
+/// The results of one run, for the runs of these lengths that it was made of.
+fn divide((written, mut obstacle): Ran, lengths: &[usize]) -> Vec<Ran> {
+    let mut written = written.into_iter();
+    let own = |length: &usize| {
+        let own: Vec<Written> = written.by_ref().take(*length).collect();
+        let obstacle = obstacle.take_if(|_| own.len() < *length);
+        (own, obstacle)
+    };
+    lengths.iter().map(own).collect()
+}

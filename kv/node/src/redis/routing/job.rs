@@ -1,0 +1,64 @@
+//! What a batch needs to know of a script, a transaction or a write.
+
+use bytes::Bytes;
+use kv_client::api::{Op, Outcome};
+use kv_client::route::Kind;
+use kv_client::txn::scratch::Scratch;
+use kv_client::txn::{Claim, Claims, claims};
+use world::clock::Instant;
+
+/// The outcomes of a job, and the keys that it has used if it may use any.
+pub(in crate::redis) type Done = (Vec<Outcome>, Vec<Bytes>);
+
+/// A function of keys that is atomic. It may run several times, and only the last run counts.
+pub(in crate::redis) trait Job: Send + Sync {
+    fn kind(&self) -> Kind;
+
+    /// The keys that it names, in a cluster with this number of shards. Where it cannot tell what
+    /// it does with them, it asks for `unknown`.
+    fn claims(&self, shards: u32, unknown: &Claim) -> Claims;
+
+    /// Whether it may store data that its claims do not show.
+    fn may_store(&self) -> bool;
+
+    /// About the bytes of its arguments.
+    fn bytes(&self) -> usize;
+
+    /// Runs it at a time of day, in microseconds. If an outcome fails, it has changed nothing.
+    fn run_on(&self, keys: &mut Scratch<'_>, unix_us: i64, deadline: Instant) -> Done;
+
+    /// The same for the jobs that tend to need the same keys besides those that they name.
+    fn habit(&self) -> Option<u64> {
+        None
+    }
+
+    /// Of a [`Kind::Script`]: what a leader needs to run it.
+    fn ship(&self, _with_source: bool) -> Bytes {
+        Bytes::new()
+    }
+}
+
+/// The operations of one write.
+pub(in crate::redis) struct Plain(pub(in crate::redis) Vec<Op>);
+
+impl Job for Plain {
+    fn kind(&self) -> Kind {
+        Kind::Write
+    }
+
+    fn claims(&self, shards: u32, _: &Claim) -> Claims {
+        claims(&self.0, shards)
+    }
+
+    fn may_store(&self) -> bool {
+        false
+    }
+
+    fn bytes(&self) -> usize {
+        self.0.iter().map(Op::bytes).sum()
+    }
+
+    fn run_on(&self, keys: &mut Scratch<'_>, _: i64, _: Instant) -> Done {
+        (keys.run_write(&self.0), Vec::new())
+    }
+}

@@ -1,0 +1,236 @@
+//! Carries out one batch of jobs: at its group's leader and in one entry, or else under locks.
+
+use super::queries::request;
+use super::{Carried, Done, Entries, Job, Queries, To};
+use bytes::Bytes;
+use ctrler_client::config::{GroupId, ShardId};
+use kv_client::api::Outcome;
+use kv_client::question::{Answered, Question};
+use kv_client::route::{self, Kind, Next, Route, Span, Stop, View, Work};
+use kv_client::step::{Share, Stepped};
+use kv_client::txn::scratch::Scratch;
+use kv_client::txn::{Call, Claim, Claims};
+use kv_client::{Client, Novelty, WriteError, slot};
+use kv_redis::Keyspace;
+use std::sync::Arc;
+use world::clock::{Instant, now, timeout, unix_ms};
+
+/// An error comes with the home of its transaction.
+pub(in crate::redis) type Ran<T> = Result<T, (WriteError, ShardId)>;
+
+/// The jobs of a batch.
+pub(super) struct Members {
+    pub(super) jobs: Vec<Arc<dyn Job>>,
+    /// Keys that they may need without naming them.
+    pub(super) learned: Vec<Bytes>,
+    /// It pays to look for the others before taking locks.
+    pub(super) scouts: bool,
+    /// One of their shards, if all seem to be of one group.
+    pub(super) only_group_of: Option<ShardId>,
+    /// The cluster's number of shards.
+    pub(super) shards: u32,
+    pub(super) deadline: Instant,
+}
+
+pub(super) struct Transactor {
+    pub(super) client: Client,
+    pub(super) entries: Entries,
+    pub(super) queries: Queries,
+}
+
+/// Whether there are to be no outcomes and no effects, because of what the jobs have stored.
+type Refuses = fn(&Scratch<'static>) -> bool;
+
+impl Transactor {
+    /// What has come of the first jobs, at least of one. The others have had no effect.
+    pub(super) async fn carry_out(&self, members: Members) -> Ran<Vec<Done>> {
+        let place =
+            (members.only_group_of).and_then(|shard| Some((self.client.group_of(shard)?, shard)));
+        let Some((group, shard)) = place else {
+            return Box::pin(self.under_locks(&members)).await;
+        };
+        let are_scripts = members.jobs.iter().all(|job| job.kind() == Kind::Script);
+        let has = |novelty| self.client.may_have(group, novelty);
+        let work = Work {
+            kind: if are_scripts {
+                Kind::Script
+            } else {
+                Kind::Program
+            },
+            span: Span::Group,
+            needs_steps: true,
+        };
+        let view = View {
+            level: if has(Novelty::Level4) && has(Novelty::Questions) {
+                4
+            } else {
+                3
+            },
+            has_sessions: true,
+            shares: true,
+        };
+        let (mut next, mut stops) = (Next::Take(route::route(work, view)), 0);
+        while next == Next::Take(Route::Leader) {
+            let stop = match self.at_leader((group, shard), &members).await {
+                Ok(ran) => return ran,
+                Err(stop) => stop,
+            };
+            stops += 1;
+            next = route::next(Route::Leader, stop, stops, work, view);
+        }
+        Box::pin(self.under_locks(&members)).await
+    }
+
+    /// No outcome leaves before the entry, or the quorum round of the query, confirms what was
+    /// read.
+    async fn at_leader(
+        &self,
+        (group, shard): (GroupId, ShardId),
+        members: &Members,
+    ) -> Result<Ran<Vec<Done>>, Stop> {
+        let (to, left) = ((To::Group(group), shard), || {
+            members.deadline.saturating_duration_since(now())
+        });
+        let answered = timeout(left() / 2, self.ask_leader(to, &members.jobs)).await;
+        let (outcomes, effects) = match answered {
+            Ok(Answered::Computed(all, effects))
+                if (1..=members.jobs.len()).contains(&all.len()) =>
+            {
+                (all, effects)
+            }
+            Ok(Answered::Stopped(obstacle)) => return Err(obstacle.into()),
+            _ => return Err(Stop::Unshared),
+        };
+        world::mark!("script: its group's leader has run it");
+        let done = outcomes.into_iter().map(|one| (one, Vec::new())).collect();
+        let Some(effects) = effects else {
+            return Ok(Ok(done));
+        };
+        if left() < Entries::LEAST_TIME || !self.client.may_have(group, Novelty::Level4) {
+            return Err(Stop::Unshared);
+        }
+        match self
+            .entries
+            .carry(to, Share::Effects(effects), members.deadline)
+            .await
+        {
+            Carried::Ran(_, None) => Ok(Ok(done)),
+            Carried::Ran(_, Some((stop, _))) => Err(stop),
+            Carried::Unavailable(why) => Ok(Err((WriteError::Unavailable(why), shard))),
+            Carried::Unknown(home, why) => Ok(Err((WriteError::Unknown(why), home))),
+        }
+    }
+
+    async fn ask_leader(&self, to: (To, ShardId), jobs: &[Arc<dyn Job>]) -> Answered {
+        let question = |with_source: bool| {
+            let ship = |(place, job): (usize, &Arc<dyn Job>)| job.ship(with_source && place == 0);
+            Question::Programs(jobs.iter().enumerate().map(ship).collect())
+        };
+        match self.queries.ask_one(to, question(false)).await {
+            // Alone it may wait for the disk.
+            Answered::NoSource | Answered::Open => {
+                world::mark!("script: it is sent to the leader again, with its source");
+                let alone = Call::Questions(request(vec![question(true)]).into());
+                match self.client.call(to.1, alone).await {
+                    Ok(Stepped::Answered(mut one)) => one.pop().unwrap_or(Answered::Open),
+                    _ => Answered::Open,
+                }
+            }
+            answered => answered,
+        }
+    }
+
+    async fn under_locks(&self, members: &Members) -> Ran<Vec<Done>> {
+        let may_store = members.jobs.iter().any(|job| job.may_store());
+        let first = self.transact(members, may_store.then_some(1), |_| false);
+        let full = match first.await {
+            Err(full @ (WriteError::Full(_), _)) if may_store && members.jobs.len() == 1 => full,
+            ran => return ran,
+        };
+        // At the quota a script may still move data and change deadlines. Far beyond it, it may
+        // read and delete, as one that releases a lock does.
+        let moves: Refuses = |keys| keys.adds && keys.stores();
+        for (stores, refuses) in [(Some(0), moves), (None, Scratch::stores)] {
+            match Box::pin(self.transact(members, stores, refuses)).await {
+                Ok(all) if all.is_empty() => break,
+                Err((WriteError::Full(_), _)) => {}
+                ran => return ran,
+            }
+        }
+        Err(full)
+    }
+
+    /// `stores`: what the shards of scripts are [claimed](Claim::stores) for.
+    async fn transact(
+        &self,
+        members: &Members,
+        stores: Option<u64>,
+        refuses: Refuses,
+    ) -> Ran<Vec<Done>> {
+        let unknown = Claim {
+            stores,
+            dated: true,
+            ..Claim::default()
+        };
+        let mut claims = claims_of(members, &unknown);
+        let (jobs, own_ms, deadline) = (members.jobs.clone(), unix_ms(), members.deadline);
+        let blocks = jobs.iter().any(|job| job.kind() != Kind::Write);
+        let run = move |keys: &mut Scratch<'static>| {
+            let unix_ms = Some(keys.now().unix_ms as i64)
+                .filter(|ms| *ms > 0)
+                .unwrap_or(own_ms);
+            let mut all = Vec::with_capacity(jobs.len());
+            for (unix_us, job) in (1000 * unix_ms..).zip(&jobs) {
+                let done = job.run_on(keys, unix_us, deadline);
+                // They share the limits, so only the first can have met one by itself.
+                let is_too_large = |outcome: &Outcome| matches!(outcome, Outcome::TooLarge(_));
+                if done.0.iter().any(is_too_large) && keys.lack().is_none() {
+                    return if all.is_empty() { vec![done] } else { all };
+                }
+                all.push(done);
+            }
+            if refuses(keys) {
+                keys.discard();
+                all.clear();
+            }
+            all
+        };
+        let run: kv_client::Job<_> = Arc::new(run);
+        let client = || {
+            self.client
+                .with_timeout(deadline.saturating_duration_since(now()))
+        };
+        if members.scouts {
+            client().scout(&mut claims, &unknown, &run).await;
+        }
+        client().compute((claims, unknown), run, blocks).await
+    }
+}
+
+fn claims_of(members: &Members, unknown: &Claim) -> Claims {
+    let mut all = Claims::new();
+    for (shard, claim) in members
+        .jobs
+        .iter()
+        .flat_map(|job| job.claims(members.shards, unknown))
+    {
+        let sum = all.entry(shard).or_default();
+        sum.dated |= claim.dated;
+        sum.stores = [sum.stores, claim.stores]
+            .into_iter()
+            .flatten()
+            .reduce(|a, b| a + b);
+        for (key, needed) in claim.keys {
+            *sum.keys.entry(key).or_default() |= needed;
+        }
+    }
+    for key in &members.learned {
+        world::mark!("script: it locks a key that it has needed before");
+        let claim = all.entry(slot::shard(key, members.shards));
+        claim
+            .or_insert_with(|| unknown.clone())
+            .keys
+            .insert(key.clone(), true);
+    }
+    all
+}

@@ -1,0 +1,108 @@
+//! A program as [routing](crate::redis::routing) sees it.
+
+use super::light;
+use super::program::{Program, Step};
+use crate::redis::routing::{Done, Job};
+use bytes::Bytes;
+use kv_client::api::Outcome;
+use kv_client::execute::failed;
+use kv_client::route::Kind;
+use kv_client::slot;
+use kv_client::txn::scratch::Scratch;
+use kv_client::txn::{Claim, Claims};
+use kv_script::Limits;
+use std::sync::atomic::Ordering::Relaxed;
+use world::clock::Instant;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+impl Job for Program {
+    fn kind(&self) -> Kind {
+        match self.steps.iter().all(light::takes) {
+            true => Kind::Script,
+            false => Kind::Program,
+        }
+    }
+
+    fn claims(&self, shards: u32, unknown: &Claim) -> Claims {
+        let mut claims = Claims::new();
+        for key in self.keys() {
+            let claim = claims.entry(slot::shard(&key, shards));
+            claim
+                .or_insert_with(|| unknown.clone())
+                .keys
+                .insert(key, true);
+        }
+        claims
+    }
+
+    fn may_store(&self) -> bool {
+        self.steps.iter().any(|step| match step {
+            Step::Op(op) => op.stores(),
+            Step::Script { writes, .. } => *writes,
+            Step::Library(..) | Step::Share(_) | Step::Reply(_) => false,
+        })
+    }
+
+    fn bytes(&self) -> usize {
+        let sum = |words: &[Bytes]| words.iter().map(Bytes::len).sum::<usize>();
+        let bytes = |step: &Step| match step {
+            Step::Op(op) => op.bytes(),
+            Step::Script { invocation, .. } => sum(&invocation.keys) + sum(&invocation.args),
+            Step::Library(_, args) => sum(args),
+            Step::Share(code) => code.source.len(),
+            Step::Reply(_) => 0,
+        };
+        self.steps.iter().map(bytes).sum()
+    }
+
+    /// With as much memory as it turns out to need.
+    fn run_on(&self, keys: &mut Scratch<'_>, unix_us: i64, deadline: Instant) -> Done {
+        let (failures, spent) = (&self.fate.failures, keys.spending());
+        let size = || self.runs.size(failures.load(Relaxed));
+        loop {
+            let Some((memory, _taken)) =
+                size().and_then(|bytes| Some((bytes, self.runs.take(bytes, deadline)?)))
+            else {
+                let why =
+                    "other scripts have held the memory that it needs; it has changed nothing";
+                return (
+                    failed(self.steps.len(), 0, Outcome::TooLarge(why.into())),
+                    Vec::new(),
+                );
+            };
+            let limits = Limits::new(memory, self.fate.killed.clone());
+            let done = self.run_within(keys, &limits, unix_us, Some(deadline));
+            if !limits.lacks_memory() || self.runs.size(failures.load(Relaxed) + 1) <= Some(memory)
+            {
+                return done;
+            }
+            world::mark!("script: runs again with more memory");
+            failures.fetch_add(1, Relaxed);
+            keys.refund(spent);
+        }
+    }
+
+    /// Its first script, with the first key of that.
+    fn habit(&self) -> Option<u64> {
+        self.steps.iter().find_map(|step| match step {
+            Step::Script {
+                invocation,
+                database,
+                ..
+            } => {
+                let code = xxh3_64_with_seed(invocation.code.digest.as_bytes(), (*database).into());
+                let function = xxh3_64_with_seed(
+                    invocation.function.as_deref().unwrap_or("").as_bytes(),
+                    code,
+                );
+                let first = invocation.keys.first().map_or(&[][..], |key| key);
+                Some(xxh3_64_with_seed(first, function))
+            }
+            _ => None,
+        })
+    }
+
+    fn ship(&self, with_source: bool) -> Bytes {
+        light::ship(self, with_source)
+    }
+}

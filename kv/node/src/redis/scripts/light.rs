@@ -1,0 +1,214 @@
+//! Scripts that their group's leader runs beside its rows, for any server.
+//!
+//! Such a run is a read: it returns its changes, and the server that has the connection commits
+//! them under its own session number. It shares the thread of the replica, so it has a few
+//! milliseconds. A script that needs more runs again on its own server, under locks.
+
+use super::program::{Program, Step};
+use super::runs::Runs;
+use crate::server::service::Runner;
+use bytes::Bytes;
+use ctrler::access::Rights;
+use ctrler_client::users::Grant;
+use kv_client::api::Op;
+use kv_client::txn::scratch::Scratch;
+use kv_machine::query::Programs;
+use kv_redis::{Keyspace, Reply};
+use kv_script::{Code, Invocation};
+use kv_thresholds::Threshold;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use world::clock::{Duration, now};
+use world::codec::{decode, encode};
+use world::sync::lock;
+
+/// A source up to the first length always goes along. One above the second never does.
+const SOURCES: (usize, usize) = (512, 256 << 10);
+/// Most bytes of the sources that a leader keeps.
+const MAX_KEPT: usize = 8 << 20;
+/// No further program of a batch begins after this long.
+const TURN: Duration = Duration::from_millis(5);
+
+/// A program on its way to a leader. Fields and variants are the wire format.
+#[derive(Serialize, Deserialize)]
+struct Shipped<'a> {
+    /// `None`: its user may do everything with keys.
+    grants: Option<BTreeSet<Grant>>,
+    level: u32,
+    steps: Vec<ShippedStep<'a>>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum ShippedStep<'a> {
+    Op(Cow<'a, Op>),
+    Reply(Cow<'a, Reply>),
+    Script {
+        digest: Cow<'a, str>,
+        source: Option<Bytes>,
+        function: Option<Cow<'a, str>>,
+        keys: Cow<'a, [Bytes]>,
+        args: Cow<'a, [Bytes]>,
+        seed: u64,
+        database: u8,
+        writes: bool,
+    },
+}
+
+/// Whether a leader may run a step.
+pub(super) fn takes(step: &Step) -> bool {
+    match step {
+        Step::Script { invocation, .. } => {
+            let args = invocation.args.iter().map(Bytes::len).sum::<usize>();
+            invocation.code.source.len() <= SOURCES.1 && args <= Threshold::HeavyBytes.get()
+        }
+        Step::Op(op) => op.bytes() <= Threshold::HeavyBytes.get(),
+        Step::Reply(_) => true,
+        Step::Library(..) | Step::Share(_) => false,
+    }
+}
+
+/// A program of such steps, encoded.
+pub(super) fn ship(program: &Program, with_source: bool) -> Bytes {
+    let steps = program.steps.iter().filter_map(|step| {
+        Some(match *step {
+            Step::Op(ref op) => ShippedStep::Op(Cow::Borrowed(op)),
+            Step::Reply(ref reply) => ShippedStep::Reply(Cow::Borrowed(reply)),
+            Step::Script {
+                ref invocation,
+                database,
+                writes,
+            } => {
+                let Code { digest, source, .. } = &*invocation.code;
+                ShippedStep::Script {
+                    digest: digest.into(),
+                    source: (with_source || source.len() <= SOURCES.0).then(|| source.clone()),
+                    function: invocation.function.as_deref().map(Cow::from),
+                    keys: Cow::from(&invocation.keys),
+                    args: Cow::from(&invocation.args),
+                    seed: invocation.seed,
+                    database,
+                    writes,
+                }
+            }
+            Step::Library(..) | Step::Share(_) => return None,
+        })
+    });
+    encode(&Shipped {
+        grants: program.rights.grants(),
+        level: program.level,
+        steps: steps.collect(),
+    })
+}
+
+/// The leader's part.
+pub(crate) struct LightRuns {
+    runs: Arc<Runs>,
+    /// By their digests, and the bytes of all. Whether a script was flushed is its sender's matter.
+    sources: Mutex<(BTreeMap<String, Arc<Code>>, usize)>,
+}
+
+impl Default for LightRuns {
+    fn default() -> LightRuns {
+        LightRuns {
+            runs: Arc::new(Runs::new(0)),
+            sources: Mutex::default(),
+        }
+    }
+}
+
+impl LightRuns {
+    fn code(&self, digest: &str, source: Option<Bytes>, is_library: bool) -> Option<Arc<Code>> {
+        let (known, bytes) = &mut *lock(&self.sources);
+        if let Some(code) = known
+            .get(digest)
+            .filter(|code| code.name.is_some() == is_library)
+        {
+            return Some(code.clone());
+        }
+        let source = source.filter(|source| source.len() <= SOURCES.1)?;
+        let code = Arc::new(
+            if is_library {
+                Code::library(&source)
+            } else {
+                Code::script(&source)
+            }
+            .ok()?,
+        );
+        *bytes += source.len() + size_of::<Code>();
+        if *bytes > MAX_KEPT {
+            (*known, *bytes) = (BTreeMap::new(), source.len());
+        }
+        known.insert(code.digest.clone(), code.clone());
+        Some(code)
+    }
+
+    fn program(&self, shipped: &Bytes) -> Option<Program> {
+        let Shipped {
+            grants,
+            level,
+            steps,
+        } = decode(shipped)?;
+        let step = |step: ShippedStep<'_>| {
+            Some(match step {
+                ShippedStep::Op(op) => Step::Op(op.into_owned()),
+                ShippedStep::Reply(reply) => Step::Reply(reply.into_owned()),
+                ShippedStep::Script {
+                    digest,
+                    source,
+                    function,
+                    keys,
+                    args,
+                    seed,
+                    database,
+                    writes,
+                } => {
+                    let invocation = Invocation {
+                        code: self.code(&digest, source, function.is_some())?,
+                        function: function.map(Cow::into_owned),
+                        keys: keys.into_owned(),
+                        args: args.into_owned(),
+                        seed,
+                    };
+                    Step::Script {
+                        invocation,
+                        database,
+                        writes,
+                    }
+                }
+            })
+        };
+        Some(Program {
+            steps: steps.into_iter().map(step).collect::<Option<_>>()?,
+            rights: grants.map_or_else(Rights::all, Rights::granted),
+            level,
+            listings: Default::default(),
+            runs: self.runs.clone(),
+            fate: Default::default(),
+        })
+    }
+}
+
+impl Runner for LightRuns {
+    fn prepare(&self, programs: &[Bytes]) -> Option<Programs> {
+        let programs: Vec<Program> = programs.iter().map_while(|one| self.program(one)).collect();
+        if programs.is_empty() {
+            return None;
+        }
+        Some(Programs(Box::new(move |keys: &mut Scratch<'_>| {
+            let (began, unix_us) = (now(), 1000 * keys.now().unix_ms as i64);
+            let mut all = Vec::new();
+            for program in &programs {
+                let Some(outcomes) = program.run_lightly(keys, unix_us) else {
+                    break;
+                };
+                all.push(outcomes);
+                if keys.spent > Threshold::HeavyBytes.get() || began.elapsed() > TURN {
+                    break;
+                }
+            }
+            all
+        })))
+    }
+}

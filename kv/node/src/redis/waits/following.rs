@@ -1,0 +1,290 @@
+//! Hears what the awaited keys hold, with one request per group.
+//!
+//! Each key has one follower at a time, which alone may forget it. That is the task of its group,
+//! or of its shard while the group is being found. At a server of release 0.3.0 it is one of its
+//! own.
+
+use super::lines::{Lines, UNSEEN};
+use bytes::Bytes;
+use ctrler_client::config::{GroupId, ShardId};
+use futures_util::future::select;
+use kv_client::question::{Interest, MAX_QUESTIONS, Poll, Stock};
+use kv_client::step::Stepped;
+use kv_client::txn::Call;
+use kv_client::{Client, Novelty, WriteError, slot};
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
+use world::clock::{Duration, now, sleep, timeout};
+use world::sync::{lock, spawn};
+
+/// Pause after a request that has failed.
+pub(in crate::redis) const PAUSE: Duration = Duration::from_millis(100);
+/// Pause before keys are named to another leader.
+const SHORT_PAUSE: Duration = Duration::from_millis(10);
+/// Time between two looks for keys that nobody waits for.
+const SWEEP: Duration = Duration::from_secs(1);
+/// Most bytes of the keys that one interest adds, or removes, beyond the first.
+const INTEREST_BYTES: usize = 1 << 20;
+
+/// What wakes the task of a group, and the keys that are new to it.
+type Inbox = (Arc<Notify>, Vec<Bytes>);
+
+pub(super) struct Following {
+    pub(super) lines: Mutex<Lines>,
+    /// The one that the commands use. It knows best where the leaders are.
+    commands: Client,
+    /// For the requests of single keys, which must not fill the connections of commands.
+    held: Client,
+    groups: Mutex<BTreeMap<GroupId, Inbox>>,
+    /// The keys of the shards whose group is being found.
+    strays: Mutex<BTreeMap<ShardId, Vec<Bytes>>>,
+}
+
+/// The keys that one leader has of this server.
+struct Set {
+    group: GroupId,
+    /// The shard that its requests are sent to.
+    home: ShardId,
+    shards: u32,
+    id: u64,
+    /// That of the last interest that was confirmed.
+    number: AtomicU64,
+    keys: Mutex<BTreeSet<Bytes>>,
+    /// Those that have left it, of which the leader has not heard.
+    removed: Mutex<Vec<Bytes>>,
+}
+
+impl Following {
+    pub(super) fn new(held: Client, commands: Client) -> Arc<Following> {
+        let time = 4 * kv_client::feed::HOLD;
+        Arc::new(Following {
+            lines: Mutex::default(),
+            commands: commands.with_timeout(time),
+            held: held.with_timeout(time),
+            groups: Mutex::default(),
+            strays: Mutex::default(),
+        })
+    }
+
+    /// Finds a follower for a key that has none. The cluster has `shards`.
+    pub(super) fn assign(self: &Arc<Self>, key: Bytes, shards: u32) {
+        if lock(&self.lines).forget(&key) {
+            return;
+        }
+        let home = slot::shard(&key, shards);
+        match self.commands.group_of(home) {
+            None => self.stray(key, shards),
+            Some(group) if !self.commands.may_have(group, Novelty::Questions) => {
+                spawn(self.clone().follow_key(key, shards));
+            }
+            Some(group) => {
+                let begin = || {
+                    let bell = Arc::<Notify>::default();
+                    spawn(
+                        self.clone()
+                            .follow_group((group, home, shards), bell.clone()),
+                    );
+                    (bell, Vec::new())
+                };
+                let mut groups = lock(&self.groups);
+                let (bell, new) = groups.entry(group).or_insert_with(begin);
+                new.push(key);
+                bell.notify_one();
+            }
+        }
+    }
+
+    fn stray(self: &Arc<Self>, key: Bytes, shards: u32) {
+        let shard = slot::shard(&key, shards);
+        let begin = || {
+            spawn(self.clone().find_group(shard, shards));
+            Vec::new()
+        };
+        lock(&self.strays)
+            .entry(shard)
+            .or_insert_with(begin)
+            .push(key);
+    }
+
+    /// Any request that a shard answers shows the client its group.
+    fn find_group(self: Arc<Self>, shard: ShardId, shards: u32) -> world::Boxed<'static, ()> {
+        Box::pin(async move {
+            world::mark!("blocked: the shard of an awaited key is looked for");
+            sleep(SHORT_PAUSE).await;
+            let any = Call::Await(Bytes::new(), UNSEEN);
+            if self.commands.call(shard, any).await.is_err() {
+                sleep(PAUSE).await;
+            }
+            let keys = lock(&self.strays).remove(&shard).unwrap_or_default();
+            keys.into_iter().for_each(|key| self.assign(key, shards));
+        })
+    }
+
+    /// Ends when the leader has lost the set, or nobody waits. Its keys then find other followers.
+    fn follow_group(
+        self: Arc<Self>,
+        (group, home, shards): (GroupId, ShardId, u32),
+        bell: Arc<Notify>,
+    ) -> world::Boxed<'static, ()> {
+        Box::pin(async move {
+            let set = Set {
+                group,
+                home,
+                shards,
+                id: world::random::random_u64(),
+                number: AtomicU64::new(0),
+                keys: Mutex::default(),
+                removed: Mutex::default(),
+            };
+            let added = self.take_new(&set);
+            if self.name_keys(&set, added).await.is_some() {
+                select(
+                    pin!(self.keep_naming(&set, &bell)),
+                    pin!(self.keep_polling(&set)),
+                )
+                .await;
+            }
+            let keys = std::mem::take(&mut *lock(&set.keys));
+            if !keys.is_empty() {
+                world::mark!("blocked: the awaited keys are named anew");
+                sleep(SHORT_PAUSE).await;
+            }
+            let new = lock(&self.groups).remove(&group).unwrap_or_default().1;
+            keys.into_iter()
+                .chain(new)
+                .for_each(|key| self.assign(key, shards));
+        })
+    }
+
+    fn take_new(&self, set: &Set) -> Vec<Bytes> {
+        let new = lock(&self.groups)
+            .get_mut(&set.group)
+            .map(|(_, new)| std::mem::take(new));
+        lock(&set.keys).extend(new.iter().flatten().cloned());
+        new.unwrap_or_default()
+    }
+
+    /// `None`: the set is of no more use.
+    async fn call(&self, set: &Set, call: Call) -> Option<Stepped> {
+        let answer = self.commands.call(set.home, call).await;
+        match self
+            .commands
+            .if_it_has(set.group, Novelty::Questions, answer)?
+        {
+            Ok(_) if self.commands.group_of(set.home) != Some(set.group) => None,
+            Ok(answer) => Some(answer),
+            // The leader has no room. It is asked again, and others may be gone by then.
+            Err(WriteError::Invalid(_)) => {
+                sleep(SWEEP).await;
+                None
+            }
+            Err(_) => None,
+        }
+    }
+
+    /// Tells the leader of the keys that have left the set, and then of these.
+    async fn name_keys(&self, set: &Set, mut added: Vec<Bytes>) -> Option<()> {
+        let mut removed = std::mem::take(&mut *lock(&set.removed));
+        while !added.is_empty() || !removed.is_empty() {
+            let number = set.number.load(Relaxed) + 1;
+            let interest = Interest {
+                id: set.id,
+                number,
+                removed: some_of(&mut removed),
+                added: if removed.is_empty() {
+                    some_of(&mut added)
+                } else {
+                    Vec::new()
+                },
+            };
+            let answer = self.call(set, Call::Interest(interest)).await?;
+            (answer == Stepped::Done).then(|| set.number.store(number, Relaxed))?;
+        }
+        Some(())
+    }
+
+    async fn keep_naming(&self, set: &Set, bell: &Notify) -> Option<()> {
+        let mut swept = now();
+        loop {
+            let _ = timeout(SWEEP, bell.notified()).await;
+            if swept.elapsed() >= SWEEP {
+                swept = now();
+                let (mut lines, mut keys) = (lock(&self.lines), lock(&set.keys));
+                let own = lines.unwanted().filter(|key| keys.remove(*key));
+                let own: Vec<Bytes> = own.cloned().collect();
+                own.iter().for_each(|key| _ = lines.forget(key));
+                lock(&set.removed).extend(own);
+            }
+            self.name_keys(set, self.take_new(set)).await?;
+            lock(&set.keys).first()?;
+        }
+    }
+
+    async fn keep_polling(self: &Arc<Self>, set: &Set) -> Option<()> {
+        let mut heard = 0;
+        loop {
+            let (id, number) = (set.id, set.number.load(Relaxed));
+            let Stepped::Changed(last, stocks) = self
+                .call(set, Call::Poll(Poll { id, number, heard }))
+                .await?
+            else {
+                return None;
+            };
+            heard = last;
+            for (key, stock) in stocks {
+                match stock {
+                    _ if !lock(&set.keys).contains(&key) => {}
+                    Stock::Here(seen, elements) => lock(&self.lines).saw(&key, seen, elements),
+                    Stock::Elsewhere => {
+                        lock(&set.keys).remove(&key);
+                        lock(&set.removed).push(key.clone());
+                        self.stray(key, set.shards);
+                    }
+                }
+            }
+        }
+    }
+
+    /// At a server that takes only one key in a request.
+    fn follow_key(self: Arc<Self>, key: Bytes, shards: u32) -> world::Boxed<'static, ()> {
+        Box::pin(async move {
+            // The command has just reached the key. This client may have been idle for long, and
+            // would wait out a whole hold at a former leader that has fallen silent.
+            self.held.route_like(&self.commands, &key);
+            let (shard, mut seen, began) = (slot::shard(&key, shards), UNSEEN, now());
+            // The group may be upgraded meanwhile.
+            while began.elapsed() < kv_client::feed::HOLD {
+                match self.held.call(shard, Call::Await(key.clone(), seen)).await {
+                    Ok(Stepped::Seen(now)) => seen = now,
+                    _ => sleep(PAUSE).await,
+                }
+                let mut lines = lock(&self.lines);
+                if lines.forget(&key) {
+                    return;
+                }
+                lines.saw(&key, seen, 1);
+            }
+            self.assign(key, shards);
+        })
+    }
+}
+
+/// Takes as many keys as one interest may have.
+fn some_of(keys: &mut Vec<Bytes>) -> Vec<Bytes> {
+    let mut bytes = 0;
+    let fits = |key: &&Bytes| {
+        let fits = bytes <= INTEREST_BYTES;
+        bytes += key.len();
+        fits
+    };
+    let count = keys
+        .iter()
+        .rev()
+        .take(MAX_QUESTIONS)
+        .take_while(fits)
+        .count();
+    keys.split_off(keys.len() - count)
+}

@@ -1,0 +1,60 @@
+//! Ends the wait of a connection from outside.
+
+use kv_redis::Reply;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use tokio::sync::Notify;
+use world::sync::lock;
+
+#[derive(Default)]
+pub(in crate::redis) struct Interrupt {
+    is_blocked: AtomicBool,
+    /// The client has closed the connection, or the server stops.
+    is_gone: AtomicBool,
+    reply: Mutex<Option<Reply>>,
+    changed: Notify,
+}
+
+impl Interrupt {
+    pub(in crate::redis) fn is_blocked(&self) -> bool {
+        self.is_blocked.load(Relaxed)
+    }
+
+    pub(in crate::redis) fn set_blocked(&self, is: bool) {
+        *lock(&self.reply) = None;
+        self.is_blocked.store(is, Relaxed);
+    }
+
+    /// Returns whether the connection is blocked. A try that is under way may still succeed.
+    pub(in crate::redis) fn unblock(&self, reply: Reply) -> bool {
+        let mut next = lock(&self.reply);
+        *next = Some(reply);
+        self.changed.notify_one();
+        self.is_blocked.swap(false, Relaxed)
+    }
+
+    /// No command of the connection waits any more.
+    pub(in crate::redis) fn hang_up(&self) {
+        if !self.is_gone.swap(true, Relaxed) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Resolves when the client has closed the connection, or the server stops.
+    pub(in crate::redis) async fn gone(&self) {
+        while !self.is_gone.load(Relaxed) {
+            self.changed.notified().await;
+        }
+    }
+
+    /// The reply with which the wait ends.
+    pub(in crate::redis) async fn reply(&self) -> Reply {
+        while !self.is_gone.load(Relaxed) {
+            if let Some(reply) = lock(&self.reply).take() {
+                return reply;
+            }
+            self.changed.notified().await;
+        }
+        Reply::NullArray
+    }
+}

@@ -1,0 +1,107 @@
+//! The blocked commands of a server. [`lines`] gives them their turns, and [`following`] hears from
+//! the groups what the awaited keys hold.
+
+mod following;
+mod interrupt;
+mod lines;
+
+pub(super) use interrupt::Interrupt;
+
+use bytes::Bytes;
+use following::Following;
+use kv_client::Client;
+use kv_redis::blocking::Blocking;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use tokio::sync::Notify;
+use world::sync::lock;
+
+pub(super) use following::PAUSE;
+
+pub(super) struct Waits {
+    tickets: AtomicU64,
+    following: Arc<Following>,
+}
+
+/// A place in the lines of all keys of a command.
+pub(super) struct Place<'a> {
+    following: &'a Following,
+    ticket: u64,
+    woken: Arc<Notify>,
+    /// For each key of its lines, how many keys the command has up to there. It may repeat one.
+    reaches: Vec<usize>,
+}
+
+impl Waits {
+    /// `commands` is the client that the commands use, and `held` one for requests that wait.
+    pub(super) fn new(held: Client, commands: Client) -> Arc<Waits> {
+        Arc::new(Waits {
+            tickets: AtomicU64::default(),
+            following: Following::new(held, commands),
+        })
+    }
+
+    /// The rank of a command that arrives now.
+    pub(super) fn ticket(&self) -> u64 {
+        self.tickets.fetch_add(1, Relaxed)
+    }
+
+    /// In a cluster that has `shards`.
+    pub(super) fn line_up(&self, command: &Blocking, ticket: u64, shards: u32) -> Place<'_> {
+        let rivalry = (command.kind as u8, command.rivals.clone().ok_or(ticket));
+        let (mut known, woken) = (BTreeSet::new(), Arc::<Notify>::default());
+        let firsts = (1..)
+            .zip(&command.keys)
+            .filter(|(_, key)| known.insert(*key));
+        let (reaches, keys): (Vec<usize>, _) = firsts
+            .map(|(reach, key)| (reach, Bytes::copy_from_slice(key)))
+            .unzip();
+        let following = &self.following;
+        let new = lock(&following.lines).join(ticket, keys, (command.kind, rivalry), woken.clone());
+        new.into_iter()
+            .for_each(|key| following.assign(key, shards));
+        Place {
+            following,
+            ticket,
+            woken,
+            reaches,
+        }
+    }
+}
+
+impl Place<'_> {
+    /// Waits until a try may find something. Returns at how many of the command's first keys.
+    pub(super) async fn next_turn(&self) -> usize {
+        loop {
+            if let Some(turn) = lock(&self.following.lines).turn(self.ticket) {
+                return self.reaches[turn.len() - 1];
+            }
+            self.woken.notified().await;
+        }
+    }
+
+    /// The try of this turn has found nothing.
+    pub(super) fn found_nothing(&self) {
+        world::mark!("blocked: a try finds nothing");
+        let mut lines = lock(&self.following.lines);
+        lines.found_nothing(self.ticket);
+        lines.rest(self.ticket);
+    }
+
+    /// The try of this turn was not carried out.
+    pub(super) fn failed(&self) {
+        lock(&self.following.lines).rest(self.ticket);
+    }
+
+    /// Lets the next waiter try.
+    pub(super) fn let_pass(&self) {
+        lock(&self.following.lines).let_pass(self.ticket);
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        lock(&self.following.lines).leave(self.ticket);
+    }
+}

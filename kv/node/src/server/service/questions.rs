@@ -1,0 +1,76 @@
+//! Answers the [questions](kv_client::question) of a server with one query.
+
+use super::KvService;
+use crate::server::served::Served;
+use bytes::Bytes;
+use kv_client::api::Response;
+use kv_client::question::{Answered, MAX_QUESTIONS, Question, Questions};
+use kv_client::step::Stepped;
+use kv_machine::query::{Answer, Asked, Programs, Query};
+use kv_redis::{Deadline, Now};
+use raft::measure::{Kind, Operation, Stopwatch};
+use std::sync::Arc;
+use std::time::Duration;
+use world::clock::unix_ms;
+
+/// Runs the programs of other servers.
+pub(crate) trait Runner: Send + Sync {
+    /// Decodes the first programs. `None`: not even one, because it lacks the source.
+    fn prepare(&self, programs: &[Bytes]) -> Option<Programs>;
+}
+
+impl KvService {
+    /// The answers of this member, whether it leads or not.
+    pub(crate) async fn answer_here(&self, questions: Questions, deadline: Duration) -> Response {
+        let operation = Operation::begin(self.replica.measures(), None, Kind::Read, None);
+        let served = self
+            .answer_each(questions.into(), deadline, operation.watch())
+            .await;
+        operation.end(served.outcome());
+        served.into_response()
+    }
+
+    pub(super) async fn answer_each(
+        &self,
+        questions: Arc<Questions>,
+        deadline: Duration,
+        watch: &Stopwatch,
+    ) -> Served {
+        if questions.all.len() > MAX_QUESTIONS {
+            return self.too_large(format!("more than {MAX_QUESTIONS} questions"));
+        }
+        let prepare = |question: &Question| match question {
+            Question::Programs(programs) => Some(self.runner.prepare(programs)),
+            Question::Read(..) | Question::Probe(..) => None,
+        };
+        let programs: Vec<_> = questions.all.iter().filter_map(prepare).collect();
+        let now = (!programs.is_empty()).then(|| self.now()).flatten();
+        let asked = Asked {
+            questions,
+            programs,
+            now,
+        };
+        let (answers, charge) = match self.read(Query::Each(asked.into()), deadline, watch).await {
+            Ok((Answer::Each(answers), charge)) => (answers, charge),
+            other => return Served::of_read(other),
+        };
+        // See `read_keys`, which a read whose key may have expired goes on to.
+        let log_ms = self.replica.log_time();
+        let has_come = |at: Deadline| match log_ms {
+            Some(log_ms) => self.has_come(at, log_ms),
+            None => at.unix_ms.is_some_and(|date| date as i64 <= unix_ms()),
+        };
+        let judge = |(until, answered): (Option<Deadline>, _)| match until.is_some_and(has_come) {
+            true => Answered::Open,
+            false => answered,
+        };
+        let answers = Stepped::Answered(answers.into_iter().map(judge).collect());
+        Served::Read(Response::Stepped(answers), charge)
+    }
+
+    /// The time of a command that is proposed now.
+    fn now(&self) -> Option<Now> {
+        let (log_ms, unix_ms) = (self.replica.log_time()?, self.replica.time_of_day()?);
+        (self.wakeup.level() >= 4).then_some(Now { log_ms, unix_ms })
+    }
+}

@@ -1,0 +1,157 @@
+//! Connections that share an entry or a query: none is held up by another, or hears another's fate.
+
+use super::*;
+use kv_client::step::{Step, Stepped};
+use kv_client::txn::Claim;
+use world::clock::now;
+
+fn far_proxy(_: usize) -> String {
+    redis_address(RedisPort::Proxy, 2, 1)
+}
+
+/// Locks a key for two seconds, as a coordinator does that dies.
+async fn lock(cluster: &KvCluster, shard: ShardId, key: &str) {
+    let mut claim = Claim::default();
+    claim.keys.insert(key.to_owned().into(), false);
+    let begun = cluster
+        .client()
+        .step(shard, Step::Begin(1, claim).into())
+        .await;
+    assert!(matches!(begun, Ok(Stepped::Granted(..))), "{begun:?}");
+}
+
+#[madsim::test]
+async fn a_locked_key_holds_up_no_stranger() {
+    let cluster = groups(2).await;
+    let (shard, at) = (a_shard(&cluster).await, cluster.clone());
+    let key = String::from_utf8(cluster.key_of(shard, 0)).expect("text");
+    let test = async move {
+        ask(&mut proxy(2).await, &format!("set {key} 0")).await;
+        lock(&at, shard, &key).await;
+        let add = |n: usize, mut redis| {
+            let own = if n.is_multiple_of(2) {
+                key.clone()
+            } else {
+                format!("{{{key}}}{n}")
+            };
+            let verb = if n % 4 < 2 { "incr" } else { "strlen" };
+            async move {
+                let began = now();
+                ask(&mut redis, &format!("{verb} {own}")).await;
+                began.elapsed() > Duration::from_millis(300)
+            }
+        };
+        let waited = crowd(80, far_proxy, add).await;
+        assert_eq!(waited, Vec::from_iter((0..80).map(|n| n % 2 == 0)));
+        assert_eq!(
+            number(&ask(&mut proxy(2).await, &format!("get {key}")).await),
+            20
+        );
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+/// The group commits the entry, and its answers are lost.
+#[madsim::test]
+async fn an_unknown_outcome_reaches_every_connection_of_the_entry() {
+    let cluster = groups(2).await;
+    let ([key, _], at) = (two_keys(&cluster).await, cluster.clone());
+    let test = async move {
+        ask(&mut proxy(2).await, &format!("set {key} 0")).await;
+        world::net::inject::set_judge(Some(Box::new(|frame| {
+            let is_answer = frame.kind == world::net::Kind::Reply && frame.from.group == Some(1);
+            match is_answer && frame.channel == kv_client::api::CHANNEL {
+                true => world::net::inject::Verdict::Drop,
+                false => world::net::inject::Verdict::Pass,
+            }
+        })));
+        let add = |_, mut redis: Connection| {
+            let incr = commands(&format!("incr {key}"));
+            async move {
+                redis
+                    .exchange(&incr, Duration::from_secs(20))
+                    .await
+                    .remove(0)
+            }
+        };
+        for answer in crowd(20, far_proxy, add).await {
+            assert!(matches!(answer, Err(Failure::Unknown(_))), "{answer:?}");
+        }
+        world::net::inject::set_judge(None);
+        let sum = say_to(&at, at.redis(RedisPort::Proxy), &format!("get {key}")).await;
+        assert_eq!(number(&sum), 20);
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+/// A read that joined a query under way would miss the write before it.
+#[madsim::test]
+async fn each_connection_of_a_crowd_reads_its_own_write() {
+    let cluster = groups(2).await;
+    let test = async move {
+        let write_and_read = |n, mut redis| async move {
+            let mut other = proxy(1).await;
+            for round in 1..=10 {
+                ask(&mut other, &format!("incr k{n}")).await;
+                assert_eq!(number(&ask(&mut redis, &format!("get k{n}")).await), round);
+            }
+        };
+        crowd(30, far_proxy, write_and_read).await;
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_pop_takes_from_its_first_list_with_an_element_whatever_their_groups() {
+    let cluster = groups(2).await;
+    let [near, far] = two_keys(&cluster).await;
+    let test = async move {
+        let mut redis = proxy(1).await;
+        for pop in ["blpop @ 1", "blmpop 1 4 @ left"] {
+            let lists = format!("none {far} {far} {near}");
+            pipe(&mut redis, &format!("rpush {near} a;rpush {far} b")).await;
+            for list in [&far, &near] {
+                let Reply::Array(job) = ask(&mut redis, &pop.replace('@', &lists)).await else {
+                    panic!("{pop} has found nothing");
+                };
+                assert_eq!(job[0], Reply::bulk(list.clone()));
+            }
+        }
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_leader_that_is_cut_off_answers_no_read_and_no_script() {
+    let cluster = groups(1).await;
+    let at = cluster.clone();
+    let test = async move {
+        let leader = at.leader(1).await;
+        let reads = ["get k", "eval return(redis.call('get',KEYS[1])) 1 k"];
+        let ask_all = |n: usize, mut redis: Connection| async move {
+            ask(&mut redis, &format!("set k old;{}", reads[n])).await;
+            redis
+        };
+        let address = |_| redis_address(RedisPort::Proxy, 1, leader);
+        let connections = crowd(2, address, ask_all).await;
+        let others = at
+            .group(1)
+            .into_iter()
+            .filter(|key| *key != at.key(1, leader));
+        at.nodes
+            .partition(&[&[at.key(1, leader)], &Vec::from_iter(others)]);
+        for (mut redis, read) in connections.into_iter().zip(reads) {
+            let answer = redis
+                .exchange(&commands(read), Duration::from_millis(200))
+                .await;
+            assert!(answer[0].is_err(), "{read}: {answer:?}");
+        }
+        at.nodes.heal();
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
