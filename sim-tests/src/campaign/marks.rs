@@ -12,6 +12,7 @@ pub const EXPECTED: &[&str] = &[
     "append: a stale leader is told of the higher term",
     "append: begins below what is compacted",
     "append: dropped unread, the log in memory is full",
+    "append: it waits for the next batch to a spare follower",
     "append: need-snapshot is answered",
     "append: refused, the logs differ",
     "apply: the overlay is at its hard limit",

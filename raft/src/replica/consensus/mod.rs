@@ -132,7 +132,7 @@ impl Consensus {
     pub(super) async fn run(mut self) {
         let tick = self.shared.options.tick;
         let mut next_tick = world::clock::now() + tick;
-        let mut events = Vec::new();
+        let (mut events, mut held) = (Vec::new(), None::<Instant>);
         self.follow_members();
         self.steps.members(&self.core);
         loop {
@@ -142,7 +142,7 @@ impl Consensus {
                 () = shared.lifecycle.stopped() => break,
                 Some(event) = self.internal.recv() => self.internal(event),
                 _ = self.inbox.recv_many(&mut events, INBOX) => {}
-                () = sleep_until(next_tick) => {}
+                () = sleep_until(held.map_or(next_tick, |due| due.min(next_tick))) => {}
             }
             while let Ok(event) = self.internal.try_recv() {
                 self.internal(event);
@@ -173,9 +173,11 @@ impl Consensus {
             self.hand_out();
             self.finish_step_aside();
             self.finish_changes();
-            self.peers.flush();
+            let leads = self.role == Role::Leader && self.core.transfer_target().is_none();
+            held = self.peers.flush(leads.then(|| self.core.membership()), now);
             self.publish();
         }
+        self.peers.flush(None, world::clock::now());
         // What arrived in the last moment was certainly not proposed.
         self.inbox.close();
         while let Ok(event) = self.inbox.try_recv() {
@@ -217,6 +219,7 @@ impl Consensus {
                         self.shared.measures.hit(Limit::UnappliedLog);
                         continue;
                     }
+                    self.peers.heard(from, &message);
                     self.step(Input::Receive { from, message });
                 }
             }

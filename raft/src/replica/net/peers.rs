@@ -1,16 +1,17 @@
 //! Connections to the other members. Each has one for consensus messages, and one for snapshots,
 //! so that a snapshot never delays a heartbeat.
 
+use super::pacing::Pacing;
 use super::wire::{Sender, encode_messages};
 use crate::replica::CHANNEL;
 use crate::replica::members::handshake::link;
 use crate::replica::shared::Shared;
 use crate::replica::trace;
 use bytes::Bytes;
-use raft_protocol::{Envelope, Message, NodeId};
+use raft_protocol::{Envelope, Membership, Message, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use world::clock::now;
+use world::clock::{Instant, now};
 use world::net::{Link, PROTOCOL, common_protocol};
 use world::{Event, observe};
 
@@ -24,6 +25,7 @@ pub(crate) struct Peers {
     peers: BTreeMap<NodeId, Peer>,
     /// Whether the log named this member's address when that was last looked at.
     registered: bool,
+    pacing: Pacing,
 }
 
 struct Peer {
@@ -39,6 +41,7 @@ impl Peers {
             registered: shared.members.is_registered(),
             shared,
             peers: BTreeMap::new(),
+            pacing: Pacing::default(),
         };
         let others = peers.shared.members.others();
         peers.follow(&others, |_| false);
@@ -121,14 +124,33 @@ impl Peers {
         peer.outbox.push(envelope.message);
     }
 
-    /// Sends the collected messages: usually one batch per peer.
-    pub(crate) fn flush(&mut self) {
-        let mut last = None;
-        for (to, peer) in &mut self.peers {
-            if !peer.outbox.is_empty() {
-                send(&self.shared, *to, peer, &mut last);
+    /// Takes in a message of a member.
+    pub(crate) fn heard(&mut self, from: NodeId, message: &Message) {
+        self.pacing.heard(from, message);
+    }
+
+    /// Sends the collected messages: usually one batch per peer. Those to followers that a majority
+    /// of the `led` members can spare may wait. Returns when they are due.
+    pub(crate) fn flush(&mut self, led: Option<&Membership>, now: Instant) -> Option<Instant> {
+        self.pacing.lead(self.shared.options.node, led);
+        let (mut last, mut due) = (None, None::<Instant>);
+        for (to, peer) in self
+            .peers
+            .iter_mut()
+            .filter(|(_, peer)| !peer.outbox.is_empty())
+        {
+            match self
+                .pacing
+                .held_until(*to, (&peer.outbox, peer.outbox_bytes), now)
+            {
+                Some(until) => {
+                    world::mark!("append: it waits for the next batch to a spare follower");
+                    due = Some(due.map_or(until, |due| due.min(until)));
+                }
+                None => send(&self.shared, *to, peer, &mut last),
             }
         }
+        due
     }
 }
 

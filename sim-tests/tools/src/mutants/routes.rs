@@ -151,6 +151,30 @@ pub const MUTANTS: &[Mutant] = &[
         tests: &["kv-machine/machine::fixed_log::every_variant"],
     },
     Mutant {
+        id: "O13",
+        star: false,
+        what: "a follower stays spare although the prompt one is late",
+        seen: "every commit waits for the next batch",
+        edits: &[edit(
+            "raft::heard",
+            "(follower.is_spare || before == (0, 0))",
+            "before == (0, 0)",
+        )],
+        tests: &["raft/lib::replica::net::pacing"],
+    },
+    Mutant {
+        id: "O14",
+        star: false,
+        what: "the index for a follower's reads waits for the next batch",
+        seen: "its reads take 5 ms longer",
+        edits: &[edit(
+            "raft::held_until",
+            "messages.iter().all(can_wait)",
+            "(true || messages.iter().all(can_wait))",
+        )],
+        tests: &["raft/lib::replica::net::pacing"],
+    },
+    Mutant {
         id: "O15",
         star: false,
         what: "a step locks its first shards although a later one refuses",

@@ -1,0 +1,145 @@
+//! A leader sends at once only to as many followers as a majority needs. The others get their
+//! messages in batches, and so sync and wake far less often. Pure.
+//!
+//! It only delays messages, and keeps their order. So no safety rule depends on it.
+
+use raft_protocol::{AppendVerdict, Index, Membership, Message, NodeId};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use world::clock::{Duration, Instant};
+
+/// Least time between two batches to a follower that the majority does not need.
+const INTERVAL: Duration = Duration::from_millis(5);
+/// A batch leaves early when it has this many bytes.
+const BYTES: usize = 256 << 10;
+
+#[derive(Default)]
+struct Follower {
+    /// The index and the round that it has answered last.
+    reached: (Index, u64),
+    is_spare: bool,
+    sent: Option<Instant>,
+}
+
+/// The voters that this member leads. Empty while all get their messages at once.
+#[derive(Default)]
+pub(super) struct Pacing(BTreeMap<NodeId, Follower>);
+
+impl Pacing {
+    /// Takes in the members that `own` leads. `None`: it does not, or it hands over.
+    pub(super) fn lead(&mut self, own: NodeId, members: Option<&Membership>) {
+        let is_steady = |all: &&Membership| !all.is_joint() && all.is_voter(own);
+        let Some(voters) = members.filter(is_steady).map(|all| &all.voters) else {
+            return self.0.clear();
+        };
+        let others = || voters.keys().filter(|node| **node != own);
+        if !others().eq(self.0.keys()) {
+            self.0 = others().map(|node| (*node, Follower::default())).collect();
+        }
+    }
+
+    pub(super) fn heard(&mut self, from: NodeId, message: &Message) {
+        let Some(follower) = self.0.get_mut(&from) else {
+            return;
+        };
+        let before = follower.reached;
+        match *message {
+            Message::AppendReply {
+                verdict: AppendVerdict::Matched { index },
+                ..
+            } => follower.reached.0 = index,
+            Message::HeartbeatReply { round, .. } => follower.reached.1 = round,
+            _ => {}
+        }
+        // A spare one that is ahead in spite of its delays takes the place of the slowest.
+        if follower.reached != before && (follower.is_spare || before == (0, 0)) {
+            let needed = self.0.len().div_ceil(2);
+            let mut all: Vec<_> = self.0.values_mut().collect();
+            all.sort_by_key(|one| (Reverse(one.reached), one.is_spare));
+            for (rank, one) in all.into_iter().enumerate() {
+                one.is_spare = rank >= needed;
+            }
+        }
+    }
+
+    /// Until when the messages for a member wait. `None`: they leave now.
+    pub(super) fn held_until(
+        &mut self,
+        to: NodeId,
+        (messages, bytes): (&[Message], usize),
+        now: Instant,
+    ) -> Option<Instant> {
+        let follower = self.0.get_mut(&to)?;
+        // Anything else is awaited by the follower itself, such as the index for its reads.
+        let can_wait =
+            |one: &Message| matches!(one, Message::Append { .. } | Message::Heartbeat { .. });
+        let due = follower
+            .sent
+            .map(|sent| sent + INTERVAL)
+            .filter(|due| *due > now);
+        let held =
+            due.filter(|_| follower.is_spare && bytes < BYTES && messages.iter().all(can_wait));
+        if held.is_none() {
+            follower.sent = Some(now);
+        }
+        held
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn matched(index: Index) -> Message {
+        let verdict = AppendVerdict::Matched { index };
+        Message::AppendReply { term: 1, verdict }
+    }
+
+    /// The followers for which an append waits, a moment after the last.
+    fn held(pacing: &mut Pacing, at: Instant) -> Vec<NodeId> {
+        let (term, prev_index, prev_term, commit, entries) = (1, 0, 0, 0, Vec::new());
+        let append = [Message::Append {
+            term,
+            prev_index,
+            prev_term,
+            commit,
+            entries,
+        }];
+        let mut holds = |to, at| pacing.held_until(to, (&append, 10), at).is_some();
+        (2..=5)
+            .filter(|to| !holds(*to, at) && holds(*to, at + INTERVAL / 2))
+            .collect()
+    }
+
+    #[test]
+    fn only_those_wait_that_a_majority_can_spare_and_a_late_one_becomes_such() {
+        let members = Membership {
+            voters: (1..=5).map(|node| (node, node.into())).collect(),
+            ..Membership::default()
+        };
+        let (mut pacing, start) = (Pacing::default(), world::clock::now());
+        pacing.lead(1, Some(&members));
+        assert!(held(&mut pacing, start).is_empty());
+        (2..=5).for_each(|from| pacing.heard(from, &matched(1)));
+        assert_eq!(held(&mut pacing, start + 2 * INTERVAL), [4, 5]);
+
+        [3, 5]
+            .into_iter()
+            .for_each(|from| pacing.heard(from, &matched(9)));
+        assert_eq!(held(&mut pacing, start + 4 * INTERVAL), [2, 4]);
+        let (term, incarnation, id, index) = (1, 1, 1, Some(9));
+        let read = [Message::ReadIndexReply {
+            term,
+            incarnation,
+            id,
+            index,
+        }];
+        assert_eq!(
+            pacing.held_until(4, (&read, 10), start + 4 * INTERVAL),
+            None
+        );
+
+        pacing.lead(1, None);
+        assert!(held(&mut pacing, start + 6 * INTERVAL).is_empty());
+    }
+}
