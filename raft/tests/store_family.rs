@@ -101,3 +101,36 @@ fn a_family_is_hidden_in_every_layer_and_may_begin_anew() {
         });
     }
 }
+
+#[test]
+fn cached_rows_cost_no_read_and_follow_every_change() {
+    block_on_test(async {
+        let sim = sim_disk("a", 1);
+        let options = StoreOptions {
+            cache_bytes: 3 * SMALL as usize * 500,
+            ..small_parts()
+        };
+        let mut store = open_with(&sim, options).await;
+        let found = |store: &Store, family, n| {
+            let reads = sim.stats().reads;
+            let value = store.rows().get(&row(family, n)).unwrap();
+            (value.map(|value| value.len()), sim.stats().reads > reads)
+        };
+        for family in 1..=4 {
+            put(store.rows_mut(), family, SMALL);
+            step(&mut store);
+            flush(&mut store).await.unwrap();
+        }
+        assert_eq!(found(&store, 1, 0), (Some(300), true), "over the limit");
+        assert_eq!(found(&store, 2, 0), (Some(300), false));
+
+        store.rows_mut().put(&row(3, 0), b"new").unwrap();
+        store.rows_mut().delete(&row(3, 1)).unwrap();
+        drop_second(&mut store);
+        flush(&mut store).await.unwrap();
+        assert_eq!(found(&store, 2, 0), (None, false));
+        assert_eq!(found(&store, 3, 0), (Some(3), false));
+        assert_eq!(found(&store, 3, 1), (None, false));
+        assert_eq!(found(&store, 3, 2), (Some(300), false));
+    });
+}

@@ -14,6 +14,9 @@ const AMPLE_MEMORY: u64 = 1 << 30;
 /// Least memory in bytes with which a server starts.
 pub const LEAST_MEMORY: u64 = 128 << 20;
 
+/// Most bytes of flushed rows that stay in memory: two full overlays.
+const MAX_CACHE: u64 = 80 << 20;
+
 /// Bytes of memory for each client that may connect. An idle one takes a small part of it.
 const PER_CLIENT: u64 = 64 << 10;
 
@@ -64,6 +67,7 @@ impl Options {
             *size = (part(*size as u64, rest) as usize).max(least);
         }
         self.store.index_bytes = usize::try_from(rest / 4).unwrap_or(usize::MAX);
+        self.store.cache_bytes = (rest.saturating_sub(AMPLE_MEMORY) / 8).min(MAX_CACHE) as usize;
         // A start reads these too.
         self.log.recover_bytes = part(self.log.recover_bytes, rest);
         self.log.segment_bytes = part(self.log.segment_bytes, rest);

@@ -151,7 +151,9 @@ impl Store {
                     world::mark!("store: a flush ends during an install");
                 }
                 self.part_bytes = part_bytes;
-                let old = (self.replace(base), self.rows.frozen.take());
+                let (frozen, limit) = (self.rows.frozen.take(), self.options.cache_bytes);
+                let evicted = frozen.map(|layer| self.rows.cache.add(layer, limit));
+                let old = (self.replace(base), evicted);
                 match self.lost.is_none() {
                     // Freeing a hundred thousand rows takes milliseconds, so another thread does.
                     true => {

@@ -7,6 +7,7 @@
 //!
 //!   reads   | overlay         changes since the last flush started, in memory |
 //!     |     | frozen overlay  changes being flushed, in memory                |
+//!     |     | cache           the last flushed overlays, for lookups          |
 //!     v     | base            parts of the key space, each a stack of runs    |
 //! ```
 //!
@@ -52,6 +53,7 @@
 
 mod arena;
 mod base;
+mod cache;
 pub mod checksums;
 mod chunk;
 mod cold;

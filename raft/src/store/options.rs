@@ -20,6 +20,8 @@ pub struct StoreOptions {
     pub first_share: f32,
     /// Hard limit in bytes of overlay and frozen overlay together.
     pub overlay_limit: usize,
+    /// Flushed overlays stay in memory while they have fewer bytes than this.
+    pub cache_bytes: usize,
     /// Bytes of rows in a usual part; more in a large state, and fewer on a small disk.
     pub part_bytes: u64,
     /// So many bytes of overwritten and deleted rows are not worth a merge, unless the disk is
@@ -47,6 +49,7 @@ impl Default for StoreOptions {
             overlay_bytes: 32 << 20,
             first_share: 1.0,
             overlay_limit: 64 << 20,
+            cache_bytes: 0,
             part_bytes: 16 << 20,
             merge_min_bytes: 1 << 20,
             compress: true,

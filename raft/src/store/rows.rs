@@ -3,6 +3,7 @@
 use super::StoreError;
 use super::arena::Value;
 use super::base::Base;
+use super::cache::Cache;
 use super::cold::Reach;
 use super::current::CURRENT;
 use super::family::{Family, Sums};
@@ -26,6 +27,7 @@ pub struct Rows {
     pub(super) hot: HotRows,
     /// Changes that are being flushed. Never modified.
     pub(super) frozen: Option<Arc<Layer>>,
+    pub(super) cache: Cache,
     /// The rows on disk, as of the last flush.
     pub(super) base: Arc<Base>,
     /// See [`Rows::path`].
@@ -108,6 +110,7 @@ impl Rows {
             overlay: Layer::default(),
             hot: HotRows::default(),
             frozen: None,
+            cache: Cache::default(),
             sums: base.sums.clone(),
             reach: Reach::Disk,
             base,
@@ -165,7 +168,7 @@ impl Rows {
         match self.overlay.get(key.bytes) {
             Some(change) => Ok(change.map(Value::to_bytes)),
             None if self.overlay.dropped.hidden(key.bytes) > 0 => Ok(None),
-            None => below(&self.frozen, &self.base, key, self.reach),
+            None => below(&self.frozen, &self.cache, &self.base, key, self.reach),
         }
     }
 
@@ -176,7 +179,7 @@ impl Rows {
         let slot = self.overlay.entry(key.bytes);
         let below = match slot.get().is_some() || is_dropped {
             true => None,
-            false => below(&self.frozen, &self.base, key, Reach::Disk)?,
+            false => below(&self.frozen, &self.cache, &self.base, key, Reach::Disk)?,
         };
         Ok(Entry {
             key,
@@ -383,15 +386,19 @@ impl Rows {
 /// The value of a key in the layers below the overlay.
 fn below(
     frozen: &Option<Arc<Layer>>,
+    cache: &Cache,
     base: &Base,
     key: HashedKey<'_>,
     reach: Reach,
 ) -> Result<Option<Bytes>, StoreError> {
-    match frozen.as_ref().and_then(|frozen| frozen.get(key.bytes)) {
-        Some(change) => Ok(change.map(Value::to_bytes)),
-        None if (frozen.as_ref()).is_some_and(|f| f.dropped.hidden(key.bytes) > 0) => Ok(None),
-        None => base.get(key, reach),
+    for layer in frozen.iter().chain(cache.layers()) {
+        match layer.get(key.bytes) {
+            Some(change) => return Ok(change.map(Value::to_bytes)),
+            None if layer.dropped.hidden(key.bytes) > 0 => return Ok(None),
+            None => {}
+        }
     }
+    base.get(key, reach)
 }
 
 #[cfg(test)]

@@ -30,6 +30,7 @@ pub fn options() -> StoreOptions {
         overlay_bytes: 6_000,
         first_share: 1.0,
         overlay_limit: 24_000,
+        cache_bytes: 0,
         part_bytes: 1 << 20,
         compress: false,
         index_bytes: 1 << 20,

@@ -140,6 +140,7 @@ pub fn small(options: &mut Options) {
     options.log.reserve_bytes = 64 << 10;
     options.store.overlay_bytes = 24 << 10;
     options.store.overlay_limit = 128 << 10;
+    options.store.cache_bytes = 32 << 10;
     options.store.merge_min_bytes = 8 << 10;
     options.store.chunk_bytes = 4 << 10;
     options.store.part_bytes = 16 << 10;

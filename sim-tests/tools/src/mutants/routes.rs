@@ -246,4 +246,16 @@ pub const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/redis::counts::workers_on"],
     },
+    Mutant {
+        id: "O21",
+        star: false,
+        what: "the cache of rows asks its oldest overlay first",
+        seen: "a key has an older value after a flush",
+        edits: &[edit(
+            "raft::below",
+            "chain(cache.layers())",
+            "chain(Vec::from_iter(cache.layers()).into_iter().rev())",
+        )],
+        tests: &["raft/store_family::cached_rows"],
+    },
 ];
