@@ -1,17 +1,17 @@
-//! From an [`Op`] to the operation of its family, which knows its keys, its properties and what it
-//! does.
+//! What each operation is and does, in three matches: its keys, its properties, and its function.
 
 use crate::channels::Message;
-use crate::commands::base::operation::{
-    Level, Properties, ReadOperation, ReadVisitor, WriteOperation, WriteVisitor,
-};
+use crate::commands::base::operation::{Level, Properties};
+use crate::commands::keys::Writes::Move;
 use crate::commands::{
-    FamilyWrite, all_keys, bitfields, bits, counters, expiry, hyperloglog, keys, objects, pubsub,
-    strings, substrings, transactions,
+    FamilyWrite, Held, all_keys, bitfields, bits, counters, expiry, hyperloglog, keys, objects,
+    pubsub, strings, substrings, transactions,
 };
-use crate::op::{Op, Read, Write};
+use crate::op::{Condition, Lifetime, Op, Read, SetReply, Write};
 use crate::{Keyspace, KeyspaceMut, Protocol, Reply, Words};
 use bytes::Bytes;
+use smallvec::smallvec;
+use std::iter::once;
 
 /// The keys of an operation.
 pub type KeyList<'a> = smallvec::SmallVec<[&'a Bytes; 2]>;
@@ -71,20 +71,19 @@ impl Op {
         match self {
             Op::Read(Read::Words(words)) => keys + words.properties().value_bytes,
             Op::Read(_) => keys,
-            Op::Write(write) => keys + write.visit(Describe).value_bytes,
+            Op::Write(write) => keys + write.properties().value_bytes,
         }
     }
 
     /// Whether it may make the state grow. What does not is still served when a disk is nearly
     /// full.
     pub fn grows(&self) -> bool {
-        matches!(self, Op::Write(write) if write.visit(Describe).grows)
+        matches!(self, Op::Write(write) if write.properties().grows)
     }
 
     /// Whether it [grows](Op::grows) the state only in passing, or in one place by what it frees in
     /// another. Redis takes these commands at `maxmemory`.
     pub fn only_moves(&self) -> bool {
-        use crate::commands::keys::Writes::Move;
         let renames = matches!(
             self,
             Op::Write(Write::Rename { .. } | Write::Family(FamilyWrite::Keys(Move(_))))
@@ -95,8 +94,8 @@ impl Op {
     /// The lowest level at which it may be in a log.
     pub fn level(&self) -> u32 {
         match self {
-            Op::Read(read) => read.visit(Describe).0,
-            Op::Write(write) => write.visit(Describe).level.0,
+            Op::Read(read) => read.level().0,
+            Op::Write(write) => write.properties().level.0,
         }
     }
 
@@ -117,7 +116,38 @@ impl Write {
 
     /// The same, without an allocation if they are few.
     pub fn key_list(&self) -> KeyList<'_> {
-        self.visit(Keys)
+        match self {
+            Write::Set { key, .. }
+            | Write::Append(key, _)
+            | Write::SetRange(key, ..)
+            | Write::Increment(key, _)
+            | Write::IncrementFloat(key, _)
+            | Write::GetDelete(key)
+            | Write::GetExpire(key, _)
+            | Write::DeleteEqual(key, _)
+            | Write::Expire { key, .. }
+            | Write::ExpireAt { key, .. }
+            | Write::Persist(key)
+            | Write::Restore { key, .. }
+            | Write::SetBit(key, ..)
+            | Write::BitField(key, _)
+            | Write::PfAdd(key, _) => smallvec![key],
+            Write::SetAll(pairs) | Write::SetAllAbsent(pairs) => {
+                pairs.iter().map(|(key, _)| key).collect()
+            }
+            Write::Delete(keys) => keys.iter().collect(),
+            Write::Rename { from, to, .. } | Write::Copy { from, to, .. } => smallvec![from, to],
+            Write::BitOp(_, to, from) | Write::PfMerge(to, from) => once(to).chain(from).collect(),
+            Write::Flush | Write::FlushDatabase(_) => KeyList::new(),
+            Write::Words(words) => words.key_list().collect(),
+            Write::Family(family) => match family.held() {
+                Held::Move(write) => smallvec![&write.from, &write.to],
+                Held::Restore(write) => smallvec![&write.key],
+                Held::Message(message) => {
+                    smallvec![&message.channel]
+                }
+            },
+        }
     }
 
     /// Whether it empties a shard. It names no key then.
@@ -127,23 +157,95 @@ impl Write {
 
     /// Whether its reply may carry a value, which may be long.
     pub fn returns_value(&self) -> bool {
-        self.visit(Describe).returns_value
+        self.properties().returns_value
     }
 
     /// Whether it names a time of day, so that its keyspace must know the present one.
     pub fn names_time_of_day(&self) -> bool {
-        self.visit(Describe).names_time_of_day
+        self.properties().names_time_of_day
     }
 
     /// Carries it out.
     pub fn execute<K: KeyspaceMut>(&self, db: &mut K) -> Result<Reply, K::Error> {
         match self.refusal(db)? {
             Some(refusal) => Ok(refusal),
-            None => self.visit(Execute(db)),
+            None => self.run(db),
         }
     }
 
-    fn visit<'a, V: WriteVisitor<'a>>(&'a self, visitor: V) -> V::Output {
+    fn properties(&self) -> Properties {
+        let of_level = |level, grows, value_bytes| Properties {
+            level: Level(level),
+            grows,
+            returns_value: false,
+            names_time_of_day: false,
+            value_bytes,
+        };
+        let growing = |value_bytes| of_level(2, true, value_bytes);
+        let not_growing = |value_bytes| of_level(2, false, value_bytes);
+        let living = |lifetime: &Lifetime, others| Properties {
+            level: lifetime.level(),
+            names_time_of_day: lifetime.names_time_of_day(),
+            ..others
+        };
+        let returning = |returns_value, others| Properties {
+            returns_value,
+            ..others
+        };
+        match self {
+            Write::Set {
+                value,
+                condition,
+                lifetime,
+                reply,
+                ..
+            } => {
+                let compared = match condition {
+                    Condition::Equal(value) | Condition::Unequal(value) => value.len(),
+                    Condition::Always | Condition::Absent | Condition::Present => 0,
+                };
+                let set = living(lifetime, growing(value.len() + compared));
+                returning(*reply == SetReply::Before, set)
+            }
+            Write::SetAll(pairs) | Write::SetAllAbsent(pairs) => {
+                growing(pairs.iter().map(|(_, value)| value.len()).sum())
+            }
+            Write::Append(_, value)
+            | Write::SetRange(_, _, value)
+            | Write::IncrementFloat(_, value) => growing(value.len()),
+            Write::Increment(..)
+            | Write::Rename { .. }
+            | Write::Copy { .. }
+            | Write::SetBit(..)
+            | Write::BitOp(..)
+            | Write::PfMerge(..) => growing(0),
+            Write::BitField(_, operations) => growing(size_of_val(&operations[..])),
+            Write::PfAdd(_, elements) => growing(elements.iter().map(Bytes::len).sum()),
+            Write::Restore {
+                value, lifetime, ..
+            } => living(lifetime, growing(value.len())),
+            Write::GetDelete(_) => returning(true, not_growing(0)),
+            Write::GetExpire(_, lifetime) => returning(true, living(lifetime, not_growing(0))),
+            Write::Delete(_) | Write::Expire { .. } | Write::Persist(_) => not_growing(0),
+            Write::DeleteEqual(_, value) => not_growing(value.len()),
+            Write::ExpireAt { .. } => Properties {
+                names_time_of_day: true,
+                ..of_level(3, false, 0)
+            },
+            Write::Flush | Write::FlushDatabase(_) => of_level(3, false, 0),
+            Write::Words(words) => words.properties(),
+            Write::Family(family) => match family.held() {
+                Held::Move(_) => of_level(3, true, 0),
+                Held::Restore(write) => Properties {
+                    names_time_of_day: write.lifetime.names_time_of_day(),
+                    ..of_level(3, true, write.payload.len())
+                },
+                Held::Message(message) => of_level(3, true, message.payload.len()),
+            },
+        }
+    }
+
+    fn run<K: KeyspaceMut>(&self, db: &mut K) -> Result<Reply, K::Error> {
         match self {
             Write::Set {
                 key,
@@ -151,88 +253,50 @@ impl Write {
                 condition,
                 lifetime,
                 reply,
-            } => visitor.visit(strings::Set {
-                key,
-                value,
-                condition,
-                lifetime: *lifetime,
-                reply: *reply,
-            }),
-            Write::SetAll(pairs) => visitor.visit(strings::SetAll { pairs }),
-            Write::SetAllAbsent(pairs) => visitor.visit(strings::SetAllAbsent { pairs }),
-            Write::Append(key, value) => visitor.visit(substrings::Append { key, value }),
-            Write::SetRange(key, offset, bytes) => visitor.visit(substrings::SetRange {
-                key,
-                offset: *offset,
-                bytes,
-            }),
-            Write::Increment(key, by) => visitor.visit(counters::Increment { key, by: *by }),
-            Write::IncrementFloat(key, by) => visitor.visit(counters::IncrementFloat { key, by }),
-            Write::GetDelete(key) => visitor.visit(strings::GetDelete { key }),
-            Write::GetExpire(key, lifetime) => visitor.visit(strings::GetExpire {
-                key,
-                lifetime: *lifetime,
-            }),
-            Write::Delete(keys) => visitor.visit(keys::Delete { keys }),
-            Write::DeleteEqual(key, value) => visitor.visit(strings::DeleteEqual { key, value }),
-            Write::Rename { from, to, absent } => visitor.visit(keys::Rename {
-                from,
-                to,
-                absent: *absent,
-            }),
-            Write::Copy { from, to, replace } => visitor.visit(keys::CopyKey {
-                from,
-                to,
-                replace: *replace,
-            }),
+            } => strings::run_set(db, key, value, condition, *lifetime, *reply),
+            Write::SetAll(pairs) => strings::run_set_all(db, pairs),
+            Write::SetAllAbsent(pairs) => strings::run_set_all_absent(db, pairs),
+            Write::Append(key, value) => substrings::run_append(db, key, value),
+            Write::SetRange(key, offset, bytes) => {
+                substrings::run_set_range(db, key, *offset, bytes)
+            }
+            Write::Increment(key, by) => counters::run_increment(db, key, *by),
+            Write::IncrementFloat(key, by) => counters::run_increment_float(db, key, by),
+            Write::GetDelete(key) => strings::run_get_delete(db, key),
+            Write::GetExpire(key, lifetime) => strings::run_get_expire(db, key, *lifetime),
+            Write::Delete(keys) => keys::run_delete(db, keys),
+            Write::DeleteEqual(key, value) => strings::run_delete_equal(db, key, value),
+            Write::Rename { from, to, absent } => keys::run_rename(db, from, to, *absent),
+            Write::Copy { from, to, replace } => keys::run_copy_key(db, from, to, *replace),
             Write::Expire {
                 key,
                 remaining_ms,
                 condition,
-            } => visitor.visit(expiry::Expire {
-                key,
-                remaining_ms: *remaining_ms,
-                condition: *condition,
-            }),
-            Write::Persist(key) => visitor.visit(expiry::Persist { key }),
+            } => expiry::run_expire(db, key, *remaining_ms, *condition),
+            Write::Persist(key) => expiry::run_persist(db, key),
             Write::Restore {
                 key,
                 value,
                 lifetime,
                 replace,
-            } => visitor.visit(keys::Restore {
-                key,
-                value,
-                lifetime: *lifetime,
-                replace: *replace,
-            }),
-            Write::SetBit(key, offset, bit) => visitor.visit(bits::SetBit {
-                key,
-                offset: *offset,
-                bit: *bit,
-            }),
-            Write::BitOp(operation, to, from) => visitor.visit(bits::BitOp {
-                operation: *operation,
-                to,
-                from,
-            }),
-            Write::BitField(key, operations) => {
-                visitor.visit(bitfields::ChangeFields { key, operations })
-            }
-            Write::PfAdd(key, elements) => visitor.visit(hyperloglog::PfAdd { key, elements }),
-            Write::PfMerge(to, from) => visitor.visit(hyperloglog::PfMerge { to, from }),
+            } => keys::run_restore(db, key, value, *lifetime, *replace),
+            Write::SetBit(key, offset, bit) => bits::run_set_bit(db, key, *offset, *bit),
+            Write::BitOp(operation, to, from) => bits::run_bit_op(db, *operation, to, from),
+            Write::BitField(key, operations) => bitfields::run_change_fields(db, key, operations),
+            Write::PfAdd(key, elements) => hyperloglog::run_pf_add(db, key, elements),
+            Write::PfMerge(to, from) => hyperloglog::run_pf_merge(db, to, from),
             Write::ExpireAt {
                 key,
                 unix_ms,
                 condition,
-            } => visitor.visit(expiry::ExpireAt {
-                key,
-                unix_ms: *unix_ms,
-                condition: *condition,
-            }),
-            Write::Words(words) => visitor.visit(words),
-            Write::Flush | Write::FlushDatabase(_) => visitor.visit(all_keys::Flush),
-            Write::Family(operation) => operation.visit(visitor),
+            } => expiry::run_expire_at(db, key, *unix_ms, *condition),
+            Write::Words(words) => words.write(db),
+            Write::Flush | Write::FlushDatabase(_) => all_keys::run_flush(db),
+            Write::Family(family) => match family.held() {
+                Held::Move(write) => write.execute(db),
+                Held::Restore(write) => write.execute(db),
+                Held::Message(message) => Ok(Reply::Integer(db.publish(message) as i64)),
+            },
         }
     }
 }
@@ -245,125 +309,81 @@ impl Read {
 
     /// The same, without an allocation if they are few.
     pub fn key_list(&self) -> KeyList<'_> {
-        self.visit(Keys)
+        match self {
+            Read::Get(key)
+            | Read::Length(key)
+            | Read::GetRange(key, ..)
+            | Read::Type(key)
+            | Read::Remaining { key, .. }
+            | Read::Deadline { key, .. }
+            | Read::GetVersion(key)
+            | Read::Dump(key)
+            | Read::GetBit(key, _)
+            | Read::BitCount(key, _)
+            | Read::BitPosition(key, ..)
+            | Read::BitField(key, _)
+            | Read::Encoding(key)
+            | Read::Constant(key, _)
+            | Read::Memory(key)
+            | Read::Refused { key, .. } => smallvec![key],
+            Read::GetAll(keys)
+            | Read::Exists(keys)
+            | Read::PfCount(keys)
+            | Read::Versions(keys)
+            | Read::Watch(keys) => keys.iter().collect(),
+            Read::CommonSubsequence { keys, .. } => smallvec![&keys.0, &keys.1],
+            Read::Words(words) => words.key_list().collect(),
+            Read::Sizes => KeyList::new(),
+            Read::Family(vacant) => match *vacant {},
+        }
     }
 
     /// Carries it out.
     pub fn execute<K: Keyspace>(&self, db: &mut K) -> Result<Reply, K::Error> {
         match self.refusal(db)? {
             Some(refusal) => Ok(refusal),
-            None => self.visit(Execute(db)),
+            None => self.run(db),
         }
     }
 
-    fn visit<'a, V: ReadVisitor<'a>>(&'a self, visitor: V) -> V::Output {
+    /// The lowest level at which it may be in a log, where a transaction puts it.
+    fn level(&self) -> Level {
         match self {
-            Read::Get(key) => visitor.visit(strings::Get { key }),
-            Read::GetAll(keys) => visitor.visit(strings::GetAll { keys }),
-            Read::Length(key) => visitor.visit(substrings::Length { key }),
-            Read::GetRange(key, start, end) => visitor.visit(substrings::GetRange {
-                key,
-                start: *start,
-                end: *end,
-            }),
-            Read::Exists(keys) => visitor.visit(keys::Exists { keys }),
-            Read::Type(key) => visitor.visit(keys::Type { key }),
-            Read::Remaining { key, seconds } => visitor.visit(expiry::Remaining {
-                key,
-                seconds: *seconds,
-            }),
-            Read::Deadline { key, seconds } => visitor.visit(expiry::Moment {
-                key,
-                seconds: *seconds,
-            }),
-            Read::GetVersion(key) => visitor.visit(strings::GetVersion { key }),
-            Read::Dump(key) => visitor.visit(keys::Dump { key }),
-            Read::GetBit(key, offset) => visitor.visit(bits::GetBit {
-                key,
-                offset: *offset,
-            }),
-            Read::BitCount(key, span) => visitor.visit(bits::BitCount { key, span: *span }),
-            Read::BitPosition(key, bit, span) => visitor.visit(bits::BitPosition {
-                key,
-                bit: *bit,
-                span: *span,
-            }),
-            Read::BitField(key, fields) => visitor.visit(bitfields::ReadFields { key, fields }),
-            Read::PfCount(keys) => visitor.visit(hyperloglog::PfCount { keys }),
-            Read::CommonSubsequence { keys, options } => {
-                visitor.visit(substrings::CommonSubsequence { keys, options })
-            }
-            Read::Encoding(key) => visitor.visit(objects::Encoding { key }),
-            Read::Constant(key, number) => visitor.visit(objects::Constant {
-                key,
-                number: *number,
-            }),
-            Read::Memory(key) => visitor.visit(objects::Memory { key }),
-            Read::Refused { key, absent, error } => visitor.visit(keys::Refused {
-                key,
-                absent: *absent,
-                error,
-            }),
-            Read::Versions(keys) => visitor.visit(transactions::Versions { keys }),
-            Read::Watch(keys) => visitor.visit(transactions::Watch { keys }),
-            Read::Words(words) => visitor.visit(words),
-            Read::Sizes => visitor.visit(all_keys::Sizes),
-            Read::Family(operation) => operation.visit(visitor),
+            Read::Words(words) => words.properties().level,
+            Read::Sizes | Read::Watch(_) => Level(3),
+            _ => Level(2),
         }
     }
-}
 
-/// Asks for the keys.
-struct Keys;
-/// Asks for the level of a read, or the properties of a write.
-struct Describe;
-/// Carries an operation out in this keyspace.
-struct Execute<'db, K>(&'db mut K);
-
-impl<'a> ReadVisitor<'a> for Keys {
-    type Output = KeyList<'a>;
-
-    fn visit(self, operation: impl ReadOperation<'a>) -> Self::Output {
-        operation.keys().into_iter().collect()
-    }
-}
-
-impl<'a> WriteVisitor<'a> for Keys {
-    type Output = KeyList<'a>;
-
-    fn visit(self, operation: impl WriteOperation<'a>) -> Self::Output {
-        operation.keys().into_iter().collect()
-    }
-}
-
-impl<'a> ReadVisitor<'a> for Describe {
-    type Output = Level;
-
-    fn visit(self, operation: impl ReadOperation<'a>) -> Self::Output {
-        operation.level()
-    }
-}
-
-impl<'a> WriteVisitor<'a> for Describe {
-    type Output = Properties;
-
-    fn visit(self, operation: impl WriteOperation<'a>) -> Self::Output {
-        operation.properties()
-    }
-}
-
-impl<'a, K: Keyspace> ReadVisitor<'a> for Execute<'_, K> {
-    type Output = Result<Reply, K::Error>;
-
-    fn visit(self, operation: impl ReadOperation<'a>) -> Self::Output {
-        operation.execute(self.0)
-    }
-}
-
-impl<'a, K: KeyspaceMut> WriteVisitor<'a> for Execute<'_, K> {
-    type Output = Result<Reply, K::Error>;
-
-    fn visit(self, operation: impl WriteOperation<'a>) -> Self::Output {
-        operation.execute(self.0)
+    fn run<K: Keyspace>(&self, db: &mut K) -> Result<Reply, K::Error> {
+        match self {
+            Read::Get(key) => strings::run_get(db, key),
+            Read::GetAll(keys) => strings::run_get_all(db, keys),
+            Read::Length(key) => substrings::run_length(db, key),
+            Read::GetRange(key, start, end) => substrings::run_get_range(db, key, *start, *end),
+            Read::Exists(keys) => keys::run_exists(db, keys),
+            Read::Type(key) => keys::run_type(db, key),
+            Read::Remaining { key, seconds } => expiry::run_remaining(db, key, *seconds),
+            Read::Deadline { key, seconds } => expiry::run_moment(db, key, *seconds),
+            Read::GetVersion(key) => strings::run_get_version(db, key),
+            Read::Dump(key) => keys::run_dump(db, key),
+            Read::GetBit(key, offset) => bits::run_get_bit(db, key, *offset),
+            Read::BitCount(key, span) => bits::run_bit_count(db, key, *span),
+            Read::BitPosition(key, bit, span) => bits::run_bit_position(db, key, *bit, *span),
+            Read::BitField(key, fields) => bitfields::run_read_fields(db, key, fields),
+            Read::PfCount(keys) => hyperloglog::run_pf_count(db, keys),
+            Read::CommonSubsequence { keys, options } => {
+                substrings::run_common_subsequence(db, keys, options)
+            }
+            Read::Encoding(key) => objects::run_encoding(db, key),
+            Read::Constant(key, number) => objects::run_constant(db, key, *number),
+            Read::Memory(key) => objects::run_memory(db, key),
+            Read::Refused { key, absent, error } => keys::run_refused(db, key, *absent, error),
+            Read::Versions(keys) => transactions::run_versions(db, keys),
+            Read::Watch(keys) => transactions::run_watch(db, keys),
+            Read::Words(words) => words.read(db),
+            Read::Sizes => all_keys::run_sizes(db),
+            Read::Family(vacant) => match *vacant {},
+        }
     }
 }

@@ -1,7 +1,6 @@
 //! ACL: shows the users. Only `kvctl user` changes them.
 
 use super::base::action::{Acl, Local};
-use super::base::operation::operations;
 use super::base::row::{Command, command};
 use crate::Reply;
 use bytes::Bytes;
@@ -30,11 +29,6 @@ const ACL: &[Command] = &[
     command("acl|whoami", 2, "noscript loading stale", (0, 0, 0), "slow", "6.0.0", "server", "Name the user of this connection")
         .local(Local::Acl(Acl::WhoAmI)),
 ];
-
-operations! {
-    reads: [],
-    writes: [],
-}
 
 fn refuse(_: &[Bytes]) -> Reply {
     Reply::error("users are changed for the whole cluster, with `kvctl user`")

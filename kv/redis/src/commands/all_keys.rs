@@ -1,10 +1,8 @@
 //! Commands on all keys. The server carries them out shard by shard.
 
 use super::base::action::{AllKeys, Remote};
-use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
 use super::base::row::{Command, command};
 use crate::{Keyspace, KeyspaceMut, Reply};
-use bytes::Bytes;
 
 /// The rows of this family.
 #[rustfmt::skip]
@@ -29,50 +27,15 @@ pub(super) const COMMANDS: &[Command] = &[
         .remote(Remote::AllKeys(AllKeys::Scan)),
 ];
 
-operations! {
-    reads: [],
-    writes: [],
-}
-
 /// The store carries out such a command itself.
 const OF_A_SHARD: &str = "a command on a whole shard cannot be combined with others";
 
 /// `DBSIZE` in one group.
-pub(crate) struct Sizes;
-
-impl<'a> ReadOperation<'a> for Sizes {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        []
-    }
-
-    fn level(self) -> Level {
-        Level(3)
-    }
-
-    fn execute<K: Keyspace>(self, _: &mut K) -> Result<Reply, K::Error> {
-        Ok(Reply::error(OF_A_SHARD))
-    }
+pub(crate) fn run_sizes<K: Keyspace>(_: &mut K) -> Result<Reply, K::Error> {
+    Ok(Reply::error(OF_A_SHARD))
 }
 
 /// `FLUSHALL` in one shard.
-pub(crate) struct Flush;
-
-impl<'a> WriteOperation<'a> for Flush {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        []
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(3),
-            grows: false,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, _: &mut K) -> Result<Reply, K::Error> {
-        Ok(Reply::error(OF_A_SHARD))
-    }
+pub(crate) fn run_flush<K: KeyspaceMut>(_: &mut K) -> Result<Reply, K::Error> {
+    Ok(Reply::error(OF_A_SHARD))
 }

@@ -2,7 +2,7 @@
 
 use super::base::arguments::{Call, Parsed, integer, syntax};
 use super::base::op::{Field, FieldOperation, Op, Overflow, Read, Write};
-use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::bits::{offset_of, window};
 use crate::channels::Classes;
@@ -22,11 +22,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .parsed(Level(2), read_bit_field),
 ];
 
-operations! {
-    reads: [],
-    writes: [],
-}
-
 fn bit_field(Call { args, .. }: Call) -> Parsed<Op> {
     let operations = field_operations(&args[1..])?;
     let key = args[0].clone();
@@ -37,74 +32,54 @@ fn bit_field(Call { args, .. }: Call) -> Parsed<Op> {
 }
 
 /// `BITFIELD`.
-pub(crate) struct ChangeFields<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) operations: &'a [FieldOperation],
-}
-
-impl<'a> WriteOperation<'a> for ChangeFields<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: size_of_val(self.operations),
+pub(crate) fn run_change_fields<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    operations: &[FieldOperation],
+) -> Result<Reply, K::Error> {
+    let written = operations.iter().filter_map(|operation| match operation {
+        FieldOperation::Get(_) => None,
+        FieldOperation::Set(field, ..) | FieldOperation::Increment(field, ..) => {
+            Some(field.end() as usize)
         }
+    });
+    // The value grows first, whether or not the numbers fit.
+    if let Some(end) = written.max() {
+        if end > MAX_VALUE {
+            return Ok(too_long(end as u64, db.level()));
+        }
+        if db.stat(key)?.is_none_or(|stat| stat.len < end) {
+            db.write(key, end - 1, &[0])?;
+        }
+        db.notify(Classes::STRING, "setbit", key);
     }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, operations } = self;
-        let written = operations.iter().filter_map(|operation| match operation {
-            FieldOperation::Get(_) => None,
-            FieldOperation::Set(field, ..) | FieldOperation::Increment(field, ..) => {
-                Some(field.end() as usize)
+    let mut replies = Vec::with_capacity(operations.len());
+    for operation in operations {
+        let (field, number, overflow) = match *operation {
+            FieldOperation::Get(field) => {
+                replies.push(Reply::Integer(field.read(db, key)? as i64));
+                continue;
+            }
+            // A number without a sign is given as 64 bits, whatever their sign.
+            FieldOperation::Set(field, number, overflow) if !field.signed => {
+                (field, i128::from(number as u64), overflow)
+            }
+            FieldOperation::Set(field, number, overflow) => (field, i128::from(number), overflow),
+            FieldOperation::Increment(field, by, overflow) => {
+                (field, field.read(db, key)? + i128::from(by), overflow)
+            }
+        };
+        let before = field.read(db, key)?;
+        replies.push(match field.fit(number, overflow) {
+            None => Reply::Null,
+            Some(now) => {
+                field.write(db, key, now)?;
+                let set = matches!(operation, FieldOperation::Set(..));
+                Reply::Integer(if set { before } else { now } as i64)
             }
         });
-        // The value grows first, whether or not the numbers fit.
-        if let Some(end) = written.max() {
-            if end > MAX_VALUE {
-                return Ok(too_long(end as u64, db.level()));
-            }
-            if db.stat(key)?.is_none_or(|stat| stat.len < end) {
-                db.write(key, end - 1, &[0])?;
-            }
-            db.notify(Classes::STRING, "setbit", key);
-        }
-        let mut replies = Vec::with_capacity(operations.len());
-        for operation in operations {
-            let (field, number, overflow) = match *operation {
-                FieldOperation::Get(field) => {
-                    replies.push(Reply::Integer(field.read(db, key)? as i64));
-                    continue;
-                }
-                // A number without a sign is given as 64 bits, whatever their sign.
-                FieldOperation::Set(field, number, overflow) if !field.signed => {
-                    (field, i128::from(number as u64), overflow)
-                }
-                FieldOperation::Set(field, number, overflow) => {
-                    (field, i128::from(number), overflow)
-                }
-                FieldOperation::Increment(field, by, overflow) => {
-                    (field, field.read(db, key)? + i128::from(by), overflow)
-                }
-            };
-            let before = field.read(db, key)?;
-            replies.push(match field.fit(number, overflow) {
-                None => Reply::Null,
-                Some(now) => {
-                    field.write(db, key, now)?;
-                    let set = matches!(operation, FieldOperation::Set(..));
-                    Reply::Integer(if set { before } else { now } as i64)
-                }
-            });
-        }
-        Ok(Reply::Array(replies))
     }
+    Ok(Reply::Array(replies))
 }
 
 fn read_bit_field(Call { args, .. }: Call) -> Parsed<Op> {
@@ -116,27 +91,15 @@ fn read_bit_field(Call { args, .. }: Call) -> Parsed<Op> {
 }
 
 /// `BITFIELD_RO`, and a `BITFIELD` that only reads.
-pub(crate) struct ReadFields<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) fields: &'a [Field],
-}
-
-impl<'a> ReadOperation<'a> for ReadFields<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, fields } = self;
-        let numbers = fields
-            .iter()
-            .map(|field| Ok(Reply::Integer(field.read(db, key)? as i64)));
-        Ok(Reply::Array(numbers.collect::<Result<_, _>>()?))
-    }
+pub(crate) fn run_read_fields<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    fields: &[Field],
+) -> Result<Reply, K::Error> {
+    let numbers = fields
+        .iter()
+        .map(|field| Ok(Reply::Integer(field.read(db, key)? as i64)));
+    Ok(Reply::Array(numbers.collect::<Result<_, _>>()?))
 }
 
 fn field_operations(args: &[Bytes]) -> Parsed<Vec<FieldOperation>> {

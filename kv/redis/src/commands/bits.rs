@@ -3,7 +3,7 @@
 
 use super::base::arguments::{Call, Parsed, integer, syntax};
 use super::base::op::{BitOperation, Op, Read, Span, Write, if_present, read};
-use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
 use crate::limits::{clamped, range, too_long};
@@ -30,31 +30,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .parsed(Level(2), set_bit),
 ];
 
-operations! {
-    reads: [],
-    writes: [],
-}
-
 /// `GETBIT`.
-pub(crate) struct GetBit<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) offset: u64,
-}
-
-impl<'a> ReadOperation<'a> for GetBit<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, offset } = self;
-        let byte = window(db, key, (offset / 8) as usize, 1)?[0];
-        Ok(Reply::Integer(i64::from(byte >> (7 - offset % 8) & 1)))
-    }
+pub(crate) fn run_get_bit<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    offset: u64,
+) -> Result<Reply, K::Error> {
+    let byte = window(db, key, (offset / 8) as usize, 1)?[0];
+    Ok(Reply::Integer(i64::from(byte >> (7 - offset % 8) & 1)))
 }
 
 fn set_bit(Call { args, .. }: Call) -> Parsed<Op> {
@@ -68,40 +51,22 @@ fn set_bit(Call { args, .. }: Call) -> Parsed<Op> {
 }
 
 /// `SETBIT`.
-pub(crate) struct SetBit<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) offset: u64,
-    pub(crate) bit: bool,
-}
-
-impl<'a> WriteOperation<'a> for SetBit<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
+pub(crate) fn run_set_bit<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    offset: u64,
+    bit: bool,
+) -> Result<Reply, K::Error> {
+    let at = (offset / 8) as usize;
+    if at >= MAX_VALUE {
+        return Ok(too_long(at as u64 + 1, db.level()));
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, offset, bit } = self;
-        let at = (offset / 8) as usize;
-        if at >= MAX_VALUE {
-            return Ok(too_long(at as u64 + 1, db.level()));
-        }
-        let before = window(db, key, at, 1)?[0];
-        let mask = 0x80 >> (offset % 8);
-        let byte = if bit { before | mask } else { before & !mask };
-        db.write(key, at, &[byte])?;
-        db.notify(Classes::STRING, "setbit", key);
-        Ok(Reply::Integer(i64::from(before & mask != 0)))
-    }
+    let before = window(db, key, at, 1)?[0];
+    let mask = 0x80 >> (offset % 8);
+    let byte = if bit { before | mask } else { before & !mask };
+    db.write(key, at, &[byte])?;
+    db.notify(Classes::STRING, "setbit", key);
+    Ok(Reply::Integer(i64::from(before & mask != 0)))
 }
 
 fn bit_count(Call { args, .. }: Call) -> Parsed<Op> {
@@ -123,30 +88,18 @@ fn bit_count(Call { args, .. }: Call) -> Parsed<Op> {
 }
 
 /// `BITCOUNT`.
-pub(crate) struct BitCount<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) span: Option<Span>,
-}
-
-impl<'a> ReadOperation<'a> for BitCount<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, span } = self;
-        let len = db.stat(key)?.map_or(0, |stat| stat.len);
-        let Some((first, last)) = bits(span, len, range) else {
-            return Ok(Reply::Integer(0));
-        };
-        let bytes = masked(db, key, first, last)?;
-        let ones: u64 = bytes.iter().map(|byte| u64::from(byte.count_ones())).sum();
-        Ok(Reply::Integer(ones as i64))
-    }
+pub(crate) fn run_bit_count<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    span: Option<Span>,
+) -> Result<Reply, K::Error> {
+    let len = db.stat(key)?.map_or(0, |stat| stat.len);
+    let Some((first, last)) = bits(span, len, range) else {
+        return Ok(Reply::Integer(0));
+    };
+    let bytes = masked(db, key, first, last)?;
+    let ones: u64 = bytes.iter().map(|byte| u64::from(byte.count_ones())).sum();
+    Ok(Reply::Integer(ones as i64))
 }
 
 fn bit_position(Call { args, .. }: Call) -> Parsed<Op> {
@@ -175,52 +128,40 @@ fn bit_position(Call { args, .. }: Call) -> Parsed<Op> {
 }
 
 /// `BITPOS`.
-pub(crate) struct BitPosition<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) bit: bool,
-    pub(crate) span: Option<Span>,
-}
-
-impl<'a> ReadOperation<'a> for BitPosition<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, bit, span } = self;
-        let Some(stat) = db.stat(key)? else {
-            return Ok(Reply::Integer(if bit { -1 } else { 0 }));
-        };
-        let Some((first, last)) = bits(span, stat.len, clamped) else {
-            return Ok(Reply::Integer(-1));
-        };
-        let bytes = db.read(key, first / 8..last / 8 + 1)?;
-        let base = first / 8 * 8;
-        let wanted = |at: &usize| (bytes[(at - base) / 8] >> (7 - at % 8) & 1 == 1) == bit;
-        // Whole bytes without the bit are passed over.
-        let none = if bit { 0x00 } else { 0xff };
-        let mut at = first;
-        while at <= last {
-            if at.is_multiple_of(8) && bytes[(at - base) / 8] == none {
-                at += 8;
-                continue;
-            }
-            if wanted(&at) {
-                return Ok(Reply::count(at));
-            }
-            at += 1;
+pub(crate) fn run_bit_position<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    bit: bool,
+    span: Option<Span>,
+) -> Result<Reply, K::Error> {
+    let Some(stat) = db.stat(key)? else {
+        return Ok(Reply::Integer(if bit { -1 } else { 0 }));
+    };
+    let Some((first, last)) = bits(span, stat.len, clamped) else {
+        return Ok(Reply::Integer(-1));
+    };
+    let bytes = db.read(key, first / 8..last / 8 + 1)?;
+    let base = first / 8 * 8;
+    let wanted = |at: &usize| (bytes[(at - base) / 8] >> (7 - at % 8) & 1 == 1) == bit;
+    // Whole bytes without the bit are passed over.
+    let none = if bit { 0x00 } else { 0xff };
+    let mut at = first;
+    while at <= last {
+        if at.is_multiple_of(8) && bytes[(at - base) / 8] == none {
+            at += 8;
+            continue;
         }
-        // Without an end the value counts as followed by zeros.
-        let open = span.is_none_or(|span| span.end.is_none());
-        Ok(match !bit && open {
-            true => Reply::count(last + 1),
-            false => Reply::Integer(-1),
-        })
+        if wanted(&at) {
+            return Ok(Reply::count(at));
+        }
+        at += 1;
     }
+    // Without an end the value counts as followed by zeros.
+    let open = span.is_none_or(|span| span.end.is_none());
+    Ok(match !bit && open {
+        true => Reply::count(last + 1),
+        false => Reply::Integer(-1),
+    })
 }
 
 fn bit_op(Call { args, .. }: Call) -> Parsed<Op> {
@@ -244,65 +185,41 @@ fn bit_op(Call { args, .. }: Call) -> Parsed<Op> {
 }
 
 /// `BITOP`.
-pub(crate) struct BitOp<'a> {
-    pub(crate) operation: BitOperation,
-    pub(crate) to: &'a Bytes,
-    pub(crate) from: &'a [Bytes],
-}
-
-impl<'a> WriteOperation<'a> for BitOp<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        std::iter::once(self.to).chain(self.from)
+pub(crate) fn run_bit_op<K: KeyspaceMut>(
+    db: &mut K,
+    operation: BitOperation,
+    to: &Bytes,
+    from: &[Bytes],
+) -> Result<Reply, K::Error> {
+    let mut longest = 0;
+    for key in from {
+        longest = longest.max(db.stat(key)?.map_or(0, |stat| stat.len));
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
+    if longest == 0 {
+        super::expiry::delete(db, to)?;
+        return Ok(Reply::Integer(0));
     }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self {
-            operation,
-            to,
-            from,
-        } = self;
-        let mut longest = 0;
-        for key in from {
-            longest = longest.max(db.stat(key)?.map_or(0, |stat| stat.len));
-        }
-        if longest == 0 {
-            super::expiry::delete(db, to)?;
-            return Ok(Reply::Integer(0));
-        }
-        let mut result: Option<Vec<u8>> = None;
-        for key in from {
-            let operand = window(db, key, 0, longest)?;
-            result = Some(match result {
-                None if operation == BitOperation::Not => {
-                    operand.iter().map(|byte| !byte).collect()
-                }
-                None => operand,
-                Some(mut result) => {
-                    for (byte, other) in result.iter_mut().zip(operand) {
-                        match operation {
-                            BitOperation::And => *byte &= other,
-                            BitOperation::Or => *byte |= other,
-                            BitOperation::Xor | BitOperation::Not => *byte ^= other,
-                        }
+    let mut result: Option<Vec<u8>> = None;
+    for key in from {
+        let operand = window(db, key, 0, longest)?;
+        result = Some(match result {
+            None if operation == BitOperation::Not => operand.iter().map(|byte| !byte).collect(),
+            None => operand,
+            Some(mut result) => {
+                for (byte, other) in result.iter_mut().zip(operand) {
+                    match operation {
+                        BitOperation::And => *byte &= other,
+                        BitOperation::Or => *byte |= other,
+                        BitOperation::Xor | BitOperation::Not => *byte ^= other,
                     }
-                    result
                 }
-            });
-        }
-        db.set(to, result.unwrap_or_default().into(), None)?;
-        db.notify(Classes::STRING, "set", to);
-        Ok(Reply::count(longest))
+                result
+            }
+        });
     }
+    db.set(to, result.unwrap_or_default().into(), None)?;
+    db.notify(Classes::STRING, "set", to);
+    Ok(Reply::count(longest))
 }
 
 /// The place of a bit.

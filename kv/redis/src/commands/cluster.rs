@@ -1,7 +1,6 @@
 //! Commands of Redis Cluster.
 
 use super::base::action::{Cluster, InTransaction, Local, Remote};
-use super::base::operation::operations;
 use super::base::row::{Command, command};
 use crate::Reply;
 
@@ -85,8 +84,3 @@ const CLUSTER: &[Command] = &[
         .tips("nondeterministic_output")
         .remote(Remote::Cluster(Cluster::Slots)),
 ];
-
-operations! {
-    reads: [],
-    writes: [],
-}

@@ -2,7 +2,6 @@
 
 use super::base::action::{Client, Control, Local};
 use super::base::arguments::{syntax_error, wrong_number};
-use super::base::operation::operations;
 use super::base::row::{Command, command};
 use crate::Reply;
 use bytes::Bytes;
@@ -65,11 +64,6 @@ const CLIENT: &[Command] = &[
     command("client|unblock", -3, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous connection", "5.0.0", "connection", "End the wait of a blocked connection")
         .local(Local::Client(Client::Unblock)),
 ];
-
-operations! {
-    reads: [],
-    writes: [],
-}
 
 fn ping(args: &[Bytes]) -> Reply {
     match args {

@@ -2,7 +2,7 @@
 
 use super::base::arguments::{Call, Parsed, integer, not_an_integer};
 use super::base::op::{Op, Write, write};
-use super::base::operation::{Level, Properties, WriteOperation, operations};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
 use crate::number::Float;
@@ -29,11 +29,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .parsed(Level(2), |call| write(Write::IncrementFloat(call.key(), call.args[1].clone()))),
 ];
 
-operations! {
-    reads: [],
-    writes: [],
-}
-
 fn decrement(call: Call) -> Parsed<Op> {
     let by = integer(&call.args[1])?.checked_neg();
     let by = by.ok_or_else(|| Reply::error("decrement would overflow"))?;
@@ -41,92 +36,56 @@ fn decrement(call: Call) -> Parsed<Op> {
 }
 
 /// `INCR`, `DECR`, `INCRBY`, `DECRBY`.
-pub(crate) struct Increment<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) by: i64,
-}
-
-impl<'a> WriteOperation<'a> for Increment<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, by } = self;
-        let stat = db.stat(key)?;
-        let before = match stat {
-            // The longest number has 20 characters.
-            Some(stat) if stat.len <= 20 => number::integer(&db.read(key, 0..stat.len)?),
-            Some(_) => None,
-            None => Some(0),
-        };
-        let Some(before) = before else {
-            return Ok(not_an_integer());
-        };
-        let Some(sum) = before.checked_add(by) else {
-            return Ok(Reply::error("increment or decrement would overflow"));
-        };
-        db.set(
-            key,
-            sum.to_string().into(),
-            stat.and_then(|stat| stat.deadline),
-        )?;
-        db.notify(Classes::STRING, "incrby", key);
-        Ok(Reply::Integer(sum))
-    }
+pub(crate) fn run_increment<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    by: i64,
+) -> Result<Reply, K::Error> {
+    let stat = db.stat(key)?;
+    let before = match stat {
+        // The longest number has 20 characters.
+        Some(stat) if stat.len <= 20 => number::integer(&db.read(key, 0..stat.len)?),
+        Some(_) => None,
+        None => Some(0),
+    };
+    let Some(before) = before else {
+        return Ok(not_an_integer());
+    };
+    let Some(sum) = before.checked_add(by) else {
+        return Ok(Reply::error("increment or decrement would overflow"));
+    };
+    db.set(
+        key,
+        sum.to_string().into(),
+        stat.and_then(|stat| stat.deadline),
+    )?;
+    db.notify(Classes::STRING, "incrby", key);
+    Ok(Reply::Integer(sum))
 }
 
 /// `INCRBYFLOAT`.
-pub(crate) struct IncrementFloat<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) by: &'a Bytes,
-}
-
-impl<'a> WriteOperation<'a> for IncrementFloat<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: self.by.len(),
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, by } = self;
-        let stat = db.stat(key)?;
-        let before = match stat {
-            Some(stat) => db.read(key, 0..stat.len)?,
-            None => Bytes::from_static(b"0"),
-        };
-        let (Some(before), Some(by)) = (number::float(&before), number::float(by)) else {
-            return Ok(Reply::error("value is not a valid float"));
-        };
-        let sum = match (before, by) {
-            (Float::Finite(before), Float::Finite(by)) => before.plus(&by),
-            _ => None,
-        };
-        let Some(sum) = sum else {
-            return Ok(Reply::error("increment would produce NaN or Infinity"));
-        };
-        let sum = Bytes::from(sum.to_string());
-        db.set(key, sum.clone(), stat.and_then(|stat| stat.deadline))?;
-        db.notify(Classes::STRING, "incrbyfloat", key);
-        Ok(Reply::Bulk(sum))
-    }
+pub(crate) fn run_increment_float<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    by: &Bytes,
+) -> Result<Reply, K::Error> {
+    let stat = db.stat(key)?;
+    let before = match stat {
+        Some(stat) => db.read(key, 0..stat.len)?,
+        None => Bytes::from_static(b"0"),
+    };
+    let (Some(before), Some(by)) = (number::float(&before), number::float(by)) else {
+        return Ok(Reply::error("value is not a valid float"));
+    };
+    let sum = match (before, by) {
+        (Float::Finite(before), Float::Finite(by)) => before.plus(&by),
+        _ => None,
+    };
+    let Some(sum) = sum else {
+        return Ok(Reply::error("increment would produce NaN or Infinity"));
+    };
+    let sum = Bytes::from(sum.to_string());
+    db.set(key, sum.clone(), stat.and_then(|stat| stat.deadline))?;
+    db.notify(Classes::STRING, "incrbyfloat", key);
+    Ok(Reply::Bulk(sum))
 }

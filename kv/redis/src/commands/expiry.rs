@@ -2,7 +2,7 @@
 
 use super::base::arguments::{Call, Clock, Parsed, integer};
 use super::base::op::{ExpireCondition, Lifetime, Op, Read, Write, read, write};
-use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
 use crate::{Deadline, Keyspace, KeyspaceMut, Now, Reply, Stat};
@@ -39,11 +39,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RO access"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Remaining { key: call.key(), seconds: true })),
 ];
-
-operations! {
-    reads: [],
-    writes: [],
-}
 
 fn expire(Call { name, args, clock }: Call, unit: Unit) -> Parsed<Op> {
     let mut condition = ExpireCondition::default();
@@ -90,68 +85,24 @@ fn expire(Call { name, args, clock }: Call, unit: Unit) -> Parsed<Op> {
 }
 
 /// `EXPIRE`, `PEXPIRE`.
-pub(crate) struct Expire<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) remaining_ms: i64,
-    pub(crate) condition: ExpireCondition,
-}
-
-impl<'a> WriteOperation<'a> for Expire<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: false,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self {
-            key,
-            remaining_ms,
-            condition,
-        } = self;
-        end_in(db, key, remaining_ms, None, condition)
-    }
+pub(crate) fn run_expire<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    remaining_ms: i64,
+    condition: ExpireCondition,
+) -> Result<Reply, K::Error> {
+    end_in(db, key, remaining_ms, None, condition)
 }
 
 /// `EXPIREAT`, `PEXPIREAT`.
-pub(crate) struct ExpireAt<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) unix_ms: i64,
-    pub(crate) condition: ExpireCondition,
-}
-
-impl<'a> WriteOperation<'a> for ExpireAt<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(3),
-            grows: false,
-            returns_value: false,
-            names_time_of_day: true,
-            value_bytes: 0,
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self {
-            key,
-            unix_ms,
-            condition,
-        } = self;
-        let remaining_ms = unix_ms.saturating_sub(db.now().unix_ms as i64);
-        end_in(db, key, remaining_ms, Some(unix_ms), condition)
-    }
+pub(crate) fn run_expire_at<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    unix_ms: i64,
+    condition: ExpireCondition,
+) -> Result<Reply, K::Error> {
+    let remaining_ms = unix_ms.saturating_sub(db.now().unix_ms as i64);
+    end_in(db, key, remaining_ms, Some(unix_ms), condition)
 }
 
 /// `EXPIRE` and its like: the key ends in `remaining_ms`, and at `unix_ms` if that is given.
@@ -189,87 +140,42 @@ fn end_in<K: KeyspaceMut>(
 }
 
 /// `PERSIST`.
-pub(crate) struct Persist<'a> {
-    pub(crate) key: &'a Bytes,
-}
-
-impl<'a> WriteOperation<'a> for Persist<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
+pub(crate) fn run_persist<K: KeyspaceMut>(db: &mut K, key: &Bytes) -> Result<Reply, K::Error> {
+    let limited = db.stat(key)?.is_some_and(|stat| stat.deadline.is_some());
+    if limited {
+        set_deadline(db, key, None)?;
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: false,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key } = self;
-        let limited = db.stat(key)?.is_some_and(|stat| stat.deadline.is_some());
-        if limited {
-            set_deadline(db, key, None)?;
-        }
-        Ok(Reply::Integer(i64::from(limited)))
-    }
+    Ok(Reply::Integer(i64::from(limited)))
 }
 
 /// `TTL`, `PTTL`. Redis rounds to the nearest second.
-pub(crate) struct Remaining<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) seconds: bool,
-}
-
-impl<'a> ReadOperation<'a> for Remaining<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, seconds } = self;
-        let now = db.now();
-        report(db, key, |at| match at.remaining(now) as i64 {
-            ms if seconds => Reply::Integer(ms.wrapping_add(500) / 1000),
-            ms => Reply::Integer(ms),
-        })
-    }
+pub(crate) fn run_remaining<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    seconds: bool,
+) -> Result<Reply, K::Error> {
+    let now = db.now();
+    report(db, key, |at| match at.remaining(now) as i64 {
+        ms if seconds => Reply::Integer(ms.wrapping_add(500) / 1000),
+        ms => Reply::Integer(ms),
+    })
 }
 
 /// `EXPIRETIME`, `PEXPIRETIME`.
-pub(crate) struct Moment<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) seconds: bool,
-}
-
-impl<'a> ReadOperation<'a> for Moment<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, seconds } = self;
-        let now = db.now();
-        report(db, key, |at| match at.unix_ms {
-            Some(unix_ms) if seconds => Reply::Integer(((unix_ms + 500) / 1000) as i64),
-            Some(unix_ms) => Reply::Integer(unix_ms as i64),
-            None => Reply::Moment {
-                remaining_ms: at.remaining(now) as i64,
-                seconds,
-            },
-        })
-    }
+pub(crate) fn run_moment<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    seconds: bool,
+) -> Result<Reply, K::Error> {
+    let now = db.now();
+    report(db, key, |at| match at.unix_ms {
+        Some(unix_ms) if seconds => Reply::Integer(((unix_ms + 500) / 1000) as i64),
+        Some(unix_ms) => Reply::Integer(unix_ms as i64),
+        None => Reply::Moment {
+            remaining_ms: at.remaining(now) as i64,
+            seconds,
+        },
+    })
 }
 
 fn report<K: Keyspace>(
@@ -348,12 +254,12 @@ impl Unit {
 }
 
 impl Lifetime {
-    pub(super) fn names_time_of_day(self) -> bool {
+    pub(crate) fn names_time_of_day(self) -> bool {
         matches!(self, Lifetime::Until(_))
     }
 
     /// The level of an operation of level 2 that has this lifetime.
-    pub(super) fn level(self) -> Level {
+    pub(crate) fn level(self) -> Level {
         Level(if self.names_time_of_day() { 3 } else { 2 })
     }
 }

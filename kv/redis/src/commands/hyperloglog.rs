@@ -1,7 +1,7 @@
 //! Commands on sets that are counted and not kept. [`crate::hyperloglog`] has their format.
 
 use super::base::op::{Read, Write, read, write};
-use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
 use crate::hyperloglog::Registers;
@@ -22,99 +22,44 @@ pub(super) const COMMANDS: &[Command] = &[
         .parsed(Level(2), |call| write(Write::PfMerge(call.key(), call.args[1..].to_vec()))),
 ];
 
-operations! {
-    reads: [],
-    writes: [],
-}
-
 /// `PFADD`.
-pub(crate) struct PfAdd<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) elements: &'a [Bytes],
-}
-
-impl<'a> WriteOperation<'a> for PfAdd<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
+pub(crate) fn run_pf_add<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    elements: &[Bytes],
+) -> Result<Reply, K::Error> {
+    let before = db.get(key)?;
+    let exists = before.is_some();
+    let mut registers = match Registers::at_level(before, db.level()) {
+        Ok(registers) => registers,
+        Err(error) => return Ok(error),
+    };
+    // Not `any`: every element counts.
+    let changed = elements
+        .iter()
+        .fold(!exists, |changed, e| registers.add(e) | changed);
+    if changed {
+        store(db, key, &registers)?;
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: self.elements.iter().map(Bytes::len).sum(),
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, elements } = self;
-        let before = db.get(key)?;
-        let exists = before.is_some();
-        let mut registers = match Registers::at_level(before, db.level()) {
-            Ok(registers) => registers,
-            Err(error) => return Ok(error),
-        };
-        // Not `any`: every element counts.
-        let changed = elements
-            .iter()
-            .fold(!exists, |changed, e| registers.add(e) | changed);
-        if changed {
-            store(db, key, &registers)?;
-        }
-        Ok(Reply::Integer(i64::from(changed)))
-    }
+    Ok(Reply::Integer(i64::from(changed)))
 }
 
 /// `PFMERGE`.
-pub(crate) struct PfMerge<'a> {
-    pub(crate) to: &'a Bytes,
-    pub(crate) from: &'a [Bytes],
-}
-
-impl<'a> WriteOperation<'a> for PfMerge<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        std::iter::once(self.to).chain(self.from)
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { to, from } = self;
-        match union(db, std::iter::once(to).chain(from))? {
-            Ok(registers) => store(db, to, &registers).map(|()| Reply::ok()),
-            Err(error) => Ok(error),
-        }
+pub(crate) fn run_pf_merge<K: KeyspaceMut>(
+    db: &mut K,
+    to: &Bytes,
+    from: &[Bytes],
+) -> Result<Reply, K::Error> {
+    match union(db, std::iter::once(to).chain(from))? {
+        Ok(registers) => store(db, to, &registers).map(|()| Reply::ok()),
+        Err(error) => Ok(error),
     }
 }
 
 /// `PFCOUNT`.
-pub(crate) struct PfCount<'a> {
-    pub(crate) keys: &'a [Bytes],
-}
-
-impl<'a> ReadOperation<'a> for PfCount<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        self.keys
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let count = |registers: Registers| Reply::Integer(registers.count() as i64);
-        Ok(union(db, self.keys.iter())?.map_or_else(|error| error, count))
-    }
+pub(crate) fn run_pf_count<K: Keyspace>(db: &mut K, keys: &[Bytes]) -> Result<Reply, K::Error> {
+    let count = |registers: Registers| Reply::Integer(registers.count() as i64);
+    Ok(union(db, keys.iter())?.map_or_else(|error| error, count))
 }
 
 /// The union of the sets under some keys, or the error if one of them holds something else.

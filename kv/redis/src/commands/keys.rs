@@ -3,13 +3,13 @@
 mod payloads;
 
 pub use payloads::RestoreCollection;
-pub(crate) use payloads::{Dump, Restore};
+pub(crate) use payloads::{run_dump, run_restore};
 
 use super::base::arguments::{Call, Options, Parsed, syntax};
 use super::base::op::{Op, Read, Write, read, write};
-use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
-use super::expiry;
+use super::{FamilyWrite, expiry};
 use crate::channels::Classes;
 use crate::collection::{self, db::writing};
 use crate::{Keyspace, KeyspaceMut, Kind, Reply, Stat, database};
@@ -57,128 +57,79 @@ pub(super) const COMMANDS: &[Command] = &[
         .parsed(Level(2), |call| write(Write::Delete(call.args.to_vec()))),
 ];
 
-operations! {
-    reads: [],
-    writes: [Move, RestoreCollection],
+/// The writes of this family that travel in [`Write::Family`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Writes {
+    /// See [`Move`].
+    Move(Move),
+    /// See [`RestoreCollection`].
+    RestoreCollection(RestoreCollection),
+}
+
+impl From<Move> for Op {
+    fn from(write: Move) -> Op {
+        Op::Write(Write::Family(FamilyWrite::Keys(Writes::Move(write))))
+    }
+}
+
+impl From<RestoreCollection> for Op {
+    fn from(write: RestoreCollection) -> Op {
+        let write = Writes::RestoreCollection(write);
+        Op::Write(Write::Family(FamilyWrite::Keys(write)))
+    }
 }
 
 /// `EXISTS`, `TOUCH`.
-pub(crate) struct Exists<'a> {
-    pub(crate) keys: &'a [Bytes],
-}
-
-impl<'a> ReadOperation<'a> for Exists<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        self.keys
+pub(crate) fn run_exists<K: Keyspace>(db: &mut K, keys: &[Bytes]) -> Result<Reply, K::Error> {
+    let mut exist = 0;
+    for key in keys {
+        exist += usize::from(db.stat(key)?.is_some());
     }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let mut exist = 0;
-        for key in self.keys {
-            exist += usize::from(db.stat(key)?.is_some());
-        }
-        Ok(Reply::count(exist))
-    }
+    Ok(Reply::count(exist))
 }
 
 /// `TYPE`.
-pub(crate) struct Type<'a> {
-    pub(crate) key: &'a Bytes,
-}
-
-impl<'a> ReadOperation<'a> for Type<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let kind = db.stat(self.key)?.map_or("none", |stat| stat.kind.name());
-        Ok(Reply::Simple(kind.into()))
-    }
+pub(crate) fn run_type<K: Keyspace>(db: &mut K, key: &Bytes) -> Result<Reply, K::Error> {
+    let kind = db.stat(key)?.map_or("none", |stat| stat.kind.name());
+    Ok(Reply::Simple(kind.into()))
 }
 
 /// `DEL`, `UNLINK`.
-pub(crate) struct Delete<'a> {
-    pub(crate) keys: &'a [Bytes],
-}
-
-impl<'a> WriteOperation<'a> for Delete<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        self.keys
+pub(crate) fn run_delete<K: KeyspaceMut>(db: &mut K, keys: &[Bytes]) -> Result<Reply, K::Error> {
+    let mut deleted = 0;
+    for key in keys {
+        deleted += usize::from(expiry::delete(db, key)?);
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: false,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let mut deleted = 0;
-        for key in self.keys {
-            deleted += usize::from(expiry::delete(db, key)?);
-        }
-        Ok(Reply::count(deleted))
-    }
+    Ok(Reply::count(deleted))
 }
 
 /// `RENAME`, `RENAMENX`.
-pub(crate) struct Rename<'a> {
-    pub(crate) from: &'a Bytes,
-    pub(crate) to: &'a Bytes,
-    pub(crate) absent: bool,
-}
-
-impl<'a> WriteOperation<'a> for Rename<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.from, self.to]
+pub(crate) fn run_rename<K: KeyspaceMut>(
+    db: &mut K,
+    from: &Bytes,
+    to: &Bytes,
+    absent: bool,
+) -> Result<Reply, K::Error> {
+    let Some(stat) = db.stat(from)? else {
+        return Ok(Reply::error("no such key"));
+    };
+    let done = if absent {
+        Reply::Integer(1)
+    } else {
+        Reply::ok()
+    };
+    if from == to {
+        return Ok(if absent { Reply::Integer(0) } else { done });
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
+    if absent && db.stat(to)?.is_some() {
+        return Ok(Reply::Integer(0));
     }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { from, to, absent } = self;
-        let Some(stat) = db.stat(from)? else {
-            return Ok(Reply::error("no such key"));
-        };
-        let done = if absent {
-            Reply::Integer(1)
-        } else {
-            Reply::ok()
-        };
-        if from == to {
-            return Ok(if absent { Reply::Integer(0) } else { done });
-        }
-        if absent && db.stat(to)?.is_some() {
-            return Ok(Reply::Integer(0));
-        }
-        if let Some(refusal) = transfer(db, (from, stat), to, false)? {
-            return Ok(refusal);
-        }
-        db.notify(Classes::GENERIC, "rename_from", from);
-        db.notify(Classes::GENERIC, "rename_to", to);
-        Ok(done)
+    if let Some(refusal) = transfer(db, (from, stat), to, false)? {
+        return Ok(refusal);
     }
+    db.notify(Classes::GENERIC, "rename_from", from);
+    db.notify(Classes::GENERIC, "rename_to", to);
+    Ok(done)
 }
 
 /// Gives a key the value and the deadline of another, which it `keeps` or deletes. Returns the
@@ -232,26 +183,12 @@ fn move_key(call: Call) -> Parsed<Op> {
 /// `MOVE`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    from: Bytes,
-    to: Bytes,
+    pub(crate) from: Bytes,
+    pub(crate) to: Bytes,
 }
 
-impl<'a> WriteOperation<'a> for &'a Move {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [&self.from, &self.to]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(3),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+impl Move {
+    pub(crate) fn execute<K: KeyspaceMut>(&self, db: &mut K) -> Result<Reply, K::Error> {
         let Move { from, to } = self;
         let (Some(stat), None) = (db.stat(from)?, db.stat(to)?) else {
             return Ok(Reply::Integer(0));
@@ -286,64 +223,34 @@ fn copy(Call { args, .. }: Call) -> Parsed<Op> {
 }
 
 /// `COPY`.
-pub(crate) struct CopyKey<'a> {
-    pub(crate) from: &'a Bytes,
-    pub(crate) to: &'a Bytes,
-    pub(crate) replace: bool,
-}
-
-impl<'a> WriteOperation<'a> for CopyKey<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.from, self.to]
+pub(crate) fn run_copy_key<K: KeyspaceMut>(
+    db: &mut K,
+    from: &Bytes,
+    to: &Bytes,
+    replace: bool,
+) -> Result<Reply, K::Error> {
+    let Some(stat) = db.stat(from)? else {
+        return Ok(Reply::Integer(0));
+    };
+    if !replace && db.stat(to)?.is_some() {
+        return Ok(Reply::Integer(0));
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
+    if let Some(refusal) = transfer(db, (from, stat), to, true)? {
+        return Ok(refusal);
     }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { from, to, replace } = self;
-        let Some(stat) = db.stat(from)? else {
-            return Ok(Reply::Integer(0));
-        };
-        if !replace && db.stat(to)?.is_some() {
-            return Ok(Reply::Integer(0));
-        }
-        if let Some(refusal) = transfer(db, (from, stat), to, true)? {
-            return Ok(refusal);
-        }
-        db.notify(Classes::GENERIC, "copy_to", to);
-        Ok(Reply::Integer(1))
-    }
+    db.notify(Classes::GENERIC, "copy_to", to);
+    Ok(Reply::Integer(1))
 }
 
 /// Wrong arguments of a command that Redis looks at only when the key exists.
-pub(crate) struct Refused<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) absent: Option<i64>,
-    pub(crate) error: &'a str,
-}
-
-impl<'a> ReadOperation<'a> for Refused<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, absent, error } = self;
-        Ok(match db.stat(key)? {
-            Some(_) => Reply::Error(error.to_owned()),
-            None => absent.map_or(Reply::Null, Reply::Integer),
-        })
-    }
+pub(crate) fn run_refused<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    absent: Option<i64>,
+    error: &str,
+) -> Result<Reply, K::Error> {
+    Ok(match db.stat(key)? {
+        Some(_) => Reply::Error(error.to_owned()),
+        None => absent.map_or(Reply::Null, Reply::Integer),
+    })
 }

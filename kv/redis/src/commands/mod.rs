@@ -1,5 +1,5 @@
-//! The commands, in one module for each family. A family has the rows of its commands, their
-//! parsers, and their operations with what each does and what the store must know of it.
+//! The commands, in one module for each family. A family has the rows of its commands and the
+//! functions that parse them and carry them out.
 //!
 //! `kv/docs/adding-a-command.md` shows how to add one.
 
@@ -37,36 +37,96 @@ mod stream_groups;
 pub(crate) mod stream_reads;
 mod streams;
 
-// The place of a family in this list is its number in logs and on the wire: a new one goes last.
-base::operation::families! {
-    Strings: strings,
-    Substrings: substrings,
-    Counters: counters,
-    Keys: keys,
-    Objects: objects,
-    Expiry: expiry,
-    Bits: bits,
-    Bitfields: bitfields,
-    Hyperloglog: hyperloglog,
-    AllKeys: all_keys,
-    Transactions: transactions,
-    Connection: connection,
-    Server: server,
-    Cluster: cluster,
-    Acl: acl,
-    Pubsub: pubsub;
-    // These have rows only.
-    geo,
-    hashes,
-    lists,
-    scripts,
-    set_algebra,
-    sets,
-    sort,
-    sorted_ranges,
-    sorted_sets,
-    stream_claims,
-    stream_groups,
-    stream_reads,
-    streams,
+/// The rows of each family.
+pub(crate) const FAMILIES: &[&[base::row::Command]] = &[
+    acl::COMMANDS,
+    all_keys::COMMANDS,
+    bitfields::COMMANDS,
+    bits::COMMANDS,
+    cluster::COMMANDS,
+    connection::COMMANDS,
+    counters::COMMANDS,
+    expiry::COMMANDS,
+    geo::COMMANDS,
+    hashes::COMMANDS,
+    hyperloglog::COMMANDS,
+    keys::COMMANDS,
+    lists::COMMANDS,
+    objects::COMMANDS,
+    pubsub::COMMANDS,
+    scripts::COMMANDS,
+    server::COMMANDS,
+    set_algebra::COMMANDS,
+    sets::COMMANDS,
+    sort::COMMANDS,
+    sorted_ranges::COMMANDS,
+    sorted_sets::COMMANDS,
+    stream_claims::COMMANDS,
+    stream_groups::COMMANDS,
+    stream_reads::COMMANDS,
+    streams::COMMANDS,
+    strings::COMMANDS,
+    substrings::COMMANDS,
+    transactions::COMMANDS,
+];
+
+/// Keeps the number of a variant that has never had a value.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Vacant {}
+
+/// No read has ever travelled in `Read::Family`.
+pub type FamilyRead = Vacant;
+
+/// Three writes of level 3. Logs have the places of these variants, and the list is closed.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[allow(missing_docs, reason = "each is named after its module")]
+pub enum FamilyWrite {
+    Strings(Vacant),
+    Substrings(Vacant),
+    Counters(Vacant),
+    Keys(keys::Writes),
+    Objects(Vacant),
+    Expiry(Vacant),
+    Bits(Vacant),
+    Bitfields(Vacant),
+    Hyperloglog(Vacant),
+    AllKeys(Vacant),
+    Transactions(Vacant),
+    Connection(Vacant),
+    Server(Vacant),
+    Cluster(Vacant),
+    Acl(Vacant),
+    Pubsub(pubsub::Writes),
+}
+
+/// What a [`FamilyWrite`] holds.
+pub(crate) enum Held<'a> {
+    Move(&'a keys::Move),
+    Restore(&'a keys::RestoreCollection),
+    Message(&'a crate::channels::Message),
+}
+
+impl FamilyWrite {
+    pub(crate) fn held(&self) -> Held<'_> {
+        use FamilyWrite as Of;
+        match self {
+            Of::Keys(keys::Writes::Move(write)) => Held::Move(write),
+            Of::Keys(keys::Writes::RestoreCollection(write)) => Held::Restore(write),
+            Of::Pubsub(pubsub::Writes::Message(message)) => Held::Message(message),
+            Of::Strings(vacant)
+            | Of::Substrings(vacant)
+            | Of::Counters(vacant)
+            | Of::Objects(vacant)
+            | Of::Expiry(vacant)
+            | Of::Bits(vacant)
+            | Of::Bitfields(vacant)
+            | Of::Hyperloglog(vacant)
+            | Of::AllKeys(vacant)
+            | Of::Transactions(vacant)
+            | Of::Connection(vacant)
+            | Of::Server(vacant)
+            | Of::Cluster(vacant)
+            | Of::Acl(vacant) => match *vacant {},
+        }
+    }
 }

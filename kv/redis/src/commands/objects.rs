@@ -3,7 +3,7 @@
 use super::base::action::Local;
 use super::base::arguments::{Call, Parsed, integer, syntax};
 use super::base::op::{Op, Read, read};
-use super::base::operation::{Level, ReadOperation, operations};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::collection::db::reading;
 use crate::collection::{Collection, paged};
@@ -52,66 +52,32 @@ const MEMORY: &[Command] = &[
         .parsed(Level(2), usage),
 ];
 
-operations! {
-    reads: [],
-    writes: [],
-}
-
 /// `OBJECT ENCODING`.
-pub(crate) struct Encoding<'a> {
-    pub(crate) key: &'a Bytes,
-}
-
-impl<'a> ReadOperation<'a> for Encoding<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key } = self;
-        Ok(match db.stat(key)? {
-            None => Reply::Null,
-            Some(stat) if stat.kind != Kind::String => reading(db, |db| {
-                Ok(Reply::bulk(
-                    Collection::open(db, key, stat.kind)?.encoding(),
-                ))
-            })?,
-            Some(stat)
-                if stat.len <= 20 && number::integer(&db.read(key, 0..stat.len)?).is_some() =>
-            {
-                Reply::bulk("int")
-            }
-            Some(stat) => Reply::bulk(if stat.len <= 44 { "embstr" } else { "raw" }),
-        })
-    }
+pub(crate) fn run_encoding<K: Keyspace>(db: &mut K, key: &Bytes) -> Result<Reply, K::Error> {
+    Ok(match db.stat(key)? {
+        None => Reply::Null,
+        Some(stat) if stat.kind != Kind::String => reading(db, |db| {
+            Ok(Reply::bulk(
+                Collection::open(db, key, stat.kind)?.encoding(),
+            ))
+        })?,
+        Some(stat) if stat.len <= 20 && number::integer(&db.read(key, 0..stat.len)?).is_some() => {
+            Reply::bulk("int")
+        }
+        Some(stat) => Reply::bulk(if stat.len <= 44 { "embstr" } else { "raw" }),
+    })
 }
 
 /// `OBJECT REFCOUNT`, `IDLETIME`, `FREQ`.
-pub(crate) struct Constant<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) number: i64,
-}
-
-impl<'a> ReadOperation<'a> for Constant<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, number } = self;
-        Ok(match db.stat(key)? {
-            Some(_) => Reply::Integer(number),
-            None => Reply::Null,
-        })
-    }
+pub(crate) fn run_constant<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    number: i64,
+) -> Result<Reply, K::Error> {
+    Ok(match db.stat(key)? {
+        Some(_) => Reply::Integer(number),
+        None => Reply::Null,
+    })
 }
 
 fn usage(call: Call) -> Parsed<Op> {
@@ -127,30 +93,15 @@ fn usage(call: Call) -> Parsed<Op> {
 const KEY_BYTES: usize = 64;
 
 /// `MEMORY USAGE`.
-pub(crate) struct Memory<'a> {
-    pub(crate) key: &'a Bytes,
-}
-
-impl<'a> ReadOperation<'a> for Memory<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key } = self;
-        Ok(match db.stat(key)? {
-            Some(stat) => {
-                let pages = match stat.kind {
-                    Kind::String => 0,
-                    _ => paged(&db.read(key, 0..stat.len)?) as usize,
-                };
-                Reply::count(key.len() + stat.len + pages + KEY_BYTES)
-            }
-            None => Reply::Null,
-        })
-    }
+pub(crate) fn run_memory<K: Keyspace>(db: &mut K, key: &Bytes) -> Result<Reply, K::Error> {
+    Ok(match db.stat(key)? {
+        Some(stat) => {
+            let pages = match stat.kind {
+                Kind::String => 0,
+                _ => paged(&db.read(key, 0..stat.len)?) as usize,
+            };
+            Reply::count(key.len() + stat.len + pages + KEY_BYTES)
+        }
+        None => Reply::Null,
+    })
 }

@@ -1,12 +1,12 @@
 //! Channels. `PUBLISH` is a write whose key is the channel; the server keeps the subscribers.
 
+use super::FamilyWrite;
 use super::base::action::{Local, Pubsub, Remote};
 use super::base::arguments::{Call, Parsed};
-use super::base::operation::{Level, Properties, WriteOperation, operations};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::{Kind, Message};
-use crate::{KeyspaceMut, Op, Reply};
-use bytes::Bytes;
+use crate::{Op, Write};
 
 /// The rows of this family.
 #[rustfmt::skip]
@@ -50,9 +50,17 @@ const PUBSUB: &[Command] = &[
         .remote(Remote::Pubsub(Pubsub::Subscribers(Kind::Sharded))),
 ];
 
-operations! {
-    reads: [],
-    writes: [Message],
+/// The write of this family, which travels in [`Write::Family`].
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Writes {
+    /// See [`Message`].
+    Message(Message),
+}
+
+impl From<Message> for Op {
+    fn from(message: Message) -> Op {
+        Op::Write(Write::Family(FamilyWrite::Pubsub(Writes::Message(message))))
+    }
 }
 
 fn publish(Call { args, .. }: Call, sharded: bool) -> Parsed<Op> {
@@ -62,24 +70,4 @@ fn publish(Call { args, .. }: Call, sharded: bool) -> Parsed<Op> {
         payload,
         sharded,
     }))
-}
-
-impl<'a> WriteOperation<'a> for &'a Message {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [&self.channel]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(3),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: self.payload.len(),
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        Ok(Reply::Integer(db.publish(self) as i64))
-    }
 }

@@ -1,7 +1,6 @@
 //! Commands about the server, and those that tools send although it has nothing for them.
 
 use super::base::action::{InTransaction, Instrument, Local, Query, Remote};
-use super::base::operation::operations;
 use super::base::row::{Command, command};
 use crate::Reply;
 
@@ -116,8 +115,3 @@ const SLOWLOG: &[Command] = &[
         .tips("request_policy:all_nodes response_policy:all_succeeded")
         .local(Local::Instrument(Instrument::SlowlogReset)),
 ];
-
-operations! {
-    reads: [],
-    writes: [],
-}

@@ -2,7 +2,7 @@
 
 use super::base::arguments::{Call, Options, Parsed, syntax, wrong_number};
 use super::base::op::{Condition, Lifetime, Op, Read, SetReply, Write, if_present, read, write};
-use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::expiry::{Over, Unit, deadline, delete, set_deadline, store};
 use crate::channels::Classes;
@@ -54,79 +54,31 @@ pub(super) const COMMANDS: &[Command] = &[
         .parsed(Level(2), |call| plain_set(call, Condition::Absent, SetReply::Number)),
 ];
 
-operations! {
-    reads: [],
-    writes: [],
-}
-
 /// `GET`.
-pub(crate) struct Get<'a> {
-    pub(crate) key: &'a Bytes,
-}
-
-impl<'a> ReadOperation<'a> for Get<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        Ok(Reply::value(db.get(self.key)?))
-    }
+pub(crate) fn run_get<K: Keyspace>(db: &mut K, key: &Bytes) -> Result<Reply, K::Error> {
+    Ok(Reply::value(db.get(key)?))
 }
 
 /// `GETV`.
-pub(crate) struct GetVersion<'a> {
-    pub(crate) key: &'a Bytes,
-}
-
-impl<'a> ReadOperation<'a> for GetVersion<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key } = self;
-        Ok(match db.stat(key)? {
-            Some(stat) => Reply::Array(vec![
-                Reply::Bulk(db.read(key, 0..stat.len)?),
-                Reply::Integer(stat.version as i64),
-            ]),
-            None => Reply::Null,
-        })
-    }
+pub(crate) fn run_get_version<K: Keyspace>(db: &mut K, key: &Bytes) -> Result<Reply, K::Error> {
+    Ok(match db.stat(key)? {
+        Some(stat) => Reply::Array(vec![
+            Reply::Bulk(db.read(key, 0..stat.len)?),
+            Reply::Integer(stat.version as i64),
+        ]),
+        None => Reply::Null,
+    })
 }
 
 /// `MGET`.
-pub(crate) struct GetAll<'a> {
-    pub(crate) keys: &'a [Bytes],
-}
-
-impl<'a> ReadOperation<'a> for GetAll<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        self.keys
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let values = self.keys.iter().map(|key| match db.stat(key)? {
-            Some(stat) if stat.kind == crate::Kind::String => {
-                db.read(key, 0..stat.len).map(Reply::Bulk)
-            }
-            _ => Ok(Reply::Null),
-        });
-        Ok(Reply::Array(values.collect::<Result<_, _>>()?))
-    }
+pub(crate) fn run_get_all<K: Keyspace>(db: &mut K, keys: &[Bytes]) -> Result<Reply, K::Error> {
+    let values = keys.iter().map(|key| match db.stat(key)? {
+        Some(stat) if stat.kind == crate::Kind::String => {
+            db.read(key, 0..stat.len).map(Reply::Bulk)
+        }
+        _ => Ok(Reply::Null),
+    });
+    Ok(Reply::Array(values.collect::<Result<_, _>>()?))
 }
 
 fn set(Call { args, clock, .. }: Call) -> Parsed<Op> {
@@ -185,72 +137,43 @@ fn set_with_lifetime(call: Call, unit: Unit) -> Parsed<Op> {
 }
 
 /// `SET`, `SETNX`, `SETEX`, `PSETEX`, `GETSET`.
-pub(crate) struct Set<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) value: &'a Bytes,
-    pub(crate) condition: &'a Condition,
-    pub(crate) lifetime: Lifetime,
-    pub(crate) reply: SetReply,
-}
-
-impl<'a> WriteOperation<'a> for Set<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn properties(self) -> Properties {
-        let compared = match self.condition {
-            Condition::Equal(value) | Condition::Unequal(value) => value.len(),
-            Condition::Always | Condition::Absent | Condition::Present => 0,
-        };
-        Properties {
-            level: self.lifetime.level(),
-            grows: true,
-            returns_value: self.reply == SetReply::Before,
-            names_time_of_day: self.lifetime.names_time_of_day(),
-            value_bytes: self.value.len() + compared,
+pub(crate) fn run_set<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    value: &Bytes,
+    condition: &Condition,
+    lifetime: Lifetime,
+    reply: SetReply,
+) -> Result<Reply, K::Error> {
+    let needs_stat =
+        reply == SetReply::Before || lifetime == Lifetime::Keep || *condition != Condition::Always;
+    let stat = if needs_stat { db.stat(key)? } else { None };
+    let holds = match condition {
+        Condition::Always => true,
+        Condition::Absent => stat.is_none(),
+        Condition::Present => stat.is_some(),
+        Condition::Equal(expected) => equals(db, key, stat, expected)?,
+        Condition::Unequal(unexpected) => !equals(db, key, stat, unexpected)?,
+    };
+    let before = match (reply, stat) {
+        (SetReply::Before, Some(stat)) => Some(db.read(key, 0..stat.len)?),
+        _ => None,
+    };
+    if holds {
+        let exists = store(db, key, value.clone(), lifetime, stat)?;
+        if exists {
+            db.notify(Classes::STRING, "set", key);
+        }
+        if exists && matches!(lifetime, Lifetime::Limited(_) | Lifetime::Until(_)) {
+            db.notify(Classes::GENERIC, "expire", key);
         }
     }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self {
-            key,
-            value,
-            condition,
-            lifetime,
-            reply,
-        } = self;
-        let needs_stat = reply == SetReply::Before
-            || lifetime == Lifetime::Keep
-            || *condition != Condition::Always;
-        let stat = if needs_stat { db.stat(key)? } else { None };
-        let holds = match condition {
-            Condition::Always => true,
-            Condition::Absent => stat.is_none(),
-            Condition::Present => stat.is_some(),
-            Condition::Equal(expected) => equals(db, key, stat, expected)?,
-            Condition::Unequal(unexpected) => !equals(db, key, stat, unexpected)?,
-        };
-        let before = match (reply, stat) {
-            (SetReply::Before, Some(stat)) => Some(db.read(key, 0..stat.len)?),
-            _ => None,
-        };
-        if holds {
-            let exists = store(db, key, value.clone(), lifetime, stat)?;
-            if exists {
-                db.notify(Classes::STRING, "set", key);
-            }
-            if exists && matches!(lifetime, Lifetime::Limited(_) | Lifetime::Until(_)) {
-                db.notify(Classes::GENERIC, "expire", key);
-            }
-        }
-        Ok(match reply {
-            SetReply::Before => Reply::value(before),
-            SetReply::Number => Reply::Integer(i64::from(holds)),
-            SetReply::Done if holds => Reply::ok(),
-            SetReply::Done => Reply::Null,
-        })
-    }
+    Ok(match reply {
+        SetReply::Before => Reply::value(before),
+        SetReply::Number => Reply::Integer(i64::from(holds)),
+        SetReply::Done if holds => Reply::ok(),
+        SetReply::Done => Reply::Null,
+    })
 }
 
 fn pairs(call: Call) -> Parsed<Vec<(Bytes, Bytes)>> {
@@ -264,95 +187,39 @@ fn pairs(call: Call) -> Parsed<Vec<(Bytes, Bytes)>> {
 }
 
 /// `MSET`.
-pub(crate) struct SetAll<'a> {
-    pub(crate) pairs: &'a [(Bytes, Bytes)],
-}
-
-impl<'a> WriteOperation<'a> for SetAll<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        self.pairs.iter().map(|(key, _)| key)
+pub(crate) fn run_set_all<K: KeyspaceMut>(
+    db: &mut K,
+    pairs: &[(Bytes, Bytes)],
+) -> Result<Reply, K::Error> {
+    for (key, value) in pairs {
+        db.set(key, value.clone(), None)?;
+        db.notify(Classes::STRING, "set", key);
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: self.pairs.iter().map(|(_, value)| value.len()).sum(),
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        for (key, value) in self.pairs {
-            db.set(key, value.clone(), None)?;
-            db.notify(Classes::STRING, "set", key);
-        }
-        Ok(Reply::ok())
-    }
+    Ok(Reply::ok())
 }
 
 /// `MSETNX`.
-pub(crate) struct SetAllAbsent<'a> {
-    pub(crate) pairs: &'a [(Bytes, Bytes)],
-}
-
-impl<'a> WriteOperation<'a> for SetAllAbsent<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        self.pairs.iter().map(|(key, _)| key)
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: self.pairs.iter().map(|(_, value)| value.len()).sum(),
+pub(crate) fn run_set_all_absent<K: KeyspaceMut>(
+    db: &mut K,
+    pairs: &[(Bytes, Bytes)],
+) -> Result<Reply, K::Error> {
+    for (key, _) in pairs {
+        if db.stat(key)?.is_some() {
+            return Ok(Reply::Integer(0));
         }
     }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { pairs } = self;
-        for (key, _) in pairs {
-            if db.stat(key)?.is_some() {
-                return Ok(Reply::Integer(0));
-            }
-        }
-        for (key, value) in pairs {
-            db.set(key, value.clone(), None)?;
-            db.notify(Classes::STRING, "set", key);
-        }
-        Ok(Reply::Integer(1))
+    for (key, value) in pairs {
+        db.set(key, value.clone(), None)?;
+        db.notify(Classes::STRING, "set", key);
     }
+    Ok(Reply::Integer(1))
 }
 
 /// `GETDEL`.
-pub(crate) struct GetDelete<'a> {
-    pub(crate) key: &'a Bytes,
-}
-
-impl<'a> WriteOperation<'a> for GetDelete<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: false,
-            returns_value: true,
-            names_time_of_day: false,
-            value_bytes: 0,
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key } = self;
-        let value = db.get(key)?;
-        delete(db, key)?;
-        Ok(Reply::value(value))
-    }
+pub(crate) fn run_get_delete<K: KeyspaceMut>(db: &mut K, key: &Bytes) -> Result<Reply, K::Error> {
+    let value = db.get(key)?;
+    delete(db, key)?;
+    Ok(Reply::value(value))
 }
 
 fn get_and_expire(Call { args, clock, .. }: Call) -> Parsed<Op> {
@@ -380,72 +247,36 @@ fn get_and_expire(Call { args, clock, .. }: Call) -> Parsed<Op> {
 }
 
 /// `GETEX` with a lifetime.
-pub(crate) struct GetExpire<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) lifetime: Lifetime,
-}
-
-impl<'a> WriteOperation<'a> for GetExpire<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: self.lifetime.level(),
-            grows: false,
-            returns_value: true,
-            names_time_of_day: self.lifetime.names_time_of_day(),
-            value_bytes: 0,
+pub(crate) fn run_get_expire<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    lifetime: Lifetime,
+) -> Result<Reply, K::Error> {
+    let Some(stat) = db.stat(key)? else {
+        return Ok(Reply::Null);
+    };
+    let value = db.read(key, 0..stat.len)?;
+    match deadline(db.now(), lifetime, Some(stat)) {
+        Ok(deadline) if deadline != stat.deadline => set_deadline(db, key, deadline)?,
+        // As much is left of the old one, but of a copy that may count from an earlier moment.
+        Ok(Some(same)) if lifetime != Lifetime::Keep && db.is_copy() => {
+            set_deadline(db, key, Some(same))?
         }
+        Ok(_) => {}
+        Err(Over) => drop(delete(db, key)?),
     }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, lifetime } = self;
-        let Some(stat) = db.stat(key)? else {
-            return Ok(Reply::Null);
-        };
-        let value = db.read(key, 0..stat.len)?;
-        match deadline(db.now(), lifetime, Some(stat)) {
-            Ok(deadline) if deadline != stat.deadline => set_deadline(db, key, deadline)?,
-            // As much is left of the old one, but of a copy that may count from an earlier moment.
-            Ok(Some(same)) if lifetime != Lifetime::Keep && db.is_copy() => {
-                set_deadline(db, key, Some(same))?
-            }
-            Ok(_) => {}
-            Err(Over) => drop(delete(db, key)?),
-        }
-        Ok(Reply::Bulk(value))
-    }
+    Ok(Reply::Bulk(value))
 }
 
 /// `DELIFEQ`.
-pub(crate) struct DeleteEqual<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) value: &'a Bytes,
-}
-
-impl<'a> WriteOperation<'a> for DeleteEqual<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: false,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: self.value.len(),
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, value } = self;
-        let stat = db.stat(key)?;
-        let equal = equals(db, key, stat, value)?;
-        Ok(Reply::Integer(i64::from(equal && delete(db, key)?)))
-    }
+pub(crate) fn run_delete_equal<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    value: &Bytes,
+) -> Result<Reply, K::Error> {
+    let stat = db.stat(key)?;
+    let equal = equals(db, key, stat, value)?;
+    Ok(Reply::Integer(i64::from(equal && delete(db, key)?)))
 }
 
 /// Whether the value of a key is this one. A value of another length is not read.

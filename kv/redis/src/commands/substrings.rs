@@ -2,7 +2,7 @@
 
 use super::base::arguments::{Call, Options, Parsed, integer, syntax};
 use super::base::op::{Op, Read, Write, read, write};
-use super::base::operation::{Level, Properties, ReadOperation, WriteOperation, operations};
+use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
 use crate::limits::{range, too_long};
@@ -32,61 +32,24 @@ pub(super) const COMMANDS: &[Command] = &[
         .parsed(Level(2), get_range),
 ];
 
-operations! {
-    reads: [],
-    writes: [],
-}
-
 /// `STRLEN`.
-pub(crate) struct Length<'a> {
-    pub(crate) key: &'a Bytes,
-}
-
-impl<'a> ReadOperation<'a> for Length<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        Ok(Reply::count(db.stat(self.key)?.map_or(0, |stat| stat.len)))
-    }
+pub(crate) fn run_length<K: Keyspace>(db: &mut K, key: &Bytes) -> Result<Reply, K::Error> {
+    Ok(Reply::count(db.stat(key)?.map_or(0, |stat| stat.len)))
 }
 
 /// `APPEND`.
-pub(crate) struct Append<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) value: &'a Bytes,
-}
-
-impl<'a> WriteOperation<'a> for Append<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
+pub(crate) fn run_append<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    value: &Bytes,
+) -> Result<Reply, K::Error> {
+    let len = db.stat(key)?.map_or(0, |stat| stat.len);
+    if len + value.len() > MAX_VALUE {
+        return Ok(too_long((len + value.len()) as u64, db.level()));
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: self.value.len(),
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, value } = self;
-        let len = db.stat(key)?.map_or(0, |stat| stat.len);
-        if len + value.len() > MAX_VALUE {
-            return Ok(too_long((len + value.len()) as u64, db.level()));
-        }
-        db.write(key, len, value)?;
-        db.notify(Classes::STRING, "append", key);
-        Ok(Reply::count(len + value.len()))
-    }
+    db.write(key, len, value)?;
+    db.notify(Classes::STRING, "append", key);
+    Ok(Reply::count(len + value.len()))
 }
 
 fn get_range(Call { args, .. }: Call) -> Parsed<Op> {
@@ -95,29 +58,17 @@ fn get_range(Call { args, .. }: Call) -> Parsed<Op> {
 }
 
 /// `GETRANGE`, `SUBSTR`.
-pub(crate) struct GetRange<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) start: i64,
-    pub(crate) end: i64,
-}
-
-impl<'a> ReadOperation<'a> for GetRange<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, start, end } = self;
-        let len = db.stat(key)?.map_or(0, |stat| stat.len);
-        Ok(match range(start, end, len) {
-            Some((first, last)) => Reply::Bulk(db.read(key, first..last + 1)?),
-            None => Reply::Bulk(Bytes::new()),
-        })
-    }
+pub(crate) fn run_get_range<K: Keyspace>(
+    db: &mut K,
+    key: &Bytes,
+    start: i64,
+    end: i64,
+) -> Result<Reply, K::Error> {
+    let len = db.stat(key)?.map_or(0, |stat| stat.len);
+    Ok(match range(start, end, len) {
+        Some((first, last)) => Reply::Bulk(db.read(key, first..last + 1)?),
+        None => Reply::Bulk(Bytes::new()),
+    })
 }
 
 fn set_range(Call { args, .. }: Call) -> Parsed<Op> {
@@ -131,41 +82,23 @@ fn set_range(Call { args, .. }: Call) -> Parsed<Op> {
 }
 
 /// `SETRANGE`.
-pub(crate) struct SetRange<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) offset: u64,
-    pub(crate) bytes: &'a Bytes,
-}
-
-impl<'a> WriteOperation<'a> for SetRange<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
+pub(crate) fn run_set_range<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    offset: u64,
+    bytes: &Bytes,
+) -> Result<Reply, K::Error> {
+    let len = db.stat(key)?.map_or(0, |stat| stat.len);
+    if bytes.is_empty() {
+        return Ok(Reply::count(len));
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(2),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: false,
-            value_bytes: self.bytes.len(),
-        }
+    let end = offset.saturating_add(bytes.len() as u64);
+    if end > MAX_VALUE as u64 {
+        return Ok(too_long(end, db.level()));
     }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { key, offset, bytes } = self;
-        let len = db.stat(key)?.map_or(0, |stat| stat.len);
-        if bytes.is_empty() {
-            return Ok(Reply::count(len));
-        }
-        let end = offset.saturating_add(bytes.len() as u64);
-        if end > MAX_VALUE as u64 {
-            return Ok(too_long(end, db.level()));
-        }
-        db.write(key, offset as usize, bytes)?;
-        db.notify(Classes::STRING, "setrange", key);
-        Ok(Reply::count(len.max(end as usize)))
-    }
+    db.write(key, offset as usize, bytes)?;
+    db.notify(Classes::STRING, "setrange", key);
+    Ok(Reply::count(len.max(end as usize)))
 }
 
 fn common_subsequence(Call { args, .. }: Call) -> Parsed<Op> {
@@ -194,28 +127,16 @@ fn common_subsequence(Call { args, .. }: Call) -> Parsed<Op> {
 }
 
 /// `LCS`.
-pub(crate) struct CommonSubsequence<'a> {
-    pub(crate) keys: &'a (Bytes, Bytes),
-    pub(crate) options: &'a lcs::Options,
-}
-
-impl<'a> ReadOperation<'a> for CommonSubsequence<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [&self.keys.0, &self.keys.1]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self { keys, options } = self;
-        let (one, other) = (db.get(&keys.0)?, db.get(&keys.1)?);
-        Ok(lcs::reply(
-            &one.unwrap_or_default(),
-            &other.unwrap_or_default(),
-            options,
-            db.level(),
-        ))
-    }
+pub(crate) fn run_common_subsequence<K: Keyspace>(
+    db: &mut K,
+    keys: &(Bytes, Bytes),
+    options: &lcs::Options,
+) -> Result<Reply, K::Error> {
+    let (one, other) = (db.get(&keys.0)?, db.get(&keys.1)?);
+    Ok(lcs::reply(
+        &one.unwrap_or_default(),
+        &other.unwrap_or_default(),
+        options,
+        db.level(),
+    ))
 }

@@ -1,7 +1,6 @@
 //! `MULTI`, `EXEC` and `WATCH`. The server keeps the queue and the watched keys of a connection.
 
 use super::base::action::{Control, Local};
-use super::base::operation::{Level, ReadOperation, operations};
 use super::base::row::{Command, command};
 use crate::{Keyspace, Reply};
 use bytes::Bytes;
@@ -22,47 +21,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .control(Control::Watch),
 ];
 
-operations! {
-    reads: [],
-    writes: [],
-}
-
 /// `WATCH`: the version of each key. An absent key may have one too.
-pub(crate) struct Watch<'a> {
-    pub(crate) keys: &'a [Bytes],
-}
-
-impl<'a> ReadOperation<'a> for Watch<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        self.keys
-    }
-
-    fn level(self) -> Level {
-        Level(3)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        versions(db, self.keys, K::absence)
-    }
+pub(crate) fn run_watch<K: Keyspace>(db: &mut K, keys: &[Bytes]) -> Result<Reply, K::Error> {
+    versions(db, keys, K::absence)
 }
 
 /// The version of each key that exists.
-pub(crate) struct Versions<'a> {
-    pub(crate) keys: &'a [Bytes],
-}
-
-impl<'a> ReadOperation<'a> for Versions<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        self.keys
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        versions(db, self.keys, |_, _| Ok(None))
-    }
+pub(crate) fn run_versions<K: Keyspace>(db: &mut K, keys: &[Bytes]) -> Result<Reply, K::Error> {
+    versions(db, keys, |_, _| Ok(None))
 }
 
 fn versions<K: Keyspace>(

@@ -1,8 +1,7 @@
 //! Commands on keys, parsed: what the log and the wire between servers carry. Variants are only
 //! ever appended, and fields never change; golden bytes are in the tests of the store.
 //!
-//! The operations of levels 2 and 3 are variants of [`Read`] and [`Write`] themselves. Later ones
-//! are declared by their family, and travel in the variant `Family`.
+//! The list of typed operations is closed. A new command travels as its [`Words`].
 
 use super::super::{FamilyRead, FamilyWrite};
 use super::arguments::Parsed;
@@ -207,7 +206,7 @@ pub enum Write {
     },
     /// `FLUSHALL` in one shard. It names no key, and is the only operation of its write.
     Flush,
-    /// An operation that its family declares.
+    /// `MOVE`, `RESTORE` of a collection, or `PUBLISH`.
     Family(FamilyWrite),
     /// A command on collections.
     Words(Words),
@@ -299,7 +298,7 @@ pub enum Read {
     /// of them that have a deadline. It names no key, and is the only command of its read. A second
     /// reply has the databases besides 0 that have keys, each before its three numbers.
     Sizes,
-    /// An operation that its family declares.
+    /// Keeps its number.
     Family(FamilyRead),
     /// A command on collections.
     Words(Words),

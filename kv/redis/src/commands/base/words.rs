@@ -5,7 +5,7 @@
 use super::arguments::{Call, Parsed, wrong_number};
 use super::context::Cx;
 use super::executor::Executor;
-use super::operation::{Level, Properties, ReadOperation, WriteOperation};
+use super::operation::{Level, Properties};
 use super::sent::{Attempt, Sent, Stamp};
 use super::signature::{Signature, places, takes};
 use crate::collection::db::{Db, reading, writing};
@@ -129,6 +129,26 @@ impl Words {
         Words::new(&self.0.executor, sent)
     }
 
+    pub(crate) fn properties(&self) -> Properties {
+        let all: usize = self.args().iter().map(|word| word.len() + 1).sum();
+        Properties {
+            level: self.sent().stamp.level,
+            grows: self.signature().grows,
+            // Pops must share entries. A step hands a long reply over to a coordinator.
+            returns_value: false,
+            names_time_of_day: self.signature().dated,
+            value_bytes: all - self.key_list().map(Bytes::len).sum::<usize>(),
+        }
+    }
+
+    pub(crate) fn read<K: Keyspace>(&self, db: &mut K) -> Result<Reply, K::Error> {
+        reading(db, |db| self.run(db))
+    }
+
+    pub(crate) fn write<K: KeyspaceMut>(&self, db: &mut K) -> Result<Reply, K::Error> {
+        writing(db, |db| self.run(db))
+    }
+
     /// Its reply if no key exists.
     pub(crate) fn without_keys(&self) -> Reply {
         let Ok(reply) = writing(&mut Memory::default(), |db| self.run(db));
@@ -159,41 +179,5 @@ impl std::fmt::Debug for Words {
 impl Serialize for Words {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.sent().serialize(serializer)
-    }
-}
-
-impl<'a> ReadOperation<'a> for &'a Words {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        self.key_list()
-    }
-
-    fn level(self) -> Level {
-        self.sent().stamp.level
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        reading(db, |db| self.run(db))
-    }
-}
-
-impl<'a> WriteOperation<'a> for &'a Words {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        self.key_list()
-    }
-
-    fn properties(self) -> Properties {
-        let all: usize = self.args().iter().map(|word| word.len() + 1).sum();
-        Properties {
-            level: self.sent().stamp.level,
-            grows: self.signature().grows,
-            // Pops must share entries. A step hands a long reply over to a coordinator.
-            returns_value: false,
-            names_time_of_day: self.signature().dated,
-            value_bytes: all - self.key_list().map(Bytes::len).sum::<usize>(),
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        writing(db, |db| self.run(db))
     }
 }

@@ -5,37 +5,22 @@ use crate::collection::Content;
 use crate::collection::db::{reading, writing};
 use crate::commands::base::arguments::{Call, Options, Parsed, integer, syntax};
 use crate::commands::base::op::{Lifetime, Op, Write};
-use crate::commands::base::operation::{Level, Properties, ReadOperation, WriteOperation};
 use crate::commands::expiry::{self, store};
 use crate::{Keyspace, KeyspaceMut, Kind, MAX_VALUE, Reply, dump};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// `DUMP`.
-pub(crate) struct Dump<'a> {
-    pub(crate) key: &'a Bytes,
-}
-
-impl<'a> ReadOperation<'a> for Dump<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
-    }
-
-    fn level(self) -> Level {
-        Level(2)
-    }
-
-    fn execute<K: Keyspace>(self, db: &mut K) -> Result<Reply, K::Error> {
-        match db.stat(self.key)?.map(|stat| stat.kind) {
-            None | Some(Kind::String) => Ok(Reply::value(
-                db.get(self.key)?.map(|value| dump::write(&value)),
-            )),
-            Some(kind) => reading(db, |db| {
-                Ok(Reply::Bulk(dump::write_collection(&Content::read(
-                    db, self.key, kind,
-                )?)))
-            }),
+pub(crate) fn run_dump<K: Keyspace>(db: &mut K, key: &Bytes) -> Result<Reply, K::Error> {
+    match db.stat(key)?.map(|stat| stat.kind) {
+        None | Some(Kind::String) => {
+            Ok(Reply::value(db.get(key)?.map(|value| dump::write(&value))))
         }
+        Some(kind) => reading(db, |db| {
+            Ok(Reply::Bulk(dump::write_collection(&Content::read(
+                db, key, kind,
+            )?)))
+        }),
     }
 }
 
@@ -109,22 +94,8 @@ pub struct RestoreCollection {
     pub replace: bool,
 }
 
-impl<'a> WriteOperation<'a> for &'a RestoreCollection {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [&self.key]
-    }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: Level(3),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: self.lifetime.names_time_of_day(),
-            value_bytes: self.payload.len(),
-        }
-    }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
+impl RestoreCollection {
+    pub(crate) fn execute<K: KeyspaceMut>(&self, db: &mut K) -> Result<Reply, K::Error> {
         const ROOM: usize = 8 * MAX_VALUE;
         let key = &self.key;
         if db.stat(key)?.is_some() && !self.replace {
@@ -152,42 +123,19 @@ impl<'a> WriteOperation<'a> for &'a RestoreCollection {
 }
 
 /// `RESTORE` of a string.
-pub(crate) struct Restore<'a> {
-    pub(crate) key: &'a Bytes,
-    pub(crate) value: &'a Bytes,
-    pub(crate) lifetime: Lifetime,
-    pub(crate) replace: bool,
-}
-
-impl<'a> WriteOperation<'a> for Restore<'a> {
-    fn keys(self) -> impl IntoIterator<Item = &'a Bytes> {
-        [self.key]
+pub(crate) fn run_restore<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    value: &Bytes,
+    lifetime: Lifetime,
+    replace: bool,
+) -> Result<Reply, K::Error> {
+    let before = db.stat(key)?;
+    if before.is_some() && !replace {
+        return Ok(busy_key());
     }
-
-    fn properties(self) -> Properties {
-        Properties {
-            level: self.lifetime.level(),
-            grows: true,
-            returns_value: false,
-            names_time_of_day: self.lifetime.names_time_of_day(),
-            value_bytes: self.value.len(),
-        }
+    if store(db, key, value.clone(), lifetime, before)? {
+        db.notify(Classes::GENERIC, "restore", key);
     }
-
-    fn execute<K: KeyspaceMut>(self, db: &mut K) -> Result<Reply, K::Error> {
-        let Self {
-            key,
-            value,
-            lifetime,
-            replace,
-        } = self;
-        let before = db.stat(key)?;
-        if before.is_some() && !replace {
-            return Ok(busy_key());
-        }
-        if store(db, key, value.clone(), lifetime, before)? {
-            db.notify(Classes::GENERIC, "restore", key);
-        }
-        Ok(Reply::ok())
-    }
+    Ok(Reply::ok())
 }
