@@ -5,7 +5,7 @@ use crate::config::ConfigNum;
 use crate::connection::{ControllerConn, Failure};
 use crate::error::{ClientError, unexpected};
 use raft_api::{Refusal, Seq};
-use world::clock::{Duration, Instant};
+use world::clock::{Duration, Instant, Retry};
 
 /// Pause before a retry while the controllers cannot store more sessions or replies.
 const FULL_PAUSE: Duration = Duration::from_millis(100);
@@ -31,6 +31,10 @@ impl Open {
             acked: self.answered,
         }
     }
+}
+
+fn retry(until: Instant) -> Retry {
+    Retry::every(FULL_PAUSE).within(left(until))
 }
 
 impl Session {
@@ -64,8 +68,7 @@ impl Session {
                     return Err(ClientError::Invalid(reason));
                 }
                 Ok(Response::Refused(Refusal::Window | Refusal::Busy)) => {
-                    world::clock::sleep(left(until).min(FULL_PAUSE)).await;
-                    if left(until).is_zero() {
+                    if !retry(until).again().await || left(until).is_zero() {
                         return Err(ClientError::Unavailable(
                             "the session's table is full".into(),
                         ));
@@ -116,9 +119,7 @@ impl Session {
                     self.open = Some(open);
                     return Ok(open);
                 }
-                Ok(Response::Refused(Refusal::Busy)) if !left(until).is_zero() => {
-                    world::clock::sleep(left(until).min(FULL_PAUSE)).await;
-                }
+                Ok(Response::Refused(Refusal::Busy)) if retry(until).again().await => {}
                 Ok(Response::Refused(refusal)) => {
                     return Err(ClientError::Unavailable(format!("no session: {refusal}")));
                 }

@@ -9,7 +9,7 @@ use kv_client::api::{KvStatus, Request, Response};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use world::clock::now;
+use world::clock::Retry;
 
 /// Pause between two looks at an unfinished join or leave.
 pub(super) const POLL: Duration = Duration::from_millis(500);
@@ -194,14 +194,14 @@ pub async fn find(
     cluster: Option<u128>,
     deadline: Duration,
 ) -> Result<Found, Failure> {
-    let end = now() + deadline;
+    let retry = Retry::every(POLL).within(deadline);
     loop {
         let answers = identify(spec, cluster, MEMBER_DEADLINE.min(deadline)).await;
         let silent = match compare(spec, answers)? {
             Ok(found) => return Ok(found),
             Err(silent) => silent,
         };
-        if now() >= end {
+        if !retry.again().await {
             return Err(Failure {
                 message: format!(
                     "no member of group {} is ready:\n  {}",
@@ -211,7 +211,6 @@ pub async fn find(
                 code: super::exit::UNAVAILABLE,
             });
         }
-        tokio::time::sleep(POLL).await;
     }
 }
 
@@ -366,11 +365,11 @@ pub(super) async fn ask_leader(
     let Some(record) = client.ctrlers().record(group, deadline).await? else {
         return Err(Failure::no(format!("group {group} never joined")));
     };
-    let end = now() + deadline;
+    let retry = Retry::every(POLL).within(deadline);
     let mut reason = "it has no members".to_owned();
-    while now() < end {
+    loop {
         for server in &record.group.servers {
-            let left = end.saturating_duration_since(now()).min(MEMBER_DEADLINE);
+            let left = retry.left().min(MEMBER_DEADLINE);
             match ask(server, request, None, left).await {
                 Ok(Response::Invalid(why)) => return Err(Failure::no(why)),
                 Ok(Response::NotLeader(_)) => reason = format!("{server} does not lead"),
@@ -383,7 +382,10 @@ pub(super) async fn ask_leader(
                 Err(why) => reason = why,
             }
         }
-        world::clock::sleep(POLL.min(end.saturating_duration_since(now()))).await;
+        // Without any time, another round would only hide the reason.
+        if !retry.again().await || retry.left().is_zero() {
+            break;
+        }
     }
     Err(Failure {
         message: format!("no leader of group {group} answered: {reason}"),

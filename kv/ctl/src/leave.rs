@@ -11,7 +11,7 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
-use world::clock::now;
+use world::clock::Retry;
 
 pub(super) async fn leave(
     client: &Client,
@@ -105,7 +105,8 @@ impl Run<'_> {
     /// Waits until all groups may be shut down, and prints what they wait for whenever that
     /// changes.
     async fn wait(&self, mut waiting: Vec<GroupId>, io: &mut Io<'_>) -> Result<(), Failure> {
-        let end = self.args.wait.map(|secs| now() + Duration::from_secs(secs));
+        let limit = self.args.wait.map_or(Duration::MAX, Duration::from_secs);
+        let retry = Retry::every(POLL).within(limit);
         let mut said = BTreeMap::new();
         loop {
             let mut still = Vec::new();
@@ -122,7 +123,7 @@ impl Run<'_> {
             if still.is_empty() {
                 return Ok(());
             }
-            if end.is_some_and(|end| now() >= end) {
+            if !retry.again().await {
                 return Err(Failure::no(format!(
                     "still waiting for {}: do not shut down what holds data. Run the command again to \
                      keep waiting",
@@ -130,7 +131,6 @@ impl Run<'_> {
                 )));
             }
             waiting = still;
-            tokio::time::sleep(POLL).await;
         }
     }
 

@@ -6,7 +6,7 @@ use super::args::Common;
 use super::{Failure, exit};
 use kv_client::Client;
 use std::time::Duration;
-use world::clock::now;
+use world::clock::Retry;
 use world::net::CallError;
 use world::net::credentials::DENIED;
 
@@ -23,7 +23,7 @@ const REFUSAL: Duration = Duration::from_secs(1);
 /// controller has answered.
 pub(super) async fn controllers(client: &Client, common: &Common) -> Result<bool, Failure> {
     let grace = common.deadline() / GRACE;
-    let end = now() + grace;
+    let retry = Retry::every(PAUSE).within(grace);
     loop {
         // With only the rest of the time, the last attempt would take a refusal for silence.
         let Err(errors) = client.ctrlers().reach(grace).await else {
@@ -36,10 +36,9 @@ pub(super) async fn controllers(client: &Client, common: &Common) -> Result<bool
         if !strangers && !errors.iter().all(|e| is_refusal(e) || nobody_listens(e)) {
             return Ok(false);
         }
-        if strangers || now() + PAUSE >= end {
+        if strangers || !retry.again().await {
             return Err(failure(&errors, strangers));
         }
-        world::clock::sleep(PAUSE).await;
     }
 }
 

@@ -14,7 +14,7 @@ use kv_machine::kept::LEASE;
 use kv_machine::record::Record;
 use kv_machine::txn::Unfinished;
 use std::collections::BTreeSet;
-use world::clock::{now, sleep};
+use world::clock::{Retry, now, sleep};
 use world::disk::Disk;
 
 /// Most groups that are read at a time. Each has one batch in memory.
@@ -165,7 +165,7 @@ impl Copying<'_> {
         source: &mut usize,
         content: fn(Response) -> Option<T>,
     ) -> Result<T, CopyError> {
-        let (group, since) = (part.group, now());
+        let (group, retry) = (part.group, Retry::every(PAUSE).within(self.groups.deadline));
         let (mut gone, mut limit) = (BTreeSet::new(), ATTEMPT);
         loop {
             let members = self.groups.members(group);
@@ -190,10 +190,9 @@ impl Copying<'_> {
                 *source += 1;
             }
             let all_gone = members.iter().all(|server| gone.contains(server));
-            if all_gone || since.elapsed() >= self.groups.deadline {
+            if all_gone || !retry.again().await {
                 return Err(CopyError::Lost(format!("group {group}: {reason}")));
             }
-            sleep(PAUSE).await;
             let _ = self.groups.refresh(LOOK).await;
         }
     }

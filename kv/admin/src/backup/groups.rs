@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use world::Boxed;
-use world::clock::{now, sleep};
+use world::clock::{Retry, now};
 use world::net::{Hello, Limits, Link};
 use world::sync::lock;
 
@@ -196,17 +196,19 @@ impl<'a> Groups<'a> {
         &self,
         attempt: impl Fn(Duration) -> F,
     ) -> Result<T, BackupError> {
-        let (since, mut limit) = (now(), ATTEMPT);
+        let (retry, mut limit) = (Retry::every(PAUSE).within(self.deadline), ATTEMPT);
         loop {
             let begun = now();
-            match attempt(limit).await {
-                Err(BackupError::Unavailable(_)) if since.elapsed() < self.deadline => {}
+            let why = match attempt(limit).await {
+                Err(BackupError::Unavailable(why)) => why,
                 result => return result,
-            }
+            };
             if begun.elapsed() >= limit {
                 limit *= 2;
             }
-            sleep(PAUSE).await;
+            if !retry.again().await {
+                return Err(BackupError::Unavailable(why));
+            }
             // Members may have been replaced. Without the controllers, the known ones stand.
             let _ = self.refresh(LOOK).await;
         }

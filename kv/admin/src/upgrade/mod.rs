@@ -9,7 +9,7 @@ use kv_machine::command::LEVEL;
 use std::time::Duration;
 use survey::Survey;
 use world::Boxed;
-use world::clock::{now, sleep};
+use world::clock::Retry;
 
 // The controllers keep the level of the cluster, so they must know each that a group does.
 const _: () = assert!(ctrler::machine::LEVEL == LEVEL);
@@ -87,16 +87,15 @@ async fn raise_and_wait(ctrlers: &Client, deadline: Duration) -> Result<Finished
     if from < to {
         raise(ctrlers, to, deadline).await?;
     }
-    let until = now() + deadline;
+    let retry = Retry::every(POLL).within(deadline);
     loop {
         let behind = survey.behind(to);
         if behind.is_empty() {
             return Ok(Finished { from, to });
         }
-        if now() >= until {
+        if !retry.again().await {
             return Err(UpgradeError::Behind { to, behind });
         }
-        sleep(POLL).await;
         // After an error, the last look stands.
         if let Ok(next) = Survey::take(ctrlers, deadline).await {
             survey = next;
@@ -106,10 +105,10 @@ async fn raise_and_wait(ctrlers: &Client, deadline: Duration) -> Result<Finished
 
 /// Raises the level of a cluster whose controllers were all found to read it.
 async fn raise(ctrlers: &Client, to: u32, deadline: Duration) -> Result<u32, ClientError> {
-    let until = now() + INTRODUCTION;
+    let retry = Retry::every(POLL).within(INTRODUCTION);
     loop {
         match ctrlers.raise_level(to, deadline).await {
-            Err(ClientError::Invalid(_)) if now() < until => sleep(POLL).await,
+            Err(ClientError::Invalid(_)) if retry.again().await => {}
             answer => return answer,
         }
     }

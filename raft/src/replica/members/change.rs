@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use world::Boxed;
-use world::clock::{now, sleep};
+use world::clock::Retry;
 use world::net::{CallError, Hello, Link};
 
 /// Longest address of a member, in bytes. The addresses of all members have to fit into the header
@@ -181,15 +181,13 @@ async fn disk_at(shared: &Arc<Shared>, address: &str) -> Result<DiskId, String> 
 
 /// Asks the server at an address who it is. An operator may have started it a moment ago.
 async fn ask_for_disk(shared: &Arc<Shared>, address: &str) -> Result<Bytes, CallError> {
-    let since = now();
+    let retry = Retry::every(STARTING_PAUSE).within(STARTING);
     loop {
         let link = link_to_disk(shared, address, None);
         link.look_up(LOOKUP).await;
         let answer = link.call(CHANNEL, encode(&Call::Describe), DESCRIBE).await;
         match answer {
-            Err(CallError::NotSent { .. }) if since.elapsed() < STARTING => {
-                sleep(STARTING_PAUSE).await;
-            }
+            Err(CallError::NotSent { .. }) if retry.again().await => {}
             answer => return answer,
         }
     }

@@ -4,6 +4,9 @@
 //! jump (`clock::inject`). Servers measure and wait through this module only, so that a node with a
 //! drifting clock runs faster or slower than its peers.
 
+mod retry;
+
+pub use retry::Retry;
 pub use tokio::time::Duration;
 
 #[cfg(not(madsim))]
