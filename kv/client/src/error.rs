@@ -37,6 +37,14 @@ pub enum WriteError {
     Unknown(String),
 }
 
+impl ReadError {
+    /// For Holdfast's own tools: whether the read is too much work for a group's leader.
+    #[doc(hidden)]
+    pub fn is_heavy(&self) -> bool {
+        matches!(self, ReadError::Invalid(reason) if reason == crate::execute::HEAVY)
+    }
+}
+
 impl WriteError {
     /// For Holdfast's own servers: why a route has not taken the write, if another one may.
     /// Released servers say that in words, which nothing else reads.

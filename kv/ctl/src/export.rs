@@ -13,7 +13,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::api::MAX_BATCH;
-use kv_client::execute::HEAVY;
 use kv_client::{Client, ReadError, slot};
 use kv_redis::{Protocol, Read, Reply, database};
 use serde_json::{Map, Value, json};
@@ -281,7 +280,7 @@ async fn entries(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Entry>, ReadEr
 /// A collection at one moment, unless it is gone by now.
 async fn payload(client: &Client, key: &Bytes) -> Result<Option<Bytes>, ReadError> {
     let reply = match client.read(vec![Read::Dump(key.clone())]).await {
-        Err(ReadError::Invalid(why)) if why == HEAVY => {
+        Err(error) if error.is_heavy() => {
             client
                 .read_across(Read::Dump(key.clone()), MAX_PAYLOAD as u64)
                 .await?

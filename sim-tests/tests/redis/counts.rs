@@ -192,6 +192,31 @@ async fn transactions_with_any_common_key_share_their_commits() {
     .await;
 }
 
+#[madsim::test]
+async fn reads_of_two_groups_share_their_locks_while_their_keys_change() {
+    on(2, |cluster| async move {
+        let [near, far] = two_keys(&cluster).await;
+        let client = |n: usize, mut redis| {
+            let (near, far) = (near.clone(), far.clone());
+            async move {
+                for round in 0..10 {
+                    let line = match n % 3 {
+                        0 => format!("mset {near} {n}.{round} {far} {n}.{round}"),
+                        _ => format!("mget {near} {far}"),
+                    };
+                    match ask(&mut redis, &line).await {
+                        Reply::Array(both) => assert_eq!(both[0], both[1]),
+                        other => assert_eq!(other, Reply::ok()),
+                    }
+                }
+            }
+        };
+        let spent = cost(&cluster, crowd(150, first_proxy, client)).await;
+        assert!(4 * spent <= 1500, "{spent} entries");
+    })
+    .await;
+}
+
 /// As Celery's workers. The jobs come to the first list, and then to the last.
 #[madsim::test]
 async fn workers_on_lists_of_two_groups_share_their_entries() {

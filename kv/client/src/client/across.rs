@@ -22,6 +22,9 @@ use world::clock::{Instant, now};
 /// The outcomes of a write, or why its route has not taken it.
 pub type Tried = Result<Vec<Outcome>, Stop>;
 
+/// A reply, or its bytes if they are above a limit.
+type Within = Result<Reply, u64>;
+
 impl Client {
     /// For Holdfast's own programs: like [`Client::batch`] for operations that have passed
     /// `check_write`, but no other write of this client waits behind it at a lock.
@@ -158,27 +161,41 @@ impl Client {
         limit: u64,
     ) -> Boxed<'_, Result<Result<Reply, u64>, ReadError>> {
         Box::pin(async move {
-            check_read(std::slice::from_ref(&read)).map_err(ReadError::Invalid)?;
             let deadline = now() + self.timeout;
-            let shards = self.config().await?.shards.len() as u32;
-            let claims = claims(&[Op::Redis(kv_redis::Op::Read(read.clone()))], shards);
-            check_claims(&claims).map_err(ReadError::Invalid)?;
-            let own = read.clone();
-            let job: Job<_> = Arc::new(move |scratch| {
-                let reply = own.execute(scratch).map_err(ReadError::Invalid)?;
-                let size = reply.size() as u64;
-                Ok(if size <= limit { Ok(reply) } else { Err(size) })
-            });
+            if let Some(reply) = self.read_unlocked(&read, limit).await? {
+                return Ok(reply);
+            }
+            let (claims, job) = self.until(deadline).reading(&read, limit).await?;
+            match self.locked(claims, job, deadline).await {
+                Ok(reply) => reply,
+                Err(WriteError::Invalid(reason)) => Err(ReadError::Invalid(reason)),
+                Err(
+                    WriteError::Unavailable(why) | WriteError::Unknown(why) | WriteError::Full(why),
+                ) => Err(ReadError::Unavailable(why)),
+            }
+        })
+    }
+
+    /// For Holdfast's own servers: the same without locks. `None`: its keys keep changing.
+    #[doc(hidden)]
+    pub fn read_unlocked<'a>(
+        &'a self,
+        read: &'a Read,
+        limit: u64,
+    ) -> Boxed<'a, Result<Option<Within>, ReadError>> {
+        Box::pin(async move {
+            let deadline = now() + self.timeout;
+            let (claims, job) = self.reading(read, limit).await?;
             for _ in 0..Threshold::ReadTries.get() {
                 let first = self
                     .until(deadline)
                     .look_at_all(&claims, Threshold::ShortValues.get() as u64)
                     .await?;
-                if let Read::GetAll(keys) = &read {
+                if let Read::GetAll(keys) = read {
                     let empty = Reply::Array(vec![Reply::Null; keys.len()]).size() as u64;
                     let size = empty + needed(&claims, &first, |_| true);
                     if size > limit {
-                        return Ok(Err(size));
+                        return Ok(Some(Err(size)));
                     }
                 }
                 let seen = versions(&first);
@@ -196,18 +213,31 @@ impl Client {
                 if claims.len() == 1
                     || versions(&self.until(deadline).look_at_all(&claims, 0).await?) == seen
                 {
-                    return reply;
+                    return reply.map(Some);
                 }
             }
             world::mark!("read: its keys keep changing, and are locked");
-            match self.locked(claims, job, deadline).await {
-                Ok(reply) => reply,
-                Err(WriteError::Invalid(reason)) => Err(ReadError::Invalid(reason)),
-                Err(
-                    WriteError::Unavailable(why) | WriteError::Unknown(why) | WriteError::Full(why),
-                ) => Err(ReadError::Unavailable(why)),
-            }
+            Ok(None)
         })
+    }
+
+    /// The keys of a read, and what carries it out on a copy of them.
+    async fn reading(
+        &self,
+        read: &Read,
+        limit: u64,
+    ) -> Result<(Claims, Job<Result<Within, ReadError>>), ReadError> {
+        check_read(std::slice::from_ref(read)).map_err(ReadError::Invalid)?;
+        let shards = self.config().await?.shards.len() as u32;
+        let claims = claims(&[Op::Redis(kv_redis::Op::Read(read.clone()))], shards);
+        check_claims(&claims).map_err(ReadError::Invalid)?;
+        let own = read.clone();
+        let job: Job<_> = Arc::new(move |scratch| {
+            let reply = own.execute(scratch).map_err(ReadError::Invalid)?;
+            let size = reply.size() as u64;
+            Ok(if size <= limit { Ok(reply) } else { Err(size) })
+        });
+        Ok((claims, job))
     }
 }
 

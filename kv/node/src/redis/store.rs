@@ -10,9 +10,12 @@ mod parts;
 mod proxy;
 mod reads;
 mod refusal;
+mod spread;
 mod together;
 mod turns;
 mod writes;
+
+pub(super) use refusal::is_unavailable;
 
 pub(super) use doubts::Doubts;
 pub(super) use kind::Kind;
@@ -357,8 +360,7 @@ impl Store {
         limit: usize,
     ) -> Result<Result<Reply, Reply>, Unread> {
         match self
-            .any_group()
-            .read_across(self.shards().await?, read, limit as u64)
+            .read_spread(read, self.shards().await?, limit as u64)
             .await
         {
             Err(never) if never.stop().is_some() => Ok(self.told(Err(never.of(read.key_list())))),

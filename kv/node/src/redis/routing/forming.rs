@@ -61,10 +61,14 @@ struct Open<'a> {
 }
 
 impl<T> Forming<T> {
+    /// Whether a job has or wants one of these keys.
+    pub(super) fn has_any<'a>(&self, mut keys: impl Iterator<Item = &'a Bytes>) -> bool {
+        keys.any(|key| self.busy.contains(key) || self.wanted.contains_key(key))
+    }
+
     /// Takes in a job. Returns it as a batch if nobody else has or wants its keys.
     pub(super) fn arrive(&mut self, ticket: u64, job: Waiting<T>) -> Option<Batch<T>> {
-        let is_taken = |key| self.busy.contains(key) || self.wanted.contains_key(key);
-        if job.keys.iter().any(is_taken) {
+        if self.has_any(job.keys.iter()) {
             self.wait(ticket, job);
             return None;
         }

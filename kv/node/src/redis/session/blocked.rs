@@ -7,7 +7,7 @@ use crate::redis::clients::Client;
 use crate::redis::errors::noperm;
 use crate::redis::keys;
 use crate::redis::port::Port;
-use crate::redis::store::{Store, Unread};
+use crate::redis::store::{Store, Unread, is_unavailable};
 use crate::redis::waits::{PAUSE, Place};
 use futures_util::future::try_join_all;
 use kv_client::api::MAX_FOUND_BYTES;
@@ -128,7 +128,7 @@ impl Blocked {
             world::mark!("blocked: a waiter is woken");
             match self.try_again(&place, keys, end).await? {
                 reply if Blocking::is_nothing(&reply) => place.found_nothing(),
-                Reply::Error(text) if text.starts_with("UNAVAILABLE ") => {
+                reply if is_unavailable(&reply) => {
                     place.let_pass();
                     sleep(PAUSE).await;
                     place.failed();

@@ -9,7 +9,7 @@ use ctrler_client::config::{Config, ShardId};
 use kv_client::api::Sieve;
 use kv_client::feed::{Errand, Told};
 use kv_client::step::Lane;
-use kv_client::{Client, ShardSize, WriteError, slot};
+use kv_client::{Client, ShardSize, WriteError};
 use kv_redis::{Read, Reply};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -37,22 +37,6 @@ impl AnyGroup<'_> {
             self.doubts.add(Lane::Steps(home));
         }
         result
-    }
-
-    /// A read of any shards. Returns its reply, or the size of that if it is above `limit`.
-    pub(super) async fn read_across(
-        self,
-        total: u32,
-        read: &Read,
-        limit: u64,
-    ) -> Result<Result<Reply, u64>, Refusal> {
-        let shards: Vec<ShardId> = read
-            .key_list()
-            .iter()
-            .map(|key| slot::shard(key, total))
-            .collect();
-        let read = |client: Client| async move { client.read_across(read.clone(), limit).await };
-        self.carry_across(&shards, read).await
     }
 
     /// A call that writes to one shard.

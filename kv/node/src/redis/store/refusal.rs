@@ -39,6 +39,13 @@ pub(super) enum Refusal {
     Unknown(String),
 }
 
+const UNAVAILABLE: &str = "UNAVAILABLE the command was not carried out: ";
+
+/// Whether a reply of the proxy port is that to [`Refusal::Unavailable`].
+pub(in crate::redis) fn is_unavailable(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with(UNAVAILABLE))
+}
+
 impl Refusal {
     /// The error that a client of a port gets.
     pub(super) fn reply(self, kind: Kind) -> Reply {
@@ -58,7 +65,7 @@ impl Refusal {
                 Kind::Cluster => format!("CLUSTERDOWN {reason}"),
                 // After a word of Redis Cluster, clients send a whole pipeline again, with the
                 // commands that were carried out.
-                Kind::Proxy => format!("UNAVAILABLE the command was not carried out: {reason}"),
+                Kind::Proxy => format!("{UNAVAILABLE}{reason}"),
             },
             Refusal::Overdue => {
                 let reason = "a command before this one has run out of time";

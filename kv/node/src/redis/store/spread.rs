@@ -1,0 +1,48 @@
+//! One read of keys in several shards. It looks twice, and takes locks only if its keys keep
+//! changing. Then it shares them with all others that want those keys.
+
+use super::Store;
+use super::refusal::Refusal;
+use crate::redis::routing::Plain;
+use kv_client::api::{Op, Outcome};
+use kv_client::{Client, WriteError, slot};
+use kv_redis::{Read, Reply};
+use std::sync::Arc;
+
+impl Store {
+    /// The reply, or its bytes if they are above `limit`.
+    pub(super) async fn read_spread(
+        &self,
+        read: &Read,
+        shards: u32,
+        limit: u64,
+    ) -> Result<Result<Reply, u64>, Refusal> {
+        let (keys, batches) = (read.key_list(), &self.port.routing.batches);
+        let named = Vec::from_iter(keys.iter().map(|key| slot::shard(key, shards)));
+        if !batches.is_contended(&keys) {
+            let look = |client: Client| async move { client.read_unlocked(read, limit).await };
+            match self.any_group().carry_across(&named, look).await? {
+                Some(reply) => return Ok(reply),
+                None => batches.note_contention(),
+            }
+        }
+        let job = Arc::new(Plain(vec![Op::Redis(kv_redis::Op::Read(read.clone()))]));
+        let share = |client: Client| async move {
+            match batches.submit(job, shards, client.timeout()).await {
+                Ok(mut outcomes) => Ok(outcomes.pop()),
+                // A read has no effect.
+                Err((WriteError::Unknown(why) | WriteError::Unavailable(why), _)) => {
+                    Err(WriteError::Unavailable(why))
+                }
+                Err((WriteError::Invalid(_) | WriteError::Full(_), _)) => Ok(None),
+            }
+        };
+        if let Some(Outcome::Reply(reply)) = self.any_group().carry_across(&named, share).await? {
+            let size = reply.size() as u64;
+            return Ok(if size <= limit { Ok(reply) } else { Err(size) });
+        }
+        // A read may have a longer reply than a write.
+        let alone = |client: Client| async move { client.read_across(read.clone(), limit).await };
+        self.any_group().carry_across(&named, alone).await
+    }
+}
