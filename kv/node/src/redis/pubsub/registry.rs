@@ -10,6 +10,7 @@ use ctrler_client::config::ShardId;
 use kv_client::feed::{Call, Entry, HOLD, sources};
 use kv_client::slot;
 use kv_redis::channels::{Filter, Kind, Message, matching};
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use world::clock::{Duration, Instant, now};
 const ONE_CHANGE: usize = 8 << 20;
 /// Most bytes of the filters of all its connections together. Beyond it, a subscription is refused.
 const MAX_HELD: usize = 256 << 20;
-/// The weight of the changes that one call carries, beyond the first.
-const CALL: usize = 1 << 20;
+/// The weight of a change, and of those that one call carries. Other writes wait behind a call.
+const CALL: usize = 128 << 10;
 const FOREVER: u64 = u64::MAX;
 
 /// Resolves when all shards have a change. The error says why they never will.
@@ -141,6 +142,46 @@ impl Registry {
         }
         self.shares.insert(mailbox.id, share);
         (self.weights.0, self.held) = (weight, self.held + held(&filters));
+        Ok(self.in_parts(mailbox, filters, Registry::join_some))
+    }
+
+    /// Takes those of these filters from a mailbox that it has.
+    pub(in crate::redis) fn leave(
+        &mut self,
+        mailbox: &Mailbox,
+        filters: Vec<Filter>,
+    ) -> Registered {
+        self.in_parts(mailbox, filters, Registry::leave_some)
+    }
+
+    /// Makes changes that each fit into a call. The shards get them in their order, and the last
+    /// one goes to the shards of all. `apply` returns the filters that it has changed.
+    fn in_parts<M: Borrow<Mailbox>>(
+        &mut self,
+        mailbox: &M,
+        mut filters: Vec<Filter>,
+        apply: fn(&mut Registry, &M, Vec<Filter>) -> Vec<Filter>,
+    ) -> Registered {
+        let mut earlier = BTreeSet::new();
+        loop {
+            let mut weight = 0;
+            let fits = |filter: &&Filter| {
+                weight += self.weight(filter);
+                weight <= CALL
+            };
+            let count = filters.iter().rev().take_while(fits).count().max(1);
+            let part = filters.split_off(filters.len().saturating_sub(count));
+            let part = apply(self, mailbox, part);
+            let shards = self.shards_of(&part);
+            earlier.extend(&shards);
+            if filters.is_empty() {
+                return self.begin(mailbox.borrow(), part, earlier);
+            }
+            drop(self.begin(mailbox.borrow(), part, shards));
+        }
+    }
+
+    fn join_some(&mut self, mailbox: &Arc<Mailbox>, filters: Vec<Filter>) -> Vec<Filter> {
         for filter in &filters {
             let members = self.filters.entry(filter.clone()).or_default();
             members
@@ -151,31 +192,10 @@ impl Registry {
         let notifies = |filter: &Filter| filter.name.starts_with(NOTIFICATIONS);
         let join = (now(), filters.iter().any(notifies));
         self.joins.insert(self.last + 1, join);
-        Ok(self.begin(mailbox, filters))
+        filters
     }
 
-    /// Takes those of these filters from a mailbox that it has.
-    pub(in crate::redis) fn leave(
-        &mut self,
-        mailbox: &Mailbox,
-        mut filters: Vec<Filter>,
-    ) -> Registered {
-        // A change must fit into a log entry. The shards get them in their order.
-        loop {
-            let mut weight = 0;
-            let fits = |filter: &&Filter| {
-                weight += self.weight(filter);
-                weight <= CALL
-            };
-            let count = filters.iter().rev().take_while(fits).count().max(1);
-            if count >= filters.len() {
-                return self.leave_some(mailbox, filters);
-            }
-            drop(self.leave_some(mailbox, filters.split_off(filters.len() - count)));
-        }
-    }
-
-    fn leave_some(&mut self, mailbox: &Mailbox, mut filters: Vec<Filter>) -> Registered {
+    fn leave_some(&mut self, mailbox: &Mailbox, mut filters: Vec<Filter>) -> Vec<Filter> {
         let mut leave = |filter: &Filter| {
             let members = self.filters.get_mut(filter)?;
             let (_, span) = members.all.get_mut(&mailbox.id)?;
@@ -193,18 +213,26 @@ impl Registry {
         );
         self.shares
             .extend((share.1 > 0).then_some((mailbox.id, share)));
-        self.begin(mailbox, filters)
+        filters
     }
 
-    fn begin(&mut self, mailbox: &Mailbox, filters: Vec<Filter>) -> Registered {
+    fn shards_of(&self, filters: &[Filter]) -> BTreeSet<ShardId> {
         let each: Option<Vec<_>> = filters
             .iter()
             .map(|filter| sources(filter, self.shards))
             .collect();
-        let shards: BTreeSet<ShardId> = match each {
+        match each {
             Some(each) => each.into_iter().flatten().collect(),
             None => (0..self.shards).collect(),
-        };
+        }
+    }
+
+    fn begin(
+        &mut self,
+        mailbox: &Mailbox,
+        filters: Vec<Filter>,
+        shards: BTreeSet<ShardId>,
+    ) -> Registered {
         self.weights.1 += self.weights_of(&filters);
         self.unsent.extend(&shards);
         (self.last, self.changed) = (self.last + 1, Some(now()));
@@ -240,6 +268,12 @@ impl Registry {
         }
         self.joins.remove(&number);
         let _ = change.done.send(Ok(()));
+    }
+
+    /// The oldest change that a shard lacks, if they are more than one call carries.
+    pub(in crate::redis) fn backlog(&self) -> Option<u64> {
+        let oldest = self.changes.keys().next().copied();
+        oldest.filter(|_| self.weights.1 > CALL)
     }
 
     /// Whether the shards know all that this server knows of its subscribers.

@@ -176,7 +176,22 @@ impl Session {
                 let shards = store.shards().await?;
                 let registered = hub.change(|all| all.join(&mailbox, new.clone(), shards));
                 drop(announced);
-                let outcome = store.in_time(registered.map_err(Reply::error)?).await?;
+                let (mut registered, mut later) = (registered.map_err(Reply::error)?, None);
+                // The timeout begins anew as long as the shards work off a backlog.
+                let outcome = loop {
+                    let before = hub.registry().backlog();
+                    match later
+                        .as_ref()
+                        .unwrap_or(&store)
+                        .in_time(&mut registered)
+                        .await
+                    {
+                        Err(_) if before.is_some() && before != hub.registry().backlog() => {
+                            later = Some(store.anew(store.timeout()));
+                        }
+                        outcome => break outcome?,
+                    }
+                };
                 outcome.map_err(Reply::error)?.map_err(Reply::error)
             };
             match join.await {

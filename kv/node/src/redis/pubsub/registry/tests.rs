@@ -69,12 +69,28 @@ fn a_connection_that_leaks_channels_meets_its_own_limit_and_leaves_in_short_call
         let Call::Listen { number, counts, .. } = registry.listen(1, &[0].into()) else {
             panic!("another call");
         };
-        assert!(counts.len() <= 1024 && left.try_recv().is_err());
+        assert!(counts.len() <= 128 && left.try_recv().is_err());
         registry.take_in(vec![(0, 0, Entry::Listening(number))]);
         calls += 1;
     }
-    assert_eq!((calls, left.try_recv()), (12, Ok(Ok(()))));
+    assert_eq!((calls, left.try_recv()), (96, Ok(Ok(()))));
     assert_eq!((registry.filters.len(), registry.shares.len()), (1, 1));
+}
+
+#[test]
+fn a_long_subscription_is_confirmed_when_the_shards_of_all_its_parts_have_it() {
+    let mut registry = Registry::default();
+    let mailbox = registry.mailbox();
+    let long = |tag: &str| channel(format!("{{{tag}}}{}", "x".repeat(CALL)));
+    let filters = [long("a"), long("b")].concat();
+    let shards = filters.iter().map(|filter| slot::shard(&filter.name, 2));
+    assert_eq!(Vec::from_iter(shards), [1, 0]);
+    let mut joined = registry.join(&mailbox, filters, 2).unwrap();
+    assert_eq!(registry.changes.len(), 2);
+    registry.take_in(vec![(1, 0, Entry::Listening(registry.last))]);
+    assert!(joined.try_recv().is_err() && registry.backlog().is_some());
+    registry.take_in(vec![(0, 0, Entry::Listening(registry.last))]);
+    assert_eq!((joined.try_recv(), registry.backlog()), (Ok(Ok(())), None));
 }
 
 #[test]
