@@ -1,6 +1,6 @@
 //! The interface between a replica and the state machine that it replicates.
 
-use crate::store::{Rows, StoreError};
+use crate::store::{Key, Rows, StoreError};
 use bytes::Bytes;
 
 /// Position of a command in the log, and the log time there.
@@ -57,6 +57,13 @@ pub trait Machine: Send + 'static {
         at: LogPosition,
         command: &[u8],
     ) -> Result<Bytes, StoreError>;
+
+    /// The keys of rows that a command will probably look up. Where the state is larger than the
+    /// system's cache, they are loaded side by side before it is applied. It is only a hint.
+    fn rows_of(&self, command: &[u8]) -> Vec<Key> {
+        let _ = command;
+        Vec::new()
+    }
 
     /// Answers a query from the current rows. `time_ms` is the log time of the last command applied
     /// ([`LogPosition::time_ms`]). Errors of the rows must be passed on: some only say that the

@@ -6,6 +6,7 @@
 pub(super) mod events;
 mod flushing;
 pub(super) mod handle;
+mod prefetch;
 mod reads;
 pub(super) mod typed;
 
@@ -74,6 +75,8 @@ pub(crate) struct Applier<M> {
     flushing: Option<Instant>,
     /// Pauses that were saved up; see [`SHORTEST_PAUSE`].
     pause: Duration,
+    /// Until when the rows of entries are loaded before they are applied.
+    prefetch_until: Instant,
     /// Log time of the last applied command, milliseconds.
     time_ms: u64,
 }
@@ -119,6 +122,7 @@ impl<M: Machine> Applier<M> {
             backpressure: Backpressure::new(),
             flushing: None,
             pause: Duration::ZERO,
+            prefetch_until: now(),
             time_ms,
         }
     }
@@ -206,6 +210,7 @@ impl<M: Machine> Applier<M> {
     async fn entries(&mut self, batch: Vec<Committed>) -> Result<(), Fatal> {
         let before = self.store.pressure();
         let mut turn = Turn::begin();
+        self.prefetch(&batch, &mut turn).await;
         let mut bytes = 0;
         let mut replies = Vec::with_capacity(batch.len());
         for Committed { entry, waiter } in batch {

@@ -12,16 +12,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use world::disk::{SimDisk, SimDiskOptions};
 
-/// A state machine whose commands do nothing. A query is the key of a row; an empty one means
-/// "key".
+/// A state machine whose commands change nothing, and look up the row with their bytes as its key.
+/// A query is the key of a row; an empty one means "key".
 pub(super) struct NoopMachine;
 
 impl Machine for NoopMachine {
     fn load(&mut self, _: &Rows) -> Result<(), StoreError> {
         Ok(())
     }
-    fn apply(&mut self, _: &mut Rows, _: LogPosition, _: &[u8]) -> Result<Bytes, StoreError> {
-        Ok(Bytes::new())
+    fn apply(&mut self, rows: &mut Rows, _: LogPosition, key: &[u8]) -> Result<Bytes, StoreError> {
+        rows.get(key).map(|_| Bytes::new())
+    }
+    fn rows_of(&self, key: &[u8]) -> Vec<crate::store::Key> {
+        vec![key.into()]
     }
     fn read(&self, rows: &Rows, _: u64, query: &[u8]) -> Result<Bytes, StoreError> {
         let key = if query.is_empty() { b"key" } else { query };

@@ -14,7 +14,7 @@ pub(super) enum Reach {
 }
 
 /// A block of a run that a read has missed.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error("block {block} is not in the system's cache")]
 pub(crate) struct Cold {
     pub(super) run: u64,

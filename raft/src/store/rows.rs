@@ -17,6 +17,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use world::disk::Disk;
 
 /// The rows of a state: overlay, frozen overlay and base as one ordered map. Keys and values are
@@ -35,6 +36,8 @@ pub struct Rows {
     pub(super) sums: Sums,
     /// Where reads may get their blocks.
     pub(super) reach: Reach,
+    /// A lookup has waited for the disk since [`Rows::has_waited`].
+    waited: AtomicBool,
     /// See [`Rows::work`].
     work: u64,
     pub(super) pins: Pins,
@@ -113,6 +116,7 @@ impl Rows {
             cache: Cache::default(),
             sums: base.sums.clone(),
             reach: Reach::Disk,
+            waited: AtomicBool::new(false),
             base,
             path: PathBuf::from("state"),
             work: 0,
@@ -168,7 +172,13 @@ impl Rows {
         match self.overlay.get(key.bytes) {
             Some(change) => Ok(change.map(Value::to_bytes)),
             None if self.overlay.dropped.hidden(key.bytes) > 0 => Ok(None),
-            None => below(&self.frozen, &self.cache, &self.base, key, self.reach),
+            None => below(
+                &self.frozen,
+                &self.cache,
+                &self.base,
+                key,
+                (self.reach, &self.waited),
+            ),
         }
     }
 
@@ -179,7 +189,13 @@ impl Rows {
         let slot = self.overlay.entry(key.bytes);
         let below = match slot.get().is_some() || is_dropped {
             true => None,
-            false => below(&self.frozen, &self.cache, &self.base, key, Reach::Disk)?,
+            false => below(
+                &self.frozen,
+                &self.cache,
+                &self.base,
+                key,
+                (Reach::Disk, &self.waited),
+            )?,
         };
         Ok(Entry {
             key,
@@ -343,6 +359,11 @@ impl Rows {
         self.overlay.bytes() + self.hot.bytes()
     }
 
+    /// Whether a lookup has waited for the disk since the last call.
+    pub(crate) fn has_waited(&mut self) -> bool {
+        std::mem::take(self.waited.get_mut())
+    }
+
     /// Sum of the hashes of all rows, independent of their order and history.
     pub fn digest(&self) -> u64 {
         self.sums.all.digest
@@ -389,7 +410,7 @@ fn below(
     cache: &Cache,
     base: &Base,
     key: HashedKey<'_>,
-    reach: Reach,
+    (reach, waited): (Reach, &AtomicBool),
 ) -> Result<Option<Bytes>, StoreError> {
     for layer in frozen.iter().chain(cache.layers()) {
         match layer.get(key.bytes) {
@@ -398,7 +419,13 @@ fn below(
             None => {}
         }
     }
-    base.get(key, reach)
+    match base.get(key, Reach::Cache) {
+        Err(error) if error.is_cold() && reach == Reach::Disk => {
+            waited.store(true, Relaxed);
+            base.get(key, Reach::Disk)
+        }
+        found => found,
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,8 @@ use crate::formats::reply::Reply;
 use crate::formats::row::encoded_len;
 use bytes::Bytes;
 use kv_client::api::Response;
-use raft::store::{Rows, StoreError};
+use kv_client::slot;
+use raft::store::{Key, Rows, StoreError};
 use raft::{LogPosition, Machine, TypedMachine};
 use world::codec::{decode, encode};
 
@@ -43,6 +44,17 @@ impl Machine for KvMachine {
         command: &[u8],
     ) -> Result<Bytes, StoreError> {
         self.apply_typed(rows, at, command).map(Reply::into_bytes)
+    }
+
+    fn rows_of(&self, command: &[u8]) -> Vec<Key> {
+        let row = |key: &Bytes| {
+            let shard = slot::shard(key, self.shards.total().max(1));
+            let here = self.shards.get(shard)?;
+            Some(self.shards.target(shard, here, 0, 0).data(key))
+        };
+        let command = Command::from_bytes(command);
+        let keys = command.iter().flat_map(Command::keys);
+        keys.filter_map(row).collect()
     }
 
     fn read(&self, rows: &Rows, time_ms: u64, query: &[u8]) -> Result<Bytes, StoreError> {

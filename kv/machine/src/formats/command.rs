@@ -337,6 +337,21 @@ impl Command {
             .chain(step.into_iter().flat_map(|step| step.ops()))
     }
 
+    /// The keys that its operations name, that it locks, or that its scripts have read.
+    pub(crate) fn keys(&self) -> Vec<&Bytes> {
+        let mut keys: Vec<_> = self.ops().flat_map(Op::key_list).collect();
+        match self {
+            Command::Dated { command, .. } => return command.keys(),
+            Command::Step { step, .. } => {
+                keys.extend(step.claims().flat_map(|claim| claim.keys.keys()));
+                let effects = step.shares().iter().filter_map(|share| share.effects());
+                keys.extend(effects.flat_map(|effects| effects.keys()));
+            }
+            _ => {}
+        }
+        keys
+    }
+
     /// Whether one of its operations names a time of day.
     pub fn names_time_of_day(&self) -> bool {
         let names = |op: &_| matches!(op, kv_redis::Op::Write(write) if write.names_time_of_day());

@@ -258,4 +258,28 @@ pub const MUTANTS: &[Mutant] = &[
         )],
         tests: &["raft/store_family::cached_rows"],
     },
+    Mutant {
+        id: "O22",
+        star: false,
+        what: "only the first cold row of a batch is loaded before it is applied",
+        seen: "the ports stand still while entries read the disk",
+        edits: &[edit(
+            "raft::prefetch",
+            "keys.take(MAX_ROWS)",
+            "keys.take(MAX_ROWS.min(1))",
+        )],
+        tests: &["raft/lib::replica::apply::tests::cold::after_one"],
+    },
+    Mutant {
+        id: "O23",
+        star: false,
+        what: "a read whose keys keep changing takes locks of its own",
+        seen: "a crowd's MGET times out",
+        edits: &[edit(
+            "kv-node::read_spread",
+            "batches.submit(job, shards, client.timeout()).await",
+            "if true { Ok(Vec::new()) } else { batches.submit(job, shards, client.timeout()).await }",
+        )],
+        tests: &["sim-tests/redis::counts::reads_of_two"],
+    },
 ];

@@ -1,4 +1,4 @@
-//! Queries whose rows are not in the system's cache.
+//! Queries and entries whose rows are not in the system's cache.
 
 use super::*;
 use crate::replica::apply::events::Asked;
@@ -61,5 +61,34 @@ fn a_read_ends_also_when_the_cache_keeps_nothing() {
         let (mut applier, _ends) = cold_and_warm(0).await;
         let cold = ask(&mut applier, "cold");
         assert_eq!(until(&mut applier, cold).await, ("disk".into(), 32));
+    });
+}
+
+#[test]
+fn after_one_cold_row_entries_wait_for_the_disk_no_more() {
+    block_on_test(async {
+        let disk = disk("a");
+        let (_, mut applier, _ends) = applier(&disk).await;
+        let key = |n: u64| n.to_be_bytes();
+        for n in 0..100 {
+            applier.store.rows_mut().put(&key(n), &[7; 5000]).unwrap();
+        }
+        applier.store.applied(1, 1, 1);
+        applier.flush(true);
+        applier.store.done().await.unwrap();
+        disk.set_options(SimDiskOptions {
+            cached_reads: Some(200),
+            ..disk.options()
+        });
+        let entries = |from, to| Vec::from_iter((from..to).map(|n| committed(n, &key(n))));
+        applier.entries(entries(2, 3)).await.unwrap();
+        applier.entries(entries(3, 100)).await.unwrap();
+        assert_eq!(applier.store.applied_index(), 99);
+        assert!(!applier.store.rows_mut().has_waited());
+
+        applier.prefetch_until = now();
+        let unexpected = vec![committed(100, &key(0))];
+        applier.entries(unexpected).await.unwrap();
+        assert!(applier.store.rows_mut().has_waited());
     });
 }
