@@ -127,6 +127,7 @@ pub const EXPECTED: &[&str] = &[
     "round: an answer has several chunks",
     "round: frozen for the last",
     "round: the copy begins anew",
+    "script: a deadline has passed since the leader ran it",
     "script: a key has changed since the leader ran it",
     "script: a key has expired since the last command",
     "script: a server hears of a flush",
@@ -401,6 +402,7 @@ pub const RARE: &[&str] = &[
     "round: a row that was copied is deleted",
     "round: frozen for the last",
     "round: the copy begins anew",
+    "script: a deadline has passed since the leader ran it",
     "session: a gap",
     "session: a stale number",
     "session: dropped after an hour",
@@ -434,7 +436,6 @@ pub const RARE: &[&str] = &[
     "txn: its computation is heavy",
     "txn: locks or records are read from their rows",
     "write: a pipeline becomes a transaction",
-    "write: one of a run is sent again alone",
     "write: refused, a disk is nearly full",
 ];
 

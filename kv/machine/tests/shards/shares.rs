@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv_client::api::{Op, Outcome, Request, Response};
 use kv_client::step::{Batch, Locker, Obstacle, Share, Step, Stepped};
 use kv_client::txn::effects::{Effects, Seen};
-use kv_client::txn::{ABSENT, Change, Claims, Part, Parts, TxnId, claims};
+use kv_client::txn::{ABSENT, Change, Claims, Part, Parts, Remaining, TxnId, claims};
 use kv_machine::command::{Command, Enter};
 use kv_machine::query::Query;
 use kv_machine::state::to_runs;
@@ -64,6 +64,16 @@ fn set(shards: &[u32]) -> Parts {
         .collect()
 }
 
+fn absent(shard: u32) -> Seen {
+    Seen {
+        key: key(shard),
+        version: ABSENT,
+        kept: None,
+        audience: Default::default(),
+        classes: Default::default(),
+    }
+}
+
 fn value(group: &mut Group, shard: u32) -> Response {
     group.serve(
         Request::Get {
@@ -98,13 +108,7 @@ fn an_obstacle_stops_only_its_own_share() {
 #[test]
 fn effects_wait_for_locks_and_change_only_keys_that_they_have_seen() {
     let effects = |seen: u32, changed: &[u32]| {
-        let seen = vec![Seen {
-            key: key(seen),
-            version: ABSENT,
-            kept: None,
-            audience: Default::default(),
-            classes: Default::default(),
-        }];
+        let seen = vec![absent(seen)];
         Share::Effects(Box::new(Effects {
             seen,
             parts: set(changed),
@@ -131,6 +135,28 @@ fn effects_wait_for_locks_and_change_only_keys_that_they_have_seen() {
     );
     assert_eq!(value(&mut group, 0), Response::Value(Some("set".into())));
     assert_eq!(group.page().shards[1].keys, 0);
+}
+
+/// Else the key would expire between the first change and the second.
+#[test]
+fn effects_are_not_taken_once_one_of_their_deadlines_has_passed() {
+    let effects = |ms| {
+        let first = Change::Set("a".into(), Some(Remaining { ms, unix_ms: None }));
+        let changes = vec![(key(0), first), (key(0), Change::Set("b".into(), None))];
+        let notes = Vec::new();
+        Share::Effects(Box::new(Effects {
+            seen: vec![absent(0)],
+            parts: [(0, Part { changes, notes }.into())].into(),
+            adds: true,
+        }))
+    };
+    assert_eq!(
+        step(&mut group(), 0, Step::Shared(vec![effects(0), effects(1)])),
+        Stepped::Shared(vec![
+            (Vec::new(), Some(Obstacle::Changed)),
+            (vec![Ok(Vec::new())], None)
+        ])
+    );
 }
 
 #[test]

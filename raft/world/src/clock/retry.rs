@@ -2,7 +2,7 @@
 
 use super::{Duration, Instant, now, sleep};
 
-/// Spaces attempts, and ends them at a deadline. The caller judges which outcomes are worth another.
+/// Spaces attempts, and ends them at a deadline. The caller judges their outcomes.
 #[derive(Clone, Copy, Debug)]
 pub struct Retry {
     pause: Duration,

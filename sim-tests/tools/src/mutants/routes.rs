@@ -282,4 +282,16 @@ pub const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/redis::counts::reads_of_two"],
     },
+    Mutant {
+        id: "O24",
+        star: false,
+        what: "a script's changes are stored although a deadline among them has passed",
+        seen: "a watcher sees a key expire and come back",
+        edits: &[edit(
+            "kv-machine::take_effects",
+            "iter().any(is_late)",
+            "iter().take(0).any(is_late)",
+        )],
+        tests: &["kv-machine/shards::shares::effects_are_not"],
+    },
 ];

@@ -8,6 +8,7 @@ use crate::features::keys::view::View;
 use crate::features::quota::Space;
 use crate::features::shards::Shards;
 use bytes::Bytes;
+use ctrler_client::config::ShardId;
 use kv_client::api::MAX_FOUND_BYTES;
 use kv_client::feed::TransactionId;
 use kv_client::slot;
@@ -17,6 +18,7 @@ use kv_client::txn::{Found, Part};
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 use std::borrow::Cow;
+use std::sync::Arc;
 
 impl Transactions {
     /// Stores all the effects, or none. At a limit it is `Crowded`: a coordinator knows what to do.
@@ -36,6 +38,16 @@ impl Transactions {
         };
         if !effects.parts.keys().all(|shard| shards.serves(*shard)) {
             return stopped(Obstacle::Split);
+        }
+        // Else a key would expire between two of its changes, although the scripts saw it live.
+        let is_late = |(shard, part): (&ShardId, &Arc<Part>)| {
+            let now = shards.target_at(*shard, at).now;
+            let mut deadlines = part.changes.iter().filter_map(|(_, to)| to.expires());
+            deadlines.any(|left| left.after(now).remaining(now) == 0)
+        };
+        if effects.parts.iter().any(is_late) {
+            world::mark!("script: a deadline has passed since the leader ran it");
+            return stopped(Obstacle::Changed);
         }
         let stored = effects.parts.values().filter(|part| part.stores());
         let lacks = |bytes| space.lacks_space_to(rows, shards.level(), bytes, effects.adds);

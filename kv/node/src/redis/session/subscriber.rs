@@ -6,7 +6,7 @@ use crate::redis::errors::noperm;
 use crate::redis::pubsub::census::Census;
 use crate::redis::pubsub::{Announced, Hub, Mailbox};
 use bytes::Bytes;
-use ctrler::access::Rights;
+use ctrler::access::{Denied, Rights};
 use ctrler_client::users::Right;
 use kv_client::api::check_key;
 use kv_redis::channels::{Filter, KEYEVENT, Kind, subject};
@@ -108,7 +108,12 @@ impl Session {
             return None;
         };
         let names = request[1..].iter().cloned();
-        let allowed = names.filter(|name| check_filter(&self.rights, kind, name).is_ok());
+        // At a server that does not know the users yet, the request waits for them.
+        let rights = self.present_rights();
+        let allowed = names.filter(|name| match &rights {
+            Ok(rights) => check_filter(rights, kind, name).is_ok(),
+            Err(denied) => matches!(denied, Denied::NotYet),
+        });
         Some((self.port.shared.hub).announce(allowed.map(|name| Filter { kind, name })))
     }
 
