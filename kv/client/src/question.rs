@@ -5,6 +5,7 @@ use crate::limits::bounded;
 use crate::obstacle::Obstacle;
 use crate::op::Outcome;
 use crate::txn::effects::Effects;
+use crate::txn::look::{Claim, Look};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Kind, Read, Reply};
@@ -36,6 +37,8 @@ pub enum Question {
     /// Runs programs, one after the other, on a copy of the group's keys. Their encoding is the
     /// servers' own.
     Programs(#[serde(deserialize_with = "bounded")] Vec<Bytes>),
+    /// Like `Call::Look` without locks, with room for so many bytes of values.
+    Look(ShardId, Box<Claim>, u64),
 }
 
 /// The answer to a [`Question`].
@@ -54,6 +57,8 @@ pub enum Answered {
     NoSource,
     /// It has to wait for something, or its shard is elsewhere. It is to be asked alone.
     Open,
+    /// To a look.
+    Looked(Box<Look>),
 }
 
 /// Changes the keys that a server awaits in a group. The leader keeps them in its memory.

@@ -6,6 +6,7 @@ use ctrler::access::Rights;
 use ctrler_client::users::Right;
 use kv_client::api::Op;
 use kv_client::feed::{self, Topic};
+use kv_client::question::Question;
 use kv_client::step::{Share, Step};
 use kv_client::txn::effects::Effects;
 use kv_client::txn::{Call, Fetch, Notice, Parts};
@@ -48,8 +49,14 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
         Call::TellAll(all) => all
             .iter()
             .try_for_each(|(.., one)| check_notice(rights, one)),
-        // Servers send these for their connections.
-        Call::Questions(_) | Call::Interest(_) | Call::Poll(_) => rights.check(Right::Write, b""),
+        Call::Questions(questions) => questions.all.iter().try_for_each(|one| match one {
+            Question::Look(_, claim, _) => {
+                check_keys(rights, Right::Read, claim.keys.keys().collect())
+            }
+            // Servers send the others, and the next two calls, for their connections.
+            _ => rights.check(Right::Write, b""),
+        }),
+        Call::Interest(_) | Call::Poll(_) => rights.check(Right::Write, b""),
     }
 }
 

@@ -187,9 +187,9 @@ impl Client {
             let deadline = now() + self.timeout;
             let (claims, job) = self.reading(read, limit).await?;
             for _ in 0..Threshold::ReadTries.get() {
-                let first = self
+                let (first, is_one_moment) = self
                     .until(deadline)
-                    .look_at_all(&claims, Threshold::ShortValues.get() as u64)
+                    .look_per_group(&claims, Threshold::ShortValues.get() as u64)
                     .await?;
                 if let Read::GetAll(keys) = read {
                     let empty = Reply::Array(vec![Reply::Null; keys.len()]).size() as u64;
@@ -209,8 +209,7 @@ impl Client {
                     }
                     None => continue,
                 };
-                // One look is one moment.
-                if claims.len() == 1
+                if is_one_moment
                     || versions(&self.until(deadline).look_at_all(&claims, 0).await?) == seen
                 {
                     return reply.map(Some);

@@ -4,10 +4,12 @@ use super::Client;
 use crate::answer::Answer;
 use crate::api::{MAX_FOUND_BYTES, MAX_VALUE, Request};
 use crate::error::ReadError;
+use crate::question::{Answered, MAX_QUESTIONS, Question, Questions};
+use crate::router::Novelty;
 use crate::step::Stepped;
 use crate::txn::scratch::{Scratch, too_many_values};
 use crate::txn::{Call, Claim, Claims, Found, Look, TxnId};
-use ctrler_client::config::ShardId;
+use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use tokio::sync::OwnedSemaphorePermit;
@@ -97,16 +99,82 @@ impl Client {
         claims: &'a Claims,
         room: u64,
     ) -> Boxed<'a, Result<Looks, ReadError>> {
-        Box::pin(async move {
-            let looks = claims
+        Box::pin(async move { Ok(self.look_per_group(claims, room).await?.0) })
+    }
+
+    /// The same, and whether one request has seen them all. They are of one moment then.
+    pub(super) async fn look_per_group(
+        &self,
+        claims: &Claims,
+        room: u64,
+    ) -> Result<(Looks, bool), ReadError> {
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (shard, claim) in claims {
+            let group = self.group_of(*shard).filter(|_| !claim.dated);
+            groups.entry(group).or_default().push((*shard, claim));
+        }
+        let (mut looks, mut requests) = (Looks::new(), 0);
+        let each = groups
+            .iter()
+            .map(|(group, own)| self.look_in(*group, own, room));
+        for found in join_all(Vec::from_iter(each)).await {
+            let (own, count) = found?;
+            looks.extend(own);
+            requests += count;
+        }
+        Ok((looks, requests == 1))
+    }
+
+    /// Looks at shards that seem to be of one group. Also returns how many answers that took.
+    async fn look_in(
+        &self,
+        group: Option<GroupId>,
+        claims: &[(ShardId, &Claim)],
+        room: u64,
+    ) -> Result<(Looks, usize), ReadError> {
+        let (mut looks, deadline) = (Looks::new(), now() + self.timeout);
+        if let Some(group) = group.filter(|group| self.may_have(*group, Novelty::Questions))
+            && (2..=MAX_QUESTIONS).contains(&claims.len())
+        {
+            let ask = |(shard, claim): &(ShardId, &Claim)| {
+                Question::Look(*shard, Box::new(Claim::clone(claim)), room)
+            };
+            let (all, limit) = (claims.iter().map(ask).collect(), 0);
+            let call = Call::Questions(Questions { all, limit }.into());
+            let answer = self.call(claims[0].0, call).await;
+            if let Err(late @ ReadError::Unavailable(_)) = answer {
+                return Err(late);
+            }
+            if let Some(Ok(Stepped::Answered(all))) =
+                self.if_it_has(group, Novelty::Questions, answer)
+            {
+                let looked = |((shard, claim), answered): (&(ShardId, &Claim), _)| match answered {
+                    Answered::Looked(look) if look.found.len() == claim.keys.len() => {
+                        Some((*shard, *look))
+                    }
+                    _ => None,
+                };
+                looks.extend(claims.iter().zip(all).filter_map(looked));
+            }
+        }
+        // Alone, a look waits for locks, the disk and moves.
+        let open = Vec::from_iter(
+            claims
                 .iter()
-                .map(|(shard, claim)| self.look(*shard, None, claim.clone(), room));
-            let looks = join_all(looks).await;
-            let looks = claims.keys().zip(looks);
-            looks
-                .map(|(shard, look)| Ok((*shard, look?.unwrap_or_default())))
-                .collect()
-        })
+                .filter(|(shard, _)| !looks.contains_key(shard)),
+        );
+        let (client, answers) = (
+            self.until(deadline),
+            usize::from(!looks.is_empty()) + open.len(),
+        );
+        let mut alone = Vec::new();
+        for (shard, claim) in &open {
+            alone.push(client.look(*shard, None, Claim::clone(claim), room));
+        }
+        for ((shard, _), look) in open.iter().zip(join_all(alone).await) {
+            looks.insert(*shard, look?.unwrap_or_default());
+        }
+        Ok((looks, answers))
     }
 
     /// Fetches the values for which the looks had no room. `None`: a key has changed since, or the

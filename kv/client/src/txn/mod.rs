@@ -5,7 +5,10 @@
 
 pub mod effects;
 pub mod locking;
+pub(crate) mod look;
 pub mod scratch;
+
+pub use look::{ABSENT, Audience, Claim, Claims, Found, Look, Remaining};
 
 use crate::feed::TransactionId;
 use crate::limits::bounded;
@@ -15,10 +18,10 @@ use crate::question::{Interest, Poll, Questions};
 use crate::{limits, slot};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_redis::channels::{Classes, Note};
+use kv_redis::channels::Note;
 use kv_redis::collection::MAX_PAGE;
 use kv_redis::op::{Condition, SetReply};
-use kv_redis::{Deadline, Kind, Now, Patch, Read, Write};
+use kv_redis::{Kind, Patch, Read, Write};
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,8 +31,6 @@ use std::sync::Arc;
 pub const MAX_KEYS: usize = 16 << 10;
 /// Most shards of a transaction that takes locks, or of a read at one moment.
 pub const MAX_SHARDS: usize = 256;
-/// Marks the version of an absent key. That of a key that exists is lower.
-pub const ABSENT: u64 = 1 << 63;
 
 /// What the deletion of a page counts, in bytes: every member reads it.
 const DELETED_PAGE: usize = 512;
@@ -51,89 +52,6 @@ impl From<TxnId> for TransactionId {
             shard: home,
             version,
         }
-    }
-}
-
-/// What a transaction asks of one shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
-    /// Its keys there, each with whether the value is needed.
-    pub keys: BTreeMap<Bytes, bool>,
-    /// About how many bytes it stores there. `None`: nothing grows. 0: data are only moved there.
-    pub stores: Option<u64>,
-    /// It needs the time of day.
-    pub dated: bool,
-}
-
-/// What a transaction asks of each of its shards.
-pub type Claims = BTreeMap<ShardId, Claim>;
-
-/// The keys of a [`Claim`] at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Look {
-    /// Under locks: the version that changed keys get.
-    pub version: u64,
-    /// The group's time of day, or 0 if it keeps none.
-    pub unix_ms: u64,
-    /// The keys in their order. Empty if a session had no room for them.
-    pub found: Vec<Found>,
-    /// The keyspace notifications that somebody may listen to.
-    pub classes: Classes,
-}
-
-/// A key at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
-    /// Its version. If it does not exist: [`ABSENT`] plus the highest that it may have had.
-    pub version: u64,
-    /// Length of its value.
-    pub len: u64,
-    /// When it expires.
-    pub expires: Option<Remaining>,
-    /// Its value, if that was asked for and the answer had room.
-    pub value: Option<Bytes>,
-    /// Who hears of it.
-    pub audience: Audience,
-    /// What it holds. The value of a collection is its head.
-    pub kind: Kind,
-}
-
-/// Who hears of a key, and of the channels with its name.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Audience {
-    /// The key is watched.
-    pub watched: bool,
-    /// The subscribers that `PUBLISH` and `SPUBLISH` reach.
-    pub subscribers: [u64; 2],
-}
-
-impl Found {
-    /// Whether the key exists.
-    pub fn exists(&self) -> bool {
-        self.version < ABSENT
-    }
-}
-
-/// A deadline on its way between groups, whose log times are unrelated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remaining {
-    /// Milliseconds from the moment at which the key was locked, or looked at.
-    pub ms: u64,
-    /// The time of day, if a client has named one.
-    pub unix_ms: Option<u64>,
-}
-
-impl Remaining {
-    /// What is left of a deadline at `now`.
-    pub fn of(Deadline { log_ms, unix_ms }: Deadline, now: Now) -> Remaining {
-        let ms = log_ms.saturating_sub(now.log_ms);
-        Remaining { ms, unix_ms }
-    }
-
-    /// The reverse of [`Remaining::of`].
-    pub fn after(self, now: Now) -> Deadline {
-        let (log_ms, unix_ms) = (now.log_ms.saturating_add(self.ms), self.unix_ms);
-        Deadline { log_ms, unix_ms }
     }
 }
 

@@ -6,7 +6,8 @@ use crate::formats::query::{Answer, Asked};
 use crate::formats::row::encoded_len;
 use kv_client::api::{Response, check_key, check_read};
 use kv_client::question::{Answered, Question};
-use kv_client::step::Obstacle;
+use kv_client::step::{Obstacle, Stepped};
+use kv_client::txn::check_keys;
 use kv_redis::{Deadline, Read, Reply};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
@@ -47,6 +48,14 @@ impl KvMachine {
                         Answer::Locked(_) => (None, Answered::Reply(Reply::Integer(1))),
                         answer => timed(answer),
                     })
+                }
+                Question::Look(_, claim, _) if check_keys(claim.keys.keys()).is_err() => Ok(open()),
+                Question::Look(shard, claim, room) => {
+                    let (shards, feeds, place) = (&self.shards, &self.feeds, (*shard, now_ms));
+                    let look = self
+                        .txns
+                        .look_at(shards, feeds, rows, place, None, (claim, *room));
+                    look.map(timed)
                 }
                 Question::Programs(_) => match (programs.next(), asked.now) {
                     (Some(Some(programs)), Some(now)) => {
@@ -90,6 +99,9 @@ fn timed(answer: Answer) -> Timed {
             replies.pop().map_or(Answered::Open, Answered::Reply),
         ),
         Answer::Timed(deadline, Response::Long(bytes)) => (deadline, Answered::Long(bytes)),
+        Answer::Timed(deadline, Response::Stepped(Stepped::Looked(look))) => {
+            (deadline, Answered::Looked(look.into()))
+        }
         _ => open(),
     }
 }

@@ -294,4 +294,16 @@ pub const MUTANTS: &[Mutant] = &[
         )],
         tests: &["kv-machine/shards::shares::effects_are_not"],
     },
+    Mutant {
+        id: "O25",
+        star: false,
+        what: "one look at each of two groups counts as one moment",
+        seen: "MGET shows half of an MSET",
+        edits: &[edit(
+            "kv-client::look_per_group",
+            "requests == 1",
+            "requests <= 2",
+        )],
+        tests: &["sim-tests/redis::counts::reads_of_two"],
+    },
 ];
