@@ -41,8 +41,11 @@ impl Bank {
         (0..self.accounts).map(|n| format!("account:{n}")).collect()
     }
 
+    /// Two accounts and an amount, which changes both.
     fn draw(&self) -> [u64; 3] {
-        [self.accounts, self.accounts, 60].map(|n| random_u64() % n)
+        let [from, beyond, amount] =
+            [self.accounts, self.accounts - 1, 60].map(|n| random_u64() % n);
+        [from, (from + 1 + beyond) % self.accounts, 1 + amount]
     }
 
     /// Counts a transfer. Returns whether its teller reads all accounts next.
@@ -131,7 +134,11 @@ impl Bank {
                         let before = open
                             .insert(key, (number(&value), version))
                             .expect("an account");
-                        assert!(version > before.1, "an event comes twice");
+                        // Transfers that share a commit share a version.
+                        assert!(
+                            version >= before.1 && number(&value) != before.0,
+                            "an event comes twice"
+                        );
                         *sums.entry(transaction).or_insert(0) += number(&value) - before.0;
                     }
                     Event::Delete { key, .. } => {
