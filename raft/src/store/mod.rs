@@ -44,12 +44,12 @@
 //! # Source files
 //!
 //! `engine.rs` is the interface, `due.rs` decides when a flush or a merge starts, `plan.rs` what is
-//! merged, and `jobs.rs` runs them. `rows.rs` reads through all layers. `layer.rs`, `arena.rs` and
-//! `hot.rs` hold the changes in memory. `base.rs`, `runs/`, `current.rs` and `condemned.rs` are the
-//! files on disk. `open.rs` finds them at a start, and `files.rs` removes them. `pin.rs` keeps the
-//! rows of one moment for a reader, and `pins.rs` takes their space back. `family.rs` drops rows
-//! unread, and `cold.rs` reads without waiting. `former/` converts from and to the state files of
-//! earlier releases.
+//! merged, and `jobs.rs` runs them. `rows.rs` reads through all layers. `layer.rs`, `arena.rs`,
+//! `hot.rs` and `cache.rs` hold rows in memory. `base.rs`, `runs/`, `current.rs` and `condemned.rs`
+//! are the files on disk. `open.rs` finds them at a start, and `files.rs` removes them. `pin.rs`
+//! keeps the rows of one moment for a reader, and `pins.rs` takes their space back. `family.rs`
+//! drops rows unread, and `cold.rs` reads without waiting. `former/` converts from and to the state
+//! files of earlier releases.
 
 mod arena;
 mod base;
