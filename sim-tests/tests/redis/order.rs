@@ -44,6 +44,16 @@ async fn a_long_read_of_collections_does_not_either() {
 /// The reads of one group are on their way while both keys are written.
 #[madsim::test]
 async fn a_read_that_is_held_up_is_not_overtaken() {
+    reads_beside_writes(2).await;
+}
+
+/// So many are read at one moment.
+#[madsim::test]
+async fn a_read_that_is_held_up_is_not_overtaken_in_a_long_pipeline() {
+    reads_beside_writes(12).await;
+}
+
+async fn reads_beside_writes(pairs: usize) {
     let cluster = groups(2).await;
     let mut keys = two_keys(&cluster).await;
     if cluster.config().await.shards[0] != Some(1) {
@@ -52,7 +62,7 @@ async fn a_read_that_is_held_up_is_not_overtaken() {
     let ([data, flag], at) = (keys, cluster.clone());
     let test = async move {
         let (mut redis, client) = (proxy(1).await, at.client());
-        let lines = format!("get {flag};get {data};").repeat(2);
+        let lines = format!("get {flag};get {data};").repeat(pairs);
         let write = async |value: &str| {
             for key in [&data, &flag] {
                 client
@@ -70,7 +80,7 @@ async fn a_read_that_is_held_up_is_not_overtaken() {
         write("2").await;
         links().for_each(|(from, to)| at.nodes.mend(from, to));
         let read = reading.await.expect("the reader panicked");
-        assert_eq!(read, vec![Reply::bulk("2"); 4]);
+        assert_eq!(read, vec![Reply::bulk("2"); 2 * pairs]);
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

@@ -229,7 +229,10 @@ async fn a_scan_waits_only_for_the_locks_that_are_older() {
         let hog = |n: u64| async move {
             let mut redis = proxy(1).await;
             let keys = format!("2 {{a}}own{n} {{a}}{}", n / 3);
-            let script = commands(&format!("eval return(redis.call('incr',KEYS[2])) {keys}"));
+            // A script that asks for the time takes locks.
+            let script =
+                format!("eval redis.call('time')return(redis.call('incr',KEYS[2])) {keys}");
+            let script = commands(&script);
             loop {
                 redis.exchange(&script, Duration::from_secs(60)).await;
             }
