@@ -318,6 +318,7 @@ impl Recovery<'_> {
             busy: false,
             ledger: self.ledger.clone(),
             no_spare: false,
+            unmeasured: 0,
             usual_record: 0,
             hard_state: recovered.hard_state,
             commit: recovered.commit,

@@ -41,6 +41,8 @@ pub struct Log {
     pub(super) ledger: Ledger,
     /// The disk had no space for a spare. Not tried again before the next segment.
     pub(super) no_spare: bool,
+    /// Bytes of the records since it last measured the disk.
+    pub(super) unmeasured: u64,
     /// Bytes of a recent record: a moving average.
     pub(super) usual_record: u64,
     pub(super) hard_state: HardState,
@@ -263,7 +265,7 @@ impl Log {
             last,
         };
         let mut span = self.encode(&header, base, runs)?;
-        self.ledger.measure()?;
+        self.measure_before(span)?;
         if self.is_used_up(span) {
             self.roll(span)?;
             // The checksums depend on the segment's id and on the record's offset.
@@ -282,6 +284,16 @@ impl Log {
         self.batch += 1;
         self.hard_state = hard_state;
         self.last = last;
+        Ok(())
+    }
+
+    /// Measures the disk before a record of `span` bytes, if the last figure may not do.
+    fn measure_before(&mut self, span: u64) -> io::Result<()> {
+        self.unmeasured += span;
+        if self.options.is_stale(self.ledger.free(), self.unmeasured) {
+            self.unmeasured = 0;
+            self.ledger.measure()?;
+        }
         Ok(())
     }
 

@@ -26,7 +26,7 @@ use raft_protocol::{Body, Entry, Index, Membership, SnapshotMeta};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use world::clock::{Duration, Instant, now, sleep};
+use world::clock::{Alarm, Duration, Instant, now, sleep};
 use world::observe::LISTENING;
 use world::{Event, observe};
 
@@ -134,6 +134,7 @@ impl<M: Machine> Applier<M> {
         // The previous run may have ended after a flush and before the log was compacted. The next
         // flush may need that space.
         self.durable();
+        let mut alarm = Alarm::default();
         loop {
             tokio::select! {
                 biased;
@@ -142,9 +143,11 @@ impl<M: Machine> Applier<M> {
                     None | Some(Apply::Stop) => break,
                     Some(event) => self.event(event).await?,
                 },
-                () = sleep(self.idle_at.saturating_duration_since(now())) => {
-                    self.idle_at = now() + IDLE;
-                    self.rest();
+                () = alarm.by(self.idle_at) => {
+                    if now() >= self.idle_at {
+                        self.idle_at = now() + IDLE;
+                        self.rest();
+                    }
                 }
             }
         }

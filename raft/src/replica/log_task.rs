@@ -15,7 +15,7 @@ use raft_protocol::{SnapshotMeta, Write};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use world::clock::{Instant, now, sleep};
+use world::clock::{Alarm, Instant, now};
 use world::net::BoxFuture;
 
 /// After this long without a write, an empty batch is appended; see [`Log::seal`].
@@ -44,7 +44,7 @@ pub(crate) async fn run(
     let mut pending: Option<LogOp> = None;
     // The last record of the previous run may not be proven durable yet. `Log::seal` does nothing
     // if it is.
-    let mut sealed = false;
+    let (mut seal_at, mut alarm) = (Some(now() + IDLE), Alarm::default());
     // Polled by this task, not spawned, so that aborting the task ends the maintenance too.
     let mut maintenance: Option<BoxFuture<Result<Finished, LogError>>> = None;
     loop {
@@ -62,9 +62,10 @@ pub(crate) async fn run(
                 continue;
             }
             op = next(&mut pending, &mut ops) => op,
-            () = sleep(IDLE), if !sealed => {
-                log = job(&shared, log, Log::seal).await?;
-                sealed = true;
+            () = alarm.by(seal_at.unwrap_or_else(now)), if seal_at.is_some() => {
+                if seal_at.take_if(|at| now() >= *at).is_some() {
+                    log = job(&shared, log, Log::seal).await?;
+                }
                 continue;
             }
         };
@@ -80,7 +81,7 @@ pub(crate) async fn run(
             }
             Some(LogOp::Write(write)) if write.reset.is_some() => {
                 log = reset(&shared, log, write).await?;
-                sealed = false;
+                seal_at = Some(now() + IDLE);
             }
             Some(LogOp::Write(first)) => {
                 let (batch, number) = gather(first, &mut ops, &mut pending);
@@ -95,7 +96,7 @@ pub(crate) async fn run(
                 if log.prepare_due() && pending.is_none() && ops.is_empty() {
                     log = job(&shared, log, Log::prepare).await?;
                 }
-                sealed = false;
+                seal_at = Some(now() + IDLE);
             }
         }
     }

@@ -44,6 +44,23 @@ impl Deref for Value {
     }
 }
 
+/// The bytes of a new value: its own, or some that are copied where they are needed.
+pub(super) trait NewValue: Deref<Target = [u8]> {
+    fn into_bytes(self) -> Bytes;
+}
+
+impl NewValue for Bytes {
+    fn into_bytes(self) -> Bytes {
+        self
+    }
+}
+
+impl NewValue for &[u8] {
+    fn into_bytes(self) -> Bytes {
+        Bytes::copy_from_slice(self)
+    }
+}
+
 /// Gives out parts of chunks. A part is never given out twice.
 #[derive(Default)]
 pub(super) struct Arena {
@@ -55,7 +72,7 @@ pub(super) struct Arena {
 
 impl Arena {
     /// Puts `new` in the place of a value.
-    pub(super) fn assign(&mut self, place: &mut Option<Value>, new: Option<Bytes>) {
+    pub(super) fn assign(&mut self, place: &mut Option<Value>, new: Option<impl NewValue>) {
         match (&mut *place, new) {
             (Some(Value::InChunk(old)), Some(new)) if old.len() == new.len() => {
                 old.copy_from_slice(&new);
@@ -66,14 +83,14 @@ impl Arena {
                 if let Some(Value::InChunk(old)) = old {
                     self.waste += old.len();
                 }
-                *place = new.map(Value::Alone);
+                *place = new.map(|new| Value::Alone(new.into_bytes()));
             }
         }
     }
 
-    fn allocate(&mut self, value: Bytes) -> Value {
+    fn allocate(&mut self, value: impl NewValue) -> Value {
         if !(1..=MAX_SHORT).contains(&value.len()) || self.waste >= TOLERATED_WASTE {
-            return Value::Alone(value);
+            return Value::Alone(value.into_bytes());
         }
         if self.rest.capacity() < value.len() {
             self.rest = BytesMut::with_capacity(CHUNK);

@@ -4,9 +4,9 @@
 //! somebody asks for them in order: by the flush, on its own thread, and by a read of a range.
 //!
 //! The hash function has a random key, so clients cannot choose keys that collide. Nothing that a
-//! layer returns depends on it.
+//! layer returns depends on it. All layers share it, so a lookup hashes its key once.
 
-use super::arena::{Arena, Value};
+use super::arena::{Arena, NewValue, Value};
 use super::family::{Family, Holes};
 use super::key::Key;
 use super::totals::Summand;
@@ -15,7 +15,7 @@ use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::{RawEntryApiV1, RawEntryMut};
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{LazyLock, Mutex, MutexGuard};
 use world::sync::lock;
 
 /// Bytes of memory that a row takes besides its key and value: its place in the table, and an
@@ -45,9 +45,8 @@ struct Slot {
 /// Changes that hide the rows of the layers below.
 #[derive(Default)]
 pub(super) struct Layer {
-    /// Has no hasher of its own: see [`Layer::hash`].
+    /// Has no hasher of its own: see [`Sought`].
     map: IndexMap<Key, Slot, ()>,
-    hasher: RandomState,
     arena: Arena,
     /// The keys at the first `sorted.len()` positions of `map`. A flush does not lock it.
     sorted: Mutex<BTreeSet<Key>>,
@@ -56,38 +55,53 @@ pub(super) struct Layer {
     pub(super) dropped: Holes,
 }
 
-impl Layer {
-    /// `None`: no change of this key. `Some(None)`: the row is removed.
-    pub(super) fn get(&self, key: &[u8]) -> Option<Option<&Value>> {
-        let position = self.position(self.hash(key), key)?;
-        Some(self.map[position].value.as_ref())
-    }
+/// A key with its place in the table of any layer.
+#[derive(Clone, Copy)]
+pub(super) struct Sought<'a> {
+    key: &'a [u8],
+    hash: u64,
+}
 
+impl<'a> Sought<'a> {
     /// Keys that differ only in their last three bits are neighbours in the table. So rows that are
     /// numbered, such as pieces, share lines of the processor's cache.
-    fn hash(&self, key: &[u8]) -> u64 {
+    pub(super) fn new(key: &'a [u8]) -> Sought<'a> {
+        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         let (last, rest) = key.split_last().unwrap_or((&0, key));
-        let mut hasher = self.hasher.build_hasher();
+        let mut hasher = HASHER.build_hasher();
         hasher.write(rest);
         hasher.write_u8(last >> 3);
         // The lowest bits choose the place. The highest tell neighbours apart.
         let low = u64::from(last & 7);
-        hasher.finish() ^ low ^ (low << 61)
+        let hash = hasher.finish() ^ low ^ (low << 61);
+        Sought { key, hash }
+    }
+}
+
+impl Layer {
+    /// `None`: no change of this key. `Some(None)`: the row is removed.
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<&Value>> {
+        Some(self.find(Sought::new(key))?.0)
     }
 
-    fn position(&self, hash: u64, key: &[u8]) -> Option<usize> {
+    /// The same, with the [`Summand::hash`] of the row.
+    pub(super) fn find(&self, sought: Sought<'_>) -> Option<(Option<&Value>, u64)> {
+        let slot = &self.map[self.position(sought)?];
+        Some((slot.value.as_ref(), slot.hash))
+    }
+
+    fn position(&self, Sought { key, hash }: Sought<'_>) -> Option<usize> {
         let table = self.map.raw_entry_v1();
         table.index_from_hash(hash, |found| found[..] == *key)
     }
 
     /// Looks a key up once, for reading and for changing it.
     pub(super) fn entry<'a>(&'a mut self, key: &'a [u8]) -> LayerEntry<'a> {
-        let hash = self.hash(key);
-        let position = self.position(hash, key);
+        let sought = Sought::new(key);
+        let position = self.position(sought);
         LayerEntry {
             layer: self,
-            key,
-            hash,
+            sought,
             position,
         }
     }
@@ -96,7 +110,6 @@ impl Layer {
     pub(super) fn copy(&self) -> Layer {
         Layer {
             map: self.map.clone(),
-            hasher: self.hasher.clone(),
             bytes: self.bytes,
             dropped: self.dropped.clone(),
             ..Layer::default()
@@ -119,7 +132,7 @@ impl Layer {
                 if !stays {
                     let value = slot.value.as_ref().map_or(0, |value| value.len());
                     self.bytes -= key.len() + value + ROW_OVERHEAD;
-                    self.arena.assign(&mut slot.value, None);
+                    self.arena.assign(&mut slot.value, None::<Bytes>);
                 }
                 stays
             });
@@ -175,8 +188,8 @@ impl Layer {
     }
 
     /// Replaces the value of a slot.
-    fn replace(&mut self, position: usize, value: Option<Bytes>) {
-        let added = value.as_ref().map_or(0, Bytes::len);
+    fn replace(&mut self, position: usize, value: Option<impl NewValue>) {
+        let added = value.as_ref().map_or(0, |value| value.len());
         let place = &mut self.map[position].value;
         let removed = place.as_ref().map_or(0, |old| old.len());
         self.arena.assign(place, value);
@@ -231,9 +244,7 @@ impl Ordered<'_> {
 /// The slot of a key in a layer, taken or free.
 pub(super) struct LayerEntry<'a> {
     layer: &'a mut Layer,
-    key: &'a [u8],
-    /// Of the key, for the table.
-    hash: u64,
+    pub(super) sought: Sought<'a>,
     position: Option<usize>,
 }
 
@@ -248,13 +259,13 @@ impl LayerEntry<'_> {
         let slot = &self.layer.map[self.position?];
         Some(Summand {
             hash: slot.hash,
-            bytes: (self.key.len() + slot.value.as_ref()?.len()) as u64,
+            bytes: (self.sought.key.len() + slot.value.as_ref()?.len()) as u64,
         })
     }
 
     /// Sets the row, whose [`Summand::hash`] is `hash`. `hides` counts only if there is no slot:
     /// below a removed row there may still be one.
-    pub(super) fn set(mut self, value: Bytes, hash: u64, hides: Hides) {
+    pub(super) fn set(mut self, value: impl NewValue, hash: u64, hides: Hides) {
         let position = self.position.unwrap_or_else(|| self.insert(hides));
         self.layer.map[position].hash = hash;
         self.layer.replace(position, Some(value));
@@ -264,7 +275,7 @@ impl LayerEntry<'_> {
     pub(super) fn remove(mut self, hides: Hides) -> Option<Bytes> {
         let position = self.position.unwrap_or_else(|| self.insert(hides));
         let old = self.layer.map[position].value.as_ref().map(Value::to_bytes);
-        self.layer.replace(position, None);
+        self.layer.replace(position, None::<Bytes>);
         if self.layer.map[position].hides.is_none() {
             self.layer.remove_slot(position);
         }
@@ -276,21 +287,21 @@ impl LayerEntry<'_> {
     pub(super) fn vacate(self) -> Option<Hides> {
         let position = self.position?;
         let hides = self.layer.map[position].hides;
-        self.layer.replace(position, None);
+        self.layer.replace(position, None::<Bytes>);
         self.layer.remove_slot(position);
         Some(hides)
     }
 
     /// Adds a slot without a value, and returns its position.
     fn insert(&mut self, hides: Hides) -> usize {
-        self.layer.bytes += self.key.len() + ROW_OVERHEAD;
+        self.layer.bytes += self.sought.key.len() + ROW_OVERHEAD;
         let table = self.layer.map.raw_entry_mut_v1();
-        let RawEntryMut::Vacant(free) = table.from_hash(self.hash, |_| false) else {
+        let RawEntryMut::Vacant(free) = table.from_hash(self.sought.hash, |_| false) else {
             unreachable!("no key was asked for");
         };
         let (position, value, hash) = (free.index(), None, 0);
         let slot = Slot { value, hash, hides };
-        free.insert_hashed_nocheck(self.hash, Key::from_slice(self.key), slot);
+        free.insert_hashed_nocheck(self.sought.hash, Key::from_slice(self.sought.key), slot);
         position
     }
 }

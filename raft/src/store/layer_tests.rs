@@ -90,7 +90,7 @@ fn a_change_in_place_reaches_neither_a_neighbour_nor_an_earlier_reader() {
     }
     let earlier = read(&layer, 1);
     for new in ["other", "a longer one", "few", ""] {
-        layer.entry(&[1]).set(new.into(), 0, Some(5));
+        layer.entry(&[1]).set(new.as_bytes(), 0, Some(5));
         assert_eq!(
             [0, 1, 2].map(|key| read(&layer, key)),
             ["value", new, "value"]
@@ -106,7 +106,7 @@ fn removed_values_count_as_memory_while_their_chunks_may_live() {
     let keys = || (0..2000u16).map(u16::to_be_bytes);
     // The second round wastes nothing more, because it uses no chunks.
     for _ in 0..2 {
-        keys().for_each(|key| layer.entry(&key).set(vec![0; MAX_SHORT].into(), 0, None));
+        keys().for_each(|key| layer.entry(&key).set(&[0; MAX_SHORT][..], 0, None));
         keys().for_each(|key| drop(layer.entry(&key).remove(Some(5))));
         assert_eq!(layer.bytes(), 2000 * MAX_SHORT - TOLERATED_WASTE);
     }

@@ -1,7 +1,7 @@
 //! The rows as a state machine reads and changes them, through all layers.
 
 use super::StoreError;
-use super::arena::Value;
+use super::arena::{NewValue, Value};
 use super::base::Base;
 use super::cache::Cache;
 use super::cold::Reach;
@@ -9,7 +9,7 @@ use super::current::CURRENT;
 use super::family::{Family, Sums};
 use super::hot::{self, HotRow, HotRows, ShortValue};
 use super::key::Key;
-use super::layer::{Hides, Layer, LayerEntry};
+use super::layer::{Hides, Layer, LayerEntry, Sought};
 use super::pins::Pins;
 use super::runs::Span;
 use super::totals::{HashedKey, Summand};
@@ -45,12 +45,45 @@ pub struct Rows {
     noted: Option<BTreeSet<Key>>,
 }
 
+/// A value in the layers below the overlay.
+enum Below<'a> {
+    /// With the [`Summand::hash`] of its row.
+    InMemory(&'a Value, u64),
+    Read(Bytes),
+}
+
+impl Below<'_> {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Below::InMemory(value, _) => value,
+            Below::Read(value) => value,
+        }
+    }
+
+    fn into_bytes(self) -> Bytes {
+        match self {
+            Below::InMemory(value, _) => value.to_bytes(),
+            Below::Read(value) => value,
+        }
+    }
+
+    fn summand(&self, key: HashedKey<'_>) -> Summand {
+        match *self {
+            Below::InMemory(value, hash) => {
+                let bytes = (key.bytes.len() + value.len()) as u64;
+                Summand { hash, bytes }
+            }
+            Below::Read(ref value) => Summand::of(key, value),
+        }
+    }
+}
+
 /// The row of a key, looked up once for reading and for changing it.
 pub struct Entry<'a> {
     key: HashedKey<'a>,
     slot: LayerEntry<'a>,
     /// Its value in the layers below, if the overlay has no change of this key.
-    below: Option<Bytes>,
+    below: Option<Below<'a>>,
     sums: &'a mut Sums,
     work: &'a mut u64,
 }
@@ -60,12 +93,21 @@ impl Entry<'_> {
     pub fn get(&self) -> Option<&[u8]> {
         match self.slot.get() {
             Some(change) => change.map(|value| &value[..]),
-            None => self.below.as_deref(),
+            None => self.below.as_ref().map(Below::bytes),
         }
     }
 
     /// Sets the value.
-    pub fn set(mut self, value: Bytes) {
+    pub fn set(self, value: Bytes) {
+        self.set_to(value);
+    }
+
+    /// Sets the value to a copy. A short one needs no allocation.
+    pub fn set_copy(self, value: &[u8]) {
+        self.set_to(value);
+    }
+
+    fn set_to(mut self, value: impl NewValue) {
         let hides = self.hides();
         self.subtract();
         let row = Summand::of(self.key, &value);
@@ -79,7 +121,9 @@ impl Entry<'_> {
         self.get()?;
         self.subtract();
         let hides = self.hides();
-        self.slot.remove(hides).or(self.below)
+        self.slot
+            .remove(hides)
+            .or(self.below.map(Below::into_bytes))
     }
 
     /// Subtracts the row and removes its slot, because a hot row takes its place.
@@ -91,13 +135,13 @@ impl Entry<'_> {
 
     /// What a first change of the key in the overlay hides.
     fn hides(&self) -> Hides {
-        self.below.as_ref().map(|below| below.len() as u32)
+        self.below.as_ref().map(|below| below.bytes().len() as u32)
     }
 
     /// Subtracts the row from the totals.
     fn subtract(&mut self) {
         let old = match (self.slot.get(), &self.below) {
-            (None, Some(below)) => Some(Summand::of(self.key, below)),
+            (None, Some(below)) => Some(below.summand(self.key)),
             _ => self.slot.summand(),
         };
         if let Some(old) = old {
@@ -169,16 +213,18 @@ impl Rows {
         if let Some(value) = self.hot.get(key) {
             return Ok(Some(Bytes::copy_from_slice(value)));
         }
-        match self.overlay.get(key.bytes) {
-            Some(change) => Ok(change.map(Value::to_bytes)),
+        let sought = Sought::new(key.bytes);
+        match self.overlay.find(sought) {
+            Some((change, _)) => Ok(change.map(Value::to_bytes)),
             None if self.overlay.dropped.hidden(key.bytes) > 0 => Ok(None),
             None => below(
                 &self.frozen,
                 &self.cache,
                 &self.base,
-                key,
+                (key, sought),
                 (self.reach, &self.waited),
-            ),
+            )
+            .map(|found| found.map(Below::into_bytes)),
         }
     }
 
@@ -193,7 +239,7 @@ impl Rows {
                 &self.frozen,
                 &self.cache,
                 &self.base,
-                key,
+                (key, slot.sought),
                 (Reach::Disk, &self.waited),
             )?,
         };
@@ -208,8 +254,7 @@ impl Rows {
 
     /// Sets a key.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let entry = self.entry(key)?;
-        entry.set(Bytes::copy_from_slice(value));
+        self.entry(key)?.set_copy(value);
         Ok(())
     }
 
@@ -223,7 +268,7 @@ impl Rows {
         Entry {
             key: self.write_back_key(key),
             slot: self.overlay.entry(key),
-            below: value,
+            below: value.map(Below::Read),
             sums: &mut self.sums,
             work: &mut self.work,
         }
@@ -267,7 +312,7 @@ impl Rows {
             "there is a row under {key:02x?}"
         );
         if value.len() > hot::MAX_VALUE {
-            return self.known(key, None).set(Bytes::copy_from_slice(value));
+            return self.known(key, None).set_copy(value);
         }
         let key = self.note(key);
         let row = Summand::of(key, value);
@@ -338,8 +383,9 @@ impl Rows {
     }
 
     fn write_back(&mut self, row: &HotRow) {
-        let value = Bytes::copy_from_slice(&row.value);
-        self.overlay.entry(&row.key).set(value, row.hash, row.hides);
+        self.overlay
+            .entry(&row.key)
+            .set(&row.value[..], row.hash, row.hides);
     }
 
     /// Makes the overlay the frozen one, for a flush.
@@ -405,27 +451,28 @@ impl Rows {
 }
 
 /// The value of a key in the layers below the overlay.
-fn below(
-    frozen: &Option<Arc<Layer>>,
-    cache: &Cache,
+fn below<'a>(
+    frozen: &'a Option<Arc<Layer>>,
+    cache: &'a Cache,
     base: &Base,
-    key: HashedKey<'_>,
+    (key, sought): (HashedKey<'_>, Sought<'_>),
     (reach, waited): (Reach, &AtomicBool),
-) -> Result<Option<Bytes>, StoreError> {
+) -> Result<Option<Below<'a>>, StoreError> {
     for layer in frozen.iter().chain(cache.layers()) {
-        match layer.get(key.bytes) {
-            Some(change) => return Ok(change.map(Value::to_bytes)),
+        match layer.find(sought) {
+            Some((change, hash)) => return Ok(change.map(|value| Below::InMemory(value, hash))),
             None if layer.dropped.hidden(key.bytes) > 0 => return Ok(None),
             None => {}
         }
     }
-    match base.get(key, Reach::Cache) {
+    let found = match base.get(key, Reach::Cache) {
         Err(error) if error.is_cold() && reach == Reach::Disk => {
             waited.store(true, Relaxed);
             base.get(key, Reach::Disk)
         }
         found => found,
-    }
+    };
+    Ok(found?.map(Below::Read))
 }
 
 #[cfg(test)]

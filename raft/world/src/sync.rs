@@ -1,7 +1,10 @@
 //! Locking without poisoning, tasks, and blocking work.
 
 use crate::Boxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
 use tokio::task::JoinHandle;
 
 /// Locks a mutex, and ignores that another thread may have panicked while holding it. The guarded
@@ -24,6 +27,28 @@ pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[track_caller]
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn::<Boxed<'static, T>>(Box::pin(task))
+}
+
+/// For a future that waits long, in a task that is woken often: it is polled only when it has woken
+/// the task itself. It must stay in that task.
+pub fn seldom<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
+    struct Woken(AtomicBool, Waker);
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Release);
+            self.1.wake_by_ref();
+        }
+    }
+    let (mut future, mut woken) = (Box::pin(future), None);
+    poll_fn(move |cx| {
+        let first = || Arc::new(Woken(AtomicBool::new(true), cx.waker().clone()));
+        let woken = woken.get_or_insert_with(first);
+        if !woken.0.load(Ordering::Relaxed) || !woken.0.swap(false, Ordering::Acquire) {
+            return Poll::Pending;
+        }
+        let waker = Waker::from(woken.clone());
+        future.as_mut().poll(&mut Context::from_waker(&waker))
+    })
 }
 
 /// Runs a future that lets other tasks have their turn by itself.

@@ -9,6 +9,7 @@ use raft_protocol::{
 };
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use world::net::WayBack;
 
 /// Limit for the events that wait for the Raft task. Beyond it, clients wait and messages are
 /// dropped.
@@ -27,6 +28,8 @@ pub(crate) enum Event {
         messages: Vec<Message>,
         /// Its share of [`Options::max_mail_bytes`](crate::replica::Options::max_mail_bytes).
         share: OwnedSemaphorePermit,
+        /// The connection that has brought them.
+        way_back: WayBack,
     },
     Propose {
         /// In its envelope, without its log time.

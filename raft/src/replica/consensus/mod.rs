@@ -33,11 +33,13 @@ use raft_protocol::{Body, Core, Entry, Index, Input, Output, Payload, Role, Term
 use reads::refuse;
 use snapshots::Snapshots;
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use step_aside::StepAside;
 use tokio::sync::mpsc;
-use world::clock::{Instant, sleep_until};
+use world::clock::{Alarm, Instant};
 use world::observe;
+use world::sync::seldom;
 
 /// Bytes of appends that may still arrive when the log in memory is full. Only for the checkers.
 const IN_FLIGHT_BYTES: usize = 16 << 20;
@@ -135,14 +137,15 @@ impl Consensus {
         let (mut events, mut held) = (Vec::new(), None::<Instant>);
         self.follow_members();
         self.steps.members(&self.core);
+        let (lifecycle, mut alarm) = (self.shared.lifecycle.clone(), Alarm::default());
+        let mut stopped = pin!(seldom(lifecycle.stopped()));
         loop {
-            let shared = self.shared.clone();
             tokio::select! {
                 biased;
-                () = shared.lifecycle.stopped() => break,
+                () = &mut stopped => break,
                 Some(event) = self.internal.recv() => self.internal(event),
                 _ = self.inbox.recv_many(&mut events, INBOX) => {}
-                () = sleep_until(held.map_or(next_tick, |due| due.min(next_tick))) => {}
+                () = alarm.by(held.map_or(next_tick, |due| due.min(next_tick))) => {}
             }
             while let Ok(event) = self.internal.try_recv() {
                 self.internal(event);
@@ -211,8 +214,10 @@ impl Consensus {
                 from,
                 messages,
                 share: _share,
+                way_back,
             } => {
                 self.shared.raft.heard(from);
+                self.peers.answer_on(from, way_back);
                 for message in messages {
                     if message.carries_entries() && self.log_is_full() {
                         world::mark!("append: dropped unread, the log in memory is full");

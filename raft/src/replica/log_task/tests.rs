@@ -8,6 +8,7 @@ use crate::store::Stamp;
 use raft_protocol::{Abstain, Body, Entry, HardState, Index, Payload, Term};
 use std::collections::BTreeMap;
 use tokio::task::JoinHandle;
+use world::clock::sleep;
 use world::disk::{Open, SimDisk, SimDiskOptions};
 use world::testing::block_on_test;
 

@@ -10,6 +10,8 @@ use world::clock::{Duration, Instant};
 
 /// Least time between two batches to a follower that the majority does not need.
 const INTERVAL: Duration = Duration::from_millis(5);
+/// The time between two while the followers that it needs answer within [`INTERVAL`].
+const RELAXED: Duration = Duration::from_millis(20);
 /// A batch leaves early when it has this many bytes.
 const BYTES: usize = 256 << 10;
 
@@ -19,6 +21,8 @@ struct Follower {
     reached: (Index, u64),
     is_spare: bool,
     sent: Option<Instant>,
+    /// Since when it has been sent something, and has not come further.
+    owes: Option<Instant>,
 }
 
 /// The voters that this member leads. Empty while all get their messages at once.
@@ -51,6 +55,7 @@ impl Pacing {
             Message::HeartbeatReply { round, .. } => follower.reached.1 = round,
             _ => {}
         }
+        follower.owes.take_if(|_| follower.reached != before);
         // A spare one that is ahead in spite of its delays takes the place of the slowest.
         if follower.reached != before && (follower.is_spare || before == (0, 0)) {
             let needed = self.0.len().div_ceil(2);
@@ -62,6 +67,10 @@ impl Pacing {
         }
     }
 
+    pub(super) fn is_spare(&self, node: NodeId) -> bool {
+        self.0.get(&node).is_some_and(|one| one.is_spare)
+    }
+
     /// Until when the messages for a member wait. `None`: they leave now.
     pub(super) fn held_until(
         &mut self,
@@ -69,18 +78,22 @@ impl Pacing {
         (messages, bytes): (&[Message], usize),
         now: Instant,
     ) -> Option<Instant> {
+        let prompt = self.0.values().filter(|one| !one.is_spare);
+        let late = prompt.filter_map(|one| Some(one.owes? + INTERVAL)).min();
         let follower = self.0.get_mut(&to)?;
         // Anything else is awaited by the follower itself, such as the index for its reads.
         let can_wait =
             |one: &Message| matches!(one, Message::Append { .. } | Message::Heartbeat { .. });
-        let due = follower
-            .sent
-            .map(|sent| sent + INTERVAL)
-            .filter(|due| *due > now);
+        let due = |sent| {
+            let latest = sent + RELAXED;
+            late.map_or(latest, |late| late.clamp(sent + INTERVAL, latest))
+        };
+        let due = follower.sent.map(due).filter(|due| *due > now);
         let held =
             due.filter(|_| follower.is_spare && bytes < BYTES && messages.iter().all(can_wait));
         if held.is_none() {
             follower.sent = Some(now);
+            follower.owes.get_or_insert(now);
         }
         held
     }
@@ -95,8 +108,8 @@ mod tests {
         Message::AppendReply { term: 1, verdict }
     }
 
-    /// The followers for which an append waits, a moment after the last.
-    fn held(pacing: &mut Pacing, at: Instant) -> Vec<NodeId> {
+    /// Until when an append waits.
+    fn append(pacing: &mut Pacing, to: NodeId, at: Instant) -> Option<Instant> {
         let (term, prev_index, prev_term, commit, entries) = (1, 0, 0, 0, Vec::new());
         let append = [Message::Append {
             term,
@@ -105,18 +118,42 @@ mod tests {
             commit,
             entries,
         }];
-        let mut holds = |to, at| pacing.held_until(to, (&append, 10), at).is_some();
+        pacing.held_until(to, (&append, 10), at)
+    }
+
+    /// The followers for which an append waits, a moment after the last.
+    fn held(pacing: &mut Pacing, at: Instant) -> Vec<NodeId> {
+        let mut holds = |to, at| append(pacing, to, at).is_some();
         (2..=5)
             .filter(|to| !holds(*to, at) && holds(*to, at + INTERVAL / 2))
             .collect()
     }
 
+    fn voters(count: NodeId) -> Membership {
+        Membership {
+            voters: (1..=count).map(|node| (node, node.into())).collect(),
+            ..Membership::default()
+        }
+    }
+
+    #[test]
+    fn a_spare_follower_waits_long_only_while_the_other_answers() {
+        let (mut pacing, start) = (Pacing::default(), world::clock::now());
+        pacing.lead(1, Some(&voters(3)));
+        for node in [2, 3] {
+            append(&mut pacing, node, start);
+            pacing.heard(node, &matched(1));
+        }
+        let next = start + INTERVAL;
+        assert_eq!(append(&mut pacing, 2, next), None);
+        assert_eq!(append(&mut pacing, 3, next), Some(next + INTERVAL));
+        pacing.heard(2, &matched(2));
+        assert_eq!(append(&mut pacing, 3, next), Some(start + RELAXED));
+    }
+
     #[test]
     fn only_those_wait_that_a_majority_can_spare_and_a_late_one_becomes_such() {
-        let members = Membership {
-            voters: (1..=5).map(|node| (node, node.into())).collect(),
-            ..Membership::default()
-        };
+        let members = voters(5);
         let (mut pacing, start) = (Pacing::default(), world::clock::now());
         pacing.lead(1, Some(&members));
         assert!(held(&mut pacing, start).is_empty());

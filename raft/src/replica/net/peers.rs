@@ -1,7 +1,8 @@
 //! Connections to the other members. Each has one for consensus messages, and one for snapshots,
-//! so that a snapshot never delays a heartbeat.
+//! so that a snapshot never delays a heartbeat. A follower answers on its leader's connection.
 
 use super::pacing::Pacing;
+use super::serving::take_mail;
 use super::wire::{Sender, encode_messages};
 use crate::replica::CHANNEL;
 use crate::replica::members::handshake::link;
@@ -9,10 +10,11 @@ use crate::replica::shared::Shared;
 use crate::replica::trace;
 use bytes::Bytes;
 use raft_protocol::{Envelope, Membership, Message, NodeId};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::clock::{Instant, now};
-use world::net::{Link, PROTOCOL, common_protocol};
+use world::net::{Link, PROTOCOL, WayBack, common_protocol};
 use world::{Event, observe};
 
 /// Messages to one peer are put into one batch, up to about this many bytes.
@@ -31,6 +33,8 @@ pub(crate) struct Peers {
 struct Peer {
     consensus: Link,
     bulk: Link,
+    /// The connection of its latest messages.
+    way_back: WayBack,
     outbox: Vec<Message>,
     outbox_bytes: usize,
 }
@@ -77,9 +81,16 @@ impl Peers {
                 // requests for votes must not get lost then, so every pair of members keeps a
                 // connection.
                 consensus.keep();
+                let taker = shared.clone();
+                consensus.take_mail(Arc::new(move |peer, channel, body| {
+                    if channel == CHANNEL {
+                        take_mail(&taker, peer, &body);
+                    }
+                }));
                 Peer {
                     consensus,
                     bulk: link(shared, *node, address),
+                    way_back: WayBack::default(),
                     outbox: Vec::new(),
                     outbox_bytes: 0,
                 }
@@ -124,6 +135,13 @@ impl Peers {
         peer.outbox.push(envelope.message);
     }
 
+    /// Takes in that messages of a member have come on a connection.
+    pub(crate) fn answer_on(&mut self, from: NodeId, way_back: WayBack) {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.way_back = way_back;
+        }
+    }
+
     /// Takes in a message of a member.
     pub(crate) fn heard(&mut self, from: NodeId, message: &Message) {
         self.pacing.heard(from, message);
@@ -134,11 +152,14 @@ impl Peers {
     pub(crate) fn flush(&mut self, led: Option<&Membership>, now: Instant) -> Option<Instant> {
         self.pacing.lead(self.shared.options.node, led);
         let (mut last, mut due) = (None, None::<Instant>);
-        for (to, peer) in self
+        let waiting = self
             .peers
             .iter_mut()
-            .filter(|(_, peer)| !peer.outbox.is_empty())
-        {
+            .filter(|(_, peer)| !peer.outbox.is_empty());
+        let mut waiting: SmallVec<[_; 4]> = waiting.collect();
+        // How long a spare one may wait depends on what the others were sent.
+        waiting.sort_by_key(|(to, _)| self.pacing.is_spare(**to));
+        for (to, peer) in waiting {
             match self
                 .pacing
                 .held_until(*to, (&peer.outbox, peer.outbox_bytes), now)
@@ -164,6 +185,14 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer, last: &mut Option<Encoded>
     peer.outbox_bytes = 0;
     let messages = std::mem::take(&mut peer.outbox);
     let count = messages.len() as u64;
+    // Only these follow a sign of life of that connection. Anything else might wait in a dead one.
+    let answers = |one: &_| {
+        matches!(
+            one,
+            Message::AppendReply { .. } | Message::HeartbeatReply { .. }
+        )
+    };
+    let goes_back = messages.iter().any(answers);
     // The peer's version is unknown until it has introduced itself. Until then nothing is delivered
     // anyway.
     let theirs = peer.consensus.peer_protocol().unwrap_or(PROTOCOL);
@@ -178,7 +207,11 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer, last: &mut Option<Encoded>
         let batch = encode_messages(&messages, sender, spoken);
         (messages, spoken, batch)
     });
-    let queued = peer.consensus.mail(CHANNEL, batch.clone());
+    let went_back = goes_back && peer.way_back.mail(CHANNEL, batch.clone());
+    if went_back {
+        world::mark!("mail: an answer takes the connection of its question");
+    }
+    let queued = went_back || peer.consensus.mail(CHANNEL, batch.clone());
     if !queued && peer.consensus.peer_protocol().is_some() {
         shared.measures.hit(crate::measure::Limit::RaftOutbox);
     }

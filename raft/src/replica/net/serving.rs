@@ -53,45 +53,7 @@ impl<M: Machine> Replica<M> {
     /// Takes a batch of messages that arrived on [`CHANNEL`]. It is dropped if the inbox is full,
     /// and if it is unreadable. The consensus core repeats what matters.
     pub fn mail(&self, peer: &Hello, body: Bytes) {
-        let shared = &self.shared;
-        if !handshake::on_record(shared, peer) {
-            return;
-        }
-        // Reserve the space first, so that a batch without space costs no decoding.
-        let Some(mut share) = shared.flow.reserve_messages(body.len()) else {
-            return shared.measures.hit(Limit::RaftInbox);
-        };
-        match decode_messages(&body, shared.options.protocol.1) {
-            Ok(MessageBatch {
-                messages,
-                short,
-                unix_ms,
-                capacity,
-            }) => {
-                if let Some(unix_ms) = unix_ms {
-                    shared.clocks.report(peer.node, unix_ms, now());
-                }
-                shared.space.peer_reports(peer.node, short, capacity);
-                // Messages may take more memory than their encoding.
-                let bytes: usize = messages.iter().map(Message::size).sum();
-                match shared
-                    .flow
-                    .reserve_messages(bytes.saturating_sub(body.len()))
-                {
-                    Some(more) => share.merge(more),
-                    None => return shared.measures.hit(Limit::RaftInbox),
-                }
-                let event = Event::Messages {
-                    from: peer.node,
-                    messages,
-                    share,
-                };
-                if !shared.raft.send_or_drop(event) {
-                    shared.measures.hit(Limit::RaftInbox);
-                }
-            }
-            Err(reason) => tracing::warn!(node = peer.node, %reason, "unreadable consensus mail"),
-        }
+        take_mail(&self.shared, peer, &body);
     }
 
     /// Answers a call that arrived on [`CHANNEL`].
@@ -108,6 +70,49 @@ impl<M: Machine> Replica<M> {
             let answer = timeout(deadline, answer(&shared, &receiver, &peer, &body)).await;
             encode(&answer.unwrap_or_else(|_| Answer::Refused("time ran out".into())))
         })
+    }
+}
+
+/// See [`Replica::mail`].
+pub(super) fn take_mail(shared: &Shared, peer: &Hello, body: &[u8]) {
+    if !handshake::on_record(shared, peer) {
+        return;
+    }
+    // Reserve the space first, so that a batch without space costs no decoding.
+    let Some(mut share) = shared.flow.reserve_messages(body.len()) else {
+        return shared.measures.hit(Limit::RaftInbox);
+    };
+    match decode_messages(body, shared.options.protocol.1) {
+        Ok(MessageBatch {
+            messages,
+            short,
+            unix_ms,
+            capacity,
+        }) => {
+            if let Some(unix_ms) = unix_ms {
+                shared.clocks.report(peer.node, unix_ms, now());
+            }
+            shared.space.peer_reports(peer.node, short, capacity);
+            // Messages may take more memory than their encoding.
+            let bytes: usize = messages.iter().map(Message::size).sum();
+            match shared
+                .flow
+                .reserve_messages(bytes.saturating_sub(body.len()))
+            {
+                Some(more) => share.merge(more),
+                None => return shared.measures.hit(Limit::RaftInbox),
+            }
+            let event = Event::Messages {
+                from: peer.node,
+                messages,
+                share,
+                way_back: peer.origin.way_back.clone(),
+            };
+            if !shared.raft.send_or_drop(event) {
+                shared.measures.hit(Limit::RaftInbox);
+            }
+        }
+        Err(reason) => tracing::warn!(node = peer.node, %reason, "unreadable consensus mail"),
     }
 }
 

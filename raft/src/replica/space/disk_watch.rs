@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use world::clock::sleep;
 
-/// How often the free space is measured, in addition to each write to the log.
+/// How often the free space is measured, besides by the log as it grows.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Measures the free space until the task is dropped. The disk may fill up, or be given space,

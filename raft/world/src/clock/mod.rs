@@ -4,8 +4,10 @@
 //! jump (`clock::inject`). Servers measure and wait through this module only, so that a node with a
 //! drifting clock runs faster or slower than its peers.
 
+mod alarm;
 mod retry;
 
+pub use alarm::Alarm;
 pub use retry::Retry;
 pub use tokio::time::Duration;
 

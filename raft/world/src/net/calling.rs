@@ -93,9 +93,14 @@ impl Calling {
         while let Some(Frame { head, body }) = self.wire.next_frame()? {
             match head.kind {
                 Kind::Reply => self.replies.push((head.id, body)),
+                Kind::Mail => {
+                    if let Some(sink) = self.shared.mail_sink.get() {
+                        sink(&self.peer, head.channel, body);
+                    }
+                }
                 Kind::Pong => {}
                 found => {
-                    let expected = "a reply or a pong";
+                    let expected = "a reply, mail or a pong";
                     return Err(FrameError::Unexpected { expected, found }.into());
                 }
             }

@@ -1,7 +1,7 @@
 //! Requests in service: each runs as a task, and the connection's task collects their replies.
 
 use super::BoxFuture;
-use super::frame::Head;
+use super::frame::{Head, Kind};
 use crate::sync::lock;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,31 +20,35 @@ struct CompletionsState {
 
 /// A request that is no longer in service.
 pub(super) struct Finished {
-    /// The request's number within its connection, in order of arrival. 0 for a reply that the
-    /// simulation delayed.
+    /// The request's number within its connection, in order of arrival. 0 for mail, and for a reply
+    /// that the simulation delayed.
     pub(super) serial: u64,
     /// `None`: the request's task panicked.
     pub(super) reply: Option<Reply>,
 }
 
-/// A reply to be sent.
+/// A reply, or mail, to be sent.
 pub(super) struct Reply {
-    pub(super) channel: u8,
-    pub(super) id: u64,
+    pub(super) head: Head,
     pub(super) body: Bytes,
     /// The simulation's judge has already decided about this frame.
     pub(super) judged: bool,
 }
 
 impl Reply {
+    pub(super) fn new(head: Head, body: Bytes) -> Reply {
+        let judged = false;
+        Reply { head, body, judged }
+    }
+
     /// The reply to the request with this head.
-    pub(super) fn new(request: &Head, body: Bytes) -> Reply {
-        Reply {
-            channel: request.channel,
-            id: request.id,
-            body,
-            judged: false,
-        }
+    pub(super) fn to(request: &Head, body: Bytes) -> Reply {
+        let head = Head {
+            kind: Kind::Reply,
+            deadline_ms: 0,
+            ..*request
+        };
+        Reply::new(head, body)
     }
 }
 
@@ -106,6 +110,6 @@ pub(super) async fn serve_one(
             reply: None,
         }),
     };
-    let reply = Some(Reply::new(&head, future.await));
+    let reply = Some(Reply::to(&head, future.await));
     report.finished = Some(Finished { serial, reply });
 }

@@ -3,6 +3,7 @@
 //! A program [`install`]s its [`Credentials`] once. They hold for all its ports, and for all its
 //! links whose hello has none of its own.
 
+use super::WayBack;
 use super::tls::{Certificate, Tls};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -60,6 +61,8 @@ pub struct Origin {
     pub certificate: Option<Certificate>,
     /// What [`Service::log_in`](super::Service::log_in) has returned.
     pub ticket: Option<u128>,
+    /// Its connection.
+    pub way_back: WayBack,
 }
 
 static INSTALLED: OnceLock<Credentials> = OnceLock::new();

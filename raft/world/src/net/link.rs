@@ -4,7 +4,7 @@
 use super::dial;
 use super::link_state::{Answer, HelloCheck, HelloSource, Outgoing, Pending, Shared, State, What};
 use super::names::Names;
-use super::{CallError, Hello, Limits};
+use super::{CallError, Hello, Limits, MailSink};
 use crate::clock::{Duration, Instant, now, timeout};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -225,6 +225,12 @@ impl Link {
         if !std::mem::replace(&mut state.kept, true) {
             self.wake_task(&mut state);
         }
+    }
+
+    /// Hands the server's mail to `sink` from now on. Without one, it is dropped. Only the first call
+    /// counts.
+    pub fn take_mail(&self, sink: MailSink) {
+        let _ = self.shared().mail_sink.set(sink);
     }
 
     /// Queues one-way mail; true when that succeeded. The mail is dropped when it is too large,

@@ -2,13 +2,13 @@
 
 use super::frame::Head;
 use super::names::Names;
-use super::{CallError, Hello, Limits};
+use super::{CallError, Hello, Limits, MailSink};
 use crate::clock::Instant;
 use crate::fair_gate::FairGate;
 use crate::sync::lock;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Waker};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -27,6 +27,7 @@ pub(super) struct Shared {
     pub(super) limits: Limits,
     pub(super) hello: HelloSource,
     pub(super) check: HelloCheck,
+    pub(super) mail_sink: OnceLock<MailSink>,
     pub(super) names: Arc<Names>,
     /// Bytes that may still be queued.
     pub(super) space: Semaphore,
@@ -131,6 +132,7 @@ impl Shared {
             limits,
             hello,
             check,
+            mail_sink: OnceLock::new(),
             state: Mutex::default(),
         }
     }

@@ -9,7 +9,7 @@
 //! | 2 refused | server | rejects a hello; the body is the reason |
 //! | 3 request | link | expects a reply with the same id |
 //! | 4 reply | server | answers a request, in any order |
-//! | 5 mail | link | a one-way message; may be lost, but keeps its order |
+//! | 5 mail | both | a one-way message; may be lost, but keeps its order |
 //! | 6 ping | link | expects a pong |
 //! | 7 pong | server | a sign of life, also sent without a ping |
 //!
@@ -28,8 +28,7 @@
 //!
 //! # Not provided
 //!
-//! - Mail from the server to the link.
-//! - Priorities on a connection: bulk transfers use their own `Link`.
+//! Priorities on a connection: bulk transfers use their own `Link`.
 
 pub mod address;
 mod budget;
@@ -59,6 +58,7 @@ mod stream_memory;
 mod stream_port;
 pub mod tls;
 mod usage;
+mod way_back;
 mod wire;
 
 pub use budget::FLOOR;
@@ -72,6 +72,7 @@ pub use stream::Stream;
 pub use stream_memory::Memory;
 pub use stream_port::{Connection, Incoming, Refusals, StreamPort};
 pub use usage::Usage;
+pub use way_back::{MailSink, WayBack};
 
 use bytes::Bytes;
 use std::future::Future;

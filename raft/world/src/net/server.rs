@@ -151,7 +151,7 @@ async fn shake_hands(
         address: Some(addr),
         encrypted: stream.is_encrypted(),
         certificate: stream.certificate(),
-        ticket: None,
+        ..Origin::default()
     };
     let mut wire = Wire::new(stream, MAX_HELLO);
     let frame = wire.receive().await?;

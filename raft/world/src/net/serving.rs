@@ -12,7 +12,7 @@ use super::frame::{Frame, FrameError, Head, Kind};
 use super::heartbeat::{TICKS, Ticker};
 use super::inject::{self, FrameInfo, Verdict};
 use super::wire::{Wire, WireError};
-use super::{Hello, Limits, Service};
+use super::{Hello, Limits, Service, WayBack};
 use crate::clock::{Duration, Instant, now};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -84,7 +84,7 @@ impl Serving {
         wire: Wire,
         service: Arc<dyn Service>,
         limits: Limits,
-        peer: Hello,
+        mut peer: Hello,
         own: Hello,
         share: Share,
     ) -> Self {
@@ -92,6 +92,8 @@ impl Serving {
         let mut wire = wire;
         // Reads fit into a seat, whoever holds the pool.
         wire.limit_reads(SEAT - FLOOR);
+        let completions = Arc::default();
+        peer.origin.way_back = WayBack::of_connection(&completions, &own, &peer);
         Serving {
             wire,
             service,
@@ -102,7 +104,7 @@ impl Serving {
             starved: false,
             stopped: false,
             turn: TURN,
-            completions: Arc::default(),
+            completions,
             scratch: Vec::new(),
             running: BTreeMap::new(),
             serial: 0,
@@ -250,7 +252,7 @@ impl Serving {
         // waker.
         let mut context = Context::from_waker(Waker::noop());
         if let Poll::Ready(body) = future.as_mut().poll(&mut context) {
-            self.enqueue(Reply::new(&head, body));
+            self.enqueue(Reply::to(&head, body));
             return;
         }
         self.serial += 1;
@@ -290,6 +292,9 @@ impl Serving {
             error!("dropped a reply of {size} bytes: the limit of a frame is {limit}");
             return;
         }
+        if reply.head.kind == Kind::Mail && self.reply_bytes >= self.limits.send_queue {
+            return;
+        }
         self.reply_bytes += reply.body.len();
         self.replies.push_back(reply);
     }
@@ -318,19 +323,14 @@ impl Serving {
 
     /// Puts one reply on the wire, or does to it what the simulation's judge decides.
     fn put(&mut self, reply: Reply) -> Result<(), WireError> {
-        let head = Head {
-            kind: Kind::Reply,
-            channel: reply.channel,
-            id: reply.id,
-            deadline_ms: 0,
-        };
+        let head = reply.head;
         let verdict = match reply.judged {
             true => Verdict::Pass,
             false => inject::judge(&FrameInfo {
                 from: &self.own,
                 to: &self.peer,
-                channel: reply.channel,
-                kind: Kind::Reply,
+                channel: head.channel,
+                kind: head.kind,
                 size: reply.body.len(),
             }),
         };

@@ -39,6 +39,9 @@ pub const YIELD: u8 = 5;
 /// Answers with as many bytes as the body says, and counts when they are dropped.
 pub const COUNTED: u8 = 6;
 
+/// Mail is sent back, if the link takes any.
+pub const BACK: u8 = 7;
+
 pub fn hello(node: u64) -> Hello {
     Hello {
         protocol: PROTOCOL,
@@ -130,7 +133,10 @@ impl Service for TestService {
             Some(reason) => Err(reason.clone()),
         }
     }
-    fn mail(&self, _: &Hello, _: u8, body: Bytes) {
+    fn mail(&self, peer: &Hello, channel: u8, body: Bytes) {
+        if channel == BACK && peer.origin.way_back.mail(channel, body.clone()) {
+            return;
+        }
         self.seen.lock().unwrap().mail.push(body);
     }
     fn call(&self, _: &Hello, channel: u8, deadline: Duration, body: Bytes) -> BoxFuture<Bytes> {
