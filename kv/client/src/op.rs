@@ -102,6 +102,7 @@ impl Op {
 
     /// The same, without an allocation if they are few.
     #[doc(hidden)]
+    #[inline]
     pub fn key_list(&self) -> kv_redis::KeyList<'_> {
         match self {
             Op::Put { key, .. }
@@ -114,6 +115,7 @@ impl Op {
     }
 
     /// Bytes of its keys and values.
+    #[inline]
     pub fn bytes(&self) -> usize {
         let optional = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
         match self {

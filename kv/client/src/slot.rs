@@ -4,12 +4,13 @@
 //! `{tags}` are those of Redis Cluster; see "Key distribution model" and "Hash tags" in its
 //! specification.
 
+use crc::{Crc, Table};
 use ctrler_client::config::ShardId;
 
 /// Number of hash slots.
 pub const SLOTS: u32 = 16_384;
 
-static XMODEM: crc::Crc<u16> = crc::Crc::<u16>::new(&crc::CRC_16_XMODEM);
+static XMODEM: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&crc::CRC_16_XMODEM);
 
 /// The checksum CRC16/XMODEM: polynomial 0x1021, initial value 0, not reflected. "123456789" gives
 /// 0x31C3.

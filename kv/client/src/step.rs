@@ -117,7 +117,7 @@ pub enum Stepped {
     Pages(Vec<(u64, Bytes)>),
     /// To a wait for a key.
     Seen(Presence),
-    /// To Shared: what each share did.
+    /// To Shared: what each share did. A `SET` without options may have no outcome: that is `OK`.
     Shared(Vec<Ran>),
     /// To LockAll: the keys are locked. The session keeps no looks.
     GrantedAll(TxnId, BTreeMap<ShardId, Look>),

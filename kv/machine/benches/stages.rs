@@ -5,7 +5,8 @@
 //! passes requests between tasks, and the system calls, are in `cargo trial cpu`.
 
 use bytes::{Bytes, BytesMut};
-use kv_client::api::{Op, check_write};
+use kv_client::api::Op;
+use kv_client::step::{Batch, Share, Step};
 use kv_machine::KvMachine;
 use kv_machine::command::{Command, Enter, LEVEL};
 use kv_machine::query::Query;
@@ -135,10 +136,12 @@ impl Member {
             vec!["SET".into(), self.key(), value]
         };
         let ops = Member::parse((0..BATCH).map(request).collect(), "set", costs);
-        let commands = costs.of("check and encode", ops, |op| {
-            let (shard, ops) = (0, vec![Op::Redis(op)]);
-            check_write(&ops).expect("within the limits");
-            Command::Execute { shard, ops }.to_dated_bytes(1)
+        let commands = costs.of("check and encode", vec![ops], |ops| {
+            let writes = ops.into_iter().map(|op| Batch(vec![Op::Redis(op)]));
+            let step = Step::Shared(vec![Share::Run(writes.collect())]);
+            step.check().expect("within the limits");
+            let (shard, seq, step) = (0, None, step.into());
+            Command::Step { shard, seq, step }.to_dated_bytes(1)
         });
         costs.of("apply", commands, |command| self.apply(&command));
 

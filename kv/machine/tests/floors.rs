@@ -35,7 +35,13 @@ fn check((file, text): &(PathBuf, String), prefix: &str, order: &str, own: &str)
         let mut words = rest.split(|c: char| !c.is_alphanumeric() && c != '_');
         let name = words.next().unwrap_or_default();
         let is_below = place(name).is_some() && place(name) <= place(own);
-        assert!(is_below, "{} names {prefix}{name}", file.display());
+        // The tree in which the known bugs are put back has this module too.
+        let is_switch = name == "mutant_switch";
+        assert!(
+            is_below || is_switch,
+            "{} names {prefix}{name}",
+            file.display()
+        );
     }
 }
 

@@ -72,15 +72,16 @@ impl<C: Carrier> Gatherer<C> {
         tokio::task::yield_now().await;
         while let Some((items, crowded)) = self.take(to) {
             let own = self.clone();
-            let sent = spawn(async move { own.carrier.send(to, items).await });
+            let mut sent = Box::pin(async move { own.carrier.send(to, items).await });
             if let Some(crowded) = crowded {
                 tokio::select! {
                     biased;
-                    _ = sent => {}
+                    () = &mut sent => continue,
                     _ = crowded => {}
                     () = sleep(OVERLAP) => {}
                 }
             }
+            spawn(sent);
         }
     }
 

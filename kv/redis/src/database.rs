@@ -25,6 +25,7 @@ pub fn key(database: u8, name: &Bytes) -> Bytes {
 }
 
 /// The database of a key, and its name there.
+#[inline]
 pub fn split(key: &[u8]) -> (u8, &[u8]) {
     match key.strip_prefix(MARK) {
         Some([database @ 1..=STAGED, name @ ..]) => (*database, name),
@@ -33,11 +34,13 @@ pub fn split(key: &[u8]) -> (u8, &[u8]) {
 }
 
 /// The database of a key.
+#[inline]
 pub fn of(key: &[u8]) -> u8 {
     split(key).0
 }
 
 /// What clients call a key, and what rights apply to. The store's own keys have no other name.
+#[inline]
 pub fn name(key: &[u8]) -> &[u8] {
     match split(key) {
         (..COUNT, name) => name,
@@ -51,6 +54,7 @@ pub fn shown(key: &Bytes) -> Reply {
 }
 
 /// The part of a key that decides its slot.
+#[inline]
 pub fn bare(mut key: &[u8]) -> &[u8] {
     while let (1.., name) = split(key) {
         key = name;

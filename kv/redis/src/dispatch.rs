@@ -23,8 +23,10 @@ impl Op {
     }
 
     /// The same, without an allocation if they are few.
+    #[inline]
     pub fn key_list(&self) -> KeyList<'_> {
         match self {
+            Op::Write(Write::Set { key, .. }) => smallvec![key],
             Op::Read(read) => read.key_list(),
             Op::Write(write) => write.key_list(),
         }
@@ -66,7 +68,20 @@ impl Op {
     }
 
     /// Bytes of its keys and values.
+    #[inline]
     pub fn bytes(&self) -> usize {
+        match self {
+            Op::Write(Write::Set {
+                key,
+                value,
+                condition: Condition::Always,
+                ..
+            }) => key.len() + value.len(),
+            _ => self.bytes_of_any(),
+        }
+    }
+
+    fn bytes_of_any(&self) -> usize {
         let keys: usize = self.key_list().iter().map(|key| key.len()).sum();
         match self {
             Op::Read(Read::Words(words)) => keys + words.properties().value_bytes,

@@ -9,10 +9,19 @@ pub fn integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     match digits {
         [b'0'] if text.len() == 1 => {}
-        [b'1'..=b'9', rest @ ..] if rest.iter().all(u8::is_ascii_digit) => {}
+        [b'1'..=b'9', ..] => {}
         _ => return None,
     }
-    std::str::from_utf8(text).ok()?.parse().ok()
+    // Counted downwards, because the lowest number has no positive counterpart.
+    let add = |sum: i64, byte: &u8| {
+        let digit = byte.is_ascii_digit().then(|| i64::from(byte - b'0'))?;
+        sum.checked_mul(10)?.checked_sub(digit)
+    };
+    let negative = digits.iter().try_fold(0, add)?;
+    match digits.len() < text.len() {
+        true => Some(negative),
+        false => negative.checked_neg(),
+    }
 }
 
 /// Bits of a mantissa of x87's extended precision, in which Redis does `INCRBYFLOAT`.

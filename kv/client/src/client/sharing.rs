@@ -17,6 +17,11 @@ impl Client {
         self.inner.router.group_of(shard)
     }
 
+    /// Whether the cluster seems to have no further group.
+    pub fn has_one_group(&self) -> bool {
+        self.inner.router.has_one_group()
+    }
+
     /// Whether a group may have something: it has not refused that lately.
     pub fn may_have(&self, group: GroupId, novelty: Novelty) -> bool {
         self.inner.router.may_have(group, novelty)

@@ -134,6 +134,10 @@ impl Router {
         self.state().group_of(shard)
     }
 
+    pub fn has_one_group(&self) -> bool {
+        self.state().groups.len() == 1
+    }
+
     /// Where the next attempt for a shard goes. The error is [`RouteError::NoConfig`] or
     /// [`RouteError::NoOwner`].
     pub fn route(&self, shard: ShardId) -> Result<Route, RouteError> {

@@ -4,6 +4,7 @@ use super::machine::KvMachine;
 use crate::features::moves::config;
 use crate::formats::command::Command;
 use crate::formats::reply::Reply;
+use crate::formats::sets::Sets;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
@@ -14,17 +15,18 @@ impl KvMachine {
         rows: &mut Rows,
         mut at: LogPosition,
         command: Command,
+        sets: &Sets<'_>,
     ) -> Result<Reply, StoreError> {
         let here = |shard| Some((shard, self.shards.get(shard)?));
         let Some((shard, here)) = command.changes().and_then(here) else {
-            return self.carry_out(rows, at, command);
+            return self.carry_out(rows, at, command, sets);
         };
         at.time_ms = here.time(at.time_ms);
         if !here.has_journal() {
-            return self.carry_out(rows, at, command);
+            return self.carry_out(rows, at, command, sets);
         }
         let generation = here.generation();
-        let (reply, changed) = rows.noting(|rows| self.carry_out(rows, at, command));
+        let (reply, changed) = rows.noting(|rows| self.carry_out(rows, at, command, sets));
         let reply = reply?;
         self.moves.journal(
             &mut self.shards,
@@ -43,12 +45,13 @@ impl KvMachine {
         rows: &mut Rows,
         at: LogPosition,
         command: Command,
+        sets: &Sets<'_>,
     ) -> Result<Reply, StoreError> {
         let ack = match command {
             Command::Write { shard, seq, ops } => return self.write(rows, at, shard, seq, &ops),
             Command::Step { shard, seq, step } => {
                 return self.journaling(rows, |machine, rows| {
-                    machine.step(rows, at, shard, seq, &step)
+                    machine.step(rows, at, shard, seq, (&step, sets))
                 });
             }
             Command::Open { shard } => {

@@ -71,7 +71,7 @@ impl KvMachine {
             | Command::Close { .. }
             | Command::Enter(_)
             | Command::Freeze { .. }
-            | Command::Release { .. }) => self.carry_out(rows, at, command),
+            | Command::Release { .. }) => self.carry_out(rows, at, command, &[]),
             Command::Level { level } => {
                 StoreError::check_level(level, 0..=LEVEL)?;
                 Ok(Reply::Ack(Ack::Refused("the level is 1".to_owned())))

@@ -6,6 +6,7 @@ use crate::formats::command::{Command, LEAST_LEVEL};
 use crate::formats::query::{Answer, Query};
 use crate::formats::reply::Reply;
 use crate::formats::row::encoded_len;
+use crate::formats::sets;
 use bytes::Bytes;
 use kv_client::api::Response;
 use kv_client::slot;
@@ -89,24 +90,25 @@ impl TypedMachine for KvMachine {
         }
         // A group has no level until it is bootstrapped: that command sets it.
         let level = self.shards.level().max(LEAST_LEVEL);
-        let command = match Command::from_bytes(command) {
-            None => return Err(StoreError::Unreadable { index: at.index }),
+        let unreadable = StoreError::Unreadable { index: at.index };
+        let (command, sets) = sets::decode(command).ok_or(unreadable)?;
+        let command = match command {
             // No leader proposes one. Released builds answer it in this way, and go on.
-            Some(command) if command.level() > level => {
+            command if command.level() > level => {
                 return Ok(Response::Malformed("not a command of this version".to_owned()).into());
             }
-            Some(Command::Dated { unix_ms, command }) => {
+            Command::Dated { unix_ms, command } => {
                 if self.shards.unix_ms() > 0 || command.names_time_of_day() {
                     self.shards.advance(rows, unix_ms)?;
                 }
                 *command
             }
-            Some(command) => command,
+            command => command,
         };
         if let Some(refusal) = self.backups.held_back(rows, at, &command)? {
             return Ok(refusal);
         }
-        let reply = self.carry_out_on_copy(rows, at, command)?;
+        let reply = self.carry_out_on_copy(rows, at, command, &sets)?;
         if self.feeds.has_grown() {
             self.journaling(rows, |machine, rows| {
                 machine.feeds.shed(&machine.space, rows)

@@ -1,26 +1,18 @@
 //! Carries out the [steps](kv_client::step) of clients.
 
 use super::machine::KvMachine;
-use crate::features::keys::write::{Allowance, check_shard};
-use crate::features::transactions::across;
+use super::runs::FRAME;
+use crate::features::keys::write::Allowance;
 use crate::features::transactions::protocol::Commit;
 use crate::formats::reply::Reply;
-use crate::formats::row::encoded_len;
+use crate::formats::sets::Sets;
 use ctrler_client::config::ShardId;
-use kv_client::api::{Op, Outcome, Response};
-use kv_client::execute::is_heavy;
-use kv_client::slot;
-use kv_client::step::{Batch, Obstacle, Ran, Share, Step, Stepped, Written};
-use kv_client::txn::{Addressed, Look, Parts, TxnId, claims};
-use kv_thresholds::Threshold;
+use kv_client::api::{Outcome, Response};
+use kv_client::step::{Obstacle, Step, Stepped, Written};
+use kv_client::txn::{Addressed, Look, Parts, TxnId};
 use raft::LogPosition;
 use raft::session::{MAX_REPLY, Seq};
 use raft::store::{Rows, StoreError};
-
-/// Most bytes of the response to a run besides its results.
-const FRAME: usize = 32;
-/// The same for each share of a shared step.
-const SHARE_FRAME: usize = 10;
 
 impl KvMachine {
     /// Judges the home's ownership, then the session, and only then the other shards: a step that
@@ -31,7 +23,7 @@ impl KvMachine {
         at: LogPosition,
         home: ShardId,
         seq: Option<Seq>,
-        step: &Step,
+        (step, sets): (&Step, &Sets<'_>),
     ) -> Result<Reply, StoreError> {
         if let Some(refusal) = self.shards.refusal(home) {
             return Ok(refusal.into());
@@ -55,7 +47,8 @@ impl KvMachine {
                 let keeps_all = step.ops().any(|op| op.words().is_some());
                 let room = keeps_all.then_some(MAX_REPLY - FRAME);
                 let allowance = &mut Allowance { work: 0, room };
-                let (written, obstacle) = self.run_each(rows, at, home, writes, allowance)?;
+                let (written, obstacle) =
+                    self.run_each(rows, at, home, (writes, &[]), allowance)?;
                 Stepped::Ran(written, obstacle)
             }
             Step::Begin(secret, claim) => {
@@ -83,7 +76,7 @@ impl KvMachine {
             Step::CommitAll { id, parts, adds } => {
                 self.commit(rows, (home, *id, parts), Commit::InGroup { adds: *adds })?
             }
-            Step::Shared(shares) => self.share(rows, at, home, shares)?,
+            Step::Shared(shares) => self.share(rows, at, home, (shares, sets))?,
             Step::Yield => Stepped::Stopped(Obstacle::Locked(home)),
             Step::YieldIn(shard) => Stepped::Stopped(Obstacle::Locked(*shard)),
         });
@@ -130,104 +123,6 @@ impl KvMachine {
             confirmed.push(response == Response::Stepped(Stepped::Done));
         }
         Ok(Response::Stepped(Stepped::Confirmed(confirmed)).into())
-    }
-
-    /// Carries out shares until their work, or their room in the session, is used up.
-    fn share(
-        &mut self,
-        rows: &mut Rows,
-        at: LogPosition,
-        home: ShardId,
-        shares: &[Share],
-    ) -> Result<Stepped, StoreError> {
-        let whole = MAX_REPLY - FRAME - SHARE_FRAME * shares.len();
-        let (mut all, room) = (Vec::with_capacity(shares.len()), Some(whole));
-        let allowance = &mut Allowance { work: 0, room };
-        for share in shares {
-            let (work, room) = (allowance.work, allowance.room);
-            let ran = match share {
-                Share::Run(writes) => self.run_each(rows, at, home, writes, allowance)?,
-                Share::Effects(effects) => {
-                    let (keys, feeds) = (&mut self.keys, &mut self.feeds);
-                    let (shards, space) = (&self.shards, &self.space);
-                    self.txns
-                        .take_effects(shards, keys, feeds, space, rows, (at, effects))?
-                }
-            };
-            if ran.1 != Some(Obstacle::Heavy) {
-                all.push(ran);
-                continue;
-            }
-            // If the others have used much, it may not be heavy at all, and more will not fit.
-            if work > Threshold::LightWork.get() as u64 / 2 || room < Some(whole / 2) {
-                world::mark!("step: a shared one has no room for its last shares");
-                all.push((ran.0, None));
-                break;
-            }
-            // A few heavy writes leave enough work for those behind them.
-            allowance.work = (work + Threshold::LightWork.get() as u64 / 4).min(allowance.work);
-            all.push(ran);
-        }
-        all.resize(shares.len(), (Vec::new(), None));
-        Ok(Stepped::Shared(all))
-    }
-
-    fn run_each(
-        &mut self,
-        rows: &mut Rows,
-        at: LogPosition,
-        home: ShardId,
-        writes: &[Batch],
-        allowance: &mut Allowance,
-    ) -> Result<Ran, StoreError> {
-        let mut written = Vec::with_capacity(writes.len());
-        for Batch(ops) in writes {
-            let total = self.shards.total();
-            let first = ops.iter().flat_map(Op::key_list).next();
-            let shard = first.map_or(home, |key| slot::shard(key, total));
-            let across = check_shard(ops, shard, total)
-                .is_err()
-                .then(|| claims(ops, total));
-            let obstacle = match &across {
-                None => self
-                    .txns
-                    .obstacle(&self.shards, shard, ops.iter().flat_map(Op::key_list)),
-                Some(claims) => claims.iter().find_map(|(shard, claim)| {
-                    self.txns.obstacle(&self.shards, *shard, claim.keys.keys())
-                }),
-            };
-            if obstacle.is_some() {
-                return Ok((written, obstacle));
-            }
-            let result = match (
-                self.space.lacks_space_for(rows, self.shards.level(), ops),
-                across,
-            ) {
-                (Some(reason), _) => Err(reason),
-                (None, Some(claims)) => Ok(across::run_across(
-                    &self.shards,
-                    &mut self.keys,
-                    &mut self.feeds,
-                    rows,
-                    at,
-                    (&claims, ops),
-                    allowance,
-                )?),
-                (None, None) => {
-                    self.shards.observe_execute(at, shard);
-                    Ok(self.run(rows, self.shards.time_in(shard, at), shard, ops, allowance)?)
-                }
-            };
-            let room = allowance
-                .room
-                .map(|room| room.checked_sub(encoded_len(&result)));
-            if room == Some(None) || result.as_deref().is_ok_and(is_heavy) {
-                return Ok((written, Some(Obstacle::Heavy)));
-            }
-            allowance.room = room.flatten();
-            written.push(result);
-        }
-        Ok((written, None))
     }
 }
 

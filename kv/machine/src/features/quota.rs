@@ -92,6 +92,10 @@ impl Space {
         Ok(Ack::Done)
     }
 
+    pub(crate) fn has_space(&self, rows: &Rows, bytes: u64) -> bool {
+        (self.limit()).is_none_or(|limit| self.used(rows).saturating_add(bytes) <= limit)
+    }
+
     /// Why the group has no space for `bytes` more bytes, if it has none.
     pub(crate) fn lacks_space(&self, rows: &Rows, bytes: u64) -> Option<String> {
         let why = self.quota.refusal(self.used(rows), bytes)?;

@@ -29,7 +29,7 @@ pub const LEVEL: u32 = kv_redis::level::NEWEST;
 pub const LEAST_LEVEL: u32 = 2;
 
 /// The number of the variant [`Command::Dated`].
-const DATED: u32 = 13;
+pub(super) const DATED: u32 = 13;
 
 /// A command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,6 +16,7 @@ pub mod record;
 pub mod reply;
 pub mod rounds;
 pub(crate) mod row;
+pub(crate) mod sets;
 pub(crate) mod state;
 pub(crate) mod target;
 pub(crate) mod txn;

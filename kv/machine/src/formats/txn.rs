@@ -78,6 +78,10 @@ impl<'a> Locked<'a> {
         self.0.map_or(0, BTreeMap::len)
     }
 
+    pub(crate) fn has(self, key: &[u8]) -> bool {
+        self.0.is_some_and(|locked| locked.contains_key(key))
+    }
+
     /// Whether one of these keys is locked.
     pub(crate) fn has_any<'k>(self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
         self.0

@@ -38,6 +38,8 @@ const PIECES: u8 = 1;
 const EXPIRES: u8 = 2;
 /// Flag, from level 3 on: the time of day that was asked for follows the deadline.
 const DATED: u8 = 4;
+/// Version, kind and flags of a short string without a deadline.
+const PLAIN: [u8; 3] = [VERSION, Kind::String as u8, 0];
 
 /// The row of a key, decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -200,6 +202,20 @@ impl Head {
             value,
         })
     }
+}
+
+/// The value in the row of a short string without a deadline. `None`: it is another row.
+pub(crate) fn plain(row: &[u8]) -> Option<&[u8]> {
+    let (header, value) = row.split_first_chunk::<HEADER>()?;
+    (header.starts_with(&PLAIN) && value.len() <= PIECE_BYTES).then_some(value)
+}
+
+/// Replaces `row` by that of a short string without a deadline.
+pub(crate) fn write_plain(row: &mut Vec<u8>, change: u64, value: &[u8]) {
+    row.clear();
+    row.extend_from_slice(&PLAIN);
+    row.extend_from_slice(&change.to_be_bytes());
+    row.extend_from_slice(value);
 }
 
 /// Decodes the row of a key. A row that cannot be decoded is damage.

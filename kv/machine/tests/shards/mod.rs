@@ -15,6 +15,7 @@ mod known_bugs;
 mod late;
 mod levels;
 mod locks;
+mod plain;
 mod quota;
 mod rounds;
 mod rules;

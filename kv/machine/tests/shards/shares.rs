@@ -12,7 +12,7 @@ use kv_machine::query::Query;
 use kv_machine::state::to_runs;
 
 /// A group that has the first two of three shards.
-fn group() -> Group {
+pub fn group() -> Group {
     let mut group = Group::new(1, 1, 0);
     group.set(4, usize::MAX);
     let (num, owners) = (1, to_runs(&[Some(1), Some(1), Some(2)]));
@@ -25,7 +25,7 @@ fn key(shard: u32) -> Bytes {
     super::steps::key(shard, 3, 0)
 }
 
-fn step(group: &mut Group, shard: u32, step: Step) -> Stepped {
+pub fn step(group: &mut Group, shard: u32, step: Step) -> Stepped {
     let (seq, step) = (None, step.into());
     match postcard::from_bytes(&group.commit(&Command::Step { shard, seq, step }, 1)) {
         Ok(Response::Stepped(stepped)) => stepped,

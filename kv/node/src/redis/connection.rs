@@ -10,6 +10,7 @@
 //! large. When the backlog is full, every command that is not begun gets an error.
 
 mod ahead;
+mod in_order;
 mod inbox;
 mod intake;
 mod long;
@@ -40,7 +41,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use watch::{Verdict, Watch};
 use world::clock::{Instant, now};
 use world::net::{BoxFuture, Connection, FLOOR, Incoming, Memory, Stream};
-use world::sync::uninterrupted;
+use world::sync::{seldom, uninterrupted};
 
 /// Bytes counted for a command under way besides its arguments and its reply.
 const COMMAND_BYTES: usize = 1 << 10;
@@ -64,7 +65,7 @@ pub(super) async fn serve(port: Arc<Port>, incoming: Incoming, running: Running)
         let mut served = Served::new(&port, session, &mut connection);
         tokio::select! {
             biased;
-            () = killed.notified() => {}
+            () = seldom(killed.notified()) => {}
             // Whatever ended it, the client sees that it is closed.
             _ = uninterrupted(served.run(&running)) => {}
         }
@@ -111,6 +112,8 @@ struct Served<'a> {
     refusal: Reply,
     /// What is left of its turn ([`Threshold::ConnectionTurn`]).
     turn: usize,
+    /// The socket has had nothing to read in this turn, and will wake the task.
+    is_drained: bool,
     /// The last attempt to read found no memory.
     starved: bool,
     /// It was one to read ahead; the backlog had no memory, or had reached its limit.
@@ -142,6 +145,7 @@ impl<'a> Served<'a> {
             refused: 0,
             refusal: Reply::Null,
             turn: Threshold::ConnectionTurn.get(),
+            is_drained: false,
             starved: false,
             reads_ahead: false,
             backlog_starved: false,
@@ -150,7 +154,7 @@ impl<'a> Served<'a> {
     }
 
     async fn run(&mut self, running: &Running) -> io::Result<()> {
-        let mut stops = pin!(running.stops());
+        let mut stops = pin!(seldom(running.stops()));
         loop {
             let poll = |cx: &mut Context<'_>| {
                 if self.watch.stops.is_none() && stops.as_mut().poll(cx).is_ready() {
@@ -170,7 +174,7 @@ impl<'a> Served<'a> {
     /// Does what can be done. Ready with a read whose long reply has its memory now, or with `None`
     /// when the connection ends.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Box<LongRead>>>> {
-        self.turn = Threshold::ConnectionTurn.get();
+        (self.turn, self.is_drained) = (Threshold::ConnectionTurn.get(), false);
         (self.hearing).take_if(|hearing| hearing.as_mut().poll(cx).is_ready());
         // Before a blocked command may pop: its client may be gone.
         while self.session.is_blocked()
@@ -191,15 +195,7 @@ impl<'a> Served<'a> {
             if !self.feed(cx) || !self.deliver(cx) {
                 return Poll::Ready(Ok(None));
             }
-            let (keep, stats) = (self.held_back(), &self.port.instruments.stats);
-            stats.note_buffers([0, self.outbox.held()]);
-            let written = self.outbox.write(self.socket, keep, cx)?;
-            let mut again = written > 0;
-            if again {
-                self.watch.active = now();
-                stats.tick(self.watch.active);
-                stats.sent.add(written as u64);
-            }
+            let mut again = self.write(cx)? && !self.is_at_rest();
             match self.poll_long(cx) {
                 Poll::Ready(Some(read)) => return Poll::Ready(Ok(Some(read))),
                 Poll::Ready(None) => again = true,
@@ -224,6 +220,28 @@ impl<'a> Served<'a> {
                 return Poll::Pending;
             }
         }
+    }
+
+    /// Sends replies. Returns whether the socket has taken any.
+    fn write(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        if self.outbox.held() == 0 && self.outbox.is_empty() {
+            return Ok(false);
+        }
+        let (keep, stats) = (self.held_back(), &self.port.instruments.stats);
+        stats.note_buffers([0, self.outbox.held()]);
+        let written = self.outbox.write(self.socket, keep, cx)?;
+        if written > 0 {
+            self.watch.active = now();
+            stats.tick(self.watch.active);
+            stats.sent.add(written as u64);
+        }
+        Ok(written > 0)
+    }
+
+    /// Whether only the client's next request can give it something to do.
+    fn is_at_rest(&self) -> bool {
+        let listens = self.session.is_subscriber() || self.session.feed().is_some();
+        self.is_drained && self.is_idle() && self.inbox.is_dry() && !listens
     }
 
     /// Gives back what is not needed while the task sleeps.
@@ -397,6 +415,9 @@ impl<'a> Served<'a> {
     /// Drives the commands under way, and takes their replies in as far as there is room. Returns
     /// whether there were any.
     fn collect(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.sizes.is_empty() && self.refused == 0 && self.pending.is_at_rest() {
+            return false;
+        }
         let repeats = self.repeats();
         (self.pending).drive(&self.session, (&mut self.done, repeats), cx);
         let mut collected = None;

@@ -108,3 +108,30 @@ fn a_loop_of_reads_takes_far_fewer_runs_than_it_has_turns() {
         assert!(is_done && runs <= 50, "{read}: {runs} runs");
     }
 }
+
+/// A group of level 3 keeps no trace of deleting an absent key, so a `WATCH` would not notice.
+#[test]
+fn a_key_that_one_write_creates_is_stored_although_the_next_deletes_it() {
+    let (key, mut scratch) = (Bytes::from("k"), Scratch::new(3));
+    let claim = Claim {
+        keys: [(key.clone(), true)].into(),
+        ..Claim::default()
+    };
+    let look = Look {
+        found: vec![Found::default()],
+        ..Look::default()
+    };
+    scratch.add(0, &claim, look);
+    for line in ["set k v", "del k"] {
+        assert!(op(line).execute(&mut scratch).is_ok());
+        scratch.end_write([&key].into_iter()).unwrap();
+    }
+    let changes = [
+        crate::txn::Change::Set("v".into(), None),
+        crate::txn::Change::Delete,
+    ];
+    assert_eq!(
+        scratch.into_parts()[&0].changes,
+        changes.map(|change| (key.clone(), change))
+    );
+}

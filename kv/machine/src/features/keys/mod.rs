@@ -9,6 +9,7 @@ pub(crate) mod changes;
 mod expiry;
 mod flush;
 pub(crate) mod listing;
+mod plain;
 pub(crate) mod reading;
 mod storing;
 mod touched;
@@ -25,12 +26,16 @@ use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::ShardId;
 use raft::store::{Rows, StoreError};
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The keys of the shards that are not Absent.
 pub(crate) struct Keys {
     copies: BTreeMap<ShardId, Stock>,
+    /// Shards whose size differs from its row. Only while an entry is applied.
+    unstored: BTreeSet<ShardId>,
+    /// Where the row of a plain `SET` is put together.
+    row: Vec<u8>,
     wakeup: Arc<Wakeup>,
 }
 
@@ -48,6 +53,8 @@ impl Keys {
     pub(crate) fn new(wakeup: Arc<Wakeup>) -> Keys {
         Keys {
             copies: BTreeMap::new(),
+            unstored: BTreeSet::new(),
+            row: Vec::new(),
             wakeup,
         }
     }

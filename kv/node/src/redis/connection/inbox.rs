@@ -129,7 +129,7 @@ impl Inbox {
     /// From now on requests are only counted: [`Inbox::next`] returns them without their arguments.
     pub(super) fn skip_requests(&mut self) {
         self.parser.skip_arguments();
-        self.buffer = BytesMut::from(&self.buffer[..]);
+        (self.buffer, self.dry) = (BytesMut::from(&self.buffer[..]), false);
     }
 
     /// Forgets all that was read.

@@ -33,6 +33,9 @@ impl Served<'_> {
 
     /// The next request of the inbox, if it is complete.
     pub(super) fn parse(&mut self) -> Option<Request> {
+        if self.inbox.is_dry() {
+            return None;
+        }
         let words = self.inbox.next().transpose()?.map_err(|error| {
             if matches!(error, ManyArguments(..) | LongArgument(..) | LongInline) {
                 self.port.instruments.measures().hit(Limit::RequestSize);
@@ -44,6 +47,13 @@ impl Served<'_> {
 
     /// Reads once, if there is a use for it. Returns whether something has changed.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        if self.is_drained
+            && self.is_open()
+            && self.inbox.is_dry()
+            && self.outbox.blocked().is_none()
+        {
+            return Ok(false);
+        }
         let (open, held) = (self.is_open(), self.held());
         // The end of the stream may lie behind the requests that follow a blocked one.
         let hides_end = self.session.is_blocked() && !self.inbox.is_dry();
@@ -78,6 +88,7 @@ impl Served<'_> {
         self.starved = (starved || full) && !self.reads_ahead;
         (self.backlog_starved, self.backlog_full) =
             (starved && self.reads_ahead, full && self.reads_ahead);
+        self.is_drained = matches!(filled, Some(Filled::Nothing)) && !self.reads_ahead;
         let tried = matches!(filled, Some(Filled::Bytes(_) | Filled::Nothing));
         if !tried {
             self.inbox.forget_silence();

@@ -1,8 +1,8 @@
 //! The commands of a connection that are under way, in the order of their replies.
 
+use super::in_order::InOrder;
 use crate::redis::session::{Done, Piped, Reads, Session, Slot};
-use futures_util::stream::FuturesOrdered;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::FutureExt;
 use kv_client::api::{MAX_BATCH, Op};
 use kv_redis::Read;
 use kv_thresholds::Threshold;
@@ -24,7 +24,7 @@ pub(super) enum Work {
 
 #[derive(Default)]
 pub(super) struct Pending {
-    running: FuturesOrdered<Running>,
+    running: InOrder<Running>,
     /// Reads behind those. They begin when nothing runs, so none overtakes another.
     reads: VecDeque<Unread>,
     /// Whether there are any reads, here or among those that run.
@@ -69,6 +69,11 @@ impl Future for Running {
 impl Pending {
     pub(super) fn is_empty(&self) -> bool {
         self.running.is_empty() && self.reads.is_empty() && self.writes.is_empty()
+    }
+
+    /// Whether [`Pending::drive`] has nothing to do.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.is_empty() && !self.is_reading
     }
 
     pub(super) fn push(&mut self, work: Work, session: &Session) {
@@ -165,7 +170,7 @@ impl Pending {
     ) {
         let before = done.len();
         loop {
-            match self.running.poll_next_unpin(cx) {
+            match self.running.poll_next(cx) {
                 Poll::Ready(Some(Ended::One(one))) => done.push_back(one),
                 Poll::Ready(Some(Ended::Many(many, rest))) => {
                     done.extend(many);

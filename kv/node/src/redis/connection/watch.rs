@@ -14,10 +14,9 @@
 //! [`REFUSE`] gets an error for each remaining command, on which clients do not send it again.
 
 use super::{Intake, Served};
-use std::pin::Pin;
 use std::task::Context;
 use std::time::Duration;
-use world::clock::{Instant, Sleep, now, sleep_until};
+use world::clock::{Alarm, Instant, now};
 use world::net::socket::READ_BYTES;
 use world::net::{FLOOR, Limited};
 
@@ -70,7 +69,7 @@ pub(super) struct Watch {
     pub(super) held_back: Instant,
     /// Since when a transaction, or watched keys, take memory of the budget.
     pub(super) hoards: Option<Instant>,
-    alarm: Option<(Instant, Pin<Box<Sleep>>)>,
+    alarm: Alarm,
 }
 
 impl Watch {
@@ -80,16 +79,13 @@ impl Watch {
             active: now(),
             held_back: now(),
             hoards: None,
-            alarm: None,
+            alarm: Alarm::default(),
         }
     }
 
     /// Has the task woken at `due`, or before.
     fn wake_by(&mut self, due: Instant, cx: &mut Context<'_>) {
-        self.alarm.take_if(|(set, _)| due < *set);
-        let (_, alarm) = (self.alarm).get_or_insert_with(|| (due, Box::pin(sleep_until(due))));
-        if alarm.as_mut().poll(cx).is_ready() {
-            self.alarm = None;
+        if self.alarm.poll_by(due, cx).is_ready() {
             cx.waker().wake_by_ref();
         }
     }
@@ -196,15 +192,14 @@ impl Served<'_> {
     /// Has the task woken when the clock may decide something. An idle connection is never woken,
     /// unless it has a timeout.
     pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
-        let at = now();
         let stalls = self.outbox.blocked().map(|since| since + STALL);
         let due =
             if let Some(stalls) = stalls.filter(|_| self.may_read_ahead() && !self.reads_ahead) {
                 stalls
             } else if self.is_leaving() {
-                at + CHECK_LEAVING
+                now() + CHECK_LEAVING
             } else if !self.is_idle() || self.starved || self.held() > FLOOR {
-                at + CHECK
+                now() + CHECK
             } else {
                 let timeout = self.idle_timeout();
                 let Some(due) = timeout.and_then(|time| self.watch.active.checked_add(time)) else {

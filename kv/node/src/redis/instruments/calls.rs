@@ -7,7 +7,7 @@ use super::stats::{Row, Stats};
 use crate::redis::clients::Client;
 use bytes::Bytes;
 use kv_redis::Reply;
-use kv_redis::table::{self, Command};
+use kv_redis::table::Command;
 use raft::measure::{Kind, Outcome};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -61,6 +61,7 @@ impl Calls {
     /// follows.
     pub(in crate::redis) fn begin(
         &mut self,
+        named: Option<&'static Command>,
         words: Vec<Bytes>,
         began: Instant,
         reply: Option<&Reply>,
@@ -71,7 +72,7 @@ impl Calls {
         if !measures.is_on() || matches!(reply, Some(Reply::Simple(word)) if word == "QUEUED") {
             return;
         }
-        let Some(command) = table::named(&words) else {
+        let Some(command) = named else {
             let (outcome, took) = (reply.map_or(Outcome::Invalid, outcome), began.elapsed());
             return (measures.operations).add(instruments.port, Kind::Other, outcome, took);
         };

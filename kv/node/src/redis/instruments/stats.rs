@@ -2,7 +2,8 @@
 
 use kv_redis::table::{self, Command};
 use raft::measure::{Counter, Histogram, Kind};
-use std::collections::{BTreeMap, HashMap};
+use rustc_hash::FxHashMap;
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use world::clock::{Instant, now};
@@ -52,7 +53,7 @@ impl Row {
 
 pub(in crate::redis) struct Stats {
     /// Only looked up: the order is that of the table.
-    rows: HashMap<&'static str, Row>,
+    rows: FxHashMap<&'static str, Row>,
     errors: Mutex<BTreeMap<String, u64>>,
     error_replies: Counter,
     pub(super) commands: Counter,

@@ -215,31 +215,36 @@ impl Session {
 
     /// Begins a request: the command's name, and its arguments.
     pub(super) fn begin(&mut self, arguments: Vec<Bytes>, announced: Option<Announced>) -> Begun {
-        let began = now();
+        let is_special = |own: &Session| own.read_only || own.transaction.is_some();
+        let (began, was_special) = (now(), is_special(self));
         self.announced = announced;
-        let begun = self.take(&arguments, began);
+        let named = table::named(&arguments);
+        let begun = self.take(named, &arguments, began);
         self.announced = None;
         let reply = match &begun {
             Begun::Now(done) | Begun::Quit(done) => done.reply.reply(),
             Begun::Later(..) | Begun::Read(_) | Begun::Write(_) => None,
         };
-        self.calls.begin(arguments, began, reply);
-        let mut shown = lock(&self.client.shown);
-        shown.read_only = self.read_only;
-        shown.queued = self.transaction.as_ref().map(|t| (t.commands(), t.bytes));
+        self.calls.begin(named, arguments, began, reply);
+        if was_special || is_special(self) {
+            let mut shown = lock(&self.client.shown);
+            shown.read_only = self.read_only;
+            shown.queued = self.transaction.as_ref().map(|t| (t.commands(), t.bytes));
+        }
         match begun {
             Begun::Now(done) if self.closing => Begun::Quit(done),
             begun => begun,
         }
     }
 
-    fn take(&mut self, arguments: &[Bytes], at: Instant) -> Begun {
+    fn take(&mut self, named: Option<&'static Command>, arguments: &[Bytes], at: Instant) -> Begun {
         // A web page can make a browser send a form here. Its lines must not be taken for commands.
         if arguments[0].eq_ignore_ascii_case(b"post") || arguments[0].eq_ignore_ascii_case(b"host:")
         {
             return Begun::Quit(Done::reply(Reply::error("this port does not speak HTTP")));
         }
-        let command = match table::resolve(arguments) {
+        let fitting = named.filter(|command| command.takes(arguments.len()));
+        let command = match fitting.map_or_else(|| table::resolve(arguments), Ok) {
             Ok(found) => found,
             Err(reply) => return self.refuse(reply),
         };

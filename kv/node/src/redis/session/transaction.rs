@@ -40,7 +40,10 @@ impl Watch {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.versions.keys().map(Bytes::len).sum()
+        match self.versions.is_empty() {
+            true => 0,
+            false => self.versions.keys().map(Bytes::len).sum(),
+        }
     }
 }
 

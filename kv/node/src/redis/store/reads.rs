@@ -13,6 +13,7 @@ use kv_client::question::{Answered, Question};
 use kv_client::{Novelty, slot};
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
+use smallvec::SmallVec;
 use world::clock::timeout;
 
 /// Most reads of one connection in a query, after one has stayed open.
@@ -37,11 +38,12 @@ impl Store {
                 .filter(|_| !keys.is_empty());
             Some(slot::shard_of(slot?, shards?))
         };
-        let homes: Vec<ShardId> = reads.iter().map_while(shard).collect();
+        let homes: SmallVec<[ShardId; 16]> = reads.iter().map_while(shard).collect();
         let group = |shard: &ShardId| {
             (self.port.kind == Kind::Proxy).then(|| self.port.client.group_of(*shard))
         };
-        let mut runs = homes.chunk_by(|a, b| a == b || group(a) == group(b));
+        let is_one = homes.len() < 2 || self.port.client.has_one_group();
+        let mut runs = homes.chunk_by(|a, b| is_one || a == b || group(a) == group(b));
         let run = runs.next().unwrap_or_default();
         let is_spread = !*has_failed && runs.nth(MANY_RUNS * Threshold::FewRuns.get()).is_some();
         match run

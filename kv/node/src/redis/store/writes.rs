@@ -7,7 +7,7 @@ use crate::redis::routing::{Carried, Entries, Plain};
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, check_write};
 use kv_client::route::{self, Next, Route, Span, Stop, View, Work};
-use kv_client::step::{Batch, Lane, Share};
+use kv_client::step::{Batch, Lane, Share, Written};
 use kv_client::{Client, Tried, keys_in, slot};
 use kv_redis::{Reply, Write};
 use kv_thresholds::Threshold;
@@ -52,7 +52,10 @@ impl Store {
             shards,
             spread: None,
         };
-        if writes.rest.len() > Threshold::FewRuns.get() && self.sends_steps() {
+        if writes.rest.len() > Threshold::FewRuns.get()
+            && self.sends_steps()
+            && !self.port.client.has_one_group()
+        {
             Box::pin(self.as_transaction(&mut writes)).await;
         }
         // What a stop has chosen for the first write, and how many it has had.
@@ -71,7 +74,7 @@ impl Store {
                 writes.done.len(),
             );
             let stopped = match taken {
-                Route::Shared => self.write_shared(home, &mut writes).await,
+                Route::Shared => self.write_shared((home, work), &mut writes).await,
                 // Boxed, or the future of every write would be as large as these.
                 Route::Older if chosen.is_none() => Box::pin(self.write_older(&mut writes)).await,
                 _ => Box::pin(self.write_first(taken, home, &mut writes)).await,
@@ -167,7 +170,11 @@ impl Store {
     }
 
     /// [`Route::Shared`], for the first writes that are of one group.
-    async fn write_shared(&self, home: ShardId, writes: &mut Writes) -> Option<Stopped> {
+    async fn write_shared(
+        &self,
+        (home, first): (ShardId, Work),
+        writes: &mut Writes,
+    ) -> Option<Stopped> {
         if let Err(refusal) = self.any_group().settle().await {
             self.end_first(writes, Err(refusal));
             return None;
@@ -177,26 +184,22 @@ impl Store {
         };
         let group =
             |shard| (self.port.kind == Kind::Proxy).then(|| self.port.client.group_of(shard));
+        let own = group(home);
+        let is_plain = |work: Work| work.kind == route::Kind::Write && work.span != Span::Groups;
         let goes_along = |Batch(ops): &&Batch| {
-            self.work_of(ops, writes.shards).is_ok_and(|(shard, work)| {
-                work.kind == route::Kind::Write
-                    && work.span != Span::Groups
-                    && group(shard) == group(home)
-            })
+            let judged = self.work_of(ops, writes.shards);
+            judged.is_ok_and(|(shard, work)| is_plain(work) && group(shard) == own)
         };
         // A DEL that exceeds a limit goes on in parts, so nothing may follow it yet.
-        let delete = writes
-            .rest
-            .front()
-            .filter(|first| !goes_along(first))
-            .cloned();
+        let delete = writes.rest.front().filter(|_| !is_plain(first)).cloned();
         if delete
             .as_ref()
             .is_some_and(|Batch(ops)| check_write(ops).is_err())
         {
             return Some((Stop::Limit, None));
         }
-        let count = writes.rest.iter().take_while(goes_along).count().max(1);
+        let behind = writes.rest.iter().skip(1).filter(|_| delete.is_none());
+        let count = 1 + behind.take_while(goes_along).count();
         let run = Share::Run(writes.rest.drain(..count).collect());
         world::mark!("write: a run is sent");
         match self
@@ -213,7 +216,10 @@ impl Store {
                 Some((Stop::Limit, None))
             }
             Carried::Ran(written, stopped) => {
-                let told = |written: Result<_, _>| self.told(written.map_err(Refusal::Full));
+                let told = |written: Written| match written {
+                    Ok(none) if none.is_empty() => Ok(vec![Outcome::Reply(Reply::ok())]),
+                    written => self.told(written.map_err(Refusal::Full)),
+                };
                 writes.done.extend(written.into_iter().map(told));
                 let (stop, left) = stopped?;
                 world::mark!("write: a part of a run is sent again");

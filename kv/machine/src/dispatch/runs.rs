@@ -1,0 +1,186 @@
+//! Carries out the writes of a step: a run, or the shares of several connections.
+
+use super::machine::KvMachine;
+use crate::features::keys::write::{Allowance, check_shard};
+use crate::features::transactions::across;
+use crate::formats::row::encoded_len;
+use crate::formats::sets::{PlainSet, Sets};
+use ctrler_client::config::ShardId;
+use kv_client::api::{Op, Outcome};
+use kv_client::execute::is_heavy;
+use kv_client::slot;
+use kv_client::step::{Batch, Obstacle, Ran, Share, Stepped, Written};
+use kv_client::txn::claims;
+use kv_thresholds::Threshold;
+use raft::LogPosition;
+use raft::session::MAX_REPLY;
+use raft::store::{Rows, StoreError};
+
+/// Most bytes of the response to a run besides its results.
+pub(super) const FRAME: usize = 32;
+/// The same for each share of a shared step.
+const SHARE_FRAME: usize = 10;
+/// Bytes of the session's room that a plain `SET` counts for: those of the result `OK`.
+const OK_BYTES: usize = 7;
+
+impl KvMachine {
+    /// Carries out shares until their work, or their room in the session, is used up.
+    pub(super) fn share(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        home: ShardId,
+        (shares, sets): (&[Share], &Sets<'_>),
+    ) -> Result<Stepped, StoreError> {
+        let whole = MAX_REPLY - FRAME - SHARE_FRAME * shares.len();
+        let (mut all, room) = (Vec::with_capacity(shares.len()), Some(whole));
+        let allowance = &mut Allowance { work: 0, room };
+        let mut next = 0;
+        for share in shares {
+            let first = next;
+            next += share.writes().len();
+            let (work, room) = (allowance.work, allowance.room);
+            let ran = match share {
+                Share::Run(writes) => {
+                    let run = (&writes[..], sets.get(first..next).unwrap_or_default());
+                    self.run_each(rows, at, home, run, allowance)?
+                }
+                Share::Effects(effects) => {
+                    self.keys.store_sizes(rows)?;
+                    let (keys, feeds) = (&mut self.keys, &mut self.feeds);
+                    let (shards, space) = (&self.shards, &self.space);
+                    self.txns
+                        .take_effects(shards, keys, feeds, space, rows, (at, effects))?
+                }
+            };
+            if ran.1 != Some(Obstacle::Heavy) {
+                all.push(ran);
+                continue;
+            }
+            // If the others have used much, it may not be heavy at all, and more will not fit.
+            if work > Threshold::LightWork.get() as u64 / 2 || room < Some(whole / 2) {
+                world::mark!("step: a shared one has no room for its last shares");
+                all.push((ran.0, None));
+                break;
+            }
+            // A few heavy writes leave enough work for those behind them.
+            allowance.work = (work + Threshold::LightWork.get() as u64 / 4).min(allowance.work);
+            all.push(ran);
+        }
+        self.keys.store_sizes(rows)?;
+        all.resize(shares.len(), (Vec::new(), None));
+        Ok(Stepped::Shared(all))
+    }
+
+    /// Executes writes until one meets an obstacle. A plain `SET` that is done has no outcome.
+    pub(super) fn run_each(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        home: ShardId,
+        (writes, sets): (&[Batch], &Sets<'_>),
+        allowance: &mut Allowance,
+    ) -> Result<Ran, StoreError> {
+        let mut written = Vec::with_capacity(writes.len());
+        for (number, Batch(ops)) in writes.iter().enumerate() {
+            let result = match sets.get(number).copied().flatten() {
+                Some(set) if self.set_plainly(rows, at, set, allowance)? => Ok(Ok(Vec::new())),
+                Some(set) => match self.run_one(rows, at, home, &[set.to_op()], allowance)? {
+                    Ok(Ok(done)) if !done.iter().any(Outcome::fails) => Ok(Ok(Vec::new())),
+                    other => other,
+                },
+                None => self.run_one(rows, at, home, ops, allowance)?,
+            };
+            match result {
+                Ok(result) => written.push(result),
+                Err(obstacle) => return Ok((written, Some(obstacle))),
+            }
+        }
+        Ok((written, None))
+    }
+
+    fn run_one(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        home: ShardId,
+        ops: &[Op],
+        allowance: &mut Allowance,
+    ) -> Result<Result<Written, Obstacle>, StoreError> {
+        self.keys.store_sizes(rows)?;
+        let total = self.shards.total();
+        let first = ops.iter().flat_map(Op::key_list).next();
+        let shard = first.map_or(home, |key| slot::shard(key, total));
+        let across = check_shard(ops, shard, total)
+            .is_err()
+            .then(|| claims(ops, total));
+        let obstacle = match &across {
+            None => self
+                .txns
+                .obstacle(&self.shards, shard, ops.iter().flat_map(Op::key_list)),
+            Some(claims) => claims.iter().find_map(|(shard, claim)| {
+                self.txns.obstacle(&self.shards, *shard, claim.keys.keys())
+            }),
+        };
+        if let Some(obstacle) = obstacle {
+            return Ok(Err(obstacle));
+        }
+        let result = match (
+            self.space.lacks_space_for(rows, self.shards.level(), ops),
+            across,
+        ) {
+            (Some(reason), _) => Err(reason),
+            (None, Some(claims)) => Ok(across::run_across(
+                &self.shards,
+                &mut self.keys,
+                &mut self.feeds,
+                rows,
+                at,
+                (&claims, ops),
+                allowance,
+            )?),
+            (None, None) => {
+                self.shards.observe_execute(at, shard);
+                Ok(self.run(rows, self.shards.time_in(shard, at), shard, ops, allowance)?)
+            }
+        };
+        let room = allowance
+            .room
+            .map(|room| room.checked_sub(encoded_len(&result)));
+        if room == Some(None) || result.as_deref().is_ok_and(is_heavy) {
+            return Ok(Err(Obstacle::Heavy));
+        }
+        allowance.room = room.flatten();
+        Ok(Ok(result))
+    }
+
+    /// The short way of a plain `SET`. False: something may stop it or hear of it, so it has to take
+    /// the usual one.
+    fn set_plainly(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        set: PlainSet<'_>,
+        allowance: &mut Allowance,
+    ) -> Result<bool, StoreError> {
+        let shard = slot::shard(set.key, self.shards.total());
+        let bytes = set.bytes() as u64 + self.keys.unstored_bytes();
+        let room = allowance.room.and_then(|room| room.checked_sub(OK_BYTES));
+        let is_clear = self.shards.serves(shard)
+            && !self.txns.locked(shard).has(set.key)
+            && !self.feeds.report(shard).is_heard()
+            && self.space.has_space(rows, bytes)
+            && room.is_some();
+        if !is_clear
+            || !self
+                .keys
+                .overwrite(rows, &self.shards.target_at(shard, at), set)?
+        {
+            return Ok(false);
+        }
+        world::mark!("write: a plain SET takes the short way");
+        self.shards.observe_execute(at, shard);
+        allowance.room = room;
+        Ok(true)
+    }
+}

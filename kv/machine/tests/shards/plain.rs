@@ -1,0 +1,139 @@
+//! The short way of plain `SET`s stores what the usual one does, which a run of level 3 takes.
+
+use super::group::Group;
+use super::shares::{group, step};
+use bytes::Bytes;
+use kv_client::api::{MAX_KEY, Op, Outcome};
+use kv_client::feed::{Call, Errand, Topic};
+use kv_client::slot;
+use kv_client::step::{Batch, Share, Step, Stepped};
+use kv_client::txn::claims;
+use kv_machine::command::Command;
+use kv_machine::value::PIECE_BYTES;
+use kv_redis::parse::{self, Clock};
+use kv_redis::{Reply, database};
+use raft::{LogPosition, Machine};
+use world::rng::Rng;
+
+fn op(words: &[&[u8]]) -> Op {
+    let words = Vec::from_iter(words.iter().map(|word| Bytes::copy_from_slice(word)));
+    let name = str::from_utf8(&words[0]).expect("text");
+    let parsed = parse::op(name, &words, Clock { unix_ms: 0 });
+    Op::Redis(parsed.expect("a command on keys").expect("its arguments"))
+}
+
+/// One of 40 keys in two databases. Few are in the shard that the group lacks.
+fn key(rng: &mut Rng) -> Bytes {
+    loop {
+        let name = Bytes::from(format!("k{}", rng.below(20)));
+        if slot::shard(&name, 3) < 2 || rng.below(20) == 0 {
+            return database::key(rng.below(2) as u8, &name);
+        }
+    }
+}
+
+fn write(rng: &mut Rng) -> Batch {
+    let lengths = [0, 1, 5, 5, 5, 200, 1500, PIECE_BYTES, PIECE_BYTES + 1];
+    let length = lengths[rng.below(lengths.len() as u64) as usize];
+    let (key, value) = (key(rng), vec![rng.below(256) as u8; length]);
+    Batch(match rng.below(16) {
+        0 => vec![op(&[b"set", &key, &value, b"px", b"3"])],
+        1 => vec![op(&[b"set", &key, &value, b"nx"])],
+        2 => vec![op(&[b"del", &key])],
+        3 => vec![op(&[b"rpush", &key, &value])],
+        4 => vec![op(&[b"set", &key, &value]), op(&[b"strlen", &key])],
+        5 => Vec::new(),
+        _ => vec![op(&[b"set", &key, &value])],
+    })
+}
+
+/// Now and then something that keeps a `SET` from the short way: a lock, a quota or a feed.
+fn obstacle(rng: &mut Rng, group: &Group) -> Option<Command> {
+    let key = key(rng);
+    let shard = slot::shard(&key, 3);
+    Some(match rng.below(30) {
+        0 => {
+            let claim = claims(&[Op::Delete { key }], 3).remove(&shard)?;
+            let (seq, step) = (None, Step::Begin(1, claim).into());
+            Command::Step { shard, seq, step }
+        }
+        1..=3 => {
+            let disks = [(1, group.members[0].rows.bytes() + rng.below(40_000))].into();
+            Command::Quota { disks }
+        }
+        4 => Command::Feed(Errand::new(Call::Join(Topic::Key(key)), [shard]).into()),
+        _ => return None,
+    })
+}
+
+#[test]
+fn a_shared_step_stores_and_answers_what_a_run_does() {
+    let (mut done, mut refused, mut stopped) = (0, 0, 0);
+    for seed in 0..40 {
+        let (mut rng, mut short, mut usual) = (Rng::new(seed), group(), group());
+        for _ in 0..30 {
+            if let Some(command) = obstacle(&mut rng, &usual) {
+                assert_eq!(short.commit(&command, 1), usual.commit(&command, 1));
+            }
+            let writes = Vec::from_iter((0..=rng.below(8)).map(|_| write(&mut rng)));
+            let shared = Step::Shared(vec![Share::Run(Vec::new()), Share::Run(writes.clone())]);
+            let (Stepped::Shared(mut all), Stepped::Ran(expected, obstacle)) = (
+                step(&mut short, 0, shared),
+                step(&mut usual, 0, Step::Run(writes.clone())),
+            ) else {
+                panic!("seed {seed}: a step is refused");
+            };
+            let (mut written, stop) = all.remove(1);
+            for (written, Batch(ops)) in written.iter_mut().zip(&writes) {
+                refused += usize::from(written.is_err());
+                if written.as_ref().is_ok_and(Vec::is_empty) && !ops.is_empty() {
+                    (*written, done) = (Ok(vec![Outcome::Reply(Reply::ok())]), done + 1);
+                }
+            }
+            stopped += usize::from(stop.is_some());
+            assert_eq!((written, stop), (expected, obstacle), "seed {seed}");
+            let rows = |group: &Group| group.members[0].rows.range(b"", b"", 9999, usize::MAX);
+            assert!(rows(&short).ok() == rows(&usual).ok(), "seed {seed}");
+            let digest = |group: &Group| group.members[0].rows.digest();
+            assert_eq!(digest(&short), digest(&usual), "seed {seed}");
+        }
+    }
+    assert!(
+        done > 1000 && refused > 20 && stopped > 20,
+        "{done} {refused} {stopped}"
+    );
+}
+
+#[test]
+fn its_limits_hold_and_a_damaged_entry_stops_the_member() {
+    let set = |key: &[u8], bytes| Batch(vec![op(&[b"set", key, &vec![0; bytes]])]);
+    let command = |writes| {
+        let (shard, seq, step) = (0, None, Step::Shared(vec![Share::Run(writes)]).into());
+        Command::Step { shard, seq, step }
+    };
+    let mut group = group();
+    let before = group.members[0].rows.digest();
+    for writes in [
+        vec![set(&[1; MAX_KEY + 1], 1)],
+        vec![set(b"k", PIECE_BYTES); 600],
+        vec![set(b"k", 1); 1025],
+    ] {
+        let reply = postcard::from_bytes(&group.commit(&command(writes), 1));
+        assert!(matches!(reply, Ok(kv_client::api::Response::Invalid(_))));
+    }
+    let whole = command(vec![set(b"a", 3), set(b"b", 3)]).to_dated_bytes(5);
+    let longer = [&whole[..], &[0]].concat();
+    let (index, term, time_ms, member) = (99, 1, 99, &mut group.members[0]);
+    for bytes in (0..whole.len())
+        .map(|end| &whole[..end])
+        .chain([&longer[..]])
+    {
+        let at = LogPosition {
+            index,
+            term,
+            time_ms,
+        };
+        assert!(member.machine.apply(&mut member.rows, at, bytes).is_err());
+    }
+    assert_eq!(member.rows.digest(), before);
+}

@@ -1,0 +1,44 @@
+//! Futures that run side by side, and end in their order. Mostly there is one, and that needs
+//! neither an allocation nor a waker of its own.
+
+use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, StreamExt};
+use std::task::{Context, Poll, ready};
+
+#[derive(Default)]
+pub(super) enum InOrder<F: Future> {
+    #[default]
+    None,
+    One(F),
+    Many(Box<FuturesOrdered<F>>),
+}
+
+impl<F: Future + Unpin> InOrder<F> {
+    pub(super) fn is_empty(&self) -> bool {
+        matches!(self, InOrder::None)
+    }
+
+    pub(super) fn push_back(&mut self, future: F) {
+        *self = match std::mem::take(self) {
+            InOrder::None => InOrder::One(future),
+            InOrder::One(first) => InOrder::Many(Box::new([first, future].into_iter().collect())),
+            InOrder::Many(mut all) => {
+                all.push_back(future);
+                InOrder::Many(all)
+            }
+        };
+    }
+
+    /// The output of the first. `None`: there is none.
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<F::Output>> {
+        let (output, is_last) = match self {
+            InOrder::None => return Poll::Ready(None),
+            InOrder::One(future) => (Some(ready!(future.poll_unpin(cx))), true),
+            InOrder::Many(all) => (ready!(all.poll_next_unpin(cx)), all.is_empty()),
+        };
+        if is_last {
+            *self = InOrder::None;
+        }
+        Poll::Ready(output)
+    }
+}
