@@ -59,32 +59,36 @@ async fn they_are_served_in_their_order_after_a_failover_and_a_move() {
 
 #[madsim::test]
 async fn a_new_wait_does_not_begin_at_a_silent_former_leader() {
-    after_a_silent_leader(groups(2).await).await;
+    after_a_silent_member(groups(2).await).await;
 }
 
 /// Each key has a request of its own there.
 #[madsim::test]
 async fn a_new_wait_does_not_either_at_level_3() {
-    after_a_silent_leader(at_level(3, 2).await).await;
+    after_a_silent_member(at_level(3, 2).await).await;
 }
 
-async fn after_a_silent_leader(cluster: KvCluster) {
+async fn after_a_silent_member(cluster: KvCluster) {
     let key = cluster.key_of(a_shard(&cluster).await, 0);
     let key = String::from_utf8(key).expect("text");
-    let early = worker(&cluster, &format!("blpop {key} 1"), 60_000).await;
-    assert_eq!(early.await.unwrap(), Some(Reply::NullArray));
-    // The request at the group outlasts its waiter.
-    sleep(kv_client::feed::HOLD).await;
-    // It still answers pings, or the link would give it up.
     network::install();
-    network::black_hole(0, Some(((1, cluster.leader(1).await), Vanish::Heard)));
-    sleep(Duration::from_secs(5)).await;
-    let asked = worker(&cluster, &format!("llen {key}"), 60_000).await;
-    assert_eq!(asked.await.unwrap(), Some(Reply::Integer(0)));
-    let late = worker(&cluster, &format!("blpop {key} 2"), 60_000).await;
-    worker(&cluster, &format!("rpush {key} x"), 60_000).await;
-    assert_eq!(late.await.unwrap(), job(&key, "x"));
-    network::heal(&cluster.nodes);
+    // Any member may hold such a request.
+    for node in 1..=3 {
+        let early = worker(&cluster, &format!("blpop {key} 1"), 60_000).await;
+        assert_eq!(early.await.unwrap(), Some(Reply::NullArray));
+        // The request at the group outlasts its waiter.
+        sleep(kv_client::feed::HOLD).await;
+        // It still answers pings, or the link would give it up.
+        network::black_hole(0, Some(((1, node), Vanish::Heard)));
+        sleep(Duration::from_secs(5)).await;
+        let asked = worker(&cluster, &format!("llen {key}"), 60_000).await;
+        assert_eq!(asked.await.unwrap(), Some(Reply::Integer(0)));
+        let late = worker(&cluster, &format!("blpop {key} 2"), 60_000).await;
+        worker(&cluster, &format!("rpush {key} x"), 60_000).await;
+        assert_eq!(late.await.unwrap(), job(&key, "x"));
+        network::heal(&cluster.nodes);
+        sleep(Duration::from_secs(2)).await;
+    }
     cluster.nodes.finish().await;
 }
 

@@ -90,6 +90,23 @@ async fn the_reads_of_64_connections_to_a_follower_share_their_requests() {
     .await;
 }
 
+#[madsim::test]
+async fn a_read_of_many_shards_of_one_group_is_one_request() {
+    on(1, |cluster| async move {
+        let follower = cluster.leader(1).await % 3 + 1;
+        let address = redis_address(RedisPort::Proxy, 1, follower);
+        let mut redis = Connection::open(&address).await.expect("open");
+        let keys: Vec<String> = (0..30).map(|n| format!("k{n}")).collect();
+        let line = format!("mget {}", keys.join(" "));
+        ask(&mut redis, &line).await;
+        let requests = count_requests();
+        let found = ask(&mut redis, &line).await;
+        assert_eq!(found, Reply::Array(vec![Reply::Null; 30]));
+        assert_eq!(requests.load(Relaxed), 1);
+    })
+    .await;
+}
+
 /// Adds a job under a key that it does not name, as BullMQ does.
 const ADD_JOB: &str = "local\tid=redis.call('incr',KEYS[1])\
     redis.call('hset',ARGV[1]..id,'data',('x'):rep(500))\

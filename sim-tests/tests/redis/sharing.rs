@@ -2,7 +2,7 @@
 
 use super::*;
 use kv_client::step::{Step, Stepped};
-use kv_client::txn::Claim;
+use kv_client::txn::{Claim, Notice, TxnId};
 use world::clock::now;
 
 fn far_proxy(_: usize) -> String {
@@ -10,14 +10,50 @@ fn far_proxy(_: usize) -> String {
 }
 
 /// Locks a key for two seconds, as a coordinator does that dies.
-async fn lock(cluster: &KvCluster, shard: ShardId, key: &str) {
+async fn lock(cluster: &KvCluster, shard: ShardId, key: &str) -> TxnId {
     let mut claim = Claim::default();
     claim.keys.insert(key.to_owned().into(), false);
     let begun = cluster
         .client()
         .step(shard, Step::Begin(1, claim).into())
         .await;
-    assert!(matches!(begun, Ok(Stepped::Granted(..))), "{begun:?}");
+    match begun {
+        Ok(Stepped::Granted(id, _)) => id,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The second key is locked anew while the scan still waits for the first.
+#[madsim::test]
+async fn a_scan_waits_in_the_lines_of_all_locked_keys_at_once() {
+    let cluster = groups(1).await;
+    let (shard, at) = (
+        kv_client::slot::shard(b"{k}", KvOptions::default().shards),
+        cluster.clone(),
+    );
+    let test = async move {
+        let client = at.client();
+        let abort = |id| client.call(shard, kv_client::txn::Call::Tell(id, Notice::Abort));
+        let mut redis = proxy(1).await;
+        ask(&mut redis, "mset {k}1 v {k}2 v;dbsize").await;
+        let (first, second) = (
+            lock(&at, shard, "{k}1").await,
+            lock(&at, shard, "{k}2").await,
+        );
+        let count = tokio::spawn(async move { ask(&mut redis, "dbsize").await });
+        sleep(Duration::from_millis(200)).await;
+        abort(second).await.expect("it is ended");
+        sleep(Duration::from_millis(100)).await;
+        lock(&at, shard, "{k}2").await;
+        abort(first).await.expect("it is ended");
+        let counted = tokio::time::timeout(Duration::from_millis(500), count).await;
+        assert_eq!(
+            counted.expect("in time").expect("a reply"),
+            Reply::Integer(2)
+        );
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
 }
 
 #[madsim::test]
@@ -56,9 +92,15 @@ async fn a_locked_key_holds_up_no_stranger() {
 #[madsim::test]
 async fn an_unknown_outcome_reaches_every_connection_of_the_entry() {
     let cluster = groups(2).await;
-    let ([key, _], at) = (two_keys(&cluster).await, cluster.clone());
+    // Two shards: a write that is sent again in the session of its own would count twice.
+    let owners = cluster.config().await.shards;
+    let shards = (0..).zip(owners).filter(|(_, owner)| *owner == Some(1));
+    let key = |(shard, _)| String::from_utf8(cluster.key_of(shard, 0)).expect("text");
+    let (keys, at) = (Vec::from_iter(shards.map(key).take(2)), cluster.clone());
     let test = async move {
-        ask(&mut proxy(2).await, &format!("set {key} 0")).await;
+        for key in &keys {
+            ask(&mut proxy(2).await, &format!("set {key} 0")).await;
+        }
         world::net::inject::set_judge(Some(Box::new(|frame| {
             let is_answer = frame.kind == world::net::Kind::Reply && frame.from.group == Some(1);
             match is_answer && frame.channel == kv_client::api::CHANNEL {
@@ -66,8 +108,8 @@ async fn an_unknown_outcome_reaches_every_connection_of_the_entry() {
                 false => world::net::inject::Verdict::Pass,
             }
         })));
-        let add = |_, mut redis: Connection| {
-            let incr = commands(&format!("incr {key}"));
+        let add = |n: usize, mut redis: Connection| {
+            let incr = commands(&format!("incr {}", keys[n % 2]));
             async move {
                 redis
                     .exchange(&incr, Duration::from_secs(20))
@@ -79,8 +121,10 @@ async fn an_unknown_outcome_reaches_every_connection_of_the_entry() {
             assert!(matches!(answer, Err(Failure::Unknown(_))), "{answer:?}");
         }
         world::net::inject::set_judge(None);
-        let sum = say_to(&at, at.redis(RedisPort::Proxy), &format!("get {key}")).await;
-        assert_eq!(number(&sum), 20);
+        for key in &keys {
+            let sum = say_to(&at, at.redis(RedisPort::Proxy), &format!("get {key}")).await;
+            assert_eq!(number(&sum), 10);
+        }
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

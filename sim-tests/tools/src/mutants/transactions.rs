@@ -353,7 +353,7 @@ edits: &[edit("kv-node::send", "Ok(Stepped::Shared(all)) => (all, None),", "Ok(S
         what: "a key that the scripts of a batch create and delete is never stored",
         seen: "the campaign: `EXEC` commits although its watched key has changed",
         edits: &[edit("kv-client::end_write", "key.is_new &&", "false &&")],
-        tests: &["sim-tests/redis::scripts::a_watch_notices"],
+        tests: &["kv-client/lib::txn::scratch::tests::a_key_that_one_write"],
     },
     Mutant {
         id: "T37",
@@ -365,7 +365,7 @@ edits: &[edit("kv-node::send", "Ok(Stepped::Shared(all)) => (all, None),", "Ok(S
             "let all: FuturesUnordered<_> = keys.into_iter().map(passes).collect();",
             "let all = futures_util::stream::iter(keys).then(passes);",
         )],
-        tests: &["sim-tests/redis::scripts::a_scan_waits"],
+        tests: &["sim-tests/redis::sharing::a_scan_waits"],
     },
     Mutant {
         id: "T38",
