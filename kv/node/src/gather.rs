@@ -72,16 +72,15 @@ impl<C: Carrier> Gatherer<C> {
         tokio::task::yield_now().await;
         while let Some((items, crowded)) = self.take(to) {
             let own = self.clone();
-            let mut sent = Box::pin(async move { own.carrier.send(to, items).await });
+            let sent = spawn(async move { own.carrier.send(to, items).await });
             if let Some(crowded) = crowded {
                 tokio::select! {
                     biased;
-                    () = &mut sent => continue,
+                    _ = sent => {}
                     _ = crowded => {}
                     () = sleep(OVERLAP) => {}
                 }
             }
-            spawn(sent);
         }
     }
 

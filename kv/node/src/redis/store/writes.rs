@@ -101,6 +101,12 @@ impl Store {
     ) -> Option<Route> {
         let Batch(ops) = writes.rest.front()?;
         let (_, work) = self.work_of(ops, writes.shards).ok()?;
+        // A turn lets the whole run through and a lock only its first write, so it tries longer.
+        let stops = if writes.rest.len() > 1 {
+            stops / 2
+        } else {
+            stops
+        };
         let refusal = match route::next(taken, stop, stops, work, view) {
             Next::Take(next) => return Some(next),
             Next::AfterTurn(shard) => {
