@@ -110,6 +110,7 @@ fn golden_hello() {
         disk: 0,
         boot: 0,
         nonce: 0,
+        protocol: (1, 3),
         ..hello(0)
     };
     assert_eq!(

@@ -158,12 +158,12 @@ mod tests {
         pacing.lead(1, Some(&members));
         assert!(held(&mut pacing, start).is_empty());
         (2..=5).for_each(|from| pacing.heard(from, &matched(1)));
-        assert_eq!(held(&mut pacing, start + 2 * INTERVAL), [4, 5]);
+        assert_eq!(held(&mut pacing, start + 2 * RELAXED), [4, 5]);
 
         [3, 5]
             .into_iter()
             .for_each(|from| pacing.heard(from, &matched(9)));
-        assert_eq!(held(&mut pacing, start + 4 * INTERVAL), [2, 4]);
+        assert_eq!(held(&mut pacing, start + 4 * RELAXED), [2, 4]);
         let (term, incarnation, id, index) = (1, 1, 1, Some(9));
         let read = [Message::ReadIndexReply {
             term,
@@ -171,12 +171,9 @@ mod tests {
             id,
             index,
         }];
-        assert_eq!(
-            pacing.held_until(4, (&read, 10), start + 4 * INTERVAL),
-            None
-        );
+        assert_eq!(pacing.held_until(4, (&read, 10), start + 4 * RELAXED), None);
 
         pacing.lead(1, None);
-        assert!(held(&mut pacing, start + 6 * INTERVAL).is_empty());
+        assert!(held(&mut pacing, start + 6 * RELAXED).is_empty());
     }
 }

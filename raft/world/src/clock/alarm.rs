@@ -5,8 +5,8 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// It stays set from one wait to the next, where a new [`Sleep`] would enter and leave the runtime's
-/// timers each time. So it may ring early: look at the clock.
+/// It stays set from one wait to the next, where a new [`Sleep`] would enter and leave the
+/// runtime's timers each time. So it may ring early: look at the clock.
 #[derive(Default)]
 pub struct Alarm(Option<(Instant, Pin<Box<Sleep>>)>);
 

@@ -227,8 +227,8 @@ impl Link {
         }
     }
 
-    /// Hands the server's mail to `sink` from now on. Without one, it is dropped. Only the first call
-    /// counts.
+    /// Hands the server's mail to `sink` from now on. Without one, it is dropped. Only the first
+    /// call counts.
     pub fn take_mail(&self, sink: MailSink) {
         let _ = self.shared().mail_sink.set(sink);
     }

@@ -30,8 +30,8 @@ impl WayBack {
         }
     }
 
-    /// Queues mail, which may still be lost. False when the connection has ended, or its link is too
-    /// old to take any.
+    /// Queues mail, which may still be lost. False when the connection has ended, or its link is
+    /// too old to take any.
     pub fn mail(&self, channel: u8, body: Bytes) -> bool {
         let reply = Some(Reply::new(Head::plain(Kind::Mail, channel), body));
         let connection = self.0.upgrade();

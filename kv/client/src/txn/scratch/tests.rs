@@ -118,7 +118,10 @@ fn a_key_that_one_write_creates_is_stored_although_the_next_deletes_it() {
         ..Claim::default()
     };
     let look = Look {
-        found: vec![Found::default()],
+        found: vec![Found {
+            version: crate::txn::ABSENT,
+            ..Found::default()
+        }],
         ..Look::default()
     };
     scratch.add(0, &claim, look);
