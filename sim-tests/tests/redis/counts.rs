@@ -290,3 +290,17 @@ async fn a_server_keeps_one_request_for_all_awaited_keys_of_a_group() {
     })
     .await;
 }
+
+/// One round trip for each entry would take four seconds.
+#[madsim::test]
+async fn deletions_of_expired_keys_that_are_late_go_side_by_side() {
+    kv_thresholds::Threshold::ExpiredKeys.lower(1);
+    on(1, |_| async move {
+        let sets = Vec::from_iter((0..1000).map(|n| format!("set {{k}}{n} v px 500")));
+        let mut redis = proxy(1).await;
+        pipe(&mut redis, &sets.join(";")).await;
+        sleep(Duration::from_millis(1500)).await;
+        assert_eq!(ask(&mut redis, "dbsize").await, Reply::Integer(0));
+    })
+    .await;
+}

@@ -154,8 +154,8 @@ impl KvMachine {
         Ok(Ok(result))
     }
 
-    /// The short way of a plain `SET`. False: something may stop it or hear of it, so it has to take
-    /// the usual one.
+    /// The short way of a plain `SET`. False: something may stop it or hear of it, so it has to
+    /// take the usual one.
     fn set_plainly(
         &mut self,
         rows: &mut Rows,

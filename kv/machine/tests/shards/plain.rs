@@ -137,3 +137,24 @@ fn its_limits_hold_and_a_damaged_entry_stops_the_member() {
     }
     assert_eq!(member.rows.digest(), before);
 }
+
+#[test]
+fn a_deadline_before_the_last_one_found_is_found_too() {
+    let (mut group, mut next) = (group(), Vec::new());
+    let shard = slot::shard(b"{b}", 3);
+    for (key, lifetime) in [
+        ("{b}1", "9000"),
+        ("{b}2", "5000"),
+        ("{b}2", "7000"),
+        ("{b}3", "0"),
+    ] {
+        let expire = op(&[b"pexpire", key.as_bytes(), lifetime.as_bytes()]);
+        let write = Batch(vec![op(&[b"set", key.as_bytes(), b"v"]), expire]);
+        step(&mut group, shard, Step::Run(vec![write]));
+        let found: Option<(u32, u64)> = group.ask(&kv_machine::query::Query::Deadline);
+        next.push(found.expect("a key expires").1 - group.time_ms);
+    }
+    assert_eq!(next, [9000, 5000, 7000, 6999]);
+    group.commit(&Command::Expire { shard }, 8000);
+    assert_eq!(group.page().shards[shard as usize].keys, 1);
+}

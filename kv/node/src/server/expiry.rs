@@ -5,8 +5,12 @@
 //! the next deadline, and in between at intervals that grow with the time that it has led. Keys
 //! live longer by at most an eighth of each leadership, or a second of it, plus the time without a
 //! leader.
+//!
+//! Writers commit many keys in each round trip. So while deletions are late, each round has more of
+//! them than the last.
 
 use super::proposer::Proposer;
+use futures_util::future::join_all;
 use kv_machine::KvMachine;
 use kv_machine::inspect::inspect;
 use kv_machine::query::{Deadline, Query};
@@ -22,6 +26,10 @@ const TICK: (Duration, Duration) = (Duration::from_millis(20), Duration::from_se
 const TICK_PART: u32 = 8;
 /// Shortest pause between two checks of the deadlines.
 const PAUSE: Duration = Duration::from_millis(5);
+/// Deletions are late when a key has expired this many milliseconds ago.
+const LATE_MS: u64 = 100;
+/// Most commands of one round. Clients wait for all of them.
+const MAX_WIDTH: u64 = 16;
 /// Time limit for one command.
 const PROPOSE: Duration = Duration::from_secs(5);
 
@@ -32,10 +40,21 @@ pub(super) async fn run(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>, propos
             sleep(TICK.0).await;
             replica.changed().await;
         }
-        let (term, since) = (replica.leader().1, now());
+        let (term, since, mut width) = (replica.leader().1, now(), 1);
         while replica.is_leader() && replica.leader().1 == term {
             let tick = (since.elapsed() / TICK_PART).clamp(TICK.0, TICK.1);
-            let wait = step(&replica, &proposer, tick).await;
+            let before = wakeup.expired.get();
+            let (wait, is_late) = step(&replica, &proposer, tick, width).await;
+            let deleted = wakeup.expired.get().saturating_sub(before);
+            width = if is_late {
+                2 * width.min(deleted)
+            } else {
+                width / 2
+            };
+            width = width.clamp(1, MAX_WIDTH);
+            if is_late && deleted > 0 {
+                continue;
+            }
             sleep(PAUSE).await;
             tokio::select! {
                 biased;
@@ -54,29 +73,36 @@ async fn term_ends(replica: &Replica<KvMachine>, term: u64) {
     }
 }
 
-/// Proposes a command if a key is due, or if there was none for `tick`. Returns the time until the
-/// next look.
-async fn step(replica: &Replica<KvMachine>, proposer: &Proposer, tick: Duration) -> Duration {
+/// Proposes a command if a key is due, or if there was none for `tick`; `width` of them if
+/// deletions are late. Returns the time until the next look, and whether they are.
+async fn step(
+    replica: &Replica<KvMachine>,
+    proposer: &Proposer,
+    tick: Duration,
+    width: u64,
+) -> (Duration, bool) {
     let Some(now) = replica.log_time() else {
-        return Duration::ZERO;
+        return (Duration::ZERO, false);
     };
     let Some((shard, deadline)) = next(replica, Query::Deadline).await else {
-        return TICK.1;
+        return (TICK.1, false);
     };
     // The milliseconds until the next key is due, and its shard.
-    let mut due = (deadline.saturating_sub(now), shard);
+    let mut due = (i128::from(deadline) - i128::from(now), shard);
     if let Some((shard, date)) = next(replica, Query::Date).await
         && let Some(unix_ms) = replica.time_of_day()
     {
-        due = due.min((date.saturating_sub(unix_ms), shard));
+        due = due.min((i128::from(date) - i128::from(unix_ms), shard));
     }
     let idle = Duration::from_millis(now.saturating_sub(replica.applied_time()));
-    let until_due = Duration::from_millis(due.0);
+    let until_due = Duration::from_millis(due.0.max(0) as u64);
     if until_due.is_zero() || idle >= tick {
-        proposer.expire(due.1, PROPOSE).await;
-        return until_due.min(tick);
+        let is_late = -due.0 >= i128::from(LATE_MS);
+        let commands = 0..if is_late { width } else { 1 };
+        join_all(commands.map(|_| proposer.expire(due.1, PROPOSE))).await;
+        return (until_due.min(tick), is_late);
     }
-    until_due.min(tick - idle)
+    (until_due.min(tick - idle), false)
 }
 
 /// The earliest deadline of the group's keys, and their shard.

@@ -402,4 +402,28 @@ pub const MUTANTS: &[Mutant] = &[
         )],
         tests: &["raft/lib::log::space"],
     },
+    Mutant {
+        id: "O34",
+        star: false,
+        what: "the search for deadlines does not go back for an earlier one",
+        seen: "the key stays stored, except on a member that restarts",
+        edits: &[edit(
+            "kv-machine::admit",
+            "own[..] < first[..]",
+            "false && own[..] < first[..]",
+        )],
+        tests: &["kv-machine/shards::plain::a_deadline_before"],
+    },
+    Mutant {
+        id: "O35",
+        star: false,
+        what: "late deletions of expired keys go one entry at a time",
+        seen: "a cache fills the disk",
+        edits: &[edit(
+            "kv-node::step",
+            "if is_late { width } else { 1 }",
+            "if is_late { width.min(1) } else { 1 }",
+        )],
+        tests: &["sim-tests/redis::counts::deletions_of"],
+    },
 ];

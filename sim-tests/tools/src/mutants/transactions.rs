@@ -131,8 +131,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "the source of a RENAME vanishes halfway",
         edits: &[edit(
             "kv-machine::free_deadlines",
-            "!locked.has_any(key.iter())",
-            "key.is_some()",
+            "!locked.has(key)",
+            "true || !locked.has(key)",
         )],
         tests: &["kv-machine/shards::locks::a_locked_key"],
     },

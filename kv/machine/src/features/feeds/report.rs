@@ -5,6 +5,7 @@ use super::table::Feed;
 use bytes::Bytes;
 use kv_client::feed::{Entry, Event, TransactionId};
 use kv_client::txn::Audience;
+use kv_redis::Deadline;
 use kv_redis::channels::{Classes, Message, Note};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64;
@@ -20,6 +21,10 @@ pub struct Report<'a> {
     pub(crate) entries: Vec<Addressed>,
     /// The collections that have changed, for commands that block.
     pub(crate) collections: Vec<Bytes>,
+    /// For expiry: the earliest new deadline, in log time and as a time of day.
+    pub(crate) earliest: [Option<u64>; 2],
+    /// Pages are to be deleted.
+    pub(crate) has_graves: bool,
 }
 
 /// Who has subscribed in a shard.
@@ -54,6 +59,13 @@ impl<'a> Report<'a> {
         Report {
             hearers: Hearers(feed),
             ..Report::default()
+        }
+    }
+
+    /// A key gets this deadline.
+    pub(crate) fn expires(&mut self, at: Deadline) {
+        for (earliest, own) in self.earliest.iter_mut().zip([Some(at.log_ms), at.unix_ms]) {
+            *earliest = own.into_iter().chain(*earliest).min();
         }
     }
 

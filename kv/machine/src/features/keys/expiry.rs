@@ -14,7 +14,6 @@ use crate::formats::state::Counters;
 use crate::formats::target::Target;
 use crate::formats::txn::Locked;
 use crate::formats::{absence, value};
-use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use raft::LogPosition;
@@ -43,7 +42,8 @@ impl Keys {
         );
         let due = |index, until_ms| {
             let (from, to) = keys::deadlines(shard, target.generation, index, until_ms);
-            free_deadlines(rows, locked, (&from, &to), Threshold::ExpiredKeys.get())
+            let front = self.copies[&shard].front(index);
+            front.free_deadlines(rows, locked, (&from, &to), Threshold::ExpiredKeys.get())
         };
         let mut expired = due(DEADLINES, at.time_ms)?;
         if expired.is_empty() && shards.unix_ms() > 0 {
@@ -99,15 +99,19 @@ impl Keys {
                 continue;
             }
             let (from, to) = keys::deadlines(*shard, here.generation(), index, u64::MAX);
-            let first = free_deadlines(rows, locked(*shard), (&from, &to), 1)?.pop();
+            let front = stock.front(index);
+            let first = (front.free_deadlines(rows, locked(*shard), (&from, &to), 1)?).pop();
             // Every key that expires is in this index.
             if index == DEADLINES {
                 stock
                     .may_expire
                     .set(first.is_some() || locked(*shard).count() > 0);
             }
-            let Some((deadline, _)) = first.as_ref().and_then(|(row, _)| keys::deadline_in(row))
-            else {
+            let first = first.as_ref().and_then(|(row, _)| keys::deadline_in(row));
+            front
+                .told
+                .set(first.map_or(u64::MAX, |(deadline, _)| deadline));
+            let Some((deadline, _)) = first else {
                 continue;
             };
             let deadline = match index {
@@ -118,23 +122,6 @@ impl Keys {
         }
         Ok(next)
     }
-}
-
-/// The first rows in a range of deadlines. A locked key does not expire: its transaction may
-/// have seen it.
-fn free_deadlines(
-    rows: &Rows,
-    locked: Locked<'_>,
-    (from, to): (&[u8], &[u8]),
-    count: usize,
-) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-    let mut found = rows.range(from, to, count + locked.count(), usize::MAX)?;
-    found.retain(|(row, _)| {
-        let key = keys::deadline_in(row).map(|(_, key)| row.slice_ref(key));
-        !locked.has_any(key.iter())
-    });
-    found.truncate(count);
-    Ok(found)
 }
 
 /// Deletes all rows of an expired key. Returns the number of its pieces.

@@ -8,6 +8,7 @@ pub(crate) mod budget;
 pub(crate) mod changes;
 mod expiry;
 mod flush;
+mod front;
 pub(crate) mod listing;
 mod plain;
 pub(crate) mod reading;
@@ -24,6 +25,7 @@ use crate::formats::state::Counters;
 use crate::formats::target::Target;
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::ShardId;
+use front::Front;
 use raft::store::{Rows, StoreError};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +49,14 @@ struct Stock {
     may_expire: Cell<bool>,
     /// The log time at which graves were last looked at. Only a leader's choice depends on it.
     reaped_ms: u64,
+    /// Of the deadlines in log time, and of the times of day.
+    fronts: [Front; 2],
+}
+
+impl Stock {
+    fn front(&self, index: u8) -> &Front {
+        &self.fronts[usize::from(index == keys::DATES)]
+    }
 }
 
 impl Keys {
@@ -81,6 +91,7 @@ impl Keys {
             counters,
             may_expire: Cell::new(true),
             reaped_ms: 0,
+            fronts: Default::default(),
         };
         self.copies.insert(shard, stock);
     }
@@ -101,7 +112,9 @@ impl Keys {
 
     /// The size of a shard that is here, for those who write its rows themselves. They store it.
     pub(crate) fn counters_mut(&mut self, shard: ShardId) -> &mut Counters {
-        &mut self.stock(shard).counters
+        let stock = self.stock(shard);
+        stock.fronts = Default::default();
+        &mut stock.counters
     }
 
     /// Stores the size of a shard.
@@ -126,10 +139,14 @@ impl Keys {
         let (before, mut report) = (here.counters, feeds.report(shard));
         let (changed, expires) = change(rows, &mut here.counters, &mut report)?;
         *here.may_expire.get_mut() |= expires;
+        let mut is_news = report.has_graves;
+        for (front, earliest) in here.fronts.iter_mut().zip(report.earliest) {
+            is_news |= earliest.is_some_and(|ms| front.admit(ms));
+        }
         if here.counters != before {
             rows.put_hot(&keys::counters(shard), &here.counters.to_row())?;
         }
-        if expires {
+        if expires && is_news {
             self.wakeup.expires();
         }
         for key in report.collections {

@@ -1,5 +1,5 @@
-//! The short way of a plain `SET`: one lookup, no allocation, and one row with the size of the shard
-//! for many of them. It stores the same rows as [`Changes`](super::changes::Changes).
+//! The short way of a plain `SET`: one lookup, no allocation, and one row with the size of the
+//! shard for many of them. It stores the same rows as [`Changes`](super::changes::Changes).
 
 use super::Keys;
 use crate::formats::row::Row;
@@ -32,7 +32,7 @@ impl Keys {
             return Ok(true);
         }
         self.unstored.insert(target.shard);
-        let counters = self.counters_mut(target.shard);
+        let counters = &mut self.stock(target.shard).counters;
         counters.add((key.len() + value.len()) as u64, false);
         match before {
             Some(len) => counters.remove((key.len() + len) as u64, false),

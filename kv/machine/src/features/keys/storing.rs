@@ -28,6 +28,7 @@ impl Changes<'_> {
         report: &mut Report<'_>,
     ) -> Result<bool, StoreError> {
         let mut expires = self.dig_graves()?;
+        report.has_graves |= expires;
         for mut touched in std::mem::take(&mut self.touched) {
             if touched.changed {
                 count(counters, client_key(&touched.data), &touched);
@@ -42,6 +43,9 @@ impl Changes<'_> {
                 let now = touched.now.as_ref().and_then(|now| now.deadline);
                 let left = |of: Option<Deadline>| of.map_or(u64::MAX, |at| at.log_ms);
                 expires |= left(now) < left(before);
+                if let Some(new) = now.filter(|_| now != before) {
+                    report.expires(new);
+                }
                 if self.target.level >= 3 {
                     self.store_existence(&touched, counters)?;
                     self.store_pages(&mut touched, counters, report)?;
