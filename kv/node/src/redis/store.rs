@@ -23,7 +23,7 @@ pub(super) use parts::{PARTS, divide};
 pub(super) use refusal::{cross_slot, in_part};
 pub(super) use writes::Outcomes;
 
-use super::routing::{Entries, Job, Routing, To};
+use super::routing::{Batches, Entries, Job, Routing, To};
 use super::timeouts::{Allowed, CommandTime, Place, Timeouts};
 use super::topology::Topology;
 use crate::server::service::KvService;
@@ -188,6 +188,10 @@ impl Store {
         };
         let allowed = self.time.allow(place)?;
         (allowed.left() >= Entries::LEAST_TIME.max(self.timeout() / 2)).then_some((to, allowed))
+    }
+
+    pub(super) fn batches(&self) -> &Batches {
+        &self.port.routing.batches
     }
 
     /// The server's users.

@@ -20,8 +20,8 @@ use world::sync::{lock, spawn};
 /// After this long the next batch with a key begins beside the last, which may wait for a group
 /// that the next does not need. The groups' locks keep them apart.
 const BUSY: Duration = Duration::from_millis(250);
-/// For this long after a read has needed locks, others of the keys of batches do not try without.
-/// Without an end, the reads alone would keep each other at the locks.
+/// For this long after a read or a pop has tried in vain without locks, others of the keys of
+/// batches do not try that. Without an end, they alone would keep each other at the locks.
 const CONTENDED: Duration = Duration::from_millis(500);
 /// A job that names more keys is given no learned ones: it may be at a limit.
 const FEW_KEYS: usize = 1024;
@@ -45,7 +45,7 @@ pub(in crate::redis) struct Batches {
     tickets: AtomicU64,
     forming: Mutex<Forming<Submitted>>,
     learned: Mutex<Learned>,
-    /// When a read has last needed locks.
+    /// When that has last happened; see [`CONTENDED`].
     contended: Mutex<Option<Instant>>,
 }
 
@@ -64,12 +64,12 @@ impl Batches {
         })
     }
 
-    /// Notes that a read has found its keys changing too often.
+    /// Notes that a read has found its keys changing too often, or a pop its first key empty.
     pub(in crate::redis) fn note_contention(&self) {
         *lock(&self.contended) = Some(now());
     }
 
-    /// Whether a read of these keys had better join a batch at once.
+    /// Whether a read or a pop of these keys had better join a batch at once.
     pub(in crate::redis) fn is_contended(&self, keys: &[&Bytes]) -> bool {
         let is_recent = lock(&self.contended).is_some_and(|at| at.elapsed() < CONTENDED);
         is_recent && lock(&self.forming).has_any(keys.iter().copied())

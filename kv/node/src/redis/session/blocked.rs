@@ -142,8 +142,12 @@ impl Blocked {
     /// queue costs no log entry. And a pop leaves out the keys behind the first that may have an
     /// element: they may be of other groups, and would need locks.
     async fn try_at_once(&mut self) -> Result<Option<Reply>, Reply> {
-        let mut tries = Vec::new();
-        if self.command.kind != Kind::Stream {
+        let (mut tries, keys) = (Vec::new(), Vec::from_iter(&self.command.keys));
+        let batches = self.store.batches();
+        if self.command.kind != Kind::Stream && batches.is_contended(&keys) {
+            // Its neighbours' locks would make every key seem to have an element.
+            tries.push(keys.len());
+        } else if self.command.kind != Kind::Stream {
             let probe = |key| self.store.probe(key, self.read_only);
             let found = try_join_all(self.command.keys.iter().map(probe)).await?;
             tries.extend(
@@ -159,7 +163,10 @@ impl Blocked {
         }
         // If the first is empty by now, the second try has all the others.
         let last = tries.last().filter(|_| tries.len() > 1);
-        for keys in tries.first().into_iter().chain(last) {
+        for (before, keys) in tries.first().into_iter().chain(last).enumerate() {
+            if before > 0 {
+                batches.note_contention();
+            }
             let op = self.command.op_of_first(*keys, false);
             let reply = self.perform(&self.store, op).await;
             if !Blocking::is_nothing(&reply) {
