@@ -59,10 +59,10 @@ impl Client {
             })
             .await
         };
-        let late = |_| ReadError::Unavailable("its computation did not end in time".into());
-        timeout(self.until(deadline).timeout, ran)
-            .await
-            .map_err(late)
+        let ran = timeout(self.until(deadline).timeout, ran).await.ok();
+        // A run that finds its time over gives up, and may be quicker than the timer.
+        ran.filter(|_| now() < deadline)
+            .ok_or_else(|| ReadError::Unavailable("its computation did not end in time".into()))
     }
 
     /// Runs a job until it has had all its pages. `blocks`: even a light run may take long.
