@@ -317,6 +317,22 @@ impl Write {
 }
 
 impl Read {
+    /// Whether its reply is short, whatever its keys hold.
+    pub fn is_short(&self) -> bool {
+        match self {
+            Read::Length(_)
+            | Read::Exists(_)
+            | Read::Type(_)
+            | Read::Remaining { .. }
+            | Read::Deadline { .. }
+            | Read::GetBit(..)
+            | Read::BitCount(..)
+            | Read::PfCount(_) => true,
+            Read::Words(words) => words.signature().returns_a_number,
+            _ => false,
+        }
+    }
+
     /// Its keys, in the order of its arguments.
     pub fn keys(&self) -> Vec<&Bytes> {
         self.key_list().into_vec()

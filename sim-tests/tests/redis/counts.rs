@@ -209,6 +209,27 @@ async fn transactions_with_any_common_key_share_their_commits() {
     .await;
 }
 
+/// As Celery's clients ask for the length of a queue when they connect.
+#[madsim::test]
+async fn transactions_that_count_in_two_groups_share_their_locks() {
+    on(2, |cluster| async move {
+        let [near, far] = two_keys(&cluster).await;
+        ask(&mut proxy(2).await, &format!("rpush {far} x")).await;
+        let count = |_, mut redis| {
+            let line = format!("multi;llen {near};llen {far};exec");
+            async move {
+                for _ in 0..3 {
+                    let lengths = Reply::Array(vec![Reply::Integer(0), Reply::Integer(1)]);
+                    assert_eq!(ask(&mut redis, &line).await, lengths);
+                }
+            }
+        };
+        let spent = cost(&cluster, crowd(400, first_proxy, count)).await;
+        assert!(8 * spent <= 1200, "{spent} entries");
+    })
+    .await;
+}
+
 #[madsim::test]
 async fn reads_of_two_groups_share_their_locks_while_their_keys_change() {
     on(2, |cluster| async move {

@@ -16,7 +16,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("hdel", -3, "write fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Remove fields")
         .using(&["RW delete"]).executed(Level(3), delete),
     command("hexists", 3, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Tell whether a field exists")
-        .using(&["RO"]).executed(Level(3), |cx| Ok(int(get(cx)?.is_some()))),
+        .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(get(cx)?.is_some()))),
     command("hget", 3, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Return the value of a field")
         .using(&["RO access"]).executed(Level(3), |cx| get(cx).map(Reply::value)),
     command("hgetall", 2, "readonly", (1, 1, 1), "read hash slow", "2.0.0", "hash", "Return all fields with their values")
@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RO access"]).tips("nondeterministic_output_order")
         .executed(Level(3), |cx| cx.open(Hash)?.main.names().map(bulks)),
     command("hlen", 2, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Count the fields")
-        .using(&["RO"]).executed(Level(3), |cx| Ok(int(cx.open(Hash)?.len()))),
+        .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(cx.open(Hash)?.len()))),
     command("hmget", -3, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Return the values of some fields")
         .using(&["RO access"]).executed(Level(3), get_some),
     command("hmset", -4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "HSET that answers OK")

@@ -37,7 +37,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("linsert", 5, "write denyoom", (1, 1, 1), "write list slow", "2.2.0", "list", "Add an element beside another")
         .using(&["RW insert"]).executed(Level(3), insert),
     command("llen", 2, "readonly fast", (1, 1, 1), "read list fast", "1.0.0", "list", "Count the elements")
-        .using(&["RO"]).executed(Level(3), |cx| Ok(int(cx.open(List)?.len()))),
+        .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(cx.open(List)?.len()))),
     command("lmove", 5, "write denyoom", (1, 2, 1), "write list slow", "6.2.0", "list", "Move an element from an end of one list to an end of another")
         .using(&["RW access delete", "RW insert"]).returns_elements()
         .executed(Level(3), |cx| move_one(cx, ends(cx)?)),

@@ -16,9 +16,9 @@ pub(super) const COMMANDS: &[Command] = &[
     command("sadd", -3, "write denyoom fast", (1, 1, 1), "write set fast", "1.0.0", "set", "Add members")
         .using(&["RW insert"]).executed(Level(3), add),
     command("scard", 2, "readonly fast", (1, 1, 1), "read set fast", "1.0.0", "set", "Count the members")
-        .using(&["RO"]).executed(Level(3), |cx| Ok(int(cx.open(Set)?.len()))),
+        .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(cx.open(Set)?.len()))),
     command("sismember", 3, "readonly fast", (1, 1, 1), "read set fast", "1.0.0", "set", "Tell whether something is a member")
-        .using(&["RO"]).executed(Level(3), |cx| has(&cx.open(Set)?, &cx.args[1])),
+        .using(&["RO"]).returns_a_number().executed(Level(3), |cx| has(&cx.open(Set)?, &cx.args[1])),
     command("smembers", 2, "readonly", (1, 1, 1), "read set slow", "1.0.0", "set", "Return all members")
         .using(&["RO access"]).tips("nondeterministic_output_order")
         .executed(Level(3), |cx| cx.open(Set)?.main.pairs().map(shown)),

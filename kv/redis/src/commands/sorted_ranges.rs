@@ -16,7 +16,7 @@ use std::ops::Range;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("zcount", 4, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members between two scores")
-        .using(&["RO access"]).executed(Level(3), |cx| count(cx, By::Score)),
+        .using(&["RO access"]).returns_a_number().executed(Level(3), |cx| count(cx, By::Score)),
     command("zlexcount", 4, "readonly fast", (1, 1, 1), "read sortedset fast", "2.8.9", "sorted-set", "Count the members between two names")
         .using(&["RO access"]).executed(Level(3), |cx| count(cx, By::Name)),
     command("zrange", -4, "readonly", (1, 1, 1), "read sortedset slow", "1.2.0", "sorted-set", "Return the members between two ranks, scores or names")

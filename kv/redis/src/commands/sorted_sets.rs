@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("zadd", -4, "write denyoom fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Set the scores of members")
         .using(&["RW update"]).executed(Level(3), |cx| add(cx, false)),
     command("zcard", 2, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Count the members")
-        .using(&["RO"]).executed(Level(3), |cx| Ok(int(cx.open(SortedSet)?.len()))),
+        .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(cx.open(SortedSet)?.len()))),
     command("zincrby", 4, "write denyoom fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Add to the score of a member")
         .using(&["RW access update"]).executed(Level(3), |cx| add(cx, true)),
     command("zmpop", -4, "write movablekeys", (0, 0, 0), "write sortedset slow", "7.0.0", "sorted-set", "Take members from the first sorted set that has any")
@@ -53,7 +53,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RO access"]).tips("nondeterministic_output")
         .executed(Level(3), |cx| members::scan(cx, SortedSet)),
     command("zscore", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Return the score of a member")
-        .using(&["RO access"]).executed(Level(3), |cx| score_of(&cx.open(SortedSet)?, &cx.args[1])),
+        .using(&["RO access"]).returns_a_number().executed(Level(3), |cx| score_of(&cx.open(SortedSet)?, &cx.args[1])),
 ];
 
 /// The options of `ZADD`.

@@ -17,7 +17,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("xdel", -3, "write fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Remove entries")
         .using(&["RW delete"]).dated().executed(Level(3), delete),
     command("xlen", 2, "readonly fast", (1, 1, 1), "read stream fast", "5.0.0", "stream", "Count the entries")
-        .using(&["RO"]).dated().executed(Level(3), |cx| Ok(int(open(cx)?.len()))),
+        .using(&["RO"]).dated().returns_a_number().executed(Level(3), |cx| Ok(int(open(cx)?.len()))),
     command("xrange", -4, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "Return the entries between two ids")
         .using(&["RO access"]).dated().executed(Level(3), |cx| range(cx, false)),
     command("xrevrange", -4, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "XRANGE from the last")

@@ -267,11 +267,12 @@ impl Session {
     fn write_queued(&self, ops: Vec<Op>, queued: Queued, may_share: bool) -> Begun {
         let returns_value = ops.iter().any(|op| match op {
             Op::Redis(kv_redis::Op::Write(write)) => write.returns_value(),
-            Op::Redis(kv_redis::Op::Read(_)) => true,
+            Op::Redis(kv_redis::Op::Read(read)) => !read.is_short(),
             _ => false,
         });
+        let reads = (ops.iter()).any(|op| matches!(op, Op::Redis(kv_redis::Op::Read(_))));
         let is_spread = are_spread(ops.iter().flat_map(Op::key_list));
-        if !returns_value && !is_spread && may_share && !ops.is_empty() {
+        if !returns_value && !reads && !is_spread && may_share && !ops.is_empty() {
             let queued = Some(Box::new(queued));
             return Begun::Write(Piped { ops, queued });
         }

@@ -138,6 +138,7 @@ pub(crate) const fn command(
         dated: false,
         draws: false,
         returns_elements: false,
+        returns_a_number: false,
         roams: None,
         waits: None,
     };
@@ -204,6 +205,12 @@ impl Row {
     /// See [`Signature::returns_elements`].
     pub(crate) const fn returns_elements(mut self) -> Row {
         self.signature.returns_elements = true;
+        self
+    }
+
+    /// See [`Signature::returns_a_number`].
+    pub(crate) const fn returns_a_number(mut self) -> Row {
+        self.signature.returns_a_number = true;
         self
     }
 
