@@ -139,6 +139,7 @@ pub const EXPECTED: &[&str] = &[
     "script: the library is asked",
     "session: a gap",
     "session: a stale number",
+    "session: a write waits for one that it has overtaken",
     "session: dropped after an hour",
     "session: the stored reply is given again",
     "session: unknown",

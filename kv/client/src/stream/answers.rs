@@ -1,6 +1,6 @@
 //! What each answer means for the stream.
 
-use super::{Attempt, Payload, Stream};
+use super::{Attempt, Payload, Stream, WINDOW};
 use crate::answer::{Answer, RouteError};
 use crate::error::WriteError;
 use crate::write_handle::WriteHandle;
@@ -8,6 +8,8 @@ use raft_api::Refusal;
 
 /// Number of gaps in a row after which the stream pauses before it sends again.
 const QUICK_REPAIRS: u32 = 3;
+/// Writes in flight after a gap.
+const AFTER_A_GAP: usize = 8;
 
 impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
     /// Takes the answer to a request for a session that was sent in `epoch`. An error halts the
@@ -103,6 +105,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
         self.settle(at);
         self.failures = 0;
         self.gaps = 0;
+        self.window = (self.window + 1).min(WINDOW as usize);
     }
 
     /// The session refused the write.
@@ -149,6 +152,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
             return None;
         }
         self.gaps += 1;
+        self.window = AFTER_A_GAP;
         if self.gaps <= QUICK_REPAIRS {
             world::mark!("client: a gap is repaired at once");
             self.new_epoch();

@@ -6,6 +6,9 @@
 //! starts a new *epoch*: everything unanswered is sent again in order, under the same numbers, with
 //! the newest `acked`. An answer to an attempt of an earlier epoch counts if it settles a number,
 //! and is ignored otherwise.
+//!
+//! All that follows a gap is refused, and costs log entries. So after one, few writes are in flight,
+//! and one more with each success, as in TCP's slow start.
 
 mod answers;
 mod numbered;
@@ -56,6 +59,8 @@ pub struct Stream<T, P = Vec<Op>> {
     failures: u32,
     /// Gaps in a row; see [`answers`].
     gaps: u32,
+    /// So many numbers after `acked` may be sent now. At most [`WINDOW`].
+    window: usize,
 }
 
 impl<T, P> Default for Stream<T, P> {
@@ -72,6 +77,7 @@ impl<T, P> Default for Stream<T, P> {
             halted: false,
             failures: 0,
             gaps: 0,
+            window: WINDOW as usize,
         }
     }
 }
@@ -142,8 +148,9 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
             };
         };
         let mut out = Vec::new();
-        if std::mem::take(&mut self.resend) {
+        if self.resend {
             self.send_again(session, &mut out);
+            self.resend = self.writes.len() > self.window;
         }
         self.send_new(session, &mut out);
         match out.is_empty() {
@@ -152,9 +159,9 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
         }
     }
 
-    /// Everything unanswered that was not sent in this epoch.
+    /// Everything unanswered that was not sent in this epoch, as far as the window allows.
     fn send_again(&mut self, session: u64, out: &mut Vec<Sending<P>>) {
-        for (seq, write) in (self.acked + 1..).zip(&mut self.writes) {
+        for (seq, write) in (self.acked + 1..).zip(&mut self.writes).take(self.window) {
             if write.answered || write.epoch == self.epoch {
                 continue;
             }
@@ -172,7 +179,7 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
 
     /// Waiting writes, as many as the window allows.
     fn send_new(&mut self, session: u64, out: &mut Vec<Sending<P>>) {
-        while (self.writes.len() as u64) < WINDOW
+        while self.writes.len() < self.window
             && let Some((ops, handle)) = self.waiting.pop_front()
         {
             let bytes = ops.bytes();

@@ -164,6 +164,21 @@ fn after_an_error_everything_unanswered_is_sent_again_in_order_with_the_newest_a
 }
 
 #[test]
+fn after_a_gap_few_writes_are_in_flight_and_each_success_allows_one_more() {
+    let (mut stream, _callers, out) = sent(12);
+    stream.submit(put(13), Caller::new());
+    stream.answer(out[1].attempt, Answer::Refused(Refusal::Gap(0)));
+    let again = sends(&mut stream);
+    assert_eq!(numbers(&again), Vec::from_iter(1..=8));
+    assert_eq!(stream.step(), Step::Idle);
+
+    for (answered, next) in [(0, &[9, 10][..]), (1, &[11, 12]), (2, &[13])] {
+        stream.answer(again[answered].attempt, written());
+        assert_eq!(numbers(&sends(&mut stream)), next);
+    }
+}
+
+#[test]
 fn the_first_gaps_are_repaired_at_once_and_later_ones_after_a_pause() {
     let (mut stream, _callers, mut out) = sent(2);
     for _ in 0..3 {

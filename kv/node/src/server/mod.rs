@@ -1,5 +1,6 @@
 //! A kv server: starts the replica, its ports and its background tasks, and stops them.
 
+mod arrivals;
 mod backup;
 mod expiry;
 mod forwarder;
@@ -302,6 +303,7 @@ impl Member {
             replica: self.replica.clone(),
             wakeup: self.wakeup.clone(),
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
+            arrivals: Arc::default(),
             forwarder: Arc::new(forwarder),
             guard: self.guard.clone(),
             backups: Arc::new(backups),

@@ -13,6 +13,7 @@ mod waits;
 
 pub(crate) use questions::Runner;
 
+use super::arrivals::Arrivals;
 use super::backup::BackupService;
 use super::forwarder::Forwarder;
 use super::measuring;
@@ -63,6 +64,7 @@ pub(crate) struct KvService {
     pub(crate) guard: Guard,
     pub(crate) wakeup: Arc<Wakeup>,
     pub(super) proposer: Arc<Proposer>,
+    pub(super) arrivals: Arc<Arrivals>,
     pub(super) forwarder: Arc<Forwarder>,
     pub(super) backups: Arc<BackupService>,
     pub(super) reporter: Arc<Reporter<KvMachine>>,
@@ -189,6 +191,9 @@ impl KvService {
     }
 
     async fn serve(&self, request: Request, deadline: Duration, watch: &Stopwatch) -> Served {
+        if let Request::Write { shard, seq, .. } | Request::Step { shard, seq, .. } = request {
+            self.arrivals.in_order(shard, seq).await;
+        }
         match request {
             Request::Get { shard, key } => match check_key(&key) {
                 Ok(()) => {

@@ -79,8 +79,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "at most 256 writes are unanswered",
         edits: &[edit(
             "kv-client::send_new",
-            "(self.writes.len() as u64) < WINDOW",
-            "(self.writes.len() as u64) < WINDOW + 9",
+            "self.writes.len() < self.window",
+            "self.writes.len() < self.window + 9",
         )],
         tests: &["kv-client/stream::at_most_a_window"],
     },

@@ -426,4 +426,40 @@ pub const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/redis::counts::deletions_of"],
     },
+    Mutant {
+        id: "O36",
+        star: false,
+        what: "after a gap, a session sends its whole window again",
+        seen: "most entries of the log are refused writes",
+        edits: &[edit(
+            "kv-client::gap",
+            "self.window = AFTER_A_GAP;",
+            "self.window = self.window.max(AFTER_A_GAP);",
+        )],
+        tests: &["kv-client/stream::after_a_gap"],
+    },
+    Mutant {
+        id: "O37",
+        star: false,
+        what: "a write does not wait for one that it has overtaken",
+        seen: "a session crawls when requests are late",
+        edits: &[edit(
+            "kv-node::arrive",
+            "may_wait && is_early",
+            "may_wait && is_early && false",
+        )],
+        tests: &["kv-node/lib::server::arrivals::tests::a_write_waits"],
+    },
+    Mutant {
+        id: "O38",
+        star: false,
+        what: "transactions that only count go 16 at a time",
+        seen: "clients of Celery that connect together get errors",
+        edits: &[edit(
+            "kv-node::write_queued",
+            "!read.is_short()",
+            "!read.is_short() || true",
+        )],
+        tests: &["sim-tests/redis::counts::transactions_that_count"],
+    },
 ];
