@@ -7,8 +7,8 @@
 //! the newest `acked`. An answer to an attempt of an earlier epoch counts if it settles a number,
 //! and is ignored otherwise.
 //!
-//! All that follows a gap is refused, and costs log entries. So after one, few writes are in flight,
-//! and one more with each success, as in TCP's slow start.
+//! All that follows a gap is refused, and costs log entries. So after one, few writes are in
+//! flight, and one more with each success, as in TCP's slow start.
 
 mod answers;
 mod numbered;

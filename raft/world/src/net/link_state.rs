@@ -2,7 +2,7 @@
 
 use super::frame::Head;
 use super::names::Names;
-use super::{CallError, Hello, Limits, MailSink};
+use super::{CallError, Hello, Limits};
 use crate::clock::Instant;
 use crate::fair_gate::FairGate;
 use crate::sync::lock;
@@ -17,6 +17,10 @@ pub type HelloSource = Arc<dyn Fn() -> Hello + Send + Sync>;
 
 /// Judges the peer's hello. The error is the reason for ending the connection.
 pub type HelloCheck = Arc<dyn Fn(&Hello) -> Result<(), String> + Send + Sync>;
+
+/// Takes the mail that comes back on a link: the server's hello, the channel and the body. Must not
+/// block.
+pub type MailSink = Arc<dyn Fn(&Hello, u8, Bytes) + Send + Sync>;
 
 /// The outcome of a call.
 pub(super) type Answer = Result<Bytes, CallError>;

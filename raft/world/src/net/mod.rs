@@ -65,14 +65,14 @@ pub use budget::FLOOR;
 pub use frame::{Frame, FrameError, HEADER, Head, Kind, MARK, header, take};
 pub use hello::{Hello, MAX_HELLO, PROTOCOL, STARTS, common_protocol};
 pub use link::Link;
-pub use link_state::{HelloCheck, HelloSource};
+pub use link_state::{HelloCheck, HelloSource, MailSink};
 pub use pressure::{Limited, Pressure};
 pub use server::Server;
 pub use stream::Stream;
 pub use stream_memory::Memory;
 pub use stream_port::{Connection, Incoming, Refusals, StreamPort};
 pub use usage::Usage;
-pub use way_back::{MailSink, WayBack};
+pub use way_back::WayBack;
 
 use bytes::Bytes;
 use std::future::Future;

@@ -3,29 +3,21 @@
 
 use super::completions::{Completions, Finished, Reply};
 use super::frame::{Head, Kind};
-use super::{Hello, common_protocol};
 use bytes::Bytes;
 use std::sync::{Arc, Weak};
 
 /// The first protocol version in which a link takes mail.
 const SINCE: u16 = 4;
 
-/// Takes the mail that comes back on a link: the server's hello, the channel and the body. Must not
-/// block.
-pub type MailSink = Arc<dyn Fn(&Hello, u8, Bytes) + Send + Sync>;
-
 /// An accepted connection, for mail to its [`Link`](super::Link). The default is none.
 #[derive(Clone, Debug, Default)]
 pub struct WayBack(Weak<Completions>);
 
 impl WayBack {
-    pub(super) fn of_connection(
-        completions: &Arc<Completions>,
-        own: &Hello,
-        peer: &Hello,
-    ) -> WayBack {
-        match common_protocol(own.protocol, peer.protocol) {
-            Ok(SINCE..) => WayBack(Arc::downgrade(completions)),
+    /// `protocol`: the version that both ends speak.
+    pub(super) fn of_connection(completions: &Arc<Completions>, protocol: Option<u16>) -> WayBack {
+        match protocol {
+            Some(SINCE..) => WayBack(Arc::downgrade(completions)),
             _ => WayBack::default(),
         }
     }

@@ -197,7 +197,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the writes of a run use the time of the home shard's copy instead of their own",
         seen: "after a move, a key expires early or late, or an expired one is seen by a write",
         edits: &[edit(
-            "kv-machine::run_each",
+            "kv-machine::run_one",
             "self.shards.time_in(shard, at)",
             "self.shards.time_in(home, at)",
         )],

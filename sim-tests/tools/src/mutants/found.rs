@@ -11,8 +11,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "raft::run",
             "        self.durable();
-        loop {",
-            "        loop {",
+        let mut alarm",
+            "        let mut alarm",
         )],
         tests: &["sim-tests/raft_scenarios::compaction::a_log_that_starts_full"],
     },
@@ -80,8 +80,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a synced batch is silently lost",
         edits: &[edit(
             "raft::run",
-            "    let mut sealed = false;",
-            "    let mut sealed = true;",
+            "(Some(now() + IDLE), Alarm",
+            "(None::<world::clock::Instant>, Alarm",
         )],
         tests: &["raft/lib::replica::log_task::tests::the_last_batch_of_an_earlier_life"],
     },

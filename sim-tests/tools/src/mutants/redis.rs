@@ -283,8 +283,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "replies belong to other commands",
         edits: &[edit(
             "kv-machine::run_each",
-            "return Ok((written, obstacle));",
-            "continue;",
+            "return Ok((written, Some(obstacle)))",
+            "continue",
         )],
         tests: &[
             "kv-machine/shards::runs::a_run_stops",

@@ -373,8 +373,8 @@ pub const MUTANTS: &[Mutant] = &[
         seen: "it ends its connection to the leader",
         edits: &[edit(
             "world::of_connection",
-            "Ok(SINCE..)",
-            "Ok(SINCE.. | 3)",
+            "Some(SINCE..)",
+            "Some(SINCE.. | 3)",
         )],
         tests: &["world/net_calls::mail_comes_back"],
     },

@@ -85,8 +85,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "it diverges from newer members",
         edits: &[edit(
             "kv-machine::apply_typed",
-            "None => return Err(StoreError::Unreadable { index: at.index }),",
-            "None => return Ok(Response::Busy.into()),",
+            "sets::decode(command).ok_or(unreadable)?",
+            "match sets::decode(command).ok_or(unreadable) {
+                Ok(decoded) => decoded,
+                Err(_) => return Ok(Response::Busy.into()),
+            }",
         )],
         tests: &["kv-machine/machine::operations::an_entry_that_does_not_decode"],
     },
