@@ -58,6 +58,15 @@ pub fn all<K: Atomic>(changes: &mut K, ops: &[Op]) -> Result<Vec<Outcome>, K::Fa
     Ok(outcomes)
 }
 
+/// Bytes of the replies among these.
+pub(crate) fn reply_bytes(outcomes: &[Outcome]) -> usize {
+    let size = |outcome: &Outcome| match outcome {
+        Outcome::Reply(reply) => reply.size(),
+        _ => 0,
+    };
+    outcomes.iter().map(size).sum()
+}
+
 /// The outcomes of `count` operations, of which the one `at` this place has failed.
 pub fn failed(count: usize, at: usize, outcome: Outcome) -> Vec<Outcome> {
     let mut outcomes = vec![Outcome::Aborted; count];

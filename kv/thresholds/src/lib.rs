@@ -48,6 +48,8 @@ table! {
 
     /// Bytes of a reply. A longer one waits for memory, and its read is then repeated.
     LongReply = 16 << 10, least 16;
+    /// Writes of a port that are under way and may have such a reply, of up to 8 MiB.
+    LongWrites = 16, least 1;
     /// Commands of one connection that are under way. Beyond, no further one is begun.
     PendingCommands = 256, least 1;
     /// Commands, and KiB read, after which other tasks get a turn. The runtime must not decide

@@ -115,6 +115,7 @@ pub const EXPECTED: &[&str] = &[
     "read: a key has expired since the last command",
     "read: a long one is repeated",
     "read: a pipeline reads several shards at one moment",
+    "read: a transaction over groups takes no locks",
     "read: asked of a leader before its term has committed anything",
     "read: its keys keep changing, and are locked",
     "read: leadership is lost while it waits",
@@ -134,6 +135,7 @@ pub const EXPECTED: &[&str] = &[
     "script: a server hears of a flush",
     "script: it is sent to the leader again, with its source",
     "script: it locks a key that it has needed before",
+    "script: it names no key, and its first is found",
     "script: its group's leader has run it",
     "script: several share a transaction",
     "script: the library is asked",
@@ -201,6 +203,7 @@ pub const EXPECTED: &[&str] = &[
     "write: a pipeline becomes a transaction",
     "write: a plain SET takes the short way",
     "write: a run is sent",
+    "write: it has no memory for a long reply, and tries without",
     "write: refused, a disk is nearly full",
     "write: several connections share an entry",
 ];

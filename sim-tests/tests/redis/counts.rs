@@ -12,7 +12,7 @@ async fn near(count: u64) -> KvCluster {
 }
 
 /// The entries that some work adds, with those that finish its transactions.
-async fn cost(cluster: &KvCluster, work: impl Future) -> u64 {
+pub(super) async fn cost(cluster: &KvCluster, work: impl Future) -> u64 {
     sleep(Duration::from_millis(300)).await;
     let before = entries(cluster).await;
     work.await;
@@ -21,7 +21,7 @@ async fn cost(cluster: &KvCluster, work: impl Future) -> u64 {
 }
 
 /// Runs a test on the clients' node.
-async fn on<F: Future<Output = ()> + Send + 'static>(
+pub(super) async fn on<F: Future<Output = ()> + Send + 'static>(
     groups: u64,
     test: impl FnOnce(KvCluster) -> F,
 ) {
@@ -30,7 +30,7 @@ async fn on<F: Future<Output = ()> + Send + 'static>(
     cluster.nodes.finish().await;
 }
 
-fn first_proxy(_: usize) -> String {
+pub(super) fn first_proxy(_: usize) -> String {
     redis_address(RedisPort::Proxy, 1, 1)
 }
 
@@ -205,27 +205,6 @@ async fn transactions_with_any_common_key_share_their_commits() {
         assert!(4 * spent <= 1000, "{spent} entries");
         let length = ask(&mut proxy(2).await, &format!("llen {far}")).await;
         assert_eq!(length, Reply::Integer(1000));
-    })
-    .await;
-}
-
-/// As Celery's clients ask for the length of a queue when they connect.
-#[madsim::test]
-async fn transactions_that_count_in_two_groups_share_their_locks() {
-    on(2, |cluster| async move {
-        let [near, far] = two_keys(&cluster).await;
-        ask(&mut proxy(2).await, &format!("rpush {far} x")).await;
-        let count = |_, mut redis| {
-            let line = format!("multi;llen {near};llen {far};exec");
-            async move {
-                for _ in 0..3 {
-                    let lengths = Reply::Array(vec![Reply::Integer(0), Reply::Integer(1)]);
-                    assert_eq!(ask(&mut redis, &line).await, lengths);
-                }
-            }
-        };
-        let spent = cost(&cluster, crowd(400, first_proxy, count)).await;
-        assert!(8 * spent <= 1200, "{spent} entries");
     })
     .await;
 }

@@ -17,6 +17,7 @@ mod runs;
 mod scripts;
 mod sharing;
 mod time_of_day;
+mod values;
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;

@@ -10,7 +10,7 @@ fn far_proxy(_: usize) -> String {
 }
 
 /// Locks a key for two seconds, as a coordinator does that dies.
-async fn lock(cluster: &KvCluster, shard: ShardId, key: &str) -> TxnId {
+pub(super) async fn lock(cluster: &KvCluster, shard: ShardId, key: &str) -> TxnId {
     let mut claim = Claim::default();
     claim.keys.insert(key.to_owned().into(), false);
     let begun = cluster
@@ -195,6 +195,28 @@ async fn a_leader_that_is_cut_off_answers_no_read_and_no_script() {
             assert!(answer[0].is_err(), "{read}: {answer:?}");
         }
         at.nodes.heal();
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+/// The server has learned the keys of one caller, and must not take them for another's.
+#[madsim::test]
+async fn a_script_that_names_no_key_does_not_wait_for_the_keys_of_its_last_caller() {
+    let cluster = groups(2).await;
+    let at = cluster.clone();
+    let test = async move {
+        let ([near, far], mut redis) = (two_keys(&at).await, proxy(1).await);
+        let script = "return(redis.call('incr',ARGV[1])+redis.call('incr',ARGV[2]))";
+        for _ in 0..3 {
+            ask(&mut redis, &format!("eval {script} 0 {near} {far}")).await;
+        }
+        ask(&mut redis, &format!("get {far}")).await;
+        lock(&at, 0, &near).await;
+        let (began, other) = (now(), format!("eval {script} 0 {{{near}}}2 {{{far}}}2"));
+        assert_eq!(ask(&mut redis, &other).await, Reply::Integer(2));
+        let took = began.elapsed();
+        assert!(took < Duration::from_secs(1), "{took:?}");
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

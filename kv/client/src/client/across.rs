@@ -186,38 +186,73 @@ impl Client {
         Box::pin(async move {
             let deadline = now() + self.timeout;
             let (claims, job) = self.reading(read, limit).await?;
-            for _ in 0..Threshold::ReadTries.get() {
-                let (first, is_one_moment) = self
-                    .until(deadline)
-                    .look_per_group(&claims, Threshold::ShortValues.get() as u64)
-                    .await?;
-                if let Read::GetAll(keys) = read {
-                    let empty = Reply::Array(vec![Reply::Null; keys.len()]).size() as u64;
-                    let size = empty + needed(&claims, &first, |_| true);
-                    if size > limit {
-                        return Ok(Some(Err(size)));
-                    }
-                }
-                let seen = versions(&first);
-                // The memory is free again before the second look, which may wait for locks.
-                let reply = match self.until(deadline).load(None, &claims, first).await? {
-                    Some((mut scratch, _memory)) => {
-                        match self.run_job(&mut scratch, &job, false, deadline).await? {
-                            Computed::Done(reply, _) => reply,
-                            Computed::Lacks(_) | Computed::Stale => break,
-                        }
-                    }
-                    None => continue,
+            let too_long = |looks: &Looks| {
+                let Read::GetAll(keys) = read else {
+                    return None;
                 };
-                if is_one_moment
-                    || versions(&self.until(deadline).look_at_all(&claims, 0).await?) == seen
-                {
-                    return reply.map(Some);
-                }
-            }
-            world::mark!("read: its keys keep changing, and are locked");
-            Ok(None)
+                let empty = Reply::Array(vec![Reply::Null; keys.len()]).size() as u64;
+                let size = empty + needed(&claims, looks, |_| true);
+                (size > limit).then_some(Ok(Err(size)))
+            };
+            let client = self.until(deadline);
+            client.unlocked(&claims, &job, too_long).await?.transpose()
         })
+    }
+
+    /// For Holdfast's own servers: the same for a valid transaction that changes nothing. No
+    /// outcomes: its replies have more than `limit` bytes.
+    #[doc(hidden)]
+    pub fn read_all_unlocked<'a>(
+        &'a self,
+        ops: &'a [Op],
+        limit: usize,
+    ) -> Boxed<'a, Result<Option<Vec<Outcome>>, ReadError>> {
+        Box::pin(async move {
+            let deadline = now() + self.timeout;
+            let claims = claims(ops, self.config().await?.shards.len() as u32);
+            check_claims(&claims).map_err(ReadError::Invalid)?;
+            let own = ops.to_vec();
+            let job: Job<_> = Arc::new(move |scratch| scratch.run_write_within(&own, limit));
+            self.until(deadline).unlocked(&claims, &job, |_| None).await
+        })
+    }
+
+    /// Runs a job that changes nothing on keys of one moment. `None`: they keep changing. `early`
+    /// may tell its result from the first look.
+    async fn unlocked<T: Send + 'static>(
+        &self,
+        claims: &Claims,
+        job: &Job<T>,
+        early: impl Fn(&Looks) -> Option<T>,
+    ) -> Result<Option<T>, ReadError> {
+        let deadline = now() + self.timeout;
+        for _ in 0..Threshold::ReadTries.get() {
+            let (first, is_one_moment) = self
+                .until(deadline)
+                .look_per_group(claims, Threshold::ShortValues.get() as u64)
+                .await?;
+            if let Some(result) = early(&first) {
+                return Ok(Some(result));
+            }
+            let seen = versions(&first);
+            // The memory is free again before the second look, which may wait for locks.
+            let result = match self.until(deadline).load(None, claims, first).await? {
+                Some((mut scratch, _memory)) => {
+                    match self.run_job(&mut scratch, job, false, deadline).await? {
+                        Computed::Done(result, _) => result,
+                        Computed::Lacks(_) | Computed::Stale => break,
+                    }
+                }
+                None => continue,
+            };
+            if is_one_moment
+                || versions(&self.until(deadline).look_at_all(claims, 0).await?) == seen
+            {
+                return Ok(Some(result));
+            }
+        }
+        world::mark!("read: its keys keep changing, and are locked");
+        Ok(None)
     }
 
     /// The keys of a read, and what carries it out on a copy of them.

@@ -102,6 +102,8 @@ impl Key {
 pub struct Scratch<'a> {
     /// The [work](Keyspace::spend) that it may still do.
     pub work: u64,
+    /// The first key that it was asked for and did not have.
+    pub first_lacking: Option<Bytes>,
     lacking_keys: BTreeSet<Bytes>,
     lacking_pages: BTreeMap<Bytes, BTreeSet<u64>>,
     /// What lacking keys are guessed from.
@@ -233,6 +235,7 @@ impl Scratch<'_> {
         let is_there = is_there || self.take_key(key)?;
         self.note_use(key);
         if !is_there {
+            self.first_lacking.get_or_insert_with(|| key.clone());
             self.lacking_keys.insert(key.clone());
             self.keys.entry(key.clone()).or_default().found = self.guess(key);
         }

@@ -12,6 +12,7 @@ use super::topology::Topology;
 use super::waits::Waits;
 use crate::server::service::KvService;
 use kv_client::Client;
+use kv_thresholds::Threshold;
 use raft::measure;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -19,10 +20,6 @@ use world::clock::{Duration, Instant, now};
 use world::net::socket::KEEPALIVE_AFTER;
 use world::net::{FLOOR, Limited, Limits, Pressure, StreamPort};
 use world::sync::lock;
-
-/// Most commands under way, on all connections of a port, that change keys and may return a long
-/// value (up to 8 MiB).
-const VALUES: usize = 16;
 
 /// What both ports of a server share.
 pub(super) struct Shared {
@@ -117,7 +114,7 @@ impl Port {
             shared,
             topology,
             clients: Clients::default(),
-            values: Arc::new(Semaphore::new(VALUES)),
+            values: Arc::new(Semaphore::new(Threshold::LongWrites.get())),
             limits: listener.limits().clone(),
             idle_timeout: options.idle_timeout.filter(|time| !time.is_zero()),
             pressure: listener.pressure(),

@@ -12,6 +12,7 @@ mod reads;
 mod refusal;
 mod spread;
 mod together;
+mod transactions;
 mod turns;
 mod writes;
 

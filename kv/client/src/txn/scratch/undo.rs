@@ -28,6 +28,11 @@ impl Scratch<'_> {
 
     /// Executes one of several writes. If an outcome fails, it has changed nothing.
     pub fn run_write(&mut self, ops: &[Op]) -> Vec<Outcome> {
+        self.run_write_within(ops, usize::MAX)
+    }
+
+    /// The same. No outcomes: its replies have more than `limit` bytes, and it has changed nothing.
+    pub fn run_write_within(&mut self, ops: &[Op], limit: usize) -> Vec<Outcome> {
         self.begin_write();
         self.adds |= ops.iter().any(Op::adds);
         let Ok(outcomes) = execute::all(self, ops);
@@ -35,6 +40,10 @@ impl Scratch<'_> {
             self.scout(ops);
             self.undo_write();
             return outcomes;
+        }
+        if execute::reply_bytes(&outcomes) > limit {
+            self.undo_write();
+            return Vec::new();
         }
         let too_large = |limit| execute::failed(ops.len(), 0, Outcome::TooLarge(limit));
         self.keep_write().map_or_else(too_large, |_| outcomes)

@@ -118,10 +118,7 @@ impl Batches {
             && let Some(Habit { last, steady }) = lock(&self.learned).of(habit)
         {
             learned.extend(steady.iter().filter(|key| !keys.contains(key)).cloned());
-            let guessed = learned
-                .iter()
-                .chain(last.first().filter(|_| keys.is_empty()));
-            places.extend(guessed.map(|key| slot::shard(key, shards)));
+            places.extend(learned.iter().map(|key| slot::shard(key, shards)));
             keys.extend_from_slice(&learned);
             roams = last.len() > steady.len();
         }

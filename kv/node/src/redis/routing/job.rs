@@ -5,6 +5,7 @@ use kv_client::api::{Op, Outcome};
 use kv_client::route::Kind;
 use kv_client::txn::scratch::Scratch;
 use kv_client::txn::{Claim, Claims, claims};
+use std::sync::Arc;
 use world::clock::Instant;
 
 /// The outcomes of a job, and the keys that it has used if it may use any.
@@ -39,7 +40,21 @@ pub(in crate::redis) trait Job: Send + Sync {
 }
 
 /// The operations of one write.
-pub(in crate::redis) struct Plain(pub(in crate::redis) Vec<Op>);
+pub(in crate::redis) struct Plain {
+    ops: Vec<Op>,
+    /// Most bytes of its replies. With more it has no outcomes, and no effect.
+    limit: usize,
+}
+
+impl Plain {
+    pub(in crate::redis) fn new(ops: Vec<Op>) -> Arc<Plain> {
+        Plain::within(ops, usize::MAX)
+    }
+
+    pub(in crate::redis) fn within(ops: Vec<Op>, limit: usize) -> Arc<Plain> {
+        Arc::new(Plain { ops, limit })
+    }
+}
 
 impl Job for Plain {
     fn kind(&self) -> Kind {
@@ -47,7 +62,7 @@ impl Job for Plain {
     }
 
     fn claims(&self, shards: u32, _: &Claim) -> Claims {
-        claims(&self.0, shards)
+        claims(&self.ops, shards)
     }
 
     fn may_store(&self) -> bool {
@@ -55,10 +70,10 @@ impl Job for Plain {
     }
 
     fn bytes(&self) -> usize {
-        self.0.iter().map(Op::bytes).sum()
+        self.ops.iter().map(Op::bytes).sum()
     }
 
     fn run_on(&self, keys: &mut Scratch<'_>, _: i64, _: Instant) -> Done {
-        (keys.run_write(&self.0), Vec::new())
+        (keys.run_write_within(&self.ops, self.limit), Vec::new())
     }
 }

@@ -82,7 +82,7 @@ impl Job for Program {
         }
     }
 
-    /// Its first script, with the first key of that.
+    /// Its first script, with the first key of that, or else of the program.
     fn habit(&self) -> Option<u64> {
         self.steps.iter().find_map(|step| match step {
             Step::Script {
@@ -95,8 +95,9 @@ impl Job for Program {
                     invocation.function.as_deref().unwrap_or("").as_bytes(),
                     code,
                 );
-                let first = invocation.keys.first().map_or(&[][..], |key| key);
-                Some(xxh3_64_with_seed(first, function))
+                let own = invocation.keys.first().cloned();
+                let first = own.or_else(|| self.keys().next()).unwrap_or_default();
+                Some(xxh3_64_with_seed(&first, function))
             }
             _ => None,
         })

@@ -184,6 +184,9 @@ impl Scripts {
             };
             return Ok(program.with_replies(outcomes));
         }
+        if program.steps.iter().all(light::takes) {
+            program.find_first_key();
+        }
         loop {
             let outcomes = store.compute(program.clone()).await?;
             if !outcomes.iter().any(Outcome::fails) || !program.listings.supply(store).await? {

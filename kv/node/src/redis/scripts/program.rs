@@ -15,7 +15,7 @@ use kv_redis::{Reply, Words, database};
 use kv_script::{Code, Invocation, Limits};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
-use world::clock::{Instant, now};
+use world::clock::{Instant, now, unix_ms};
 use world::rng::Rng;
 
 pub(super) struct Program {
@@ -36,6 +36,8 @@ pub(super) struct Fate {
     pub(super) killed: Arc<AtomicBool>,
     /// The first reason for which one of its commands was denied. A script may catch that.
     pub(super) denied: OnceLock<String>,
+    /// See [`Program::find_first_key`].
+    first_key: OnceLock<Bytes>,
 }
 
 pub(super) enum Step {
@@ -73,9 +75,22 @@ impl Program {
         self.steps.iter().filter_map(outcome).collect()
     }
 
+    /// If it names no key, finds the first that it uses, which depends on no stored data. That then
+    /// counts as named: it tells the program's group, and which earlier runs were like it.
+    pub(super) fn find_first_key(&self) {
+        if self.keys().next().is_none() {
+            let mut nothing = Scratch::new(self.level);
+            self.run_lightly(&mut nothing, 1000 * unix_ms());
+            if let Some(key) = nothing.first_lacking {
+                world::mark!("script: it names no key, and its first is found");
+                self.fate.first_key.get_or_init(|| key);
+            }
+        }
+    }
+
     /// The keys that it names.
     pub(super) fn keys(&self) -> impl Iterator<Item = Bytes> {
-        self.steps.iter().flat_map(|step| match step {
+        let named = self.steps.iter().flat_map(|step| match step {
             Step::Op(op) => op.key_list().into_iter().cloned().collect(),
             Step::Script {
                 invocation,
@@ -89,7 +104,8 @@ impl Program {
             Step::Library(asked, _) => vec![library::key_of(*asked)],
             Step::Share(_) => vec![library::key_of(Library::ScriptLoad)],
             Step::Reply(_) => Vec::new(),
-        })
+        });
+        named.chain(self.fate.first_key.get().cloned())
     }
 
     /// One run with little memory and time, beside the rows of a group. `None`: that was not

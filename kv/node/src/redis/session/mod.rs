@@ -12,6 +12,7 @@ mod stages;
 mod subscriber;
 mod transaction;
 mod user;
+mod values;
 
 pub(super) use piped::Slot;
 pub(super) use reads::Reads;
@@ -24,7 +25,7 @@ use super::port::Port;
 use super::pubsub::Announced;
 use super::scripts::{Caller, Task};
 use super::store::{Doubts, Kind, Store, are_spread, is_slotless};
-use super::timeouts::{Place, Timeouts};
+use super::timeouts::Timeouts;
 use super::{all_keys, cluster, info, keys};
 use crate::access;
 use bytes::Bytes;
@@ -39,7 +40,7 @@ use subscriber::Subscriber;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use transaction::{Transaction, Watch};
 use user::Login;
-use world::clock::{Instant, now, timeout, unix_ms};
+use world::clock::{Instant, now, unix_ms};
 use world::net::BoxFuture;
 use world::random::random_u64;
 use world::sync::lock;
@@ -394,38 +395,6 @@ impl Session {
         Begun::Later(phase, Box::pin(command))
     }
 
-    /// A command that changes keys and may return a long value. It cannot be repeated when there is
-    /// memory for the reply, so few of them are under way at once, on all connections together.
-    fn later_with_value(&self, command: impl Future<Output = Reply> + Send + 'static) -> Begun {
-        if self.is_contended() {
-            self.port.pressure.note(world::net::Limited::Value);
-        }
-        let (values, store) = (self.port.values.clone(), self.store());
-        let permit = async move {
-            let allowed = store.allow(Place::Memory)?;
-            let permit = timeout(allowed.left(), values.acquire_owned()).await;
-            // It is never closed.
-            permit.map(Result::ok).map_err(|_| {
-                allowed.ran_out();
-                store.unavailable(
-                    "too many commands that change keys and return values are under way",
-                )
-            })
-        };
-        let command = async move {
-            let (permit, reply) = match permit.await {
-                Ok(permit) => (permit, command.await),
-                Err(refusal) => (None, refusal),
-            };
-            Done {
-                counted: true,
-                permit,
-                ..Done::reply(reply)
-            }
-        };
-        Begun::Later(Phase::Alone, Box::pin(command))
-    }
-
     /// A command on keys.
     fn run(&mut self, op: kv_redis::Op) -> Begun {
         if let Err(why) = access::check_redis(&self.rights, &op) {
@@ -439,8 +408,8 @@ impl Session {
         match op {
             kv_redis::Op::Read(read) => Begun::Read(read),
             kv_redis::Op::Write(write) if write.returns_value() => {
-                let store = self.store();
-                self.later_with_value(async move { keys::write(&store, write).await })
+                let op = kv_client::Op::Redis(kv_redis::Op::Write(write));
+                self.write_with_value(vec![op], keys::only_reply)
             }
             // It may take several entries, and those behind it must not come in between.
             kv_redis::Op::Write(write) if are_spread(write.key_list()) => {

@@ -279,20 +279,19 @@ impl Session {
         if let Err(refusal) = self.port.store.check_slots(&ops) {
             return self.now(refusal);
         }
+        if returns_value {
+            return self.write_with_value(ops, |outcomes| queued.reply(outcomes));
+        }
         let store = self.store_for(&ops);
-        let command = async move {
+        self.later(Phase::Alone, async move {
             if ops.is_empty() {
                 return queued.reply(Vec::new());
             }
-            match store.write(ops).await {
+            match store.transact(ops).await {
                 Ok(outcomes) => queued.reply(outcomes),
                 Err(error) => error,
             }
-        };
-        match returns_value {
-            true => self.later_with_value(command),
-            false => self.later(Phase::Alone, command),
-        }
+        })
     }
 
     pub(super) fn watch(&mut self, keys: &[Bytes]) -> Begun {

@@ -7,7 +7,6 @@ use crate::redis::routing::Plain;
 use kv_client::api::{Op, Outcome};
 use kv_client::{Client, WriteError, slot};
 use kv_redis::{Read, Reply};
-use std::sync::Arc;
 
 impl Store {
     /// The reply, or its bytes if they are above `limit`.
@@ -26,7 +25,7 @@ impl Store {
                 None => batches.note_contention(),
             }
         }
-        let job = Arc::new(Plain(vec![Op::Redis(kv_redis::Op::Read(read.clone()))]));
+        let job = Plain::new(vec![Op::Redis(kv_redis::Op::Read(read.clone()))]);
         let share = |client: Client| async move {
             match batches.submit(job, shards, client.timeout()).await {
                 Ok(mut outcomes) => Ok(outcomes.pop()),

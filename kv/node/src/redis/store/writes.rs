@@ -319,7 +319,7 @@ impl Store {
         ));
         match (route, self.port.kind) {
             (Route::Locks, _) => self
-                .in_a_batch(Arc::new(Plain(ops)), &named, shards)
+                .in_a_batch(Plain::new(ops), &named, shards)
                 .await
                 .map(Ok),
             (_, Kind::Cluster) => {

@@ -1,0 +1,73 @@
+//! Writes that may return a long value. A write cannot be repeated when there is memory for its
+//! reply, so it takes one of the port's few permits first. Without one, it may still run under
+//! locks, and is taken back if its reply turns out long.
+
+use super::{Begun, Done, Phase, Session};
+use crate::redis::port::Port;
+use crate::redis::store::Store;
+use crate::redis::timeouts::Place;
+use kv_client::api::{Op, Outcome};
+use kv_redis::Reply;
+use tokio::sync::OwnedSemaphorePermit;
+use world::clock::{Duration, timeout};
+use world::net::Limited;
+
+/// How long a write of one group waits for a permit before it takes locks, which cost more. Those
+/// who have the permits may be waiting for a lock, or for a group that is down.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+impl Session {
+    pub(super) fn write_with_value(
+        &self,
+        ops: Vec<Op>,
+        reply: impl FnOnce(Vec<Outcome>) -> Reply + Send + 'static,
+    ) -> Begun {
+        let (port, store) = (self.port.clone(), self.store_for(&ops));
+        let command = async move {
+            let (reply, permit) = match carry_out(&port, &store, ops).await {
+                Ok((outcomes, permit)) => (reply(outcomes), permit),
+                Err(error) => (error, None),
+            };
+            Done {
+                counted: true,
+                permit,
+                ..Done::reply(reply)
+            }
+        };
+        Begun::Later(Phase::Alone, Box::pin(command))
+    }
+}
+
+async fn carry_out(
+    port: &Port,
+    store: &Store,
+    ops: Vec<Op>,
+) -> Result<(Vec<Outcome>, Option<OwnedSemaphorePermit>), Reply> {
+    let mut permit = port.values.clone().try_acquire_owned().ok();
+    if permit.is_none() && store.sends_steps() {
+        if !store.spans_groups(&ops).await? {
+            permit = await_permit(port, PATIENCE.min(store.timeout() / 4)).await;
+        }
+        if permit.is_none() {
+            world::mark!("write: it has no memory for a long reply, and tries without");
+            if let Some(outcomes) = Box::pin(store.transact_if_short(&ops)).await? {
+                return Ok((outcomes, None));
+            }
+        }
+    }
+    if permit.is_none() {
+        let allowed = store.allow(Place::Memory)?;
+        permit = Some(await_permit(port, allowed.left()).await.ok_or_else(|| {
+            allowed.ran_out();
+            store.unavailable("too many commands that change keys and return values are under way")
+        })?);
+    }
+    Ok((store.transact(ops).await?, permit))
+}
+
+async fn await_permit(port: &Port, time: Duration) -> Option<OwnedSemaphorePermit> {
+    port.pressure.note(Limited::Value);
+    let permit = timeout(time, port.values.clone().acquire_owned()).await;
+    // The semaphore is never closed.
+    permit.ok()?.ok()
+}
