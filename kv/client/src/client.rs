@@ -17,6 +17,7 @@ mod shards;
 mod sharing;
 mod strides;
 mod transaction;
+mod unlocked;
 mod watch;
 
 pub use across::{Tried, keys_in};

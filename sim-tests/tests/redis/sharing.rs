@@ -2,7 +2,7 @@
 
 use super::*;
 use kv_client::step::{Step, Stepped};
-use kv_client::txn::{Claim, Notice, TxnId};
+use kv_client::txn::{Call, Claim, Notice, TxnId};
 use world::clock::now;
 
 fn far_proxy(_: usize) -> String {
@@ -33,7 +33,7 @@ async fn a_scan_waits_in_the_lines_of_all_locked_keys_at_once() {
     );
     let test = async move {
         let client = at.client();
-        let abort = |id| client.call(shard, kv_client::txn::Call::Tell(id, Notice::Abort));
+        let abort = |id| client.call(shard, Call::Tell(id, Notice::Abort));
         let mut redis = proxy(1).await;
         ask(&mut redis, "mset {k}1 v {k}2 v;dbsize").await;
         let (first, second) = (
@@ -217,6 +217,53 @@ async fn a_script_that_names_no_key_does_not_wait_for_the_keys_of_its_last_calle
         assert_eq!(ask(&mut redis, &other).await, Reply::Integer(2));
         let took = began.elapsed();
         assert!(took < Duration::from_secs(1), "{took:?}");
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+/// Eight transactions lock the key in turns, for 150 ms each.
+#[madsim::test]
+async fn reads_of_a_hot_key_do_not_pass_its_whole_line() {
+    let cluster = groups(2).await;
+    let at = cluster.clone();
+    let test = async move {
+        let ([near, far], mut redis) = (two_keys(&at).await, proxy(1).await);
+        ask(&mut redis, &format!("mset {near} 0 {far} 0")).await;
+        let hold = |ticket: u64| {
+            let (client, key) = (at.client(), Bytes::from(near.clone()));
+            tokio::spawn(async move {
+                let mut claim = Claim::default();
+                claim.keys.insert(key.clone(), false);
+                for ticket in (ticket..).step_by(8) {
+                    let id = loop {
+                        let (keys, locks) = (vec![key.clone()], true);
+                        let wait = Call::Wait {
+                            keys,
+                            ticket,
+                            locks,
+                        };
+                        client.call(0, wait).await.expect("an answer");
+                        let begin = Step::Begin(ticket, claim.clone());
+                        if let Ok(Stepped::Granted(id, _)) = client.step(0, begin.into()).await {
+                            break id;
+                        }
+                    };
+                    sleep(Duration::from_millis(150)).await;
+                    let abort = Call::Tell(id, Notice::Abort);
+                    client.call(0, abort).await.expect("it is ended");
+                }
+            })
+        };
+        let holders = Vec::from_iter((1..=8).map(hold));
+        sleep(Duration::from_secs(2)).await;
+        for read in [format!("get {near}"), format!("mget {near} {far}")] {
+            let began = now();
+            ask(&mut redis, &read).await;
+            let took = began.elapsed();
+            assert!(took < Duration::from_millis(900), "{read}: {took:?}");
+        }
+        holders.iter().for_each(|holder| holder.abort());
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;

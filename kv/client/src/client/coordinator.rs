@@ -33,11 +33,14 @@ const PAUSE: Duration = Duration::from_millis(20);
 const RELEASE: Duration = Duration::from_millis(100);
 /// How long it waits for a shard while it holds a higher one. The wait may be part of a deadlock.
 const OUT_OF_ORDER: Duration = Duration::from_millis(50);
+/// One that has waited for this long sends one step at a time, and so does not risk its locks.
+const LATE: Duration = Duration::from_millis(750);
 
 /// The coordinator of one transaction. If it is dropped, the servers release its locks.
 pub(super) struct Coordinator<'a> {
     client: &'a Client,
     claims: Claims,
+    began: Instant,
     deadline: Instant,
     secret: u64,
     locking: Locking,
@@ -51,6 +54,7 @@ impl<'a> Coordinator<'a> {
     pub(super) fn new(client: &'a Client, claims: Claims, deadline: Instant) -> Self {
         Coordinator {
             client,
+            began: now(),
             deadline,
             secret: world::random::random_u64(),
             locking: Locking::new(claims.keys().copied()),
@@ -134,6 +138,9 @@ impl<'a> Coordinator<'a> {
         let turn = client.await_turn(shard, keys, self.secret, true);
         self.alive(turn).await?;
         self.locking.waited();
+        if self.began.elapsed() > LATE {
+            self.locking.be_careful();
+        }
         Ok(())
     }
 

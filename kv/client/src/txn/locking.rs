@@ -30,7 +30,7 @@ pub struct Locking {
     held: BTreeSet<ShardId>,
     /// The lowest shard that has refused since the last wait.
     refused: Option<ShardId>,
-    /// Locking all at once has failed.
+    /// Locking all at once has failed, or is not worth the risk.
     one_by_one: bool,
 }
 
@@ -89,6 +89,11 @@ impl Locking {
     pub fn refused(&mut self, shard: ShardId) {
         self.refused = Some(self.refused.map_or(shard, |other| other.min(shard)));
         self.one_by_one |= self.id.is_some();
+    }
+
+    /// From now on it asks for one shard at a time.
+    pub fn be_careful(&mut self) {
+        self.one_by_one = true;
     }
 
     /// The wait is over.

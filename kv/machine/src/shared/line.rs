@@ -2,10 +2,13 @@
 //!
 //! The line is in one member's memory, and no result depends on it. It keeps a hot key from
 //! starving anybody: the leader proposes no lock while somebody is ahead of it. Those who only read
-//! or write do not wait for each other.
+//! or write do not wait for each other, and go right after the present locks if that starves
+//! nobody. Whoever has waited keeps that rank when it comes again, for any shard, so a transaction
+//! that has to give up its locks does not pass the line twice.
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,6 +20,8 @@ use world::sync::lock;
 
 /// How long a place is kept for a caller that will come back with another request.
 const KEPT: Duration = Duration::from_millis(50);
+/// How long the rank of a ticket is remembered, and for how many at most.
+const RANKS: (Duration, usize) = (Duration::from_secs(5), 16 << 10);
 
 /// What somebody wants to do with keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +37,17 @@ pub enum Intent {
 /// The shard of a place, and the ticket with which its owner comes back.
 pub type Name = (ShardId, u64);
 
+/// The rank of those who wait only for the present locks.
+const FRONT: u64 = 0;
+
+/// The order of places. Both parts count arrivals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Number {
+    /// The first of its owner that has waited, or else its own. [`FRONT`] is ahead of all.
+    rank: u64,
+    arrival: u64,
+}
+
 #[derive(Debug)]
 struct Waiter {
     name: Name,
@@ -43,19 +59,21 @@ struct Waiter {
 #[derive(Debug, Default)]
 struct State {
     locked: BTreeSet<Bytes>,
-    /// By the numbers of their places, which rise.
-    waiters: BTreeMap<u64, Waiter>,
+    waiters: BTreeMap<Number, Waiter>,
     last: u64,
-    queues: BTreeMap<Bytes, BTreeSet<u64>>,
-    flushes: BTreeSet<(ShardId, u64)>,
+    queues: BTreeMap<Bytes, BTreeSet<Number>>,
+    flushes: BTreeSet<(ShardId, Number)>,
     /// Places whose owners are away, each with its end; and the same in the order of those.
-    kept: BTreeMap<Name, (u64, Instant)>,
+    kept: BTreeMap<Name, (Number, Instant)>,
     ends: VecDeque<(Instant, Name)>,
+    /// By tickets; and those in the order in which they are forgotten.
+    ranks: BTreeMap<u64, u64>,
+    ranked: VecDeque<(Instant, u64)>,
 }
 
 impl State {
     /// The places that nobody is ahead of at a key.
-    fn front(&self, key: &Bytes) -> impl Iterator<Item = u64> {
+    fn front(&self, key: &Bytes) -> impl Iterator<Item = Number> {
         let mut queue = self
             .queues
             .get(key)
@@ -63,27 +81,45 @@ impl State {
             .flatten()
             .copied()
             .peekable();
-        let locks = |place: &u64| self.waiters[place].intent == Intent::Lock;
+        let locks = |place: &Number| self.waiters[place].intent == Intent::Lock;
         let first = queue.next_if(locks);
         first
             .into_iter()
             .chain(queue.take_while(move |place| first.is_none() && !locks(place)))
     }
 
-    fn is_first(&self, place: u64) -> bool {
+    /// Whether the next in line at each key has to wait for a lock anyway. So nobody starves: once
+    /// the keys of the oldest are free, no further one goes ahead of it.
+    fn may_overtake(&self, keys: &[Bytes]) -> bool {
+        let behind = Number {
+            rank: FRONT + 1,
+            arrival: 0,
+        };
+        let next = |key| self.queues.get(key)?.range(behind..).next();
+        let all: BTreeSet<&Number> = keys.iter().filter_map(next).collect();
+        all.into_iter().all(|place| self.meets_a_lock(*place))
+    }
+
+    fn meets_a_lock(&self, place: Number) -> bool {
+        let keys = &self.waiters[&place].keys;
+        keys.iter().any(|key| self.locked.contains(key))
+    }
+
+    fn is_first(&self, place: Number) -> bool {
         let Waiter {
             name, keys, intent, ..
         } = &self.waiters[&place];
-        let mut flushes = self.flushes.range((name.0, 0)..(name.0, place));
+        let mut flushes = self
+            .flushes
+            .range((name.0, Number::default())..(name.0, place));
         (*intent != Intent::Lock || flushes.next().is_none())
             && keys
                 .iter()
                 .all(|key| self.front(key).any(|first| first == place))
     }
 
-    fn is_turn(&self, place: u64) -> bool {
-        let keys = &self.waiters[&place].keys;
-        !keys.iter().any(|key| self.locked.contains(key)) && self.is_first(place)
+    fn is_turn(&self, place: Number) -> bool {
+        !self.meets_a_lock(place) && self.is_first(place)
     }
 
     fn wake(&self, key: &Bytes) {
@@ -93,7 +129,7 @@ impl State {
         }
     }
 
-    fn leave(&mut self, place: u64) {
+    fn leave(&mut self, place: Number) {
         let waiter = self.waiters.remove(&place).expect("a place is left once");
         self.flushes.remove(&(waiter.name.0, place));
         for key in &waiter.keys {
@@ -123,7 +159,7 @@ pub struct Line {
 }
 
 /// A place in the line. To be dropped when its request is answered.
-pub struct Place<'a>(&'a Line, u64);
+pub struct Place<'a>(&'a Line, Number);
 
 impl Line {
     /// Takes in that the state machine has locked keys.
@@ -149,18 +185,29 @@ impl Line {
                 state.give_up(name);
             }
         }
+        while let Some((end, ticket)) = state.ranked.front().copied()
+            && (end <= now || state.ranked.len() > RANKS.1)
+        {
+            state.ranked.pop_front();
+            state.ranks.remove(&ticket);
+        }
         self.keeps.store(!state.kept.is_empty(), Relaxed);
         state
     }
 
-    /// Takes the place that is kept under this name, or else the last one.
+    /// Takes the place that is kept under this name, or else the last one of its rank.
     pub fn join(&self, name: Name, keys: Vec<Bytes>, intent: Intent) -> Place<'_> {
         let mut state = self.present();
         if let Some((place, _)) = state.kept.remove(&name) {
             return Place(self, place);
         }
         state.last += 1;
-        let (place, wake) = (state.last, Arc::default());
+        let arrival = state.last;
+        let rank = match intent == Intent::Use && state.may_overtake(&keys) {
+            true => FRONT,
+            false => state.ranks.get(&name.1).copied().unwrap_or(arrival),
+        };
+        let (place, wake) = (Number { rank, arrival }, Arc::default());
         for key in &keys {
             state.queues.entry(key.clone()).or_default().insert(place);
         }
@@ -223,13 +270,17 @@ impl Place<'_> {
         false
     }
 
-    /// Keeps the place for a moment, for the owner's next request.
+    /// Keeps the place for a moment, for the owner's next request, and its rank for longer.
     pub fn keep(self) {
         let (mut state, end) = (self.0.present(), now() + KEPT);
         let name = state.waiters[&self.1].name;
         state.give_up(name);
         state.kept.insert(name, (self.1, end));
         state.ends.push_back((end, name));
+        if let Entry::Vacant(rank) = state.ranks.entry(name.1) {
+            rank.insert(self.1.rank);
+            state.ranked.push_back((now() + RANKS.0, name.1));
+        }
         self.0.keeps.store(true, Relaxed);
         std::mem::forget(self);
     }
@@ -269,5 +320,34 @@ mod tests {
         assert!(later.is_first());
         drop(later);
         assert!(lock(&line.state).queues.is_empty());
+    }
+
+    #[test]
+    fn a_read_overtakes_only_those_who_wait_for_a_lock_anyway() {
+        let (line, keys) = (Line::default(), ["locked", "free"].map(Bytes::from));
+        line.lock(keys[..1].iter());
+        for (wanted, is_overtaken) in [(&keys[..], true), (&keys[1..], false)] {
+            let locker = line.join((0, 7), wanted.to_vec(), Intent::Lock);
+            let read = line.join((0, 0), keys.to_vec(), Intent::Use);
+            assert_eq!(
+                (read.is_first(), locker.is_first()),
+                (is_overtaken, !is_overtaken)
+            );
+        }
+    }
+
+    #[test]
+    fn whoever_has_waited_comes_back_ahead_of_later_ones_in_any_shard() {
+        let line = Line::default();
+        let join = |name, key: &'static str| line.join(name, vec![key.into()], Intent::Lock);
+        let earlier = join((1, 6), "b");
+        join((0, 7), "a").keep();
+        drop(join((0, 7), "a"));
+        let later = [join((0, 8), "a"), join((1, 8), "b")];
+        let again = [join((0, 7), "a"), join((1, 7), "b")];
+        assert!(again[0].is_first() && !later[0].is_first());
+        assert!(earlier.is_first() && !again[1].is_first());
+        drop(earlier);
+        assert!(again[1].is_first() && !later[1].is_first());
     }
 }

@@ -510,4 +510,40 @@ pub const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/redis::values::transactions_that_only_read"],
     },
+    Mutant {
+        id: "O43",
+        star: false,
+        what: "a transaction that comes again goes to the end of the line",
+        seen: "some pass the line for a hot key twice, and time out",
+        edits: &[edit(
+            "kv-machine::join",
+            "state.ranks.get(&name.1).copied().unwrap_or(arrival)",
+            "arrival",
+        )],
+        tests: &["kv-machine/lib::shared::line::tests::whoever_has_waited"],
+    },
+    Mutant {
+        id: "O44",
+        star: false,
+        what: "a read waits behind all who want to lock its key",
+        seen: "in a long line it loses its place again and again",
+        edits: &[edit(
+            "kv-machine::join",
+            "intent == Intent::Use &&",
+            "false &&",
+        )],
+        tests: &["sim-tests/redis::sharing::reads_of_a_hot_key"],
+    },
+    Mutant {
+        id: "O45",
+        star: false,
+        what: "a read overtakes a transaction whose keys are free",
+        seen: "reads of several keys starve a transaction",
+        edits: &[edit(
+            "kv-machine::may_overtake",
+            "self.meets_a_lock(*place)",
+            "self.meets_a_lock(*place) || true",
+        )],
+        tests: &["kv-machine/lib::shared::line::tests::a_read_overtakes"],
+    },
 ];

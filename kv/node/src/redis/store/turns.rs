@@ -20,6 +20,7 @@ impl Turns {
         client: Client,
         shard: ShardId,
         keys: Vec<Bytes>,
+        ticket: u64,
     ) -> Result<(), ReadError> {
         let deadline = now() + client.timeout();
         loop {
@@ -28,7 +29,7 @@ impl Turns {
                 let (own, client, keys) = (self.clone(), client.with_timeout(left), keys.clone());
                 let (turn, receiver) = watch::channel(false);
                 spawn(async move {
-                    let waited = client.await_keys(shard, keys.clone()).await;
+                    let waited = client.await_keys(shard, keys.clone(), ticket).await;
                     lock(&own.0).remove(&keys);
                     // Any other answer than a lack of time shows again in the next try.
                     let _ = turn.send(!matches!(waited, Err(ReadError::Unavailable(_))));

@@ -14,6 +14,7 @@ use kv_thresholds::Threshold;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use world::clock::now;
+use world::random::random_u64;
 
 /// The outcomes of a write, or its error.
 pub(in crate::redis) type Outcomes = Result<Vec<Outcome>, Reply>;
@@ -27,6 +28,8 @@ pub(super) struct Writes {
     pub(super) shards: u32,
     /// Counts them among the port's pipelines that go back and forth between groups.
     spread: Option<Arc<()>>,
+    /// Gives them their rank in the lines for locked keys, once they have met one.
+    ticket: Option<u64>,
 }
 
 /// Why the first write without a result has none, and its error if no other route is left.
@@ -51,6 +54,7 @@ impl Store {
             done,
             shards,
             spread: None,
+            ticket: None,
         };
         if writes.rest.len() > Threshold::FewRuns.get()
             && self.sends_steps()
@@ -111,7 +115,8 @@ impl Store {
             Next::Take(next) => return Some(next),
             Next::AfterTurn(shard) => {
                 let keys = keys_in(ops, shard, writes.shards);
-                let turn = |client| self.port.turns.wait(client, shard, keys);
+                let ticket = *writes.ticket.get_or_insert_with(random_u64);
+                let turn = |client| self.port.turns.wait(client, shard, keys, ticket);
                 match self.any_group().carry(shard, turn).await {
                     Ok(()) => return Some(taken),
                     Err(refusal) => refusal,
