@@ -177,9 +177,17 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
         }
     }
 
+    /// Attempts whose callers have all given up may be lost, and take long to fail. They do not keep
+    /// the next write out: its gap has them sent again.
+    fn has_room(&self) -> bool {
+        let unanswered = self.writes.len();
+        unanswered < self.window || (unanswered < WINDOW as usize && self.is_idle())
+    }
+
     /// Waiting writes, as many as the window allows.
     fn send_new(&mut self, session: u64, out: &mut Vec<Sending<P>>) {
-        while self.writes.len() < self.window
+        while !self.waiting.is_empty()
+            && self.has_room()
             && let Some((ops, handle)) = self.waiting.pop_front()
         {
             let bytes = ops.bytes();

@@ -179,6 +179,19 @@ fn after_a_gap_few_writes_are_in_flight_and_each_success_allows_one_more() {
 }
 
 #[test]
+fn a_small_window_of_writes_that_nobody_waits_for_lets_one_more_pass() {
+    let (mut stream, callers, out) = sent(8);
+    stream.answer(out[1].attempt, Answer::Refused(Refusal::Gap(0)));
+    assert_eq!(sends(&mut stream).len(), 8);
+    stream.submit(put(9), Caller::new());
+    stream.submit(put(10), Caller::new());
+    assert_eq!(stream.step(), Step::Idle);
+
+    callers.iter().for_each(Caller::gives_up);
+    assert_eq!(numbers(&sends(&mut stream)), [9]);
+}
+
+#[test]
 fn the_first_gaps_are_repaired_at_once_and_later_ones_after_a_pause() {
     let (mut stream, _callers, mut out) = sent(2);
     for _ in 0..3 {

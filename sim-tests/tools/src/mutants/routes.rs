@@ -529,7 +529,7 @@ pub const MUTANTS: &[Mutant] = &[
         seen: "in a long line it loses its place again and again",
         edits: &[edit(
             "kv-machine::join",
-            "intent == Intent::Use &&",
+            "intent != Intent::Lock &&",
             "false &&",
         )],
         tests: &["sim-tests/redis::sharing::reads_of_a_hot_key"],
@@ -545,5 +545,13 @@ pub const MUTANTS: &[Mutant] = &[
             "self.meets_a_lock(*place) || true",
         )],
         tests: &["kv-machine/lib::shared::line::tests::a_read_overtakes"],
+    },
+    Mutant {
+        id: "O46",
+        star: false,
+        what: "lost writes that nobody waits for fill the window after a gap",
+        seen: "a client cannot write for 8 s after a partition has healed",
+        edits: &[edit("kv-client::has_room", "self.is_idle()", "false")],
+        tests: &["kv-client/stream::a_small_window"],
     },
 ];
