@@ -203,7 +203,7 @@ impl Line {
         }
         state.last += 1;
         let arrival = state.last;
-        let rank = match intent == Intent::Use && state.may_overtake(&keys) {
+        let rank = match intent != Intent::Lock && state.may_overtake(&keys) {
             true => FRONT,
             false => state.ranks.get(&name.1).copied().unwrap_or(arrival),
         };
@@ -334,6 +334,15 @@ mod tests {
                 (is_overtaken, !is_overtaken)
             );
         }
+    }
+
+    #[test]
+    fn a_flush_waits_only_for_the_present_locks() {
+        let (line, keys) = (Line::default(), vec![Bytes::from("k")]);
+        line.lock(keys.iter());
+        let locker = line.join((0, 7), keys.clone(), Intent::Lock);
+        let flush = line.join((0, 0), keys, Intent::Flush);
+        assert!(flush.is_first() && !locker.is_first());
     }
 
     #[test]
