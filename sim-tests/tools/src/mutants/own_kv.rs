@@ -78,9 +78,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the client has more unanswered writes than the server keeps replies",
         seen: "at most 256 writes are unanswered",
         edits: &[edit(
-            "kv-client::send_new",
-            "self.writes.len() < self.window",
-            "self.writes.len() < self.window + 9",
+            "kv-client::has_room",
+            "unanswered < self.window",
+            "unanswered < self.window + 9",
         )],
         tests: &["kv-client/stream::at_most_a_window"],
     },
