@@ -38,7 +38,7 @@ pub type Job<T> = Arc<dyn Fn(&mut Scratch<'static>) -> T + Send + Sync>;
 /// What has come of a job on one look at its keys.
 pub(super) enum Computed<T> {
     /// Its result, and the copy with its changes.
-    Done(T, Scratch<'static>),
+    Done(T, Box<Scratch<'static>>),
     /// It needs these keys too.
     Lacks(BTreeSet<Bytes>),
     /// A key has changed since the look.
@@ -92,7 +92,7 @@ impl Client {
                 Some(Lack::Pages(pages)) => (None, pages),
                 Some(Lack::Work) if heavy.is_none() => (None, Vec::new()),
                 Some(Lack::Work) => return Err(ReadError::Invalid(TOO_MUCH.into())),
-                None => return Ok(Computed::Done(result, scratch)),
+                None => return Ok(Computed::Done(result, scratch.into())),
             };
             let expected = fetched + 1024 * scratch.count_lacking_pages();
             if heavy.is_none() && (scratch.work == 0 || expected > Threshold::HeavyBytes.get()) {
@@ -209,7 +209,7 @@ impl Client {
                 {
                     Ok(Computed::Done(result, scratch)) => {
                         home = coordinator.home();
-                        if coordinator.commit(scratch).await? {
+                        if coordinator.commit(*scratch).await? {
                             return Ok(result);
                         }
                     }
