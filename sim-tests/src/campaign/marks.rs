@@ -448,6 +448,7 @@ pub const RARE: &[&str] = &[
     "txn: locks or records are read from their rows",
     "txn: the shards of a step have parted",
     "write: a pipeline becomes a transaction",
+    "write: it has no memory for a long reply, and tries without",
     "write: refused, a disk is nearly full",
 ];
 

@@ -321,7 +321,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "the runs of a pipeline go to their groups at once",
         seen: "a worker finds the id of a job before the job",
-        edits: &[edit("kv-node::write_each", "let (done, rest) = (", "if let [_, _] = writes[..] {\n let each = writes.into_iter().map(|one| -> world::Boxed<'_, Outcomes> { Box::pin(async move { let mut own = Writes { rest: [one].into(), done: Vec::new(), shards, spread: None }; let home = self.work_of(&own.rest[0].0, shards).map_or(0, |of| of.0); self.write_first(Route::Alone, home, &mut own).await; own.done.pop().unwrap_or(Ok(Vec::new())) }) });\n return futures_util::future::join_all(each).await;\n }\n let (done, rest) = (")],
+        edits: &[edit("kv-node::write_each", "let (done, rest) = (", "if let [_, _] = writes[..] {\n let each = writes.into_iter().map(|one| -> world::Boxed<'_, Outcomes> { Box::pin(async move { let mut own = Writes { rest: [one].into(), done: Vec::new(), shards, spread: None, ticket: None }; let home = self.work_of(&own.rest[0].0, shards).map_or(0, |of| of.0); self.write_first(Route::Alone, home, &mut own).await; own.done.pop().unwrap_or(Ok(Vec::new())) }) });\n return futures_util::future::join_all(each).await;\n }\n let (done, rest) = (")],
         tests: &["sim-tests/redis::runs::a_write_waits"],
     },
     Mutant {
@@ -341,7 +341,7 @@ edits: &[edit("kv-machine::step", "Some(seq) => self.sessions.store_reply(", "So
             Some(seq) => self.sessions.store_reply(")], tests: &["kv-machine/shards::runs::a_run_stops"] },
 Mutant { id: "T30", star: false, what: "the other shards of a run are judged before its session", seen: "a retry hears that they have parted, and runs again",
 edits: &[edit("kv-machine::step", "let at_home = self.shards.time_in(home, at);", "let at_home = self.shards.time_in(home, at);
-        if claims(step.ops(), self.shards.total()).keys().any(|at| self.shards.refusal(*at).is_some()) {
+        if kv_client::txn::claims(step.ops(), self.shards.total()).keys().any(|at| self.shards.refusal(*at).is_some()) {
             return Ok(Response::Stepped(Stepped::Ran(Vec::new(), Some(Obstacle::Split))).into());
         }")], tests: &["kv-machine/shards::runs::a_run_stops"] },
 Mutant { id: "T31", star: false, what: "the results of a shared step are handed out in another order", seen: "a connection gets the replies of another",
