@@ -5,7 +5,7 @@ use super::sharing::lock;
 use super::*;
 use world::clock::now;
 
-/// As redis-py sends a pipeline, and as Celery's clients ask for a queue's length when they connect.
+/// As redis-py sends a pipeline, and Celery's clients ask for a queue's length when they connect.
 #[madsim::test]
 async fn transactions_that_only_read_two_groups_cost_no_entry() {
     on(2, |cluster| async move {

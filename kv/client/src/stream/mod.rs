@@ -177,8 +177,8 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
         }
     }
 
-    /// Attempts whose callers have all given up may be lost, and take long to fail. They do not keep
-    /// the next write out: its gap has them sent again.
+    /// Attempts whose callers have all given up may be lost, and take long to fail. They do not
+    /// keep the next write out: its gap has them sent again.
     fn has_room(&self) -> bool {
         let unanswered = self.writes.len();
         unanswered < self.window || (unanswered < WINDOW as usize && self.is_idle())

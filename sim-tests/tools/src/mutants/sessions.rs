@@ -24,7 +24,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
                 "Query::Leaving { ref shards, num: session, to: (seq, 0) } => {
                 let shard = shards[0];
                 let mut key = match self.shards.get(shard) {
-                    Some(here) => crate::keys::sessions(shard, here.incarnation),
+                    Some(here) => crate::formats::keys::sessions(shard, here.incarnation),
                     None => return Ok(Answer::Response(Response::Busy)),
                 };
                 key.push(b'R');
