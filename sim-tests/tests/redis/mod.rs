@@ -49,7 +49,7 @@ async fn groups(groups: u64) -> KvCluster {
 async fn at_level(level: u32, joined: usize) -> KvCluster {
     let options = KvOptions {
         groups: 2,
-        adjust: Arc::new(move |replica| replica.level = replica.level.min(level)),
+        adjust: Arc::new(move |replica| replica.level = level),
         ..KvOptions::default()
     };
     let cluster = KvCluster::with_groups(options, &[1, 2][..joined]).await;
