@@ -7,8 +7,8 @@
 use crate::feed::{self, Errand, Told};
 use crate::limits::bounded;
 pub use crate::op::{
-    MAX_BATCH, MAX_BATCH_BYTES, MAX_FOUND_BYTES, MAX_KEY, MAX_VALUE, Op, Outcome, check_key,
-    check_read, check_write,
+    MAX_BATCH, MAX_BATCH_BYTES, MAX_FOUND_BYTES, MAX_KEY, MAX_LARGE_BYTES, MAX_LARGE_KEYS,
+    MAX_STRING, MAX_VALUE, Op, Outcome, check_key, check_read, check_write,
 };
 use crate::step::{Step, Stepped};
 use crate::txn::Call;

@@ -11,6 +11,7 @@ mod keys;
 mod lifetime;
 mod looks;
 mod moments;
+mod patience;
 mod read;
 mod reader;
 mod shards;
@@ -26,6 +27,7 @@ pub use compute::Job;
 pub use fanout::Fanout;
 pub use keys::Keys;
 pub use lifetime::PutOptions;
+pub use patience::LONG_RUN;
 pub use reader::Reader;
 pub use shards::ShardSize;
 pub use transaction::Transaction;
@@ -33,7 +35,9 @@ pub use watch::{Cursor, Watch, Watched};
 
 use crate::answer::RouteError;
 use crate::api::{Op, Outcome};
+use crate::capacity::{Capacity, Size};
 use crate::error::{BuildError, ReadError, WriteError};
+use crate::execute::is_heavy;
 use crate::local::LocalServer;
 use crate::router::Router;
 use crate::step::{Lane, Step, Stepped};
@@ -63,9 +67,17 @@ pub struct ClientBuilder {
     hello: fn() -> Hello,
     credentials: Credentials,
     limits: Limits,
+    capacity: Capacity,
 }
 
 impl ClientBuilder {
+    /// For Holdfast's own servers: the limits of a transaction.
+    #[doc(hidden)]
+    pub fn capacity(mut self, capacity: Capacity) -> ClientBuilder {
+        self.capacity = capacity;
+        self
+    }
+
     /// For Holdfast's own programs, for which servers keep places when clients have taken all.
     #[doc(hidden)]
     pub fn hello(mut self, hello: fn() -> Hello) -> ClientBuilder {
@@ -143,7 +155,7 @@ impl ClientBuilder {
             self.timeout,
             self.hello,
             self.credentials,
-            self.limits,
+            (self.limits, self.capacity),
             local,
         ))
     }
@@ -189,7 +201,10 @@ struct Inner {
     /// Bytes of long values that transactions may have fetched together.
     values: Arc<Semaphore>,
     /// Computations that may be heavy at a time.
-    heavy: Semaphore,
+    heavy: Arc<Semaphore>,
+    /// Keys that large transactions may have together.
+    keys: Arc<Semaphore>,
+    capacity: Capacity,
     threads: Arc<Semaphore>,
     watches: Arc<Semaphore>,
 }
@@ -200,7 +215,7 @@ impl Client {
         timeout: Duration,
         hello: fn() -> Hello,
         credentials: Credentials,
-        limits: Limits,
+        (limits, capacity): (Limits, Capacity),
         local: Option<Weak<dyn LocalServer>>,
     ) -> Client {
         let shown = credentials.clone();
@@ -216,7 +231,9 @@ impl Client {
                 steps: Writers::new(router.clone()),
                 values: Arc::new(Semaphore::new(api::MAX_FOUND_BYTES)),
                 threads: Semaphore::new(compute::THREADS).into(),
-                heavy: Semaphore::new(compute::HEAVY_AT_ONCE),
+                heavy: Semaphore::new(compute::HEAVY_AT_ONCE).into(),
+                keys: Semaphore::new(capacity.keys).into(),
+                capacity,
                 watches: Arc::new(Semaphore::new(watch::MAX_WATCHES)),
                 router,
                 controllers,
@@ -235,6 +252,7 @@ impl Client {
             hello: Hello::client,
             credentials: Credentials::default(),
             limits: Limits::default(),
+            capacity: Capacity::FULL,
         }
     }
 
@@ -268,7 +286,7 @@ impl Client {
             self.timeout,
             Hello::client,
             self.inner.credentials.clone(),
-            Limits::default(),
+            (Limits::default(), self.inner.capacity),
             None,
         )
     }
@@ -328,7 +346,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`WriteError`]. [`WriteError::Invalid`] also when the value would become longer than
-    /// [`MAX_VALUE`](api::MAX_VALUE).
+    /// [`MAX_STRING`](api::MAX_STRING).
     pub async fn append(&self, key: &[u8], value: &[u8]) -> Result<u64, WriteError> {
         limits::value(value).map_err(WriteError::Invalid)?;
         let op = Op::Append {
@@ -405,7 +423,7 @@ impl Client {
     /// See [`WriteError`]. [`WriteError::Invalid`] also when the keys are on different shards below
     /// feature level 3; keys with a common `{tag}` never are.
     pub async fn batch(&self, ops: Vec<Op>) -> Result<Vec<Outcome>, WriteError> {
-        api::check_write(&ops).map_err(WriteError::Invalid)?;
+        limits::large_write(&ops, self.capacity()).map_err(WriteError::Invalid)?;
         if ops.is_empty() {
             return Ok(Vec::new());
         }
@@ -432,13 +450,15 @@ impl Client {
         let config = self.config().await?;
         let shards = config.shards.len() as u32;
         let (shard, is_alone) = limits::home(&ops, shards).map_err(WriteError::Invalid)?;
-        if !is_alone {
+        if !is_alone || Size::of(&ops) == Size::Large {
             return Box::pin(self.until(deadline).write_across(ops)).await;
         }
-        let writers = &self.inner.writers;
-        writers
-            .write(shard, ops.into(), deadline, self.timeout)
-            .await
+        let (writers, ops) = (&self.inner.writers, Arc::new(ops));
+        let outcomes = (writers.write(shard, ops.clone(), deadline, self.timeout)).await?;
+        match is_heavy(&outcomes) {
+            true => Box::pin(self.until(deadline).write_across(Arc::unwrap_or_clone(ops))).await,
+            false => Ok(outcomes),
+        }
     }
 
     /// For Holdfast's own servers: carries out a step whose home is `shard`, exactly once.

@@ -13,6 +13,14 @@ pub const MAX_ACTUAL: usize = 4 << 10;
 /// then does it, beside the group.
 pub const HEAVY: &str = "the command is too much work for one log entry or one read";
 
+/// The beginning of the reason for which a member does not send a value above [`MAX_VALUE`].
+pub const LONG_VALUE: &str = "the value is too long for one answer";
+
+/// That reason, for a client that does not fetch such a value in parts.
+pub fn long_value(len: u64) -> String {
+    format!("{LONG_VALUE}: it has {len} bytes, and this client or call reads up to {MAX_VALUE}")
+}
+
 /// Whether a write has had no effect, and is left to a coordinator.
 pub fn is_heavy(outcomes: &[Outcome]) -> bool {
     outcomes
@@ -28,6 +36,14 @@ pub trait Atomic: KeyspaceMut {
     /// The limit that an error names, unless it is fatal.
     fn limit(error: Self::Error) -> Result<String, Self::Fatal>;
 
+    /// Most bytes of the replies of one write.
+    fn most_replied(&self) -> usize {
+        MAX_BATCH_BYTES
+    }
+
+    /// An operation is about to be executed.
+    fn begins(&mut self, _op: &kv_redis::Op) {}
+
     /// Whether a key is as it was when it had this version, which may be that of an absent key.
     fn is_unchanged(&mut self, key: &Bytes, version: Option<u64>) -> Result<bool, Self::Error>;
 }
@@ -37,16 +53,16 @@ pub trait Atomic: KeyspaceMut {
 /// discards the changes.
 pub fn all<K: Atomic>(changes: &mut K, ops: &[Op]) -> Result<Vec<Outcome>, K::Fatal> {
     let mut outcomes = Vec::with_capacity(ops.len());
-    let mut replied = 0;
+    let (mut replied, most) = (0, changes.most_replied());
     for op in ops {
         let outcome = run(changes, op).or_else(|error| K::limit(error).map(Outcome::TooLarge))?;
         if let Outcome::Reply(reply) = &outcome {
             replied += reply.size();
         }
-        let outcome = match replied {
-            0..=MAX_BATCH_BYTES => outcome,
-            _ => Outcome::TooLarge(format!(
-                "the replies of one write have more than {MAX_BATCH_BYTES} bytes together{}",
+        let outcome = match replied <= most {
+            true => outcome,
+            false => Outcome::TooLarge(format!(
+                "the replies of one write have more than {most} bytes together{}",
                 kv_redis::size_seen(replied, changes.level())
             )),
         };
@@ -74,12 +90,12 @@ pub fn failed(count: usize, at: usize, outcome: Outcome) -> Vec<Outcome> {
     outcomes
 }
 
-/// The limit of a value. The error names it.
-pub fn check_length(len: usize) -> Result<(), String> {
-    match len {
-        0..=MAX_VALUE => Ok(()),
-        _ => Err(format!(
-            "the value would have {len} bytes: the limit is {MAX_VALUE}"
+/// Judges the length of a value. The error names the limit.
+pub fn check_length(len: usize, limit: usize) -> Result<(), String> {
+    match len <= limit {
+        true => Ok(()),
+        false => Err(format!(
+            "the value would have {len} bytes: the limit is {limit}"
         )),
     }
 }
@@ -100,7 +116,10 @@ fn run<K: Atomic>(changes: &mut K, op: &Op) -> Result<Outcome, K::Error> {
             expected,
             value,
         } => compare_and_set(changes, key, expected.as_ref(), value.as_ref())?,
-        Op::Redis(op) => Outcome::Reply(op.execute(changes)?),
+        Op::Redis(op) => {
+            changes.begins(op);
+            Outcome::Reply(op.execute(changes)?)
+        }
         Op::Expect { key, version } if changes.is_unchanged(key, *version)? => Outcome::Unchanged,
         Op::Expect { .. } => Outcome::Changed,
     })
@@ -122,7 +141,7 @@ fn put<K: Atomic>(changes: &mut K, key: &Bytes, value: &Bytes) -> Result<Outcome
 fn append<K: Atomic>(changes: &mut K, key: &Bytes, value: &Bytes) -> Result<Outcome, K::Error> {
     let len = changes.stat(key)?.map_or(0, |stat| stat.len) + value.len();
     // APPEND replies with an error and lets the rest of its write go on. Append fails the write.
-    if let Err(reason) = check_length(len) {
+    if let Err(reason) = check_length(len, changes.longest()) {
         return Ok(Outcome::TooLarge(reason));
     }
     Write::Append(key.clone(), value.clone()).execute(changes)?;

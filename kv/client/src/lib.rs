@@ -88,9 +88,13 @@
 //! | | |
 //! |---|---|
 //! | length of a key | [64 KiB](api::MAX_KEY) |
-//! | length of a value, after appends too | [8 MiB](api::MAX_VALUE) |
-//! | operations in a batch or a [transaction](Client::transaction) | [1024](api::MAX_BATCH) |
-//! | keys and values of a batch together | [8 MiB + 64 KiB](api::MAX_BATCH_BYTES) |
+//! | length of a value, after appends too | [128 MiB](api::MAX_STRING) |
+//! | keys of a batch or a [transaction](Client::transaction) | [1 048 576](api::MAX_LARGE_KEYS) |
+//! | their keys and values together | [320 MiB](api::MAX_LARGE_BYTES) |
+//!
+//! One log entry takes a value of [8 MiB](api::MAX_VALUE), [1024](api::MAX_BATCH) operations and
+//! [8 MiB + 64 KiB](api::MAX_BATCH_BYTES) in all. Below feature level 4 those are the limits. A
+//! larger write locks its keys and takes many entries. Its timeout applies to each of them.
 //!
 //! Keys with a common `{tag}` are on the same shard, as in Redis Cluster: a batch of
 //! `{user7}:name` and `{user7}:mail` costs one log entry, and takes no locks. See [`slot`].
@@ -124,6 +128,8 @@
 #[doc(hidden)]
 pub mod answer;
 pub mod api;
+#[doc(hidden)]
+pub mod capacity;
 mod client;
 mod driver;
 mod error;
@@ -162,7 +168,7 @@ pub use client::{
     ShardSize, TimeToLive, Transaction, Watch, Watched,
 };
 #[doc(hidden)]
-pub use client::{Fanout, Job, Reader, Tried, keys_in};
+pub use client::{Fanout, Job, LONG_RUN, Reader, Tried, keys_in};
 pub use error::{BuildError, ReadError, WatchError, WriteError};
 #[doc(inline)]
 pub use feed::{Event, TransactionId};

@@ -1,7 +1,8 @@
 //! Checks requests before they are sent. The servers check the same limits. Each error text names
 //! the limit. [`bounded`] stops the decoding of a batch that is far too long.
 
-use crate::op::{MAX_BATCH, MAX_VALUE, Op};
+use crate::capacity::{Capacity, Size};
+use crate::op::{MAX_BATCH, MAX_STRING, Op, check_key, check_write};
 use crate::slot;
 use ctrler_client::config::ShardId;
 use serde::de::{SeqAccess, Visitor};
@@ -15,10 +16,39 @@ pub fn size(ops: &[Op]) -> usize {
 
 /// Checks the length of a value.
 pub fn value(value: &[u8]) -> Result<(), String> {
+    value_within(value, MAX_STRING)
+}
+
+/// The same against a limit.
+pub fn value_within(value: &[u8], limit: usize) -> Result<(), String> {
     match value.len() {
-        0..=MAX_VALUE => Ok(()),
-        len => Err(format!("a value of {len} bytes: the limit is {MAX_VALUE}")),
+        len if len <= limit => Ok(()),
+        len => Err(format!("a value of {len} bytes: the limit is {limit}")),
     }
+}
+
+/// The limits of a write that may take many log entries.
+pub fn large_write(ops: &[Op], capacity: Capacity) -> Result<(), String> {
+    if Size::of(ops) < Size::Large {
+        return check_write(ops);
+    } else if ops.len() > 2 * capacity.keys {
+        let (len, limit) = (ops.len(), 2 * capacity.keys);
+        return Err(format!(
+            "{len} operations in one batch: the limit is {limit}"
+        ));
+    }
+    for op in ops {
+        match op {
+            Op::Redis(kv_redis::Op::Read(kv_redis::Read::Sizes)) => check_write(ops)?,
+            Op::Put { value: own, .. } | Op::Append { value: own, .. } => value(own)?,
+            _ if op.is_flush() => check_write(ops)?,
+            _ => {}
+        }
+        op.key_list()
+            .into_iter()
+            .try_for_each(|key| check_key(key))?;
+    }
+    capacity.check_bytes(size(ops))
 }
 
 /// The lowest shard of a batch, and whether it is the only one. An error when it has no key.

@@ -5,11 +5,17 @@ use serde::{Deserialize, Serialize};
 
 /// Longest key, in bytes: 64 KiB.
 pub const MAX_KEY: usize = 64 << 10;
-/// Longest value, in bytes: 8 MiB. An append that would exceed it fails.
+/// Longest value in one log entry, in bytes: 8 MiB. Below feature level 4 no value is longer.
 pub const MAX_VALUE: usize = kv_redis::MAX_VALUE;
-/// Most operations in one batch.
+/// Longest value, in bytes: 128 MiB. An append that would exceed it fails.
+pub const MAX_STRING: usize = kv_redis::MAX_STRING;
+/// Most keys of a write that takes many log entries.
+pub const MAX_LARGE_KEYS: usize = 1 << 20;
+/// Most bytes of its keys and values.
+pub const MAX_LARGE_BYTES: usize = 320 << 20;
+/// Most operations of a batch in one log entry.
 pub const MAX_BATCH: usize = 1024;
-/// Most bytes of keys and values in one batch, the expected values of comparisons included.
+/// Most bytes of keys and values in such a batch, the expected values of comparisons included.
 pub const MAX_BATCH_BYTES: usize = MAX_VALUE + MAX_KEY;
 /// Most bytes of current values that one write replaces, deletes or compares, because every member
 /// reads them while it applies the write. Of a long value that is appended to, only the last piece
@@ -131,7 +137,7 @@ impl Op {
     }
 
     /// The longest value it brings, bytes.
-    fn longest(&self) -> usize {
+    pub(crate) fn longest(&self) -> usize {
         match self {
             Op::Put { value, .. } | Op::Append { value, .. } => value.len(),
             Op::CompareAndSet {

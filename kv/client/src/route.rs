@@ -20,6 +20,8 @@ pub enum Route {
     Leader,
     /// Under locks, in one transaction with others that want the same keys.
     Locks,
+    /// Under locks of its own, in as many entries as it needs, and beside the server's other work.
+    Staged,
     /// As one write for each shard, and so not atomically.
     Parts,
 }
@@ -59,6 +61,8 @@ pub struct Work {
     pub span: Span,
     /// Level 2 has no form of it.
     pub needs_steps: bool,
+    /// It is too large for one entry, or others would wait too long for that.
+    pub is_large: bool,
 }
 
 /// What its sender knows.
@@ -119,6 +123,7 @@ pub enum Next {
 pub fn route(work: Work, view: View) -> Route {
     let is_older = view.level < 3 && (!view.has_sessions || !work.needs_steps);
     match (work.kind, work.span) {
+        _ if work.is_large && view.level >= 3 => Route::Staged,
         (Kind::Program, _) | (_, Span::Groups) => Route::Locks,
         (Kind::Script, _) if view.level < 4 => Route::Locks,
         (Kind::Script, _) => Route::Leader,
@@ -130,7 +135,7 @@ pub fn route(work: Work, view: View) -> Route {
 
 /// What follows the stop of a route. It is the work's `stops`-th for a lock or a change.
 pub fn next(tried: Route, stop: Stop, stops: usize, work: Work, view: View) -> Next {
-    use Route::{Alone, Leader, Locks, Older, Parts, Shared};
+    use Route::{Alone, Leader, Locks, Older, Parts, Shared, Staged};
     let is_patient = stops < Threshold::WriteTries.get();
     match (tried, stop) {
         (Shared | Leader, Stop::Unreached) => Next::Take(tried),
@@ -144,12 +149,13 @@ pub fn next(tried: Route, stop: Stop, stops: usize, work: Work, view: View) -> N
         (Leader, _) => Next::Take(Locks),
         (Alone, Stop::TooNew) if work.span == Span::Shard => Next::Take(Older),
         (Alone | Older, Stop::Locked(_) | Stop::Split | Stop::Heavy) => Next::Take(Locks),
-        (Alone | Locks, Stop::TooNew | Stop::Limit)
+        (Staged, Stop::TooNew) => Next::Take(Alone),
+        (Alone | Locks | Staged, Stop::TooNew | Stop::Limit)
             if work.kind == Kind::Delete && view.has_sessions =>
         {
             Next::Take(Parts)
         }
-        (Alone | Older | Locks | Parts, _) => Next::Refuse,
+        (Alone | Older | Locks | Staged | Parts, _) => Next::Refuse,
     }
 }
 

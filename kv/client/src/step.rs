@@ -9,8 +9,9 @@ pub use crate::obstacle::Obstacle;
 use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, check_write};
 use crate::question::{Answered, Stock};
 use crate::txn::effects::Effects;
-use crate::txn::{Claim, Claims, Look, Parts, Presence, TxnId};
-use crate::txn::{check_claims, check_keys, check_parts};
+use crate::txn::slices::Slice;
+use crate::txn::{Claim, Claims, Look, Part, Parts, Presence, TxnId};
+use crate::txn::{check_claims, check_keys, check_parts, check_recorded};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
@@ -66,6 +67,19 @@ pub enum Step {
     },
     /// Like Yield, for another shard than the home. Level 4.
     YieldIn(ShardId),
+    /// Locks further keys of its own shard. All that the transaction holds there count as locked
+    /// now, so earlier looks are void. Level 4.
+    LockMore(TxnId, Claim),
+    /// Keeps changes of locked keys in its own shard, where nobody sees them. They take effect if
+    /// the transaction commits. Level 4.
+    Stage {
+        /// The transaction.
+        id: TxnId,
+        /// The changes that follow those staged before.
+        slice: Slice,
+        /// See [`Step::CommitAll`].
+        adds: bool,
+    },
 }
 
 /// What one connection, or one batch of scripts, has in a [`Step::Shared`].
@@ -168,10 +182,11 @@ impl Step {
             | Step::Run(_)
             | Step::Begin(..)
             | Step::Lock(..)
-            | Step::Commit(..)
             | Step::Yield
             | Step::Widen(..) => 3,
+            Step::Commit(..) => self.parts().map(Part::level).fold(3, u32::max),
             Step::Shared(_) | Step::LockAll(..) | Step::CommitAll { .. } | Step::YieldIn(_) => 4,
+            Step::LockMore(..) | Step::Stage { .. } => 4,
         }
     }
 
@@ -201,9 +216,10 @@ impl Step {
     /// What it asks to lock.
     pub fn claims(&self) -> impl Iterator<Item = &Claim> {
         let (one, all) = match self {
-            Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
-                (Some(claim), None)
-            }
+            Step::Begin(_, claim)
+            | Step::Lock(_, claim)
+            | Step::Widen(_, claim)
+            | Step::LockMore(_, claim) => (Some(claim), None),
             Step::LockAll(_, claims) => (None, Some(claims)),
             _ => (None, None),
         };
@@ -221,12 +237,21 @@ impl Step {
         own.into_iter().chain(effects.map(|effects| &effects.parts))
     }
 
+    /// All changes that it commits or stages.
+    pub fn parts(&self) -> impl Iterator<Item = &Part> {
+        let staged = match self {
+            Step::Stage { slice, .. } => Some(&slice.part),
+            _ => None,
+        };
+        let committed = self.commits().flat_map(Parts::values);
+        committed.map(|part| &**part).chain(staged)
+    }
+
     /// Bytes of its keys and values.
     pub fn bytes(&self) -> usize {
         let claimed = self.claims().flat_map(|claim| claim.keys.keys());
-        let parts = self.commits().flat_map(Parts::values);
         (claimed.map(Bytes::len))
-            .chain(parts.map(|part| part.bytes()))
+            .chain(self.parts().map(Part::bytes))
             .chain(self.ops().map(Op::bytes))
             .sum()
     }
@@ -235,13 +260,12 @@ impl Step {
     pub fn stores(&self) -> bool {
         self.ops().any(Op::stores)
             || self.claims().any(|claim| claim.stores.is_some())
-            || (self.commits().flat_map(Parts::values)).any(|part| part.stores())
+            || self.parts().any(Part::stores)
     }
 
     /// Whether it is a step of a transaction that needs the time of day.
     pub fn is_dated(&self) -> bool {
-        self.claims().any(|claim| claim.dated)
-            || (self.commits().flat_map(Parts::values)).any(|part| part.is_dated())
+        self.claims().any(|claim| claim.dated) || self.parts().any(Part::is_dated)
     }
 
     /// The limits of a step, whatever the state is. Every member looks when it applies one.
@@ -254,14 +278,19 @@ impl Step {
             Step::Shared(shares) => {
                 let effects = || shares.iter().filter_map(Share::effects);
                 check_keys(effects().flat_map(Effects::keys))?;
-                check_parts(effects().flat_map(|effects| effects.parts.values()))?;
+                let parts = effects().flat_map(|effects| effects.parts.values());
+                check_parts(parts.map(|part| &**part))?;
                 self.check_writes(SHARED_RUNS)
             }
-            Step::Begin(_, claim) | Step::Lock(_, claim) | Step::Widen(_, claim) => {
-                check_keys(claim.keys.keys())
-            }
+            Step::Stage { slice, .. } => check_parts(std::iter::once(&slice.part)),
+            Step::Begin(_, claim)
+            | Step::Lock(_, claim)
+            | Step::Widen(_, claim)
+            | Step::LockMore(_, claim) => check_keys(claim.keys.keys()),
             Step::LockAll(_, claims) => check_claims(claims),
-            Step::Commit(_, parts) | Step::CommitAll { parts, .. } => check_parts(parts.values()),
+            Step::Commit(_, parts) | Step::CommitAll { parts, .. } => {
+                check_recorded(parts.values())
+            }
             Step::Nothing | Step::Yield | Step::YieldIn(_) => Ok(()),
         }
     }

@@ -19,7 +19,7 @@ const MGET_AT_ONCE: usize = 64;
 /// Replaces the value `-` by the contents of standard input, which is read only if there is such a
 /// value.
 ///
-/// Fails if several values are `-`. At most [`MAX_VALUE`](kv_client::api::MAX_VALUE) + 1 bytes are
+/// Fails if several values are `-`. At most [`MAX_STRING`](kv_client::api::MAX_STRING) + 1 bytes are
 /// read: a longer value fails later, with the error that names the limit.
 pub fn read_stdin(
     values: &mut [&mut std::ffi::OsString],
@@ -37,7 +37,7 @@ pub fn read_stdin(
     }
     let mut bytes = Vec::new();
     stdin
-        .take(kv_client::api::MAX_VALUE as u64 + 1)
+        .take(kv_client::api::MAX_STRING as u64 + 1)
         .read_to_end(&mut bytes)
         .map_err(|error| Failure::no(format!("cannot read standard input: {error}")))?;
     **value = from_bytes(bytes);
@@ -86,11 +86,15 @@ pub(super) fn bytes(value: &OsStr) -> &[u8] {
 pub(super) fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => object.insert(name.into(), text.into()),
-        Err(_) => {
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            object.insert(format!("{name}_hex"), hex.into())
-        }
+        Err(_) => object.insert(format!("{name}_hex"), hex(bytes).into()),
     };
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
+        .collect()
 }
 
 /// A JSON object with the field `key`.

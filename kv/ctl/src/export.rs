@@ -4,7 +4,7 @@
 mod target;
 
 use super::args::{Export, Format};
-use super::data::{bytes, put_bytes};
+use super::data::{bytes, hex, put_bytes};
 use super::import::{MAX_PAYLOAD, counted, progress, runs};
 use super::login::lacks_right;
 use super::{Failure, Io, exit};
@@ -241,6 +241,13 @@ async fn entries(client: &Client, keys: Vec<Bytes>) -> Result<Vec<Entry>, ReadEr
         let read = client.read_within(keys.iter().flat_map(both).collect(), limit);
         let replies = match read.await {
             Ok(Ok(replies)) => replies,
+            Err(error) if error.is_heavy() && keys.len() == 1 => {
+                let mut replies = Vec::new();
+                for read in both(&keys[0]) {
+                    replies.extend(client.read_across(read, u64::MAX).await?);
+                }
+                replies
+            }
             Err(error) if keys.len() == 1 || !matches!(error, ReadError::Invalid(_)) => {
                 return Err(error);
             }
@@ -315,6 +322,10 @@ impl Entry {
                     true => {
                         _ = pair
                             .insert("payload_base64".into(), STANDARD.encode(&self.value).into())
+                    }
+                    // Escapes could make it six times as long.
+                    false if self.value.len() > kv_client::api::MAX_VALUE => {
+                        _ = pair.insert("value_hex".into(), hex(&self.value).into())
                     }
                     false => put_bytes(&mut pair, "value", &self.value),
                 }

@@ -56,6 +56,7 @@ pub mod restore {
 
 /// The rows of a group and of its shards.
 pub mod state {
+    pub use crate::formats::lists::Listed;
     pub use crate::formats::row::{Row, number};
     pub use crate::formats::state::*;
 }
@@ -63,6 +64,7 @@ pub mod state {
 /// Transactions over several groups.
 pub mod txn {
     pub use crate::features::transactions::protocol::{MAX_BYTES, MAX_RECORDS};
+    pub use crate::features::transactions::staging::MAX_STAGED_LOCKS;
     pub use crate::formats::txn::{Backlog, Chore, Unfinished};
 }
 

@@ -9,7 +9,7 @@ use kv_client::feed::{self, Topic};
 use kv_client::question::Question;
 use kv_client::step::{Share, Step};
 use kv_client::txn::effects::Effects;
-use kv_client::txn::{Call, Fetch, Notice, Parts};
+use kv_client::txn::{Call, Fetch, Notice, Part};
 use kv_redis::database::name;
 use kv_redis::{KeyList, Read, Words};
 
@@ -30,8 +30,7 @@ pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
     claimed
         .chain(seen.flat_map(Effects::keys))
         .try_for_each(read)?;
-    let parts = step.commits().flat_map(Parts::values);
-    let mut changed = parts.flat_map(|part| part.subjects());
+    let mut changed = step.parts().flat_map(Part::subjects);
     changed.try_for_each(|key| rights.check(Right::Write, name(key)))?;
     step.ops().try_for_each(|op| check(rights, op))
 }
@@ -41,7 +40,7 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
     match call {
         Call::Look { claim, .. } => check_keys(rights, Right::Read, claim.keys.keys().collect()),
         Call::Wait { keys, .. } => check_keys(rights, Right::Read, keys.iter().collect()),
-        Call::Pages(Fetch { key, .. }) | Call::Await(key, _) => {
+        Call::Pages(Fetch { key, .. }) | Call::Blocks(Fetch { key, .. }) | Call::Await(key, _) => {
             rights.check(Right::Read, name(key))
         }
         Call::Ask(_) => Ok(()),
@@ -64,6 +63,7 @@ fn check_notice(rights: &Rights, notice: &Notice) -> Result<(), String> {
     match notice {
         Notice::Finish(_) | Notice::Forget => rights.check(Right::Write, b""),
         Notice::Renew | Notice::Abort | Notice::Release => Ok(()),
+        Notice::Proceed | Notice::Prolong => Ok(()),
     }
 }
 

@@ -89,6 +89,14 @@ pub trait Keyspace {
     /// So it may choose the words of an error. Any other change is a `Revision` of a row.
     fn level(&self) -> u32;
 
+    /// Longest string, bytes.
+    fn longest(&self) -> usize {
+        match self.level() {
+            ..=3 => crate::MAX_VALUE,
+            _ => crate::MAX_STRING,
+        }
+    }
+
     /// A key, if it exists.
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, Self::Error>;
 
@@ -137,7 +145,8 @@ pub trait KeyspaceMut: Keyspace {
     /// Creates or changes a collection. The key keeps its deadline.
     fn patch(&mut self, key: &Bytes, patch: Patch) -> Result<(), Self::Error>;
 
-    /// Gives a collection another key, if that needs no copy of its pages. Returns whether it has.
+    /// Gives a collection, or a string above [`MAX_VALUE`](crate::MAX_VALUE), another key if that
+    /// needs no copy of its pages. Returns whether it has.
     fn relink(&mut self, _from: &Bytes, _to: &Bytes) -> Result<bool, Self::Error> {
         Ok(false)
     }
@@ -156,6 +165,11 @@ pub trait KeyspaceMut: Keyspace {
     /// Whether it is a coordinator's copy, whose keys were looked at at different moments.
     fn is_copy(&self) -> bool {
         false
+    }
+
+    /// Most bytes of a collection that one command may copy.
+    fn capacity(&self) -> usize {
+        crate::MAX_VALUE
     }
 
     /// Deletes a key; whether it existed.

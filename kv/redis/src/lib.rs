@@ -40,5 +40,7 @@ pub use limits::size_seen;
 pub use op::{Op, Read, Write};
 pub use reply::{Protocol, Reply};
 
-/// Longest value of a key, bytes.
+/// Longest value in one log entry or one answer, and below feature level 4 of a key, bytes.
 pub const MAX_VALUE: usize = 8 << 20;
+/// Longest string from feature level 4 on, bytes.
+pub const MAX_STRING: usize = 128 << 20;

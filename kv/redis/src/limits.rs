@@ -1,17 +1,18 @@
 //! What pairs of indices mean in a value, and the limit of a value's length.
 
-use crate::{MAX_VALUE, Reply};
+use crate::{Keyspace, Reply};
 use std::ops::Range;
 
-/// The error for a value that would have `len` bytes, more than [`MAX_VALUE`], at a feature level.
-pub(crate) fn too_long(len: u64, level: u32) -> Reply {
+/// The error for a string that would have `len` bytes, if that is more than a keyspace takes.
+pub(crate) fn too_long(db: &impl Keyspace, len: u64) -> Option<Reply> {
     let words = "string exceeds maximum allowed size (proto-max-bulk-len)";
-    match level {
+    let limit = db.longest();
+    (len > limit as u64).then(|| match db.level() {
         ..=3 => Reply::error(words),
         _ => Reply::error(format_args!(
-            "{words}: {len} bytes, and the limit is {MAX_VALUE}"
+            "{words}: {len} bytes, and the limit is {limit}"
         )),
-    }
+    })
 }
 
 /// What follows the limit in a refusal: the size that was counted until then. Below level 4 the

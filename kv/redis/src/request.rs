@@ -3,7 +3,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// What a connection may send. Beyond a limit the parser fails, and the connection must be closed.
+/// What a connection may send. Beyond a limit the parser fails, and [may go on](Parser::goes_on).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Arguments of one request, the command's name included.
@@ -24,7 +24,13 @@ impl Limits {
 /// Bytes of an inline request, or of a length that does not end.
 pub const MAX_LINE: usize = 64 << 10;
 
-/// Why bytes are not a request. The text begins as Redis's; after it the connection is closed.
+/// The limits of Redis. What exceeds them is taken for bytes that make no sense.
+const SENSIBLE: Limits = Limits {
+    arguments: i32::MAX as usize,
+    argument_bytes: 512 << 20,
+};
+
+/// Why bytes are not a request. The text begins as Redis's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProtocolError {
     /// A line without an end.
@@ -90,6 +96,8 @@ impl std::fmt::Display for ProtocolError {
 pub struct Parser {
     /// Arguments of the request in progress.
     arguments: Vec<Bytes>,
+    /// Their memory, bytes.
+    held: usize,
     /// How many are missing; 0 between requests.
     missing: usize,
     /// Length of the argument in progress, when it is known.
@@ -98,6 +106,8 @@ pub struct Parser {
     searched: usize,
     /// Arguments are dropped as they arrive.
     skips: bool,
+    /// The request in progress was refused, and is passed over.
+    drops: bool,
 }
 
 impl Parser {
@@ -105,7 +115,7 @@ impl Parser {
     /// needed. An empty request is skipped, as Redis does.
     ///
     /// # Errors
-    /// The connection's bytes make no sense from here on.
+    /// A request exceeds a limit, or the connection's bytes make no sense from here on.
     pub fn next(
         &mut self,
         buffer: &mut BytesMut,
@@ -124,6 +134,10 @@ impl Parser {
                             return Err(match (count, limits == Limits::UNAUTHENTICATED) {
                                 (Some(_), true) => ProtocolError::UnauthenticatedCount,
                                 (Some(count), _) => {
+                                    if count <= SENSIBLE.arguments as i64 {
+                                        self.missing = count as usize;
+                                        self.drop_request();
+                                    }
                                     ProtocolError::ManyArguments(count, limits.arguments)
                                 }
                                 (None, _) => ProtocolError::Count,
@@ -148,12 +162,18 @@ impl Parser {
                         let Some(length) = self.number(buffer, ProtocolError::LongLength)? else {
                             return Ok(None);
                         };
+                        let limits = if self.drops { SENSIBLE } else { limits };
                         let fits =
                             |length: &i64| (0..=limits.argument_bytes as i64).contains(length);
                         let Some(fitting) = length.filter(fits) else {
+                            self.drops = false;
                             return Err(match (length, limits == Limits::UNAUTHENTICATED) {
                                 (Some(1..), true) => ProtocolError::UnauthenticatedLength,
                                 (Some(bytes @ 1..), _) => {
+                                    if bytes <= SENSIBLE.argument_bytes as i64 {
+                                        self.length = Some(bytes as usize);
+                                        self.drop_request();
+                                    }
                                     ProtocolError::LongArgument(bytes, limits.argument_bytes)
                                 }
                                 _ => ProtocolError::Length,
@@ -164,7 +184,8 @@ impl Parser {
                     Some(other) => return Err(ProtocolError::Argument(*other)),
                 },
             };
-            if self.skips {
+            let skips = self.skips || self.drops;
+            if skips {
                 let arrived = length.min(buffer.len());
                 buffer.advance(arrived);
                 length -= arrived;
@@ -174,13 +195,15 @@ impl Parser {
             if buffer.len() < length + 2 {
                 return Ok(None);
             }
-            if !self.skips {
+            if !skips {
+                self.held += length + size_of::<Bytes>();
                 self.arguments.push(buffer.split_to(length).freeze());
             }
             buffer.advance(2);
             self.length = None;
             self.missing -= 1;
-            if self.missing == 0 {
+            if self.missing == 0 && !std::mem::take(&mut self.drops) {
+                self.held = 0;
                 return Ok(Some(std::mem::take(&mut self.arguments)));
             }
         }
@@ -189,7 +212,18 @@ impl Parser {
     /// From now on requests are only told apart, which takes no memory: an array is returned
     /// without its arguments.
     pub fn skip_arguments(&mut self) {
-        (self.skips, self.arguments) = (true, Vec::new());
+        (self.skips, self.arguments, self.held) = (true, Vec::new(), 0);
+    }
+
+    /// Passes over the rest of the request in progress, if there is one. It is not returned.
+    pub fn drop_request(&mut self) {
+        (self.drops, self.arguments, self.held) = (self.missing > 0, Vec::new(), 0);
+    }
+
+    /// Whether further requests can be told apart after this error, which was its last.
+    pub fn goes_on(&self, error: ProtocolError) -> bool {
+        use ProtocolError::{LongArgument, ManyArguments};
+        self.drops && matches!(error, ManyArguments(..) | LongArgument(..))
     }
 
     /// Whether a request has begun whose first bytes are no longer in the buffer.
@@ -200,15 +234,14 @@ impl Parser {
     /// Bytes of the argument in progress that have not arrived, its end included: how much to read
     /// at least.
     pub fn wanted(&self, buffer: &BytesMut) -> usize {
-        let length = self.length.filter(|_| !self.skips);
+        let length = self.length.filter(|_| !self.skips && !self.drops);
         let length = length.map_or(0, |length| length + 2);
         length.saturating_sub(buffer.len())
     }
 
     /// Arguments of the request in progress: memory that the connection takes besides its buffer.
     pub fn held(&self) -> usize {
-        let bytes = |argument: &Bytes| argument.len() + size_of::<Bytes>();
-        self.arguments.iter().map(bytes).sum()
+        self.held
     }
 
     /// The end of the first line, if it has arrived.

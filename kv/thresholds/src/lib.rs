@@ -98,6 +98,19 @@ table! {
     /// Bytes of one row with the changes of a committed transaction.
     RecordPiece = 64 << 10, least 16;
 
+    // Large writes.
+
+    /// Keys that one log entry of a large transaction locks or changes.
+    SliceKeys = 2048, least 1;
+    /// Bytes that it stages. Changes of four times as many are staged.
+    SliceBytes = 512 << 10, least 64;
+    /// Bytes of a string that a coordinator fetches together. A longer one is changed in part.
+    StringBlock = 16 << 10, least 16;
+    /// Bytes of a string from which it has pages, once it is changed in part.
+    PagedString = 8 << 20, least 16 << 10;
+    /// Elements from which a coordinator may build a collection anew, instead of changing each.
+    BulkItems = 1024, least 2;
+
     // Keys and collections.
 
     /// Bytes of the elements that are in a key's own row. A larger collection has pages.

@@ -20,6 +20,10 @@ const MAX_CACHE: u64 = 80 << 20;
 /// Bytes of memory for each client that may connect. An idle one takes a small part of it.
 const PER_CLIENT: u64 = 64 << 10;
 
+/// The part of the memory for one long request, and the most bytes of that. A machine with 4 GiB
+/// reports a little less, and still gets all.
+const LARGE: (u64, u64) = (7, 512 << 20);
+
 /// Bytes that a queue of frames holds beside the longest frame, so that heartbeats pass.
 const BESIDE_A_FRAME: usize = 2 << 20;
 
@@ -42,6 +46,10 @@ impl Options {
         let limits = &mut self.limits;
         let share = part(limits.memory as u64, memory);
         limits.memory = connections.unwrap_or(share as usize);
+        // Whoever restricts the memory of connections means their long requests too.
+        if connections.is_none_or(|given| given as u64 > share) {
+            limits.large_memory = (memory / LARGE.0).min(LARGE.1) as usize;
+        }
         let clients = usize::try_from(memory / PER_CLIENT).unwrap_or(usize::MAX);
         limits.max_connections = limits.max_connections.min(clients);
         self.max_reply_bytes = limits.reply_budget();

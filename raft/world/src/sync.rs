@@ -89,3 +89,44 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
 pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     work()
 }
+
+/// Runs a future that may compute for long between its waits. Once it `is_long`, it is polled on
+/// threads of the blocking pool, so other tasks do not wait for it.
+#[cfg(not(madsim))]
+pub async fn apart<T: Send + 'static>(
+    mut future: Boxed<'static, T>,
+    is_long: impl Fn() -> bool,
+) -> T {
+    struct Woken(tokio::sync::Notify);
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.notify_one();
+        }
+    }
+    let short = poll_fn(|cx| match is_long() {
+        true => Poll::Ready(None),
+        false => future.as_mut().poll(cx).map(Some),
+    });
+    if let Some(done) = short.await {
+        return done;
+    }
+    let woken = Arc::new(Woken(tokio::sync::Notify::new()));
+    loop {
+        let waker = Waker::from(woken.clone());
+        let poll = move || match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(done) => Ok(done),
+            Poll::Pending => Err(future),
+        };
+        match aside(poll).await {
+            Ok(done) => return done,
+            Err(rest) => future = rest,
+        }
+        woken.0.notified().await;
+    }
+}
+
+/// The simulation has one thread, and computing takes none of its time.
+#[cfg(madsim)]
+pub async fn apart<T: Send + 'static>(future: Boxed<'static, T>, _: impl Fn() -> bool) -> T {
+    future.await
+}

@@ -1,13 +1,15 @@
 //! Completes the transactions that a cut has in part. A backup then holds only keys.
 
+use super::overwritten::Overwritten;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::txn::Change;
+use kv_client::txn::{Change, Overwrite};
 use kv_machine::keys::Place;
 use kv_machine::record::{BATCH_BYTES, BATCH_RECORDS, Batch, Expiry, Mark, Record, Value, WHOLE};
 use kv_machine::txn::Unfinished;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::RangeBounds;
 
 /// Records of a shard in their order. `None`: it is deleted.
 type Keys = BTreeMap<(Place, Mark), Option<Record>>;
@@ -16,45 +18,105 @@ fn order(mark: &Mark) -> (Place, Mark) {
     (Place::of(&mark.0), mark.clone())
 }
 
-/// Changes that are committed at a cut, and that their shards do not have yet. With the keys that
-/// keep none of their pages.
+/// Changes that are committed at a cut, and that their shards do not have yet.
 #[derive(Default)]
-pub(super) struct Committed(BTreeMap<ShardId, Keys>, BTreeSet<Bytes>);
+pub(super) struct Committed {
+    shards: BTreeMap<ShardId, Keys>,
+    /// The keys that keep nothing of what they have.
+    replaced: BTreeSet<Bytes>,
+    overwritten: BTreeMap<Bytes, (ShardId, Overwritten)>,
+}
 
 impl Committed {
-    /// `all` is from the newest copy of each shard. A change counts only where its lock remains:
-    /// elsewhere the key has it, or a later one.
+    /// `all` is from the newest copy of each shard. A change in a record counts only where its lock
+    /// remains: elsewhere the key has it, or a later one. A slice is gone once it is applied.
     pub(super) fn new(all: &[Unfinished]) -> Committed {
         let parts = all.iter().filter_map(|item| match item {
             Unfinished::Committed(of, part) => Some((of, &part.changes)),
-            Unfinished::Locks { .. } => None,
+            Unfinished::Locks { .. } | Unfinished::Staged { .. } => None,
         });
         let (parts, mut committed): (BTreeMap<_, _>, _) = (parts.collect(), Committed::default());
         for item in all {
-            if let Unfinished::Locks {
-                of,
-                keys,
-                version,
-                unix_ms,
-            } = item
-                && let Some(part) = parts.get(of)
-            {
-                let changes = part
-                    .iter()
-                    .filter(|(key, _)| keys.binary_search(key).is_ok());
-                for (key, change) in changes {
-                    if !matches!(change, Change::Patch(patch, _) if !patch.fresh) {
-                        committed.1.insert(key.clone());
+            match item {
+                Unfinished::Locks {
+                    of,
+                    keys,
+                    version,
+                    unix_ms,
+                } => {
+                    let changes = parts.get(of).into_iter().copied().flatten();
+                    for change in changes.filter(|(key, _)| keys.binary_search(key).is_ok()) {
+                        committed.add(of.1, change, (*version, *unix_ms));
                     }
-                    committed
-                        .0
-                        .entry(of.1)
-                        .or_default()
-                        .extend(records(key, change, *version, *unix_ms));
                 }
+                Unfinished::Staged {
+                    of,
+                    locked,
+                    is_committed,
+                    part,
+                } if *is_committed || parts.contains_key(of) => {
+                    world::mark!("backup: it completes a large transaction");
+                    (part.changes.iter()).for_each(|change| committed.add(of.1, change, *locked));
+                }
+                Unfinished::Staged { .. } | Unfinished::Committed(..) => {}
             }
         }
+        let fresh = committed
+            .overwritten
+            .extract_if(.., |_, (_, string)| string.is_fresh);
+        for (_, (shard, string)) in fresh {
+            let records = string.records(&Value::String(Bytes::new())).into_iter();
+            let keys = committed.shards.entry(shard).or_default();
+            keys.extend(records.map(|record| (order(&record.mark()), Some(record))));
+        }
         committed
+    }
+
+    /// Adds the next change of a key that was locked at this version and time of day.
+    fn add(
+        &mut self,
+        shard: ShardId,
+        (key, change): &(Bytes, Change),
+        (version, unix_ms): (u64, u64),
+    ) {
+        let keys = self.shards.entry(shard).or_default();
+        let own = order(&(key.clone(), 0))..=order(&(key.clone(), WHOLE));
+        let keeps = match change {
+            Change::Delete | Change::Set(..) => false,
+            Change::Patch(patch, _) => !patch.fresh,
+            Change::Write(write, _) => !write.fresh,
+        };
+        if !keeps {
+            keys.extract_if(own.clone(), |_, _| true).for_each(drop);
+            self.overwritten.remove(key);
+            self.replaced.insert(key.clone());
+        }
+        let records = records(key, change, version, unix_ms);
+        let (Change::Write(write, _), Some(Some(last))) = (change, records.get(own.end())) else {
+            return keys.extend(records);
+        };
+        let new = || {
+            (
+                shard,
+                Overwritten::new(last.clone(), self.replaced.contains(key)),
+            )
+        };
+        let (_, string) = self.overwritten.entry(key.clone()).or_insert_with(new);
+        // What an earlier change has set it to.
+        if let Some(Some(Record {
+            value: Value::String(value),
+            ..
+        })) = keys.remove(own.end())
+        {
+            let (len, runs) = (value.len() as u64, vec![(0, value)]);
+            string.add(&Overwrite {
+                fresh: true,
+                len,
+                runs,
+            });
+        }
+        string.last = last.clone();
+        string.add(write);
     }
 
     /// The keys of a batch that follows `after`, with the changes. Each list is within the
@@ -65,16 +127,21 @@ impl Committed {
         after: Option<&Mark>,
         batch: Batch,
     ) -> Vec<Vec<Record>> {
-        let Some(changed) = self.0.get(&shard) else {
+        let Some(changed) = self.shards.get(&shard) else {
             return vec![batch.records];
         };
         let from = after.map(order).map_or(Unbounded, Excluded);
         let to = batch.next.as_ref().map(order).map_or(Unbounded, Included);
-        let mut keys: Keys = batch
-            .records
-            .into_iter()
-            .filter(|record| !self.1.contains(&record.key))
+        let overwrite = |record: Record| match self.overwritten.get(&record.key) {
+            Some((_, string)) => string.records(&record.value),
+            None => vec![record],
+        };
+        let mut keys: Keys = (batch.records.into_iter())
+            .filter(|record| !self.replaced.contains(&record.key))
+            .flat_map(overwrite)
             .map(|r| (order(&r.mark()), Some(r)))
+            // A backup that is continued may have some of the records of a string.
+            .filter(|(place, _)| (from.as_ref(), Unbounded).contains(place))
             .collect();
         keys.extend(
             changed
@@ -116,6 +183,7 @@ fn records(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Keys {
     let (pages, last) = match change {
         Change::Delete => (None, None),
         Change::Set(value, _) => (None, Some(Value::String(value.clone()))),
+        Change::Write(..) => (None, Some(Value::String(Bytes::new()))),
         Change::Patch(patch, _) => (
             Some(patch.pages.clone()),
             Some(Value::Head(patch.kind, patch.head.clone())),
@@ -132,6 +200,32 @@ fn records(key: &Bytes, change: &Change, version: u64, unix_ms: u64) -> Keys {
 mod tests {
     use super::*;
     use kv_client::txn::{Part, TxnId};
+
+    #[test]
+    fn a_slice_counts_if_its_home_or_its_shard_knows_of_the_commit() {
+        let (home, version, secret) = (0, 1, 0);
+        let of = (
+            TxnId {
+                home,
+                version,
+                secret,
+            },
+            1,
+        );
+        let counts = |is_committed, has_record: bool| {
+            let (changes, notes) = (vec![("k".into(), Change::Delete)], Vec::new());
+            let (locked, part) = ((9, 0), Part { changes, notes }.into());
+            let mut all = vec![Unfinished::Staged {
+                of,
+                locked,
+                is_committed,
+                part,
+            }];
+            all.extend(has_record.then(|| Unfinished::Committed(of, Default::default())));
+            !Committed::new(&all).shards.is_empty()
+        };
+        assert!(counts(true, false) && counts(false, true) && !counts(false, false));
+    }
 
     #[test]
     fn the_last_change_of_a_key_counts_under_its_own_lock_only() {
@@ -158,7 +252,9 @@ mod tests {
                 version: 9,
                 unix_ms: 0,
             };
-            let shards = Committed::new(&[record.clone(), locks]).0.into_values();
+            let shards = Committed::new(&[record.clone(), locks])
+                .shards
+                .into_values();
             shards
                 .flat_map(Keys::into_values)
                 .flatten()

@@ -100,7 +100,9 @@ impl Copying<'_> {
                 }
                 from += items.len();
                 all.extend(items.into_iter().filter(|item| match item {
-                    Unfinished::Locks { of, .. } => part.shards.contains(&of.1),
+                    Unfinished::Locks { of, .. } | Unfinished::Staged { of, .. } => {
+                        part.shards.contains(&of.1)
+                    }
                     Unfinished::Committed(of, _) => part.shards.contains(&of.0.home),
                 }));
             }

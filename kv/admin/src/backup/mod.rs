@@ -27,6 +27,7 @@ mod hold;
 mod load;
 pub mod manifest;
 mod notifications;
+mod overwritten;
 pub mod part;
 mod progress;
 mod restore;

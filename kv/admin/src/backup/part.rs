@@ -4,7 +4,8 @@
 //!  file    "HOLDFAST"  block …
 //!  block   checksum u64 │ stored u32 │ plain u32 │ `stored` bytes: one zstd frame of records
 //!  record  kind u8 │ flags u8 │ version u64 │ [expiry u64] │ key u32 │ value u32 │ key │ value
-//!  kind    that of the key; 0: a page, which has its number (u64) behind the version
+//!  kind    that of the key; 0: a page, which has its number (u64) behind the version;
+//!          255: the end of a long string, whose pieces have come as pages
 //!  flags   1 the key expires, 2 a client has named that time of day
 //! ```
 //!
@@ -31,6 +32,7 @@ const RECORD_HEADER: usize = 26;
 const MAX_PLAIN: usize = BATCH_BYTES + MAX_BATCH_BYTES + BATCH_RECORDS * RECORD_HEADER;
 /// In the place of a kind. A page has no expiry.
 const PAGE: u8 = 0;
+const LONG: u8 = u8::MAX;
 const EXPIRES: u8 = 1;
 const DATED: u8 = 2;
 /// The level of zstd. Higher ones cost more time than the servers take to send the keys.
@@ -48,6 +50,7 @@ pub fn encode_records(records: &[Record]) -> Vec<u8> {
             Value::String(_) => Kind::String as u8,
             Value::Head(kind, _) => kind as u8,
             Value::Page(..) => PAGE,
+            Value::Long(_) => LONG,
         });
         plain.put_u8(match record.expiry {
             None => 0,
@@ -73,7 +76,9 @@ pub fn encode_records(records: &[Record]) -> Vec<u8> {
 fn decode_record(plain: &mut Bytes) -> Option<Record> {
     let (kind, flags) = (plain.try_get_u8().ok()?, plain.try_get_u8().ok()?);
     let version = plain.try_get_u64().ok()?;
+    let is_long = kind == LONG;
     let (kind, number) = match kind {
+        LONG => (None, 0),
         PAGE => (None, plain.try_get_u64().ok()?),
         _ => (Some(Kind::numbered(kind)?), 0),
     };
@@ -92,6 +97,7 @@ fn decode_record(plain: &mut Bytes) -> Option<Record> {
         version,
         expiry,
         value: match (kind, plain.split_to(value)) {
+            (None, head) if is_long => Value::Long(head),
             (None, page) => Value::Page(number, page),
             (Some(Kind::String), value) => Value::String(value),
             (Some(kind), head) => Value::Head(kind, head),

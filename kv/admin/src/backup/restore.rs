@@ -296,7 +296,9 @@ impl Gathered {
         }
         match &record.value {
             Value::Page(_, page) => self.1 += page.len() as u64,
-            Value::Head(_, head) => return kv_redis::collection::paged(head) == self.1,
+            Value::Head(_, head) | Value::Long(head) => {
+                return kv_redis::collection::paged(head) == self.1;
+            }
             Value::String(_) => {}
         }
         true

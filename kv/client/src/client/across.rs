@@ -4,6 +4,7 @@ use super::Client;
 use super::compute::Job;
 use super::looks::unexpected;
 use crate::api::{Op, Outcome};
+use crate::capacity::Size;
 use crate::error::{ReadError, WriteError};
 use crate::execute::is_heavy;
 use crate::route::{self, Kind, Next, Route, Span, Stop, View, Work};
@@ -21,8 +22,8 @@ use world::clock::{Instant, now};
 pub type Tried = Result<Vec<Outcome>, Stop>;
 
 impl Client {
-    /// For Holdfast's own programs: like [`Client::batch`] for operations that have passed
-    /// `check_write`, but no other write of this client waits behind it at a lock.
+    /// For Holdfast's own programs: like [`Client::batch`] for operations within its
+    /// limits, but no other write of this client waits behind it at a lock.
     #[doc(hidden)]
     pub async fn write_across(&self, ops: Vec<Op>) -> Result<Vec<Outcome>, WriteError> {
         let deadline = now() + self.timeout;
@@ -32,6 +33,7 @@ impl Client {
             kind: Kind::Write,
             span,
             needs_steps: true,
+            is_large: Size::of(&ops) == Size::Large,
         };
         let view = View {
             level: 3,

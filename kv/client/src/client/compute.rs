@@ -2,25 +2,26 @@
 
 use super::Client;
 use super::coordinator::Coordinator;
-use super::looks::{LEVEL, unexpected};
+use super::looks::{Fetching, LEVEL, unexpected};
+use super::patience::Patience;
+use crate::capacity::are_many;
 use crate::error::{ReadError, WriteError};
+use crate::route::Stop;
+use crate::router::Novelty;
 use crate::slot;
 use crate::step::Stepped;
 use crate::txn::scratch::{Lack, Scratch, TOO_MUCH};
-use crate::txn::{Call, Claim, Claims, MAX_FETCH, MAX_SHARDS};
+use crate::txn::{Call, Claim, Claims, Fetch, MAX_FETCH, MAX_SHARDS};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_thresholds::Threshold;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{Duration, Instant, now, timeout};
-use world::sync::aside;
+use world::sync::{apart, aside};
 
-/// The work of a heavy computation: a few seconds, on a thread of its own.
-const HEAVY_WORK: u64 = 3 << 30;
-/// Most bytes of pages that it may have.
-const MAX_FETCHED: usize = 128 << 20;
 /// Heavy computations of one client. Others wait, so their memory has a limit.
 pub(super) const HEAVY_AT_ONCE: usize = 2;
 /// Threads on which one client computes.
@@ -37,8 +38,8 @@ pub type Job<T> = Arc<dyn Fn(&mut Scratch<'static>) -> T + Send + Sync>;
 
 /// What has come of a job on one look at its keys.
 pub(super) enum Computed<T> {
-    /// Its result, and the copy with its changes.
-    Done(T, Box<Scratch<'static>>),
+    /// Its result, the copy with its changes, and its turn if it is heavy.
+    Done(T, Box<Scratch<'static>>, Option<OwnedSemaphorePermit>),
     /// It needs these keys too.
     Lacks(BTreeSet<Bytes>),
     /// A key has changed since the look.
@@ -71,51 +72,68 @@ impl Client {
         clean: &mut Scratch<'static>,
         job: &Job<T>,
         blocks: bool,
-        deadline: Instant,
+        patience: &Patience,
     ) -> Result<Computed<T>, ReadError> {
         let (mut fetched, mut heavy) = (0, None);
         loop {
-            if heavy.is_none() && clean.work == HEAVY_WORK {
-                let turn = timeout(self.until(deadline).timeout, self.inner.heavy.acquire()).await;
-                heavy = Some(turn.map_err(|_| {
+            if heavy.is_none() && clean.is_heavy {
+                patience.lengthen().await;
+                let turn = self.inner.heavy.clone().acquire_owned();
+                let turn = timeout(self.until(patience.long_deadline()).timeout, turn).await;
+                heavy = Some(turn.ok().and_then(Result::ok).ok_or_else(|| {
                     ReadError::Unavailable("other long commands took all the time".into())
                 })?);
             }
+            clean.is_long = patience.is_long();
             let (mut scratch, job) = (clean.clone(), job.clone());
             let run = move || (job(&mut scratch), scratch);
             let (result, scratch) = match blocks || heavy.is_some() {
-                true => self.on_a_thread(run, deadline).await?,
+                true => self.on_a_thread(run, patience.long_deadline()).await?,
                 false => run(),
             };
+            patience.progress();
             let (keys, pages) = match scratch.lack() {
                 Some(Lack::Keys(keys)) => (Some(keys), scratch.lacking_pages()),
                 Some(Lack::Pages(pages)) => (None, pages),
                 Some(Lack::Work) if heavy.is_none() => (None, Vec::new()),
                 Some(Lack::Work) => return Err(ReadError::Invalid(TOO_MUCH.into())),
-                None => return Ok(Computed::Done(result, scratch.into())),
+                None => return Ok(Computed::Done(result, scratch.into(), heavy)),
             };
-            let expected = fetched + 1024 * scratch.count_lacking_pages();
+            let expected = fetched + scratch.lacking_bytes();
             if heavy.is_none() && (scratch.work == 0 || expected > Threshold::HeavyBytes.get()) {
                 world::mark!("txn: its computation is heavy");
-                clean.work = HEAVY_WORK;
+                (clean.is_heavy, clean.work) = (true, clean.capacity.work());
                 continue;
+            }
+            if keys.as_ref().is_some_and(|keys| are_many(keys.len())) {
+                patience.lengthen().await;
             }
             drop((result, scratch));
             let longest = pages.iter().map(|(_, fetch)| fetch.numbers.len()).max();
             for pages in pages.chunks(FETCHES.0.min(FETCHES.1 / longest.unwrap_or(1))) {
                 world::mark!("txn: a coordinator fetches pages");
-                let client = self.until(deadline);
-                let calls = pages
-                    .iter()
-                    .map(|(shard, fetch)| client.call(*shard, Call::Pages(fetch.clone())));
-                for (answer, (_, fetch)) in join_all(calls).await.into_iter().zip(pages) {
+                let client = self.until(patience.deadline());
+                let call = |(shard, fetch): &(ShardId, Fetch)| match clean.has_blocks(&fetch.key) {
+                    true => client.call(*shard, Call::Blocks(fetch.clone())),
+                    false => client.call(*shard, Call::Pages(fetch.clone())),
+                };
+                let calls = Vec::from_iter(pages.iter().map(call));
+                for (answer, (shard, fetch)) in join_all(calls).await.into_iter().zip(pages) {
+                    if let Err(refusal) = &answer
+                        && WriteError::from(refusal.clone()).stop() == Some(Stop::TooNew)
+                        && let Some(group) = self.group_of(*shard)
+                    {
+                        self.inner.router.lacks(group, Novelty::Level4);
+                        return Ok(Computed::Stale);
+                    }
                     match answer? {
                         Stepped::Pages(pages) => fetched += clean.supply(fetch, pages),
                         Stepped::Over => return Ok(Computed::Stale),
                         other => return Err(unexpected(&other)),
                     }
                 }
-                if fetched > MAX_FETCHED {
+                patience.progress();
+                if fetched > clean.capacity.fetched() {
                     return Err(ReadError::Invalid(TOO_MUCH.into()));
                 }
             }
@@ -134,17 +152,23 @@ impl Client {
         others: &Claim,
         job: &Job<T>,
     ) {
-        let (client, began) = (self.with_timeout(SCOUTING.min(self.timeout / 4)), now());
-        let (deadline, room) = (began + client.timeout, Threshold::ShortValues.get() as u64);
-        let (mut new, mut scratch) = (claims.clone(), Scratch::new(LEVEL));
+        let client = self.with_timeout(SCOUTING.min(self.timeout / 4));
+        let (patience, room) = (
+            Patience::new(client.timeout),
+            Threshold::ShortValues.get() as u64,
+        );
+        let (mut new, mut scratch) = (claims.clone(), self.scratch(Fetching::Blocks));
         let search = async {
             let shards = client.config().await.ok()?.shards.len() as u32;
             for _ in 0..Threshold::FewSearches.get() {
                 let looks = client.look_at_all(&new, room).await.ok()?;
-                let (more, _memory) = client.load(None, &new, looks).await.ok()??;
+                let (more, _memory) = client
+                    .load(None, (&new, looks), Fetching::Blocks, &patience)
+                    .await
+                    .ok()??;
                 scratch.extend(more);
                 let Computed::Lacks(keys) = client
-                    .run_job(&mut scratch, job, true, deadline)
+                    .run_job(&mut scratch, job, true, &patience)
                     .await
                     .ok()?
                 else {
@@ -179,12 +203,24 @@ impl Client {
     #[doc(hidden)]
     pub async fn compute<T: Send + 'static>(
         &self,
-        (claims, others): (Claims, Claim),
+        claims: (Claims, Claim),
         job: Job<T>,
         blocks: bool,
     ) -> Result<T, (WriteError, ShardId)> {
-        let deadline = now() + self.timeout;
-        let mut coordinator = Coordinator::new(self, claims, deadline);
+        let patience = Patience::new(self.timeout);
+        let (client, own) = (self.clone(), patience.clone());
+        let computing = async move { client.coordinate(claims, job, blocks, own).await };
+        apart(Box::pin(computing), move || patience.is_long()).await
+    }
+
+    async fn coordinate<T: Send + 'static>(
+        &self,
+        (claims, others): (Claims, Claim),
+        job: Job<T>,
+        blocks: bool,
+        patience: Arc<Patience>,
+    ) -> Result<T, (WriteError, ShardId)> {
+        let mut coordinator = Coordinator::new(self, claims, patience.clone());
         let (mut home, mut searches) = (0, 0);
         let attempts = async {
             let shards = self.config().await?.shards.len() as u32;
@@ -204,12 +240,17 @@ impl Client {
                     clean.guess_keys();
                 }
                 match coordinator
-                    .alive(self.run_job(&mut clean, &job, blocks, deadline))
+                    .alive(self.run_job(&mut clean, &job, blocks, &patience))
                     .await
                 {
-                    Ok(Computed::Done(result, scratch)) => {
+                    Ok(Computed::Done(result, scratch, heavy)) => {
                         home = coordinator.home();
-                        if coordinator.commit(*scratch).await? {
+                        // Its pages would stay in memory while the changes are staged.
+                        if patience.is_long() {
+                            coordinator.keep_alive();
+                            clean.forget_keys();
+                        }
+                        if coordinator.commit(*scratch, heavy).await? {
                             return Ok(result);
                         }
                     }

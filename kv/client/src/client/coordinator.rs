@@ -1,24 +1,31 @@
 //! Drives one transaction: sends what [`Locking`] says, keeps the record alive, and commits.
 
+mod staging;
+
 use super::Client;
-use super::looks::{LEVEL, Loaded, Looks, unexpected};
+use super::looks::{Fetching, Loaded, Looks, unexpected};
 use super::moments::Moments;
+use super::patience::Patience;
 use super::strides::Strides;
 use crate::error::{ReadError, WriteError};
+use crate::op::MAX_VALUE;
+use crate::route::Stop;
 use crate::router::Novelty;
 use crate::step::{Locker, Obstacle, Step, Stepped};
 use crate::txn::locking::{Locking, Next};
 use crate::txn::scratch::Scratch;
-use crate::txn::{Addressed, Call, Claim, Claims, Notice, Parts, TxnId, check_claims, check_parts};
+use crate::txn::{Addressed, Call, Claim, Claims, Notice, Parts, TxnId, check_recorded};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::{Either, join_all, select};
 use kv_redis::Keyspace;
 use kv_thresholds::Threshold;
-use std::collections::{BTreeMap, BTreeSet};
+use staging::Pulse;
+use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
 use world::clock::{Instant, now, sleep, timeout};
 use world::sync::lock;
@@ -36,12 +43,29 @@ const OUT_OF_ORDER: Duration = Duration::from_millis(50);
 /// One that has waited for this long sends one step at a time, and so does not risk its locks.
 const LATE: Duration = Duration::from_millis(750);
 
+/// How a transaction reaches the logs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    /// One step locks the keys of a shard. Its changes are staged if they are many.
+    Usual,
+    /// Its keys are locked in slices too.
+    Sliced,
+    /// One of its groups is below level 4, so it has the limits of one entry.
+    Whole,
+}
+
 /// The coordinator of one transaction. If it is dropped, the servers release its locks.
 pub(super) struct Coordinator<'a> {
     client: &'a Client,
     claims: Claims,
     began: Instant,
-    deadline: Instant,
+    patience: Arc<Patience>,
+    way: Way,
+    /// It needs whole values from the start.
+    pub(super) is_eager: bool,
+    /// The memory for many keys.
+    memory: Option<OwnedSemaphorePermit>,
+    pulse: Option<Pulse>,
     secret: u64,
     locking: Locking,
     strides: Strides,
@@ -51,11 +75,15 @@ pub(super) struct Coordinator<'a> {
 }
 
 impl<'a> Coordinator<'a> {
-    pub(super) fn new(client: &'a Client, claims: Claims, deadline: Instant) -> Self {
+    pub(super) fn new(client: &'a Client, claims: Claims, patience: Arc<Patience>) -> Self {
         Coordinator {
             client,
             began: now(),
-            deadline,
+            patience,
+            way: Way::Usual,
+            is_eager: false,
+            memory: None,
+            pulse: None,
             secret: world::random::random_u64(),
             locking: Locking::new(claims.keys().copied()),
             strides: Strides::default(),
@@ -69,11 +97,18 @@ impl<'a> Coordinator<'a> {
     /// Locks all keys, and returns them. After an error nothing is locked, and nothing has changed.
     pub(super) fn acquire(&mut self) -> Boxed<'_, Result<Loaded, WriteError>> {
         Box::pin(async move {
-            check_claims(&self.claims).map_err(WriteError::Invalid)?;
             if self.claims.is_empty() {
-                return Ok((Scratch::new(LEVEL), None));
+                return Ok((self.client.scratch(Fetching::Blocks), None));
             }
             loop {
+                self.choose_way().await?;
+                if self.memory.is_none() {
+                    if !self.reserve(true).await {
+                        let why = "other large transactions took all the time";
+                        return Err(WriteError::Unavailable(why.into()));
+                    }
+                    self.patience.progress();
+                }
                 let error = match self.attempt().await {
                     Ok(Some(loaded)) => return Ok(loaded),
                     Ok(None) => None,
@@ -84,9 +119,13 @@ impl<'a> Coordinator<'a> {
                     None => {}
                     Some(WriteError::Unavailable(reason) | WriteError::Unknown(reason)) => {
                         sleep(PAUSE).await;
-                        if now() >= self.deadline {
+                        if now() >= self.patience.deadline() {
                             return Err(WriteError::Unavailable(reason));
                         }
+                    }
+                    // The values in one shard are more than one entry may replace.
+                    Some(limit) if limit.stop() == Some(Stop::Limit) && self.way == Way::Usual => {
+                        self.way = Way::Sliced;
                     }
                     Some(error) => return Err(error),
                 }
@@ -97,20 +136,23 @@ impl<'a> Coordinator<'a> {
     /// `None`: another attempt must follow.
     async fn attempt(&mut self) -> Result<Option<Loaded>, WriteError> {
         loop {
-            let client = self.client.until(self.deadline);
+            let client = self.client.until(self.patience.deadline());
             if client.timeout.is_zero() {
-                return Err(WriteError::Unavailable(
-                    "other transactions took all the time".into(),
-                ));
+                return Err(out_of_time());
             }
             match self.locking.next() {
                 Next::Begin(home) => {
-                    let steps = self.steps_from(&[home]);
-                    self.lock_all(steps, Locker::Begin(self.secret)).await?;
+                    if !self
+                        .lock_shards(&[home], Locker::Begin(self.secret))
+                        .await?
+                    {
+                        return Ok(None);
+                    }
                 }
                 Next::Lock(id, shards) => {
-                    let steps = self.steps_from(&shards);
-                    self.lock_all(steps, Locker::Lock(id)).await?;
+                    if !self.lock_shards(&shards, Locker::Lock(id)).await? {
+                        return Ok(None);
+                    }
                 }
                 Next::Wait(shard) => {
                     world::mark!("txn: it waits for a lock");
@@ -127,14 +169,37 @@ impl<'a> Coordinator<'a> {
                         }
                     }
                 }
-                Next::Compute(_) if self.moments.begins_anew(&self.looks) => return Ok(None),
                 Next::Compute(id) => return Ok(self.load(id).await?),
             }
         }
     }
 
+    /// Asks for shards. False: the attempt must end.
+    async fn lock_shards(&mut self, shards: &[ShardId], by: Locker) -> Result<bool, WriteError> {
+        let (steps, first) = (self.steps_from(shards), shards[0]);
+        if !self.lock_all(steps, by).await? || self.way != Way::Sliced {
+            return Ok(true);
+        }
+        let mut rest = self.claims[&first].clone();
+        rest.keys.pop_first();
+        Ok(rest.keys.is_empty() || Box::pin(self.lock_more(first, &rest, true)).await?)
+    }
+
+    /// What the first step in a shard asks for.
+    fn first_claim(&self, shard: ShardId) -> Claim {
+        let claim = &self.claims[&shard];
+        let first = claim.keys.iter().take(1);
+        match self.way {
+            Way::Sliced => Claim {
+                keys: first.map(|(key, needed)| (key.clone(), *needed)).collect(),
+                ..*claim
+            },
+            Way::Usual | Way::Whole => claim.clone(),
+        }
+    }
+
     async fn await_turn(&mut self, client: &Client, shard: ShardId) -> Result<(), ReadError> {
-        let keys = self.claims[&shard].keys.keys().cloned().collect();
+        let keys = self.first_claim(shard).keys.into_keys().collect();
         let turn = client.await_turn(shard, keys, self.secret, true);
         self.alive(turn).await?;
         self.locking.waited();
@@ -157,11 +222,34 @@ impl<'a> Coordinator<'a> {
         self.strides.steps(wanted, missing)
     }
 
-    async fn load(&self, id: TxnId) -> Result<Option<Loaded>, ReadError> {
+    /// Looks at the shards that were locked in slices, and fetches the values. `None`: another
+    /// attempt must follow.
+    async fn load(&mut self, id: TxnId) -> Result<Option<Loaded>, ReadError> {
+        let room = Threshold::ShortValues.get() as u64;
+        for (shard, claim) in &self.claims {
+            if !self.looks.contains_key(shard) {
+                let client = self.client.until(self.patience.deadline());
+                let Some(look) = client.look(*shard, Some(id), claim, room).await? else {
+                    return Ok(None);
+                };
+                self.looks.insert(*shard, look);
+                self.patience.progress();
+            }
+        }
+        if self.moments.begins_anew(&self.looks) {
+            return Ok(None);
+        }
         world::mark!("txn: all its keys are locked");
-        let client = self.client.until(self.deadline);
-        self.alive(client.load(Some(id), &self.claims, self.looks.clone()))
-            .await
+        let fetching = match self.way {
+            Way::Whole => Fetching::Whole,
+            _ if self.is_eager => Fetching::Values,
+            _ => Fetching::Blocks,
+        };
+        let (claims, looks) = (&self.claims, self.looks.clone());
+        let loaded = self
+            .client
+            .load(Some(id), (claims, looks), fetching, &self.patience);
+        self.alive(loaded).await
     }
 
     /// Locks further keys, if they are free. A further shard is claimed like `others`. `None`:
@@ -172,23 +260,27 @@ impl<'a> Coordinator<'a> {
         others: &'b Claim,
     ) -> Boxed<'b, Option<Loaded>> {
         Box::pin(async move {
-            let shards = BTreeSet::from_iter(keys.iter().map(|(shard, _)| *shard));
+            let mut more = Claims::new();
             for (shard, key) in keys {
-                self.claims
-                    .entry(shard)
-                    .or_insert_with(|| others.clone())
+                let claim = self.claims.entry(shard).or_insert_with(|| others.clone());
+                claim.keys.insert(key.clone(), true);
+                let like = || Claim {
+                    keys: BTreeMap::new(),
+                    ..*claim
+                };
+                more.entry(shard)
+                    .or_insert_with(like)
                     .keys
                     .insert(key, true);
                 self.locking.include(shard);
             }
-            let wanted = Vec::from_iter(shards);
-            let all = wanted.iter().map(|shard| (*shard, self.group_of(*shard)));
-            let steps = self.strides.steps(&wanted, all);
+            // Its other locks and its copy are those of the way that it has taken so far.
+            let (was_whole, way) = (self.way == Way::Whole, self.choose_way().await);
             if let Some(id) = self.locking.id()
-                && check_claims(&self.claims).is_ok()
-                && self.lock_all(steps, Locker::Widen(id)).await == Ok(true)
+                && way.is_ok()
+                && was_whole == (self.way == Way::Whole)
+                && self.lock_further(id, more).await == Ok(true)
                 && let Next::Compute(id) = self.locking.next()
-                && !self.moments.begins_anew(&self.looks)
                 && let Ok(Some(loaded)) = self.load(id).await
             {
                 world::mark!("txn: it locks keys that it has not named");
@@ -197,6 +289,21 @@ impl<'a> Coordinator<'a> {
             self.abandon().await;
             None
         })
+    }
+
+    /// Returns whether all are locked. It does not wait, so they need no order.
+    async fn lock_further(&mut self, id: TxnId, more: Claims) -> Result<bool, WriteError> {
+        if self.way != Way::Sliced {
+            let wanted = Vec::from_iter(more.into_keys());
+            let all = wanted.iter().map(|shard| (*shard, self.group_of(*shard)));
+            let steps = self.strides.steps(&wanted, all);
+            return self.lock_all(steps, Locker::Widen(id)).await;
+        }
+        let mut is_granted = self.reserve(false).await;
+        for (shard, claim) in &more {
+            is_granted = is_granted && Box::pin(self.lock_more(*shard, claim, false)).await?;
+        }
+        Ok(is_granted)
     }
 
     /// The home of the present attempt.
@@ -237,11 +344,11 @@ impl<'a> Coordinator<'a> {
     /// Locks shards of one group. A grant has the looks at all of them.
     async fn lock_step(&self, shards: &[ShardId], by: Locker) -> Result<Stepped, WriteError> {
         let deadline = match by {
-            Locker::Begin(_) => self.deadline,
-            Locker::Lock(_) | Locker::Widen(_) => self.deadline.min(now() + SILENCE),
+            Locker::Begin(_) => self.patience.deadline(),
+            Locker::Lock(_) | Locker::Widen(_) => self.patience.deadline().min(now() + SILENCE),
         };
         let (client, first) = (self.client.until(deadline), shards[0]);
-        let claim = |shard: &ShardId| self.claims[shard].clone();
+        let claim = |shard: &ShardId| self.first_claim(*shard);
         let answer = match (self.client.group_of(first), shards) {
             (Some(group), [_, _, ..]) => {
                 world::mark!("txn: one step locks several shards");
@@ -270,7 +377,7 @@ impl<'a> Coordinator<'a> {
             if looks.get(shard).is_none_or(|look| look.found.is_empty()) {
                 let (client, room) = (self.client.until(deadline), Threshold::ShortValues.get());
                 match client
-                    .look(*shard, Some(id), claim(shard), room as u64)
+                    .look(*shard, Some(id), &claim(shard), room as u64)
                     .await?
                 {
                     Some(look) => looks.insert(*shard, look),
@@ -283,7 +390,7 @@ impl<'a> Coordinator<'a> {
 
     /// Awaits something, and keeps the record alive meanwhile.
     pub(super) async fn alive<T>(&self, work: impl Future<Output = T>) -> T {
-        let Some(id) = self.locking.id() else {
+        let Some(id) = self.locking.id().filter(|_| self.pulse.is_none()) else {
             return work.await;
         };
         let renew = async {
@@ -303,10 +410,11 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Commits the changes of a copy. False: they have had no effect, and what was read may be
-    /// wrong.
+    /// wrong. `heavy` stands for their memory.
     pub(super) fn commit(
         &mut self,
-        scratch: Scratch<'static>,
+        mut scratch: Scratch<'static>,
+        mut heavy: Option<OwnedSemaphorePermit>,
     ) -> Boxed<'_, Result<bool, WriteError>> {
         Box::pin(async move {
             if self.claims.is_empty() {
@@ -321,14 +429,34 @@ impl<'a> Coordinator<'a> {
                 self.alive(sleep(self.moments.until_past(shown, &self.looks)))
                     .await;
             }
-            let parts = scratch.into_parts_after(|shard| self.moments.age_ms(shard));
+            let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
             let changes = parts.values().any(|part| part.subjects().next().is_some());
-            let answer = match check_parts(parts.values()) {
-                Ok(()) => self.alive(self.decide(id, parts, adds)).await,
-                Err(reason) => Err(WriteError::Invalid(reason)),
+            let is_staged = self.way != Way::Whole && !scratch.are_few(&parts);
+            heavy.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
+            let left = match is_staged {
+                true => Box::pin(self.stage(id, scratch, parts)).await,
+                false => (check_recorded(parts.values()))
+                    .map(|()| Some(parts))
+                    .map_err(WriteError::Invalid),
+            };
+            drop(heavy);
+            let answer = match left {
+                Ok(Some(parts)) => self.alive(self.decide(id, parts, adds)).await,
+                Ok(None) => Ok(Stepped::Over),
+                // The next attempt may find its group again.
+                Err(WriteError::Unavailable(_)) if now() < self.patience.deadline() => {
+                    Ok(Stepped::Over)
+                }
+                Err(error) => Err(error),
             };
             let result = match answer {
-                Ok(Stepped::Done) => return Ok(true),
+                Ok(Stepped::Done) => {
+                    self.pulse = None;
+                    if self.patience.is_long() && (is_staged || self.way == Way::Sliced) {
+                        Box::pin(self.until_applied()).await;
+                    }
+                    return Ok(true);
+                }
                 // It may be committed, so no lock may be released.
                 Err(WriteError::Unknown(reason)) if changes => {
                     return Err(WriteError::Unknown(reason));
@@ -346,7 +474,7 @@ impl<'a> Coordinator<'a> {
     /// Sends the commit. `adds`: it does more than move data or change deadlines.
     async fn decide(&self, id: TxnId, parts: Parts, adds: bool) -> Result<Stepped, WriteError> {
         let send = async |step: Step| {
-            let client = self.client.until(self.deadline);
+            let client = self.client.until(self.patience.deadline());
             client.step(id.home, step.into()).await
         };
         world::mark!("txn: its commit is sent");
@@ -364,6 +492,7 @@ impl<'a> Coordinator<'a> {
     pub(super) fn abandon(&mut self) -> Boxed<'_, ()> {
         Box::pin(async move {
             self.looks.clear();
+            (self.pulse, self.memory) = (None, None);
             let Some((id, held)) = self.locking.restart() else {
                 return;
             };
@@ -387,6 +516,10 @@ impl<'a> Coordinator<'a> {
 /// Sends notices that may be lost: the servers then act by themselves, later.
 async fn tell(client: Client, notices: Vec<Addressed>) {
     client.with_timeout(SILENCE).tell_all(notices).await;
+}
+
+fn out_of_time() -> WriteError {
+    WriteError::Unavailable("other transactions took all the time".into())
 }
 
 /// The error of a step that did nothing.

@@ -1,16 +1,20 @@
 //! Fetches the keys of a transaction from their shards.
 
 use super::Client;
+use super::patience::Patience;
 use crate::answer::Answer;
 use crate::api::{MAX_FOUND_BYTES, MAX_VALUE, Request};
+use crate::capacity::{Capacity, are_many};
 use crate::error::ReadError;
 use crate::question::{Answered, MAX_QUESTIONS, Question, Questions};
 use crate::router::Novelty;
 use crate::step::Stepped;
-use crate::txn::scratch::{Scratch, too_many_values};
-use crate::txn::{Call, Claim, Claims, Found, Look, TxnId};
+use crate::txn::scratch::{Scratch, values_above};
+use crate::txn::{Call, Claim, Claims, Found, Look, TxnId, check_keys, slices};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
+use kv_redis::Kind;
+use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
 use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
@@ -25,8 +29,24 @@ pub(super) type Looks = BTreeMap<ShardId, Look>;
 /// The keys of a transaction with their values, and the memory for those.
 pub(super) type Loaded = (Scratch<'static>, Option<OwnedSemaphorePermit>);
 
+/// Which strings are fetched before a job runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fetching {
+    /// The short ones. Of the others it gets the blocks that it uses.
+    Blocks,
+    /// All that fit into an answer, if they are not too many.
+    Values,
+    /// All, since its changes are for groups of level 3.
+    Whole,
+}
+
+/// Whether the keys of a claim are too many for one request.
+fn is_large(claim: &Claim) -> bool {
+    are_many(claim.keys.len()) || claim.keys.len() > 1 && check_keys(claim.keys.keys()).is_err()
+}
+
 /// Bytes of the values that are needed, of the keys that `counts` chooses.
-pub(super) fn needed(claims: &Claims, looks: &Looks, counts: fn(&Found) -> bool) -> u64 {
+pub(super) fn needed(claims: &Claims, looks: &Looks, counts: impl Fn(&Found) -> bool) -> u64 {
     let keys = looks
         .iter()
         .flat_map(|(shard, look)| claims[shard].keys.values().zip(&look.found));
@@ -67,8 +87,33 @@ impl Client {
         self.inner.router.learn_from(&other.inner.router, key);
     }
 
-    /// See [`Call::Look`]. `None`: the holder has lost its locks.
+    /// See [`Call::Look`]. `None`: the holder has lost its locks. Many keys take several requests,
+    /// each with the timeout, and are not of one moment then.
     pub(super) async fn look(
+        &self,
+        shard: ShardId,
+        holder: Option<TxnId>,
+        claim: &Claim,
+        room: u64,
+    ) -> Result<Option<Look>, ReadError> {
+        if !is_large(claim) {
+            return self.look_once(shard, holder, claim.clone(), room).await;
+        }
+        let mut all = Look::default();
+        for slice in slices::of_claim(claim) {
+            let Some(mut look) = self.look_once(shard, holder, slice, room).await? else {
+                return Ok(None);
+            };
+            all.found.append(&mut look.found);
+            all = Look {
+                found: all.found,
+                ..look
+            };
+        }
+        Ok(Some(all))
+    }
+
+    async fn look_once(
         &self,
         shard: ShardId,
         holder: Option<TxnId>,
@@ -122,7 +167,7 @@ impl Client {
             looks.extend(own);
             requests += count;
         }
-        Ok((looks, requests == 1))
+        Ok((looks, requests == 1 && !claims.values().any(is_large)))
     }
 
     /// Looks at shards that seem to be of one group. Also returns how many answers that took.
@@ -135,6 +180,8 @@ impl Client {
         let (mut looks, deadline) = (Looks::new(), now() + self.timeout);
         if let Some(group) = group.filter(|group| self.may_have(*group, Novelty::Questions))
             && (2..=MAX_QUESTIONS).contains(&claims.len())
+            && !are_many(claims.iter().map(|(_, claim)| claim.keys.len()).sum())
+            && !claims.iter().any(|(_, claim)| is_large(claim))
         {
             let ask = |(shard, claim): &(ShardId, &Claim)| {
                 Question::Look(*shard, Box::new(Claim::clone(claim)), room)
@@ -169,7 +216,7 @@ impl Client {
         );
         let mut alone = Vec::new();
         for (shard, claim) in &open {
-            alone.push(client.look(*shard, None, Claim::clone(claim), room));
+            alone.push(client.look(*shard, None, claim, room));
         }
         for ((shard, _), look) in open.iter().zip(join_all(alone).await) {
             looks.insert(*shard, look?.unwrap_or_default());
@@ -177,26 +224,50 @@ impl Client {
         Ok((looks, answers))
     }
 
+    /// An empty copy.
+    pub(super) fn scratch(&self, fetching: Fetching) -> Scratch<'static> {
+        let mut scratch = Scratch::new(LEVEL);
+        scratch.is_whole = fetching == Fetching::Whole;
+        if !scratch.is_whole {
+            scratch.capacity = self.capacity();
+        }
+        scratch
+    }
+
+    /// For Holdfast's own programs: the limits of its transactions.
+    #[doc(hidden)]
+    pub fn capacity(&self) -> Capacity {
+        self.inner.capacity
+    }
+
     /// Fetches the values for which the looks had no room. `None`: a key has changed since, or the
     /// holder has lost its locks.
     pub(super) fn load<'a>(
         &'a self,
         holder: Option<TxnId>,
-        claims: &'a Claims,
-        mut looks: Looks,
+        (claims, mut looks): (&'a Claims, Looks),
+        fetching: Fetching,
+        patience: &'a Patience,
     ) -> Boxed<'a, Result<Option<Loaded>, ReadError>> {
         Box::pin(async move {
-            let deadline = now() + self.timeout;
-            let memory = self.reserve(needed(claims, &looks, lacks_value)).await?;
-            let fills = looks.iter_mut();
-            let fills = fills
-                .map(|(shard, look)| self.fill(*shard, holder, &claims[shard], look, deadline));
+            let mut scratch = self.scratch(fetching);
+            let bytes = |longest| needed(claims, &looks, |found| lacks_value(found, longest));
+            let longest = match fetching {
+                Fetching::Whole => usize::MAX,
+                Fetching::Values if bytes(MAX_VALUE) <= MAX_FOUND_BYTES as u64 => MAX_VALUE,
+                Fetching::Values | Fetching::Blocks => Threshold::StringBlock.get(),
+            };
+            let memory = self
+                .reserve(bytes(longest) as usize, scratch.capacity, patience)
+                .await?;
+            let fills = looks.iter_mut().map(|(shard, look)| {
+                self.fill((*shard, holder), &claims[shard], look, longest, patience)
+            });
             for filled in join_all(fills).await {
                 if !filled? {
                     return Ok(None);
                 }
             }
-            let mut scratch = Scratch::new(LEVEL);
             for (shard, look) in looks {
                 scratch.add(shard, &claims[&shard], look);
             }
@@ -204,33 +275,42 @@ impl Client {
         })
     }
 
-    async fn reserve(&self, bytes: u64) -> Result<Option<OwnedSemaphorePermit>, ReadError> {
-        match bytes as usize {
-            0 => return Ok(None),
-            1..=MAX_FOUND_BYTES => {}
-            bytes => return Err(ReadError::Invalid(too_many_values(bytes, LEVEL))),
+    async fn reserve(
+        &self,
+        bytes: usize,
+        capacity: Capacity,
+        patience: &Patience,
+    ) -> Result<Option<OwnedSemaphorePermit>, ReadError> {
+        if bytes == 0 {
+            return Ok(None);
+        } else if bytes > capacity.read {
+            return Err(ReadError::Invalid(values_above(
+                capacity.read,
+                bytes,
+                LEVEL,
+            )));
         }
-        let permit = self.inner.values.clone().acquire_many_owned(bytes as u32);
+        let permits = bytes.min(MAX_FOUND_BYTES) as u32;
+        let permit = self.inner.values.clone().acquire_many_owned(permits);
         let late = |_| ReadError::Unavailable("other transactions hold long values".into());
-        timeout(self.timeout, permit)
-            .await
-            .map(Result::ok)
-            .map_err(late)
+        let permit = timeout(self.until(patience.long_deadline()).timeout, permit).await;
+        patience.progress();
+        permit.map(Result::ok).map_err(late)
     }
 
     /// [`Client::load`] for one shard. Returns whether its keys are still the same.
     async fn fill(
         &self,
-        shard: ShardId,
-        holder: Option<TxnId>,
+        (shard, holder): (ShardId, Option<TxnId>),
         claim: &Claim,
         look: &mut Look,
-        deadline: Instant,
+        longest: usize,
+        patience: &Patience,
     ) -> Result<bool, ReadError> {
         loop {
             let (mut rest, mut places) = (Claim::default(), Vec::new());
             for ((key, needed), found) in claim.keys.iter().zip(&mut look.found) {
-                if *needed && lacks_value(found) {
+                if *needed && lacks_value(found, longest) {
                     rest.keys.insert(key.clone(), true);
                     places.push(found);
                 }
@@ -238,10 +318,11 @@ impl Client {
             if places.is_empty() {
                 return Ok(true);
             }
-            let client = self.until(deadline);
-            let Some(more) = client.look(shard, holder, rest, MAX_VALUE as u64).await? else {
+            let client = self.until(patience.deadline());
+            let Some(more) = client.look(shard, holder, &rest, MAX_VALUE as u64).await? else {
                 return Ok(false);
             };
+            patience.progress();
             for (place, found) in places.into_iter().zip(more.found) {
                 if found.version != place.version {
                     return Ok(false);
@@ -252,6 +333,8 @@ impl Client {
     }
 }
 
-fn lacks_value(found: &Found) -> bool {
-    found.len > 0 && found.value.is_none()
+/// Whether it lacks the head of a collection, or a string of at most `longest` bytes.
+fn lacks_value(found: &Found, longest: usize) -> bool {
+    let is_fetched = found.kind != Kind::String || found.len <= longest as u64;
+    found.len > 0 && found.value.is_none() && is_fetched
 }

@@ -4,6 +4,7 @@ use crate::answer::{Answer, RouteError};
 use crate::api::{self, Request, Sieve};
 use crate::client::Client;
 use crate::error::ReadError;
+use crate::execute::LONG_VALUE;
 use crate::router::{self, Route};
 use crate::slot;
 use bytes::Bytes;
@@ -24,9 +25,24 @@ impl Client {
             shard,
             key: Bytes::copy_from_slice(key),
         };
-        match self.ask(|shards| slot::shard(key, shards), request).await? {
-            Answer::Value(value) => Ok(value),
-            other => Err(unexpected(&other)),
+        match self.ask(|shards| slot::shard(key, shards), request).await {
+            Ok(Answer::Value(value)) => Ok(value),
+            Ok(other) => Err(unexpected(&other)),
+            Err(ReadError::Invalid(why)) if why.starts_with(LONG_VALUE) => self.get_long(key).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Fetches a value in blocks.
+    async fn get_long(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        let read = Read::Get(Bytes::copy_from_slice(key));
+        match self.read_across(read, u64::MAX).await? {
+            Ok(Reply::Bulk(value)) => Ok(Some(value)),
+            Ok(Reply::Null) => Ok(None),
+            Ok(Reply::Error(why)) => Err(ReadError::Invalid(why)),
+            other => Err(ReadError::Unavailable(format!(
+                "unexpected reply {other:?}"
+            ))),
         }
     }
 

@@ -50,6 +50,11 @@ impl Strides {
         self.stride = Stride::Shard;
     }
 
+    /// The keys of each shard take several steps.
+    pub(super) fn shard_by_shard(&mut self) {
+        self.stride = Stride::Shard;
+    }
+
     /// The shards of each of the steps that lock the `wanted` ones. Both lists rise. `missing` has
     /// all that may come along, each with its group if that takes long steps.
     pub(super) fn steps(

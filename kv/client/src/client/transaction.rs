@@ -1,11 +1,14 @@
 //! Transactions that a closure describes.
 
 use super::coordinator::Coordinator;
+use super::patience::Patience;
 use super::{Client, copy};
-use crate::api::{MAX_BATCH, MAX_VALUE, Op, Outcome, check_key, check_write};
+use crate::api::{MAX_VALUE, Op, Outcome, check_key};
+use crate::capacity::Capacity;
 use crate::error::{ReadError, WriteError};
-use crate::slot;
+use crate::execute::long_value;
 use crate::txn::{Claim, Claims, Found, claims};
+use crate::{limits, slot};
 use bytes::Bytes;
 use kv_thresholds::Threshold;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +53,10 @@ impl Transaction {
         }
         let found = self.find(key).await?;
         found.kind.expect_string().map_err(ReadError::Invalid)?;
-        Ok(found.value)
+        match found.value {
+            None if found.exists() => Err(ReadError::Invalid(long_value(found.len))),
+            value => Ok(value),
+        }
     }
 
     /// Returns the version that a key has before this transaction's writes, or `None` when it does
@@ -70,9 +76,10 @@ impl Transaction {
             let key = copy(key);
             {
                 let mut run = lock(&self.run);
-                if run.asked.len() >= MAX_BATCH && !run.asked.contains(&key) {
+                let most = self.client.capacity().keys;
+                if run.asked.len() >= most && !run.asked.contains(&key) {
                     return Err(ReadError::Invalid(format!(
-                        "a transaction may read {MAX_BATCH} keys"
+                        "a transaction may read {most} keys"
                     )));
                 }
                 run.asked.insert(key.clone());
@@ -88,7 +95,7 @@ impl Transaction {
             let (shard, mut claim) = (slot::shard(&key, self.shards), Claim::default());
             claim.keys.insert(key.clone(), true);
             let client = self.client.until(self.deadline);
-            let look = client.look(shard, None, claim, MAX_VALUE as u64).await?;
+            let look = client.look(shard, None, &claim, MAX_VALUE as u64).await?;
             let found = look
                 .and_then(|mut look| look.found.pop())
                 .expect("a look has its keys");
@@ -116,7 +123,10 @@ impl Transaction {
     /// Commits a run without locks. False: a key that it has read has changed.
     fn commit<'a>(&'a self, run: &'a Run) -> Boxed<'a, Result<bool, WriteError>> {
         Box::pin(async move {
-            let (client, ops) = (self.client.until(self.deadline), run.ops()?);
+            let (client, ops) = (
+                self.client.until(self.deadline),
+                run.ops(self.client.capacity())?,
+            );
             if !run.written.is_empty() {
                 return stands(client.write_across(ops).await?);
             }
@@ -136,7 +146,7 @@ impl Transaction {
 
 impl Run {
     /// Its writes, if its reads still hold.
-    fn ops(&self) -> Result<Vec<Op>, WriteError> {
+    fn ops(&self, capacity: Capacity) -> Result<Vec<Op>, WriteError> {
         let read = self
             .found
             .iter()
@@ -154,7 +164,7 @@ impl Run {
                 None => Op::Delete { key },
             });
         let ops: Vec<Op> = expected.chain(written).collect();
-        check_write(&ops).map_err(WriteError::Invalid)?;
+        limits::large_write(&ops, capacity).map_err(WriteError::Invalid)?;
         Ok(ops)
     }
 
@@ -208,7 +218,7 @@ impl Client {
     ///
     /// The closure's own, or a [`WriteError`]. After [`WriteError::Unknown`] all writes take effect
     /// or none does; after any other, none does. Reads and writes together have the limits of a
-    /// [batch](Client::batch).
+    /// [batch](Client::batch). It reads values of up to [`MAX_VALUE`].
     pub async fn transaction<T, E, F>(&self, mut body: impl FnMut(Transaction) -> F) -> Result<T, E>
     where
         E: From<WriteError>,
@@ -238,7 +248,9 @@ impl Client {
         }
         loop {
             let tx = begin(true);
-            let mut coordinator = Coordinator::new(self, claims.clone(), deadline);
+            let patience = Patience::new(self.until(deadline).timeout);
+            let mut coordinator = Coordinator::new(self, claims.clone(), patience);
+            coordinator.is_eager = true;
             let (mut scratch, _memory) = coordinator.acquire().await?;
             lock(&tx.run).found = scratch
                 .found()
@@ -246,14 +258,14 @@ impl Client {
                 .collect();
             let result = coordinator.alive(body(tx.clone())).await;
             let run = tx.end(result.is_ok());
-            let ops = run.ops();
+            let ops = run.ops(self.capacity());
             if run.extend(&mut claims, shards) || ops.is_err() {
                 coordinator.abandon().await;
                 ops?;
                 continue;
             }
             let outcomes = scratch.run(&ops?);
-            if coordinator.commit(scratch).await? && stands(outcomes)? {
+            if coordinator.commit(scratch, None).await? && stands(outcomes)? {
                 return result;
             }
         }

@@ -2,15 +2,19 @@
 
 use super::Client;
 use super::compute::{Computed, Job};
-use super::looks::{Looks, needed};
+use super::looks::{Fetching, Looks, needed};
+use super::patience::Patience;
 use crate::api::{Op, Outcome, check_read};
+use crate::capacity::are_many;
 use crate::error::{ReadError, WriteError};
-use crate::txn::{Claims, check_claims, claims};
+use crate::router::Novelty;
+use crate::txn::{Claims, claims};
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
 use std::sync::Arc;
 use world::Boxed;
 use world::clock::{Duration, now};
+use world::sync::apart;
 
 /// After this long no further try begins. Looks that have waited for locks would do so again.
 const QUICK: Duration = Duration::from_millis(100);
@@ -28,12 +32,15 @@ impl Client {
         limit: u64,
     ) -> Boxed<'_, Result<Result<Reply, u64>, ReadError>> {
         Box::pin(async move {
-            let deadline = now() + self.timeout;
-            if let Some(reply) = self.read_unlocked(&read, limit).await? {
+            let patience = Patience::new(self.timeout);
+            if let Some(reply) = self.read_patiently(&read, limit, &patience).await? {
                 return Ok(reply);
             }
-            let (claims, job) = self.until(deadline).reading(&read, limit).await?;
-            match self.locked(claims, job, deadline).await {
+            let (claims, job) = self
+                .until(patience.deadline())
+                .reading(&read, limit)
+                .await?;
+            match self.locked(claims, job, patience.deadline()).await {
                 Ok(reply) => reply,
                 Err(WriteError::Invalid(reason)) => Err(ReadError::Invalid(reason)),
                 Err(
@@ -51,19 +58,37 @@ impl Client {
         limit: u64,
     ) -> Boxed<'a, Result<Option<Within>, ReadError>> {
         Box::pin(async move {
-            let deadline = now() + self.timeout;
-            let (claims, job) = self.reading(read, limit).await?;
+            self.read_patiently(read, limit, &Patience::new(self.timeout))
+                .await
+        })
+    }
+
+    async fn read_patiently(
+        &self,
+        read: &Read,
+        limit: u64,
+        patience: &Arc<Patience>,
+    ) -> Result<Option<Within>, ReadError> {
+        if are_many(read.key_list().len()) {
+            patience.lengthen().await;
+        }
+        let (client, read, own) = (self.clone(), read.clone(), patience.clone());
+        let reading = async move {
+            let (claims, job) = client.reading(&read, limit).await?;
+            own.progress();
             let too_long = |looks: &Looks| {
-                let Read::GetAll(keys) = read else {
+                let Read::GetAll(keys) = &read else {
                     return None;
                 };
-                let empty = Reply::Array(vec![Reply::Null; keys.len()]).size() as u64;
+                let empty = (Reply::Null.size() * (1 + keys.len())) as u64;
                 let size = empty + needed(&claims, looks, |_| true);
                 (size > limit).then_some(Ok(Err(size)))
             };
-            let client = self.until(deadline);
-            client.unlocked(&claims, &job, too_long).await?.transpose()
-        })
+            let is_eager = matches!(read, Read::GetAll(_));
+            let found = client.unlocked((&claims, is_eager), &job, too_long, &own);
+            found.await?.transpose()
+        };
+        apart(Box::pin(reading), || patience.is_long()).await
     }
 
     /// For Holdfast's own servers: the same for a valid transaction that changes nothing. No
@@ -75,47 +100,54 @@ impl Client {
         limit: usize,
     ) -> Boxed<'a, Result<Option<Vec<Outcome>>, ReadError>> {
         Box::pin(async move {
-            let deadline = now() + self.timeout;
+            let patience = Patience::new(self.timeout);
             let claims = claims(ops, self.config().await?.shards.len() as u32);
-            check_claims(&claims).map_err(ReadError::Invalid)?;
+            (self.capacity().check_claims(&claims)).map_err(ReadError::Invalid)?;
             let own = ops.to_vec();
             let job: Job<_> = Arc::new(move |scratch| scratch.run_write_within(&own, limit));
-            self.until(deadline).unlocked(&claims, &job, |_| None).await
+            self.unlocked((&claims, false), &job, |_| None, &patience)
+                .await
         })
     }
 
     /// Runs a job that changes nothing on keys of one moment. `None`: they keep changing. `early`
-    /// may tell its result from the first look.
+    /// may tell its result from the first look. `is_eager`: it reads whole values.
     async fn unlocked<T: Send + 'static>(
         &self,
-        claims: &Claims,
+        (claims, is_eager): (&Claims, bool),
         job: &Job<T>,
         early: impl Fn(&Looks) -> Option<T>,
+        patience: &Patience,
     ) -> Result<Option<T>, ReadError> {
-        let (began, deadline) = (now(), now() + self.timeout);
+        let (began, client) = (now(), || self.until(patience.deadline()));
+        let mut groups = claims.keys().filter_map(|shard| self.group_of(*shard));
+        let is_new = groups.all(|group| self.may_have(group, Novelty::Level4));
+        let fetching = if is_new && !is_eager {
+            Fetching::Blocks
+        } else {
+            Fetching::Values
+        };
         let is_quick = |tries: &usize| *tries == 0 || began.elapsed() < QUICK;
         for _ in (0..Threshold::ReadTries.get()).take_while(is_quick) {
-            let (first, is_one_moment) = self
-                .until(deadline)
+            let (first, is_one_moment) = client()
                 .look_per_group(claims, Threshold::ShortValues.get() as u64)
                 .await?;
+            patience.progress();
             if let Some(result) = early(&first) {
                 return Ok(Some(result));
             }
             let seen = versions(&first);
             // The memory is free again before the second look, which may wait for locks.
-            let result = match self.until(deadline).load(None, claims, first).await? {
+            let result = match self.load(None, (claims, first), fetching, patience).await? {
                 Some((mut scratch, _memory)) => {
-                    match self.run_job(&mut scratch, job, false, deadline).await? {
-                        Computed::Done(result, _) => result,
+                    match self.run_job(&mut scratch, job, false, patience).await? {
+                        Computed::Done(result, ..) => result,
                         Computed::Lacks(_) | Computed::Stale => break,
                     }
                 }
                 None => continue,
             };
-            if is_one_moment
-                || versions(&self.until(deadline).look_at_all(claims, 0).await?) == seen
-            {
+            if is_one_moment || versions(&client().look_at_all(claims, 0).await?) == seen {
                 return Ok(Some(result));
             }
         }
@@ -132,7 +164,7 @@ impl Client {
         check_read(std::slice::from_ref(read)).map_err(ReadError::Invalid)?;
         let shards = self.config().await?.shards.len() as u32;
         let claims = claims(&[Op::Redis(kv_redis::Op::Read(read.clone()))], shards);
-        check_claims(&claims).map_err(ReadError::Invalid)?;
+        (self.capacity().check_claims(&claims)).map_err(ReadError::Invalid)?;
         let own = read.clone();
         let job: Job<_> = Arc::new(move |scratch| {
             let reply = own.execute(scratch).map_err(ReadError::Invalid)?;

@@ -23,6 +23,7 @@ fn work(kind: Kind, span: Span) -> Work {
         kind,
         span,
         needs_steps,
+        is_large: false,
     }
 }
 
@@ -55,6 +56,20 @@ fn each_kind_of_work_takes_its_cheapest_route() {
     }
 }
 
+#[test]
+fn large_work_is_staged_wherever_there_are_locks() {
+    for (kind, level) in KINDS
+        .into_iter()
+        .flat_map(|kind| [2, 3, 4].map(|level| (kind, level)))
+    {
+        let work = Work {
+            is_large: true,
+            ..work(kind, Span::Shard)
+        };
+        assert_eq!(route(work, view(level, true)) == Route::Staged, level > 2);
+    }
+}
+
 /// The most routes that some work can still take, whatever stops it.
 fn longest(tried: Route, stops: usize, work: Work, view: View, depth: usize) -> usize {
     assert!(depth < 20, "{work:?} goes in a circle through {tried:?}");
@@ -74,8 +89,13 @@ fn all_work_ends_after_a_few_routes() {
     for kind in KINDS {
         for span in [Span::Shard, Span::Group, Span::Groups] {
             for view in (2..=4).flat_map(|level| [view(level, false), view(level, true)]) {
-                let work = work(kind, span);
-                assert!(longest(route(work, view), 0, work, view, 0) <= 7);
+                for is_large in [false, true] {
+                    let work = Work {
+                        is_large,
+                        ..work(kind, span)
+                    };
+                    assert!(longest(route(work, view), 0, work, view, 0) <= 7);
+                }
             }
         }
     }

@@ -7,12 +7,14 @@ pub mod effects;
 pub mod locking;
 pub(crate) mod look;
 pub mod scratch;
+pub mod slices;
 
 pub use look::{ABSENT, Audience, Claim, Claims, Found, Look, Remaining};
 
+use crate::capacity::Capacity;
 use crate::feed::TransactionId;
 use crate::limits::bounded;
-use crate::op::{MAX_BATCH_BYTES, Op, check_key};
+use crate::op::{MAX_STRING, MAX_VALUE, Op};
 pub use crate::question::Presence;
 use crate::question::{Interest, Poll, Questions};
 use crate::{limits, slot};
@@ -27,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Most keys of a transaction.
+/// Most keys of one log entry.
 pub const MAX_KEYS: usize = 16 << 10;
 /// Most shards of a transaction that takes locks, or of a read at one moment.
 pub const MAX_SHARDS: usize = 256;
@@ -64,6 +66,19 @@ pub enum Change {
     Set(Bytes, Option<Remaining>),
     /// Its collection changes, and it gets this deadline.
     Patch(Patch, Option<Remaining>),
+    /// Parts of its string change, and it gets this deadline. Level 4, and never in a record.
+    Write(Overwrite, Option<Remaining>),
+}
+
+/// A change of parts of a string.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overwrite {
+    /// It replaces whatever the key held.
+    pub fresh: bool,
+    /// The string grows to this length, with zeros.
+    pub len: u64,
+    /// Offsets within that, each with the bytes from there on.
+    pub runs: Vec<(u64, Bytes)>,
 }
 
 impl Change {
@@ -71,7 +86,7 @@ impl Change {
     pub fn expires(&self) -> Option<Remaining> {
         match self {
             Change::Delete => None,
-            Change::Set(_, expires) | Change::Patch(_, expires) => *expires,
+            Change::Set(_, at) | Change::Patch(_, at) | Change::Write(_, at) => *at,
         }
     }
 
@@ -79,7 +94,7 @@ impl Change {
     pub fn expires_mut(&mut self) -> Option<&mut Remaining> {
         match self {
             Change::Delete => None,
-            Change::Set(_, expires) | Change::Patch(_, expires) => expires.as_mut(),
+            Change::Set(_, at) | Change::Patch(_, at) | Change::Write(_, at) => at.as_mut(),
         }
     }
 
@@ -93,20 +108,27 @@ impl Change {
                 };
                 patch.head.len() + patch.pages.values().map(page).sum::<usize>()
             }
+            Change::Write(write, _) => write.runs.iter().map(|(_, run)| 12 + run.len()).sum(),
         }
     }
 
     fn stores(&self) -> bool {
         matches!(
             self,
-            Change::Set(..) | Change::Patch(Patch { grows: true, .. }, _)
+            Change::Set(..) | Change::Write(..) | Change::Patch(Patch { grows: true, .. }, _)
         )
     }
 
     fn check(&self) -> Result<(), String> {
         match self {
             Change::Delete => Ok(()),
-            Change::Set(value, _) => limits::value(value),
+            Change::Set(value, _) => limits::value_within(value, MAX_VALUE),
+            Change::Write(Overwrite { len, runs, .. }, _) => {
+                let fits = |(at, run): &(u64, Bytes)| at.saturating_add(run.len() as u64) <= *len;
+                (*len <= MAX_STRING as u64 && runs.iter().all(fits))
+                    .then_some(())
+                    .ok_or_else(|| "not a change of a string".to_owned())
+            }
             Change::Patch(
                 Patch {
                     kind, head, pages, ..
@@ -174,6 +196,14 @@ impl Part {
         self.each().any(Change::stores)
     }
 
+    /// The lowest feature level that has all its changes.
+    pub fn level(&self) -> u32 {
+        3 + u32::from(
+            self.each()
+                .any(|change| matches!(change, Change::Write(..))),
+        )
+    }
+
     /// Whether a key gets a time of day for its deadline.
     pub fn is_dated(&self) -> bool {
         let mut deadlines = self.each().filter_map(Change::expires);
@@ -194,6 +224,22 @@ pub enum Notice {
     Finish(Arc<Part>),
     /// To the home: all shards have finished it.
     Forget,
+    /// To a shard that knows the outcome: applies or deletes a slice, and frees keys. `Done`:
+    /// nothing is left. Level 4.
+    Proceed,
+    /// To the home: it has made progress, so its age counts from now. Level 4.
+    Prolong,
+}
+
+impl Notice {
+    /// The lowest feature level that has it.
+    pub fn level(&self) -> u32 {
+        match self {
+            Notice::Renew | Notice::Abort | Notice::Release | Notice::Forget => 3,
+            Notice::Finish(part) => part.level(),
+            Notice::Proceed | Notice::Prolong => 4,
+        }
+    }
 }
 
 /// A request that needs no session.
@@ -233,6 +279,8 @@ pub enum Call {
     Interest(Interest),
     /// Waits at the leader, for a while, until one of them has changed. `Over` likewise.
     Poll(Poll),
+    /// Like Pages for a string, in blocks of `width` bytes. Zeros at their ends are left out.
+    Blocks(Fetch),
 }
 
 /// A notice about a transaction, with the shard that it is for.
@@ -297,54 +345,47 @@ fn needs_values(op: &Op) -> bool {
     }
 }
 
-/// The limits of what a coordinator asks for.
+/// The limits of the locks of one log entry.
 ///
 /// # Errors
 /// The reason names the limit.
 pub fn check_claims(claims: &Claims) -> Result<(), String> {
-    match claims.len() {
-        0..=MAX_SHARDS => check_keys(claims.values().flat_map(|claim| claim.keys.keys())),
-        shards => Err(format!(
-            "keys of {shards} shards in one transaction: the limit is {MAX_SHARDS}"
-        )),
-    }
+    Capacity::ENTRY.check_claims(claims)
 }
 
-/// The limits of the keys of a transaction.
+/// The limits of the keys of one log entry.
 ///
 /// # Errors
 /// The reason names the limit.
-pub fn check_keys<'a>(keys: impl Iterator<Item = &'a Bytes> + Clone) -> Result<(), String> {
-    keys.clone().try_for_each(|key| check_key(key))?;
-    match keys.clone().count() {
-        0..=MAX_KEYS => check_bytes(keys.map(Bytes::len).sum()),
-        keys => Err(format!(
-            "{keys} keys in one transaction: the limit is {MAX_KEYS}"
-        )),
-    }
+pub fn check_keys<'a>(keys: impl Iterator<Item = &'a Bytes>) -> Result<(), String> {
+    Capacity::ENTRY.check_keys(keys)
 }
 
-/// The limits of the changes of a transaction.
+/// The limits of the changes of one log entry.
 ///
 /// # Errors
 /// The reason names the limit.
-pub fn check_parts<'a>(parts: impl Iterator<Item = &'a Arc<Part>> + Clone) -> Result<(), String> {
-    check_keys(parts.clone().flat_map(|part| part.keys()))?;
+pub fn check_parts<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Result<(), String> {
+    check_keys(parts.clone().flat_map(Part::keys))?;
     if parts.clone().map(|part| part.notes.len()).sum::<usize>() > 2 * MAX_KEYS {
         return Err(format!(
             "more than {} notifications in one transaction",
             2 * MAX_KEYS
         ));
     }
-    parts.clone().try_for_each(|part| part.check())?;
-    check_bytes(parts.map(|part| part.bytes()).sum())
+    parts.clone().try_for_each(Part::check)?;
+    Capacity::ENTRY.check_bytes(parts.map(Part::bytes).sum())
 }
 
-fn check_bytes(bytes: usize) -> Result<(), String> {
-    match bytes {
-        0..=MAX_BATCH_BYTES => Ok(()),
-        _ => Err(format!(
-            "{bytes} bytes of keys and new values in one transaction: the limit is {MAX_BATCH_BYTES}"
-        )),
+/// The same for changes that a record may keep. Any group of level 3 must be able to read them.
+///
+/// # Errors
+/// The reason names the limit.
+pub fn check_recorded<'a>(
+    parts: impl Iterator<Item = &'a Arc<Part>> + Clone,
+) -> Result<(), String> {
+    match parts.clone().all(|part| part.level() == 3) {
+        true => check_parts(parts.map(|part| &**part)),
+        false => Err("a change of parts of a string must be staged".to_owned()),
     }
 }

@@ -4,6 +4,7 @@
 //! run counts for nothing: its caller adds what was missing to a clean copy, and runs it again. On
 //! a group's leader it has a [`Source`] instead, and takes keys and pages from that as it goes.
 
+mod blocks;
 mod handing_in;
 mod lack;
 mod source;
@@ -14,12 +15,15 @@ mod undo;
 pub use lack::Lack;
 pub use source::Source;
 
-use super::{ABSENT, Claim, Found, Look, MAX_KEYS, Part, Parts, Remaining};
+use super::{ABSENT, Claim, Found, Look, Part, Parts, Remaining};
+use crate::capacity::Capacity;
 use crate::execute::{self, Atomic, check_length};
-use crate::op::{MAX_FOUND_BYTES, Op, Outcome, check_key};
+use crate::op::{MAX_FOUND_BYTES, MAX_STRING, MAX_VALUE, Op, Outcome, check_key};
 use crate::step::Batch;
+use blocks::Blocks;
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::ShardId;
+use indexmap::IndexMap;
 use kv_redis::channels::{Classes, Message, Note};
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, size_seen};
 use kv_thresholds::Threshold;
@@ -31,11 +35,13 @@ use std::sync::Arc;
 use undo::Undo;
 
 /// Why a command is refused that is beyond the work, or the memory, of a coordinator.
-pub const TOO_MUCH: &str = "the command needs more than about 2 million elements or 64 MiB at \
-                            once: use smaller ranges, or HSCAN, SSCAN or ZSCAN";
+pub const TOO_MUCH: &str = "the command needs more elements at once than the limit of some millions, \
+                            or more memory: use smaller ranges, or HSCAN, SSCAN or ZSCAN";
 
-/// Most bytes of pages that a transaction replaces or deletes: every member reads them.
+/// Most bytes of pages that one log entry replaces or deletes: every member reads them.
 const MAX_REPLACED: usize = 16 << 20;
+/// The work that a heavy write gets for each of its arguments, and for each of their bytes.
+const INPUT_WORK: (u64, u64) = (32 << 10, 256);
 
 #[derive(Clone, Default)]
 struct Key {
@@ -45,28 +51,47 @@ struct Key {
     found: Found,
     /// The version that it had at its look.
     seen: u64,
+    /// The length of its value then.
+    stored: u32,
     /// The deadline that it had at its look, until it gets a new one.
     kept: Option<Remaining>,
     /// It has a change that is not in its part yet.
     changed: bool,
     /// It was absent at its look, and no change in its part creates it.
     is_new: bool,
+    /// The write that may be undone has used it.
+    is_used: bool,
     classes: Classes,
-    /// Of a collection.
+    /// Of a collection or a long string.
     fetched: Option<Arc<Fetched>>,
-    patch: Option<Patch>,
+    patch: Option<Box<Patch>>,
+    blocks: Option<Box<Blocks>>,
 }
 
 impl Key {
-    fn new(shard: ShardId, next_version: u64, classes: Classes, found: Found) -> Key {
+    /// `in_part`: a long string that has not come along is fetched in blocks.
+    fn new(
+        shard: ShardId,
+        next_version: u64,
+        classes: Classes,
+        found: Found,
+        in_part: bool,
+    ) -> Key {
+        let is_string = found.kind == Kind::String;
+        let blocks = (in_part && is_string && found.value.is_none())
+            .then(|| Blocks::of_stored(found.len as usize))
+            .flatten();
         Key {
-            fetched: (found.kind != Kind::String).then(|| {
+            fetched: (!is_string || blocks.is_some()).then(|| {
                 Arc::new(Fetched {
                     version: found.version,
+                    is_string,
                     ..Fetched::default()
                 })
             }),
             patch: None,
+            blocks,
+            stored: found.len as u32,
             shard,
             next_version,
             seen: found.version,
@@ -74,6 +99,7 @@ impl Key {
             is_new: !found.exists(),
             found,
             changed: false,
+            is_used: false,
             classes,
         }
     }
@@ -102,13 +128,22 @@ impl Key {
 pub struct Scratch<'a> {
     /// The [work](Keyspace::spend) that it may still do.
     pub work: u64,
+    /// It may do heavy work, and its writes get more for their arguments.
+    pub is_heavy: bool,
+    /// Its transaction is large, so a run may take long.
+    pub is_long: bool,
+    /// Its limits.
+    pub capacity: Capacity,
+    /// Its changes are for groups of level 3: each has a whole string, and all fit into one entry.
+    pub is_whole: bool,
+    lacks_strings: bool,
     /// The first key that it was asked for and did not have.
     pub first_lacking: Option<Bytes>,
     lacking_keys: BTreeSet<Bytes>,
     lacking_pages: BTreeMap<Bytes, BTreeSet<u64>>,
     /// What lacking keys are guessed from.
     models: Option<Arc<BTreeMap<Bytes, Found>>>,
-    keys: BTreeMap<Bytes, Key>,
+    keys: IndexMap<Bytes, Key>,
     parts: BTreeMap<ShardId, Part>,
     now: Now,
     level: u32,
@@ -139,6 +174,7 @@ impl Scratch<'_> {
         Scratch {
             work: Threshold::LightWork.get() as u64,
             level,
+            is_whole: level < 4,
             ..Scratch::default()
         }
     }
@@ -146,10 +182,13 @@ impl Scratch<'_> {
     /// Adds the keys of a shard.
     pub fn add(&mut self, shard: ShardId, claim: &Claim, look: Look) {
         self.now.unix_ms = self.now.unix_ms.max(look.unix_ms);
-        let key = |found| Key::new(shard, look.version, look.classes, found);
+        let key = |((name, needed), found): ((&Bytes, &bool), Found)| {
+            let in_part = *needed && !self.is_whole;
+            let key = Key::new(shard, look.version, look.classes, found, in_part);
+            (name.clone(), key)
+        };
         self.parts.insert(shard, Part::default());
-        let keys = claim.keys.keys().cloned();
-        self.keys.extend(keys.zip(look.found.into_iter().map(key)));
+        self.keys.extend(claim.keys.iter().zip(look.found).map(key));
     }
 
     /// Adds the keys of another copy. Neither has changes.
@@ -163,9 +202,23 @@ impl Scratch<'_> {
         self.keys.iter().map(|(name, key)| (name, &key.found))
     }
 
+    /// About the memory that a script needs for all its keys and for what was fetched of them.
+    pub fn input_bytes(&self) -> usize {
+        let fetched = |key: &Key| key.fetched.as_ref().map_or(0, |of| of.bytes);
+        self.keys.values().map(|key| 512 + 8 * fetched(key)).sum()
+    }
+
+    /// Lets a heavy write do the work that its arguments ask for.
+    pub fn allow_for(&mut self, op: &kv_redis::Op) {
+        if self.is_heavy && self.work > 0 && matches!(op, kv_redis::Op::Write(_)) {
+            let arguments = op.words().map_or(1, kv_redis::Words::arguments) as u64;
+            self.work += INPUT_WORK.0 * arguments + INPUT_WORK.1 * op.bytes() as u64;
+        }
+    }
+
     /// Undoes all changes since a clone was made. What was lacked and spent stays.
     pub fn roll_back(&mut self, to: Self) {
-        (self.keys, self.parts) = (to.keys, to.parts);
+        (self.keys, self.parts, self.undo) = (to.keys, to.parts, to.undo);
     }
 
     /// What it has used so far.
@@ -224,22 +277,33 @@ impl Scratch<'_> {
     }
 
     fn key(&mut self, key: &Bytes) -> Result<&mut Key, String> {
-        let is_there = self.keys.contains_key(key);
-        if !is_there {
-            check_key(key)?;
-            self.count(key.len())?;
-            if self.keys.len() >= MAX_KEYS {
-                return Err(format!("more than {MAX_KEYS} keys in one transaction"));
-            }
+        let place = match self.keys.get_index_of(key) {
+            Some(place) => place,
+            None => self.add_unknown(key)?,
+        };
+        self.note_use(place);
+        Ok(&mut self.keys[place])
+    }
+
+    /// Adds a key from the source, or else a guess. Returns its place.
+    fn add_unknown(&mut self, key: &Bytes) -> Result<usize, String> {
+        check_key(key)?;
+        self.count(key.len())?;
+        let (place, most) = (self.keys.len(), self.capacity.keys);
+        if place >= most {
+            return Err(format!("more than {most} keys in one transaction"));
         }
-        let is_there = is_there || self.take_key(key)?;
-        self.note_use(key);
-        if !is_there {
+        if !self.take_key(key)? {
             self.first_lacking.get_or_insert_with(|| key.clone());
             self.lacking_keys.insert(key.clone());
-            self.keys.entry(key.clone()).or_default().found = self.guess(key);
+            let found = self.guess(key);
+            let guess = Key {
+                found,
+                ..Key::default()
+            };
+            self.keys.insert(key.clone(), guess);
         }
-        Ok(self.keys.get_mut(key).expect("it was added"))
+        Ok(place)
     }
 
     /// The value of a key. That of an absent one is empty.
@@ -261,9 +325,9 @@ impl Scratch<'_> {
     /// The reason names their limit.
     pub fn count(&mut self, bytes: usize) -> Result<(), String> {
         self.spent += bytes;
-        (self.spent <= MAX_FOUND_BYTES)
+        (self.spent <= self.capacity.read)
             .then_some(())
-            .ok_or_else(|| too_many_values(self.spent, self.level))
+            .ok_or_else(|| values_above(self.capacity.read, self.spent, self.level))
     }
 
     fn replace(
@@ -274,7 +338,7 @@ impl Scratch<'_> {
     ) -> Result<(), String> {
         let expires = deadline.map(|at| Remaining::of(at, self.now));
         let key = self.key(key)?;
-        (key.changed, key.patch) = (true, None);
+        (key.changed, key.patch, key.blocks) = (true, None, None);
         key.found = Found {
             version: key.next_version | if value.is_some() { 0 } else { ABSENT },
             len: value.as_ref().map_or(0, |value| value.len() as u64),
@@ -290,10 +354,13 @@ impl Scratch<'_> {
 /// The reason for which a command is refused that has come to `bytes`, above [`MAX_FOUND_BYTES`],
 /// in the words of a feature level.
 pub fn too_many_values(bytes: usize, level: u32) -> String {
+    values_above(MAX_FOUND_BYTES, bytes, level)
+}
+
+/// The same for any limit.
+pub fn values_above(limit: usize, bytes: usize, level: u32) -> String {
     let size = size_seen(bytes, level);
-    format!(
-        "the keys of this command have values of more than {MAX_FOUND_BYTES} bytes together{size}"
-    )
+    format!("the keys of this command have values of more than {limit} bytes together{size}")
 }
 
 impl Keyspace for Scratch<'_> {
@@ -306,6 +373,10 @@ impl Keyspace for Scratch<'_> {
 
     fn level(&self) -> u32 {
         self.level
+    }
+
+    fn longest(&self) -> usize {
+        if self.is_whole { MAX_VALUE } else { MAX_STRING }
     }
 
     fn stat(&mut self, key: &Bytes) -> Result<Option<Stat>, String> {
@@ -321,6 +392,9 @@ impl Keyspace for Scratch<'_> {
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, String> {
         if self.key(key)?.found.kind == Kind::String {
             self.count(range.len())?;
+        }
+        if self.key(key)?.blocks.is_some() {
+            return self.read_blocks(key, range);
         }
         let value = self.value(key)?;
         // A short reply must not keep a long value in memory.
@@ -343,10 +417,7 @@ impl Keyspace for Scratch<'_> {
         };
         let page = page.or_else(|| self.take_page(name, number));
         page.ok_or_else(|| {
-            self.lacking_pages
-                .entry(name.clone())
-                .or_default()
-                .insert(number);
+            self.lack_page(name, number);
             "a page is not fetched yet".to_owned()
         })
     }
@@ -365,13 +436,17 @@ impl Keyspace for Scratch<'_> {
 
 impl KeyspaceMut for Scratch<'_> {
     fn set(&mut self, key: &Bytes, value: Bytes, at: Option<Deadline>) -> Result<(), String> {
-        check_length(value.len())?;
+        check_length(value.len(), self.longest())?;
         self.replace(key, Some(value), at)
     }
 
     fn write(&mut self, key: &Bytes, offset: usize, bytes: &[u8]) -> Result<(), String> {
         let end = offset + bytes.len();
-        check_length(end)?;
+        check_length(end, self.longest())?;
+        let len = end.max(self.key(key)?.found.len as usize);
+        if !self.is_whole && len > Threshold::StringBlock.get() {
+            return self.write_blocks(key, offset, bytes);
+        }
         let (value, stat) = (self.value(key)?, self.stat(key)?);
         self.count(end.saturating_sub(value.len()))?;
         // Without a second owner it changes in place.
@@ -390,11 +465,19 @@ impl KeyspaceMut for Scratch<'_> {
         let Some(Stat { kind, .. }) = self.stat(key)? else {
             return Ok(());
         };
+        let expires = deadline.map(|at| Remaining::of(at, self.now));
+        if let own @ Key {
+            blocks: Some(_), ..
+        } = self.key(key)?
+        {
+            (own.changed, own.found.version, own.found.expires) = (true, own.next_version, expires);
+            return Ok(());
+        }
         let value = self.value(key)?;
         if kind == Kind::String {
             return self.replace(key, Some(value), deadline);
         }
-        self.key(key)?.found.expires = deadline.map(|at| Remaining::of(at, self.now));
+        self.key(key)?.found.expires = expires;
         self.patch(
             key,
             Patch {
@@ -407,7 +490,7 @@ impl KeyspaceMut for Scratch<'_> {
 
     fn patch(&mut self, key: &Bytes, next: Patch) -> Result<(), String> {
         self.replaced += self.key(key)?.replaced_by(&next);
-        if self.replaced > MAX_REPLACED {
+        if self.replaced > MAX_REPLACED && self.capacity == Capacity::ENTRY {
             let size = size_seen(self.replaced, self.level);
             return Err(format!(
                 "the command removes more than {MAX_REPLACED} bytes of pages{size}: use smaller ranges"
@@ -416,12 +499,13 @@ impl KeyspaceMut for Scratch<'_> {
         let key = self.key(key)?;
         (key.changed, key.found.version, key.found.kind) = (true, key.next_version, next.kind);
         (key.found.len, key.found.value) = (next.head.len() as u64, Some(next.head.clone()));
+        key.blocks = None;
         match &mut key.patch {
             Some(patch) if !next.fresh => {
                 (patch.head, patch.grows) = (next.head, patch.grows || next.grows);
                 patch.pages.extend(next.pages);
             }
-            patch => *patch = Some(next),
+            patch => *patch = Some(Box::new(next)),
         }
         Ok(())
     }
@@ -434,6 +518,14 @@ impl KeyspaceMut for Scratch<'_> {
 
     fn is_copy(&self) -> bool {
         self.level > 3
+    }
+
+    fn capacity(&self) -> usize {
+        if self.is_whole {
+            MAX_VALUE
+        } else {
+            self.capacity.bytes
+        }
     }
 
     fn give_up(&mut self, reason: &str) -> Result<(), String> {
@@ -477,6 +569,14 @@ impl Atomic for Scratch<'_> {
 
     fn limit(reason: String) -> Result<String, Infallible> {
         Ok(reason)
+    }
+
+    fn most_replied(&self) -> usize {
+        self.capacity.bytes
+    }
+
+    fn begins(&mut self, op: &kv_redis::Op) {
+        self.allow_for(op);
     }
 
     fn is_unchanged(&mut self, key: &Bytes, version: Option<u64>) -> Result<bool, String> {

@@ -303,7 +303,7 @@ fn a_dropped_call_does_not_stall_the_next() {
 fn requests_over_a_limit_are_refused_before_they_are_sent() {
     block_on_test(async {
         let world = start(LONG).await;
-        let large = vec![0; kv_client::api::MAX_VALUE + 1];
+        let large = vec![0; kv_client::api::MAX_STRING + 1];
         let refused = world.client.put(b"a", &large).await;
         assert!(
             matches!(refused, Err(WriteError::Invalid(_))),
@@ -314,7 +314,8 @@ fn requests_over_a_limit_are_refused_before_they_are_sent() {
             .get(&large[..kv_client::api::MAX_KEY + 1])
             .await;
         assert!(matches!(refused, Err(ReadError::Invalid(_))), "{refused:?}");
-        let many = vec![Op::Delete { key: Bytes::new() }; kv_client::api::MAX_BATCH + 1];
+        let (key, value) = (Bytes::new(), Bytes::from(large.clone()).slice(1..));
+        let many = vec![Op::Put { key, value }; 3];
         let refused = world.client.batch(many).await;
         assert!(
             matches!(refused, Err(WriteError::Invalid(_))),
@@ -324,9 +325,9 @@ fn requests_over_a_limit_are_refused_before_they_are_sent() {
 
         world
             .client
-            .put(b"a", &large[1..])
+            .put(b"a", &large[..kv_client::api::MAX_VALUE])
             .await
-            .expect("exactly the limit");
+            .expect("exactly what one entry takes");
         assert_eq!(world.row("a").len(), kv_client::api::MAX_VALUE);
     });
 }

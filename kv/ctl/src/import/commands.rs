@@ -5,14 +5,14 @@ use super::input::{Input, Line};
 use super::record::{Change, MAX_PAYLOAD, Record, limited, until};
 use crate::data::shown_bytes;
 use bytes::Bytes;
-use kv_client::api::{MAX_BATCH_BYTES, MAX_VALUE};
+use kv_client::api::{MAX_KEY, MAX_LARGE_KEYS, MAX_STRING};
 use kv_redis::number::integer;
 use kv_redis::op::Lifetime;
 
 /// Arguments of one command. More are an error.
-const MAX_ARGUMENTS: usize = 64 << 10;
+const MAX_ARGUMENTS: usize = 4 * MAX_LARGE_KEYS;
 /// Bytes of one command's arguments: a longest key and value, and options. More are an error.
-const MAX_COMMAND: usize = MAX_BATCH_BYTES + 1024;
+const MAX_COMMAND: usize = MAX_KEY + MAX_STRING + 1024;
 /// Bytes of the line that has a length.
 const MAX_LENGTH_LINE: usize = 32;
 /// Bytes of a word that an error repeats.
@@ -38,7 +38,7 @@ pub(super) fn read_array(head: &Line, input: &mut Input) -> Result<Vec<Bytes>, S
         let length = length(&line, b'$')
             .ok_or_else(|| format!("expected $ and the length of an argument in line {at}"))?;
         room = room.checked_sub(length).ok_or_else(|| {
-            format!("the command is too long: the limit of a value is {MAX_VALUE} bytes")
+            format!("the command is too long: the limit of a value is {MAX_STRING} bytes")
         })?;
         let whole = length + line.end.len();
         let mut word = input.read_bytes(whole).map_err(|e| e.to_string())?;

@@ -7,13 +7,13 @@ use super::{commands, json};
 use crate::args::{Format, Import};
 use crate::data::usage;
 use crate::{Failure, exit};
-use kv_client::api::{MAX_BATCH_BYTES, MAX_VALUE};
+use kv_client::api::{MAX_KEY, MAX_STRING};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 
-/// Longest line: a longest key and value, of which JSON spells every byte as `\u0000`. A longer one
+/// Longest line: a longest key and value, the value in hex and the key in escapes. A longer one
 /// is a bad line.
-const MAX_LINE: usize = 6 * MAX_BATCH_BYTES + 1024;
+const MAX_LINE: usize = 2 * MAX_STRING + 6 * MAX_KEY + 1024;
 
 pub(super) struct Source {
     bytes: Box<dyn Read + Send>,
@@ -98,7 +98,7 @@ fn parse(
 ) -> Result<Result<Vec<Record>, String>, String> {
     if line.is_cut {
         return Ok(Err(format!(
-            "the line has more than {MAX_LINE} bytes: the limit of a value is {MAX_VALUE}"
+            "the line has more than {MAX_LINE} bytes: the limit of a value is {MAX_STRING}"
         )));
     }
     let words = match (line.text.trim_ascii(), *format) {

@@ -2,7 +2,7 @@
 //! repeated.
 
 use bytes::Bytes;
-use kv_client::api::{MAX_VALUE, Op, check_key};
+use kv_client::api::{MAX_STRING, Op, check_key};
 use kv_redis::collection::Content;
 use kv_redis::commands::keys::RestoreCollection;
 use kv_redis::op::{Condition, ExpireCondition, Lifetime, SetReply};
@@ -13,7 +13,7 @@ const EARLIEST_MS: i64 = 100_000_000_000;
 /// The latest deadline and the longest lifetime. Sums of them fit into 64 bits.
 const LATEST_MS: i64 = i64::MAX / 2;
 /// Longest payload of a collection in a file, bytes. Its line of JSON is within the limit.
-pub(crate) const MAX_PAYLOAD: usize = 32 << 20;
+pub(crate) const MAX_PAYLOAD: usize = MAX_STRING;
 /// Most bytes that a collection takes in memory.
 const MAX_CONTENT: usize = 1 << 30;
 
@@ -38,7 +38,7 @@ pub(super) enum Change {
 impl Change {
     /// That of a payload of any kind.
     pub fn of_payload(payload: Bytes, lifetime: Lifetime) -> Result<Change, String> {
-        match dump::read(&payload, MAX_VALUE) {
+        match dump::read(&payload, MAX_STRING) {
             Ok(value) => Ok(Change::Set(value.into(), lifetime)),
             Err(_) => content(&payload).map(|_| Change::Restore(payload, lifetime)),
         }
@@ -129,9 +129,9 @@ impl Record {
 
 pub(super) fn check_length(value: usize) -> Result<(), String> {
     match value {
-        0..=MAX_VALUE => Ok(()),
+        0..=MAX_STRING => Ok(()),
         _ => Err(format!(
-            "a value of {value} bytes: the limit is {MAX_VALUE}"
+            "a value of {value} bytes: the limit is {MAX_STRING}"
         )),
     }
 }

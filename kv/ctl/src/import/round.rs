@@ -5,7 +5,6 @@ use super::runs;
 use crate::login::lacks_right;
 use futures_util::{StreamExt, stream};
 use kv_client::api::{MAX_BATCH, Op, Outcome};
-use kv_client::execute::is_heavy;
 use kv_client::{Client, WriteError, slot};
 use kv_redis::Reply;
 use kv_redis::parse::Clock;
@@ -150,7 +149,7 @@ async fn lane(
     lane
 }
 
-/// Writes a batch. A collection that is too large for one write is built in parts.
+/// Writes a batch. A collection beyond the limits of a transaction is built in parts.
 async fn send(client: &Client, batch: &[Record]) -> Result<Vec<Outcome>, WriteError> {
     let whole = || client.batch(batch.iter().map(Record::op).collect());
     let [
@@ -162,11 +161,11 @@ async fn send(client: &Client, batch: &[Record]) -> Result<Vec<Outcome>, WriteEr
     else {
         return whole().await;
     };
-    if payload.len() <= BATCH_BYTES
-        && let outcomes = whole().await?
-        && !is_heavy(&outcomes)
-    {
-        return Ok(outcomes);
+    let is_too_large = |one: &Outcome| matches!(one, Outcome::TooLarge(_));
+    match whole().await {
+        Ok(outcomes) if outcomes.iter().any(is_too_large) => {}
+        Err(WriteError::Invalid(why)) if !lacks_right(&why) => {}
+        written => return written,
     }
     let plain = |change| {
         Record {

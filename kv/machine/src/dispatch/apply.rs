@@ -101,6 +101,10 @@ impl KvMachine {
             Command::Skip(skip) => config::skip(&mut self.shards, rows, at, &skip)?,
             Command::Freeze { shard, num } => self.freeze(rows, at, shard, num)?,
             Command::FreezePlain { shard, num } => self.freeze_plain(rows, at, shard, num)?,
+            Command::FreezeOlder { shard, num, turn } => {
+                self.freeze_older(rows, at, (shard, num), turn)?
+            }
+            Command::List { shard } => self.keys.list(&self.shards, rows, shard)?,
             Command::Install {
                 shard,
                 num,

@@ -88,6 +88,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         Query::Get { .. } | Query::Read { .. } => Some(Answer::Timed(None, Response::Busy)),
         Query::Scan { .. }
         | Query::Sift(..)
+        | Query::Blocks(..)
         | Query::Pages(..)
         | Query::Presence(..)
         | Query::Sizes { .. }
@@ -104,6 +105,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Leaving { .. }
         | Query::Size { .. }
         | Query::Backups
+        | Query::Unlisted
         | Query::Arrivals
         | Query::Usage
         | Query::Chores(_)

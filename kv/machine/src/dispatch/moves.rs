@@ -2,7 +2,7 @@
 
 use super::machine::KvMachine;
 use crate::features::moves::{answers, config, handover, journal, receive, salvage};
-use crate::formats::chunk::Chunk;
+use crate::formats::chunk::{self, Chunk};
 use crate::formats::command::{Ack, Enter, refused};
 use crate::formats::rounds::{Delta, Turn};
 use crate::formats::state::Cursor;
@@ -65,6 +65,23 @@ impl KvMachine {
                 refused("it has what only rounds carry")
             }
             _ => self.freeze(rows, at, shard, num),
+        }
+    }
+
+    /// The same for a new owner of level 3.
+    pub(super) fn freeze_older(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        (shard, num): (ShardId, ConfigNum),
+        turn: Option<Turn>,
+    ) -> Result<Ack, StoreError> {
+        match (self.shards.get(shard), turn) {
+            (Some(row), _) if chunk::is_beyond(rows, (shard, row.incarnation), 3)? => {
+                refused("it has rows of level 4")
+            }
+            (_, Some(turn)) => self.turn(rows, at, turn),
+            (_, None) => self.freeze(rows, at, shard, num),
         }
     }
 

@@ -2,7 +2,6 @@
 
 use super::level_1;
 use super::machine::KvMachine;
-use crate::features::keys::listing;
 use crate::features::keys::reading::{self, only_string, within};
 use crate::features::level_1::convert;
 use crate::features::moves::answers;
@@ -28,16 +27,15 @@ impl KvMachine {
         }
         let scan = |shard, from, count, sieve| {
             let locked_at = |key: &[u8]| self.txns.locked_at(shard, key);
-            listing::scan(
-                &self.shards,
-                rows,
-                (now_ms, locked_at),
-                shard,
-                from,
-                count,
-                sieve,
-            )
-            .map(Answer::Response)
+            self.keys
+                .scan(
+                    &self.shards,
+                    rows,
+                    (now_ms, locked_at),
+                    (shard, from, count),
+                    sieve,
+                )
+                .map(Answer::Response)
         };
         let locked = |shard| self.txns.locked(shard);
         Ok(match *query {
@@ -66,6 +64,10 @@ impl KvMachine {
             Query::Pages(shard, ref asked) => {
                 Answer::Response(reading::fetch_pages(&self.shards, rows, shard, asked)?)
             }
+            Query::Blocks(shard, ref asked) => {
+                Answer::Response(reading::fetch_blocks(&self.shards, rows, shard, asked)?)
+            }
+            Query::Unlisted => Answer::Shards(self.keys.with_unlisted(&self.shards, rows)?),
             Query::Presence(shard, ref key) => {
                 Answer::Response(reading::presence(&self.shards, rows, shard, key)?)
             }

@@ -147,7 +147,12 @@ impl KvMachine {
         let room = allowance
             .room
             .map(|room| room.checked_sub(encoded_len(&result)));
-        if room == Some(None) || result.as_deref().is_ok_and(is_heavy) {
+        // From level 4 on, a coordinator has higher limits than an entry.
+        let is_beyond = |all: &[Outcome]| match self.shards.level() {
+            ..=3 => is_heavy(all),
+            _ => all.iter().any(|one| matches!(one, Outcome::TooLarge(_))),
+        };
+        if room == Some(None) || result.as_deref().is_ok_and(is_beyond) {
             return Ok(Err(Obstacle::Heavy));
         }
         allowance.room = room.flatten();

@@ -72,6 +72,15 @@ impl KvMachine {
                 self.txns
                     .lock_all(shards, feeds, space, rows, locker, claims)?
             }
+            Step::LockMore(id, claim) => {
+                let holder = (target(), *id);
+                self.txns
+                    .lock_more(&self.shards, &self.space, rows, holder, claim)?
+            }
+            Step::Stage { id, slice, adds } => {
+                self.txns
+                    .stage(&self.shards, &self.space, rows, (home, *id), (slice, *adds))?
+            }
             Step::Commit(id, parts) => self.commit(rows, (home, *id, parts), Commit::AtHome)?,
             Step::CommitAll { id, parts, adds } => {
                 self.commit(rows, (home, *id, parts), Commit::InGroup { adds: *adds })?

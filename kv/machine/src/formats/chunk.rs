@@ -110,6 +110,17 @@ pub(crate) fn sent_rows(
     Ok(found)
 }
 
+/// Whether a copy has keys or transactions that a group of this level cannot read.
+pub(crate) fn is_beyond(
+    rows: &Rows,
+    (shard, incarnation): (ShardId, ConfigNum),
+    level: u32,
+) -> Result<bool, StoreError> {
+    Ok(level < 4
+        && (ledger::Ledger(shard, incarnation).has_paged(rows)?
+            || txn::has_staging(rows, &keys::copy(shard, incarnation))?))
+}
+
 /// Reads a chunk of a frozen copy for a group of this level: one row, and more up to `max_bytes`.
 /// Times are relative to the freeze, so all members of the group send the same rows at any time.
 pub fn export(
@@ -173,6 +184,9 @@ pub(crate) fn check_row(
             if head.unix_ms.is_some() && level < 3 {
                 return Err("a time of day below level 3".to_owned());
             }
+            if head.value.is_paged_string() && level < 4 {
+                return Err("a string with pages below level 4".to_owned());
+            }
             if head.change > changes {
                 return Err("a change that the shard has not seen".to_owned());
             }
@@ -204,8 +218,8 @@ pub(crate) fn check_row(
             if level >= 3 && row.key.len() == 17 && row.value.len() <= PIECE_BYTES => {}
         Some(&keys::GRAVES)
             if level >= 3 && row.key.len() == 9 && u64::from_row(&row.value).is_ok() => {}
-        Some(&keys::LEDGER) if level >= 3 && ledger::is_sound(&row.key, &row.value) => {}
-        Some(&keys::TRANSACTIONS) if level >= 3 && txn::is_sound(&row.key, &row.value) => {}
+        Some(&keys::LEDGER) if level >= 3 && ledger::is_sound(&row.key, &row.value, level) => {}
+        Some(&keys::TRANSACTIONS) if level >= 3 && txn::is_sound(&row.key, &row.value, level) => {}
         Some(&keys::FEED) if level >= 3 && feed::is_sound(&row.key, &row.value, level) => {}
         _ => return Err("a row of no known kind".to_owned()),
     }

@@ -8,6 +8,7 @@
 
 use super::backup::Step;
 use super::chunk::Chunk;
+use super::record::Record;
 use super::rounds::{Delta, Turn};
 use super::state::{Cursor, Run, to_runs};
 use bytes::Bytes;
@@ -196,6 +197,21 @@ pub enum Command {
     },
     /// Takes in several notices, each like a Notice. Level 4.
     Notices(Vec<Addressed>),
+    /// Like Freeze or the last Turn, for a new owner of level 3. Refused if the shard has rows that
+    /// this cannot read. Level 4.
+    FreezeOlder {
+        /// The shard.
+        shard: ShardId,
+        /// The configuration in which it leaves.
+        num: ConfigNum,
+        /// The round that ends, if it moves in rounds.
+        turn: Option<Turn>,
+    },
+    /// Adds some keys of a shard to the lists of its small databases. Level 4.
+    List {
+        /// The shard.
+        shard: ShardId,
+    },
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -268,13 +284,15 @@ impl Command {
             | Command::Expire { .. } => LEAST_LEVEL,
             Command::Step { step, .. } => step.ops().map(op_level).fold(step.level(), u32::max),
             Command::FreezePlain { .. } | Command::Notices(_) => 4,
+            Command::FreezeOlder { .. } | Command::List { .. } => 4,
+            Command::Notice { notice, .. } => notice.level(),
             Command::Dated { command, .. } => command.level().max(3),
+            Command::Backup(Step::Load(load)) if load.records.iter().any(Record::is_long) => 4,
             Command::Backup(_)
             | Command::Turn(_)
             | Command::Update { .. }
             | Command::Salvage { .. }
             | Command::Quota { .. }
-            | Command::Notice { .. }
             | Command::Feed(_)
             | Command::Trim
             | Command::EndFeeds
@@ -304,6 +322,8 @@ impl Command {
             | Command::Skip(_)
             | Command::Freeze { .. }
             | Command::FreezePlain { .. }
+            | Command::FreezeOlder { .. }
+            | Command::List { .. }
             | Command::Install { .. }
             | Command::Turn(_)
             | Command::Update { .. }

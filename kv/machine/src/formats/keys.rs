@@ -35,6 +35,12 @@
 //!  │ 10 │ shard u32 │ incarnation u64 │  prefix of all rows of one copy of a shard
 //!  └────┴───────────┴─────────────────┘
 //!
+//!  ┌──────┬────┐
+//!  │ copy │ 62 │                                               what is listed (`lists`; level 4)
+//!  └──────┴────┘
+//!  ┌──────┬────┬─────────────┬──────────┬──────────┬─────┐
+//!  │ copy │ 63 │ database u8 │ slot u16 │ hash u32 │ key │     a key in the list of its database
+//!  └──────┴────┴─────────────┴──────────┴──────────┴─────┘
 //!  ┌──────┬────┬──────────────┬──────────┬──────────┬─────┐
 //!  │ copy │ 64 │ unix ms u64  │ slot u16 │ hash u32 │ key │    expires at a time of day (level 3)
 //!  └──────┴────┴──────────────┴──────────┴──────────┴─────┘
@@ -86,7 +92,7 @@
 //! shard is handed off, a row 04 replaces its row 02, and the rows of the copy are deleted.
 //! The rows of one kind in a copy are a family of the store, which drops them unread.
 //!
-//! The rows of keys (64 to 72) are the *generation* of a copy. A flush begins a new generation,
+//! The rows of keys (62 to 72) are the *generation* of a copy. A flush begins a new generation,
 //! which has a prefix of its own with another number in place of the incarnation, and the old one
 //! is deleted like a copy that was handed off. The other rows stay where they are. The journal of a
 //! move in [rounds](super::rounds) has such a prefix too, and is deleted in the same way.
@@ -117,6 +123,10 @@ const COUNTERS: u8 = 0x03;
 const DEAD: u8 = 0x04;
 const RESERVED: u8 = 0x09;
 const COPY: u8 = FAMILY_TAG;
+/// First byte after the prefix of a copy: which databases have lists of their keys.
+pub const LISTED: u8 = b'b';
+/// First byte after the prefix of a copy: those lists.
+pub const LISTS: u8 = b'c';
 /// First byte after the prefix of a copy: the index of deadlines that are times of day.
 pub const DATES: u8 = b'd';
 /// First byte after the prefix of a copy: the index of deadlines.
@@ -254,7 +264,16 @@ impl Place {
         Place::from_cursor(self.cursor() + 1)
     }
 
-    fn to_bytes(self) -> [u8; PLACE_LEN] {
+    /// The place with which these bytes begin.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Place> {
+        let [a, b, c, d, e, f] = *bytes.first_chunk::<PLACE_LEN>()?;
+        Some(Place {
+            slot: u16::from_be_bytes([a, b]),
+            hash: u32::from_be_bytes([c, d, e, f]),
+        })
+    }
+
+    pub(crate) fn to_bytes(self) -> [u8; PLACE_LEN] {
         let ([a, b], [c, d, e, f]) = (self.slot.to_be_bytes(), self.hash.to_be_bytes());
         [a, b, c, d, e, f]
     }
@@ -292,12 +311,7 @@ pub fn key_in(row: &[u8]) -> Option<&[u8]> {
 
 /// The place in a key made by [`data`]. `row` is without the prefix of the copy.
 pub fn place_in(row: &[u8]) -> Option<Place> {
-    let place = row.strip_prefix(&[DATA])?.first_chunk::<PLACE_LEN>()?;
-    let [a, b, c, d, e, f] = *place;
-    Some(Place {
-        slot: u16::from_be_bytes([a, b]),
-        hash: u32::from_be_bytes([c, d, e, f]),
-    })
+    Place::from_bytes(row.strip_prefix(&[DATA])?)
 }
 
 /// Key of the row that indexes a key by its deadline. `data` is the key of the key's own row.

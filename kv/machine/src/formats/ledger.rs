@@ -1,5 +1,6 @@
 //! What a shard counts once it has collections or further databases. Line 0 has the last number
-//! that a collection was given, and each other line the keys of that database.
+//! that a collection was given, and the last line the strings that have pages (level 4), and each other
+//! line the keys of that database.
 //!
 //! A shard that has any line cannot move to a group of level 2.
 
@@ -11,6 +12,9 @@ use raft::store::{Rows, StoreError};
 
 /// Keys, and those of them that have a deadline.
 pub(crate) type Count = (u64, u64);
+
+/// The line of the strings that have pages.
+const PAGED: u8 = u8::MAX;
 
 /// The ledger of the copy with this shard and incarnation.
 #[derive(Clone, Copy)]
@@ -66,12 +70,39 @@ impl Ledger {
         }
     }
 
+    /// Counts the change of a key. Before and after it: whether it is a string with pages.
+    pub(crate) fn count_paged(
+        self,
+        rows: &mut Rows,
+        [was, is]: [bool; 2],
+    ) -> Result<(), StoreError> {
+        if was == is {
+            return Ok(());
+        }
+        self.open(rows)?;
+        let line = self.line(PAGED);
+        match (number(rows, &line)? + u64::from(is)).saturating_sub(was.into()) {
+            0 => rows.delete(&line).map(drop),
+            count => rows.put(&line, &count.to_row()),
+        }
+    }
+
+    pub(crate) fn has_paged(self, rows: &Rows) -> Result<bool, StoreError> {
+        Ok(rows.get(&self.line(PAGED))?.is_some())
+    }
+
+    /// The keys of a database other than 0.
+    pub(crate) fn keys_of(self, rows: &Rows, database: u8) -> Result<u64, StoreError> {
+        let line = rows.get(&self.line(database))?;
+        line.map_or(Ok(0), |row| Ok(Count::from_row(&row)?.0))
+    }
+
     /// The databases besides 0 that have keys.
     pub(crate) fn databases(self, rows: &Rows) -> Result<Vec<(u8, Count)>, StoreError> {
         if !self.is_open(rows)? {
             return Ok(Vec::new());
         }
-        let lines = rows.range(&self.line(1), &self.line(u8::MAX), usize::MAX, usize::MAX)?;
+        let lines = rows.range(&self.line(1), &self.line(PAGED), usize::MAX, usize::MAX)?;
         lines
             .iter()
             .map(|(key, row)| Ok((key[keys::COPY_LEN + 1], Count::from_row(row)?)))
@@ -80,15 +111,19 @@ impl Ledger {
 
     /// Notes that no database has keys.
     pub(crate) fn clear(self, rows: &mut Rows) -> Result<(), StoreError> {
+        if self.has_paged(rows)? {
+            rows.delete(&self.line(PAGED))?;
+        }
         let mut databases = self.databases(rows)?.into_iter();
         databases.try_for_each(|(database, _)| rows.delete(&self.line(database)).map(drop))
     }
 }
 
 /// Whether a row that another group sends can be read. `key` is without the prefix of the copy.
-pub(crate) fn is_sound(key: &[u8], value: &[u8]) -> bool {
+pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
     match key {
         [_, 0] => u64::from_row(value).is_ok(),
+        [_, PAGED] => level >= 4 && u64::from_row(value).is_ok(),
         [_, 1..=database::STAGED] => Count::from_row(value).is_ok(),
         _ => false,
     }

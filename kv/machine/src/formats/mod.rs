@@ -9,6 +9,7 @@ pub(crate) mod feed;
 pub mod keys;
 pub(crate) mod ledger;
 pub(crate) mod level_1;
+pub(crate) mod lists;
 pub(crate) mod pages;
 pub mod query;
 pub mod quota;

@@ -22,6 +22,16 @@ const STEP: (usize, usize) = (Threshold::ReapedPages.usual(), 1 << 20);
 /// Most graves of one step.
 const GRAVES_AT_ONCE: usize = 256;
 
+/// A page of a string with exactly `len` bytes.
+pub(crate) fn padded(page: Option<Bytes>, len: usize) -> Bytes {
+    static ZEROS: [u8; value::PIECE_BYTES] = [0; value::PIECE_BYTES];
+    match page {
+        Some(page) if page.len() >= len => page.slice(..len),
+        Some(page) => [&page, &ZEROS[page.len()..len]].concat().into(),
+        None => Bytes::from_static(&ZEROS[..len]),
+    }
+}
+
 /// The pages of the generation with this shard and number.
 #[derive(Clone, Copy)]
 pub(crate) struct Pages(pub(crate) ShardId, pub(crate) u64);
@@ -29,6 +39,18 @@ pub(crate) struct Pages(pub(crate) ShardId, pub(crate) u64);
 impl Pages {
     pub(crate) fn row(self, collection: u64, page: u64) -> Key {
         keys::numbered(self.0, self.1, PAGES, &[collection, page])
+    }
+
+    /// A piece of a string of `len` bytes that has pages.
+    pub(crate) fn piece(
+        self,
+        rows: &Rows,
+        collection: u64,
+        number: u32,
+        len: usize,
+    ) -> Result<Bytes, StoreError> {
+        let page = rows.get(&self.row(collection, number.into()))?;
+        Ok(padded(page, value::span(number, len).len()))
     }
 
     /// The first pages with these numbers: at most `limits` of rows, and about of bytes.

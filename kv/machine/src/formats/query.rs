@@ -155,6 +155,10 @@ pub enum Query {
     Presence(ShardId, Bytes),
     /// What awaited keys hold. Answered with a list of [`Stock`].
     Stocks(Vec<Bytes>),
+    /// Blocks of a string. Answered with a `Response`.
+    Blocks(ShardId, Box<kv_client::txn::Fetch>),
+    /// The shards that have a small database without a list. Answered with a list of them.
+    Unlisted,
     /// Questions of a leader. Answered with [`Answer::Each`].
     #[serde(skip)]
     Each(Arc<Asked>),

@@ -37,12 +37,23 @@ pub enum Value {
     Head(Kind, Bytes),
     /// A page of one, with its number.
     Page(u64, Bytes),
+    /// The end of a string whose pieces have come as pages. Like a head, it says how many bytes
+    /// those have. Level 4.
+    Long(Bytes),
 }
 
 impl Value {
+    /// The end of a string of `len` bytes.
+    pub fn long(len: usize) -> Value {
+        Value::Long(world::codec::encode(&(len as u64)))
+    }
+
     /// Its bytes.
     pub fn bytes(&self) -> &Bytes {
-        let (Value::String(bytes) | Value::Head(_, bytes) | Value::Page(_, bytes)) = self;
+        let (Value::String(bytes)
+        | Value::Head(_, bytes)
+        | Value::Page(_, bytes)
+        | Value::Long(bytes)) = self;
         bytes
     }
 }
@@ -72,6 +83,11 @@ impl Record {
         matches!(self.value, Value::Page(..))
     }
 
+    /// Whether it ends a string that has pages.
+    pub fn is_long(&self) -> bool {
+        matches!(self.value, Value::Long(_))
+    }
+
     /// Its place.
     pub fn mark(&self) -> Mark {
         match self.value {
@@ -99,14 +115,14 @@ pub(crate) struct Moment {
     pub(crate) unix_ms: u64,
 }
 
-/// Reads the keys of a generation of a shard that follow `after`. A collection that `is_locked`
-/// counts even if it has expired: its transaction may have given it more time.
+/// Reads the keys of a generation of a shard that follow `after`. A key that `is_kept`, given
+/// whether it has pages, counts even if it has expired: its transaction may have given it more time.
 pub(crate) fn batch(
     rows: &Rows,
     (shard, generation): (ShardId, u64),
     moment: Moment,
     after: Option<&Mark>,
-    is_locked: impl Fn(&Bytes) -> bool,
+    is_kept: impl Fn(&Bytes, bool) -> bool,
 ) -> Result<Batch, StoreError> {
     let behind = |key: &[u8]| [&keys::data(shard, generation, key)[..], &[0]].concat();
     let from = match after {
@@ -121,7 +137,7 @@ pub(crate) fn batch(
         let key = row.slice(keys::DATA_PREFIX_LEN.min(row.len())..);
         batch.next = Some((key.clone(), WHOLE));
         let head = value::head(rows, &stored)?;
-        if !(head.lives(moment.now) || head.value.paged().is_some() && is_locked(&key)) {
+        if !(head.lives(moment.now) || is_kept(&key, head.value.paged().is_some())) {
             continue;
         }
         let expiry = head.expires().map(|at| Expiry {
@@ -148,7 +164,15 @@ pub(crate) fn batch(
         let mut next = after
             .filter(|after| after.0 == key)
             .map_or(0, |after| after.1 + 1);
-        while let Some(collection) = head.value.paged()
+        if let Stored::Paged(collection, len) = head.value {
+            for number in next..value::pieces(len).into() {
+                let piece = Pages(shard, generation).piece(rows, collection, number as u32, len)?;
+                if push(Value::Page(number, piece)) {
+                    return Ok(batch);
+                }
+            }
+        }
+        while let Stored::Collection(_, collection @ 1.., _) = head.value
             && let pages = Pages(shard, generation).range(
                 rows,
                 collection,
@@ -167,6 +191,7 @@ pub(crate) fn batch(
         let value = match head.value {
             Stored::Whole(value) => Value::String(value),
             Stored::Collection(kind, _, head) => Value::Head(kind, head),
+            Stored::Paged(_, len) => Value::long(len),
             Stored::Pieces(len) => {
                 let mut whole = BytesMut::with_capacity(len);
                 for number in 0..value::pieces(len) {

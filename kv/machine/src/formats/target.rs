@@ -1,11 +1,13 @@
 //! The copy of a shard that a command works on, and the keys of its rows.
 
 use super::ledger::Ledger;
+use super::lists::{Lists, bit};
 use super::pages::Pages;
 use super::{keys, value};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_redis::Now;
+use kv_redis::{Now, database};
+use kv_thresholds::Threshold;
 use raft::store::{Key, Rows, StoreError};
 
 /// What a command works on: a copy of a shard, at a position of the log.
@@ -32,6 +34,34 @@ impl Target {
 
     pub(crate) fn ledger(&self) -> Ledger {
         Ledger(self.shard, self.incarnation)
+    }
+
+    pub(crate) fn lists(&self) -> Lists {
+        Lists(self.shard, self.generation)
+    }
+
+    /// Counts the change of a key, in a shard of so many `keys`. Before and after it: whether it
+    /// has a deadline, if it has a row.
+    pub(crate) fn count(
+        &self,
+        rows: &mut Rows,
+        (key, keys): (&[u8], u64),
+        change @ [before, after]: [Option<bool>; 2],
+    ) -> Result<(), StoreError> {
+        if self.level >= 4 && before.is_some() != after.is_some() {
+            let database = database::of(key);
+            // The first key of a database is all that its list needs.
+            if (1..database::COUNT).contains(&database)
+                && keys > Threshold::ScanKeys.get() as u64
+                && self.ledger().keys_of(rows, database)? == 0
+            {
+                let mut listed = self.lists().listed(rows)?;
+                listed.complete |= bit(database);
+                self.lists().put(rows, listed)?;
+            }
+            self.lists().count(rows, key, after.is_some())?;
+        }
+        self.ledger().count(rows, key, change)
     }
 
     pub(crate) fn data(&self, key: &[u8]) -> Key {

@@ -4,20 +4,32 @@
 //!   copy │ 76 │ 00 │ key                        a Lock
 //!   copy │ 76 │ 01 │ version u64                a Record
 //!   copy │ 76 │ 01 │ version u64 │ number u32   a piece of its parts, once it is committed
+//!   copy │ 76 │ 02 │ id                         the Staging of a large one (level 4)
+//!   copy │ 76 │ 03 │ id │ slice u32 │ piece u32 a piece of a slice of its changes
+//!   copy │ 76 │ 04 │ id │ number u32            a list of its locked keys, which have no Lock
+//!
+//!   id: home u32 │ version u64 │ secret u64
 //! ```
 
+use super::keys::{COPY_LEN, TRANSACTIONS};
 use super::row::{Row, row};
+use super::target::Target;
 use bytes::Bytes;
 use ctrler::report::OldLock;
 use ctrler_client::config::ShardId;
+use kv_client::txn::slices::Slice;
 use kv_client::txn::{Part, Parts, TxnId};
 use kv_redis::Now;
+use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) const LOCK: u8 = 0;
 pub(crate) const RECORD: u8 = 1;
+pub(crate) const STAGING: u8 = 2;
+const SLICE: u8 = 3;
+const KEYS: u8 = 4;
 /// Bytes of a piece. A move sends no row in parts.
 const PIECE: usize = kv_thresholds::Threshold::RecordPiece.usual();
 
@@ -32,6 +44,12 @@ pub(crate) struct Lock {
 }
 
 impl Lock {
+    /// That which a command takes.
+    pub(crate) fn of(id: TxnId, target: &Target) -> Lock {
+        let (version, since) = (target.change, (target.now.log_ms, target.now.unix_ms));
+        Lock { id, version, since }
+    }
+
     /// The moment at which its key is judged.
     pub(crate) fn now(&self) -> Now {
         let (log_ms, unix_ms) = self.since;
@@ -51,16 +69,143 @@ pub(crate) struct Record {
     pub(crate) committed: Option<(Parts, usize)>,
 }
 
+/// What a shard knows of the outcome of a large transaction. The first that it hears stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Fate {
+    Open,
+    Committed,
+    Dropped,
+}
+
+/// A transaction whose locks or changes in a shard take several entries.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Staging {
+    /// Stands for the locks of all its keys.
+    pub(crate) lock: Lock,
+    pub(crate) fate: Fate,
+    /// The numbers of the slices that are kept.
+    pub(crate) slices: std::ops::Range<u32>,
+    /// Bytes of all that it has staged.
+    pub(crate) bytes: u64,
+    /// The number of the lists of its keys.
+    pub(crate) lists: u32,
+    /// So many of the lowest of those keys are free again.
+    pub(crate) freed: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct KeyList(Vec<Bytes>);
+
+/// The rows of a transaction's [`Staging`] in a copy.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stage(pub(crate) [u8; COPY_LEN], pub(crate) TxnId);
+
+impl Stage {
+    fn prefix(self, kind: u8) -> Vec<u8> {
+        let Stage(
+            copy,
+            TxnId {
+                home,
+                version,
+                secret,
+            },
+        ) = self;
+        let (home, version, secret) = (
+            home.to_be_bytes(),
+            version.to_be_bytes(),
+            secret.to_be_bytes(),
+        );
+        [&copy[..], &[TRANSACTIONS, kind], &home, &version, &secret].concat()
+    }
+
+    pub(crate) fn row(self) -> Vec<u8> {
+        self.prefix(STAGING)
+    }
+
+    fn pieces(self, slice: u32) -> impl Iterator<Item = Vec<u8>> {
+        let prefix = [&self.prefix(SLICE)[..], &slice.to_be_bytes()].concat();
+        (0u32..).map(move |piece| [&prefix[..], &piece.to_be_bytes()].concat())
+    }
+
+    pub(crate) fn list_row(self, number: u32) -> Vec<u8> {
+        [&self.prefix(KEYS)[..], &number.to_be_bytes()].concat()
+    }
+
+    /// Stores keys in further lists, and counts those.
+    pub(crate) fn put_keys(self, rows: &mut Rows, lists: &mut u32, keys: &[Bytes]) {
+        let (mut bytes, most) = (0, kv_thresholds::Threshold::RecordPiece.get());
+        let fits = |key: &Bytes, _: &Bytes| {
+            bytes += key.len() + 3;
+            bytes = if bytes < most { bytes } else { 0 };
+            bytes > 0
+        };
+        for list in keys.chunk_by(fits) {
+            let row = KeyList(list.to_vec()).to_row();
+            rows.known(&self.list_row(*lists), None).set(row.into());
+            *lists += 1;
+        }
+    }
+
+    /// The keys that are still locked, in their order.
+    pub(crate) fn keys(self, rows: &Rows, staging: &Staging) -> Result<Vec<Bytes>, StoreError> {
+        let mut keys = Vec::new();
+        for number in 0..staging.lists {
+            let row = rows.get(&self.list_row(number))?.unwrap_or_default();
+            keys.extend(KeyList::from_row(&row)?.0);
+        }
+        keys.sort();
+        keys.drain(..keys.len().min(staging.freed as usize));
+        Ok(keys)
+    }
+
+    /// Stores a new slice. Returns its bytes.
+    pub(crate) fn put(self, rows: &mut Rows, number: u32, slice: &Slice) -> usize {
+        let encoded = slice.to_row();
+        let pieces = encoded.chunks(kv_thresholds::Threshold::RecordPiece.get());
+        for (piece, row) in pieces.zip(self.pieces(number)) {
+            rows.known(&row, None).set(Bytes::copy_from_slice(piece));
+        }
+        encoded.len()
+    }
+
+    pub(crate) fn get(self, rows: &Rows, number: u32) -> Result<Slice, StoreError> {
+        let pieces = self
+            .pieces(number)
+            .map_while(|row| rows.get(&row).transpose());
+        Slice::from_row(&pieces.collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
+    /// Deletes a slice, and returns it as it is encoded.
+    pub(crate) fn take(self, rows: &mut Rows, number: u32) -> Result<Vec<u8>, StoreError> {
+        let pieces = self
+            .pieces(number)
+            .map_while(|row| rows.take(&row).transpose());
+        Ok(pieces.collect::<Result<Vec<_>, _>>()?.concat())
+    }
+}
+
+/// Whether a copy has a [`Staging`].
+pub(crate) fn has_staging(rows: &Rows, copy: &[u8]) -> Result<bool, StoreError> {
+    let [from, to] = [STAGING, SLICE].map(|kind| [copy, &[TRANSACTIONS, kind]].concat());
+    Ok(!rows.range(&from, &to, 1, 1)?.is_empty())
+}
+
 row!(Lock, "a lock");
+row!(Staging, "a large transaction");
+row!(KeyList, "locked keys");
+row!(Slice, "staged changes");
 row!(Record, "the record of a transaction");
 row!(Parts, "the changes of a transaction");
 
 /// Whether a row that another group sends can be read. `key` is without the prefix of the copy.
-pub(crate) fn is_sound(key: &[u8], value: &[u8]) -> bool {
+pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
     match (key.get(1), key.len()) {
         (Some(&LOCK), _) => Lock::from_row(value).is_ok(),
         (Some(&RECORD), 10) => Record::from_row(value).is_ok(),
         (Some(&RECORD), 14) => value.len() <= PIECE,
+        (Some(&STAGING), 22) => level >= 4 && Staging::from_row(value).is_ok(),
+        (Some(&SLICE), 30) => level >= 4 && value.len() <= PIECE,
+        (Some(&KEYS), 26) => level >= 4 && KeyList::from_row(value).is_ok(),
         _ => false,
     }
 }
@@ -98,6 +243,8 @@ pub enum Chore {
     Abort(TxnId),
     /// Ask the home. If it has no record, release the locks in this shard.
     Ask(TxnId, ShardId),
+    /// Let a shard that knows the outcome of a large one proceed, until nothing is left.
+    Proceed(TxnId, ShardId),
 }
 
 /// The transactions that are under way in a group.
@@ -118,7 +265,7 @@ pub enum Unfinished {
     Locks {
         /// The transaction, and the shard.
         of: (TxnId, ShardId),
-        /// The keys, in their order.
+        /// Some or all of the keys, in their order.
         keys: Vec<Bytes>,
         /// The version that changed keys get.
         version: u64,
@@ -127,6 +274,17 @@ pub enum Unfinished {
     },
     /// It is committed, with these changes in a shard.
     Committed((TxnId, ShardId), Arc<Part>),
+    /// It has staged changes that a shard has not applied. Level 4.
+    Staged {
+        /// The transaction, and the shard.
+        of: (TxnId, ShardId),
+        /// The version that changed keys get, and the time of day at which they were locked.
+        locked: (u64, u64),
+        /// The shard knows that it is committed. If not, its home may.
+        is_committed: bool,
+        /// The changes that follow those of the last such item.
+        part: Arc<Part>,
+    },
 }
 
 impl Unfinished {
@@ -134,7 +292,9 @@ impl Unfinished {
     pub fn bytes(&self) -> usize {
         64 + match self {
             Unfinished::Locks { keys, .. } => keys.iter().map(|key| key.len() + 4).sum(),
-            Unfinished::Committed(_, part) => part.bytes() + 32 * part.subjects().count(),
+            Unfinished::Committed(_, part) | Unfinished::Staged { part, .. } => {
+                part.bytes() + 32 * part.subjects().count()
+            }
         }
     }
 }

@@ -8,11 +8,15 @@
 //!  ┌─────────┬──────┬───────┬────────────┬────────────────┬───────────┐
 //!  │ version │ kind │ 1     │ change u64 │ [deadline u64] │ bytes u32 │  longer: only its length
 //!  └─────────┴──────┴───────┴────────────┴────────────────┴───────────┘
-//!  flags: 1 the value is in pieces, 2 the key has a deadline, 4 a time of day (u64) follows it
+//!  flags: 1 the value is in pieces, 2 the key has a deadline, 4 a time of day (u64) follows it,
+//!         8 the string has pages (level 4): their number (u64) and its length (u32) follow
 //! ```
 //!
 //! The value of any [kind](Kind) but a string is the number of its pages (u64)
 //! and its head.
+//!
+//! A string above 8 MiB has its pieces as [pages](super::pages), so that it is deleted, renamed and
+//! restored as a collection is. A page that is short or missing ends with zeros.
 //!
 //! Numbers are big-endian. `change` is the version of the key: the number of its last change. It
 //! rises with every change in the shard, whichever group has it. So a key that was deleted and set
@@ -22,7 +26,7 @@
 use super::keys;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::api::MAX_VALUE;
+use kv_client::api::{MAX_STRING, MAX_VALUE};
 use kv_redis::{Deadline, Kind, Now};
 use raft::store::{Rows, StoreError};
 use std::ops::Range;
@@ -38,6 +42,8 @@ const PIECES: u8 = 1;
 const EXPIRES: u8 = 2;
 /// Flag, from level 3 on: the time of day that was asked for follows the deadline.
 const DATED: u8 = 4;
+/// Flag, from level 4 on: the string has pages.
+const PAGED: u8 = 8;
 /// Version, kind and flags of a short string without a deadline.
 const PLAIN: [u8; 3] = [VERSION, Kind::String as u8, 0];
 
@@ -65,6 +71,9 @@ pub enum Stored {
     /// The kind of a collection, the number under which its pages are (0: it has had none), and
     /// its head. From level 3 on.
     Collection(Kind, u64, Bytes),
+    /// A string with the number under which its pages are (0: it has had none), and its length in
+    /// bytes. From level 4 on.
+    Paged(u64, usize),
 }
 
 impl Stored {
@@ -72,8 +81,22 @@ impl Stored {
     pub fn len(&self) -> usize {
         match self {
             Stored::Whole(value) | Stored::Collection(.., value) => value.len(),
-            Stored::Pieces(len) => *len,
+            Stored::Pieces(len) | Stored::Paged(_, len) => *len,
         }
+    }
+
+    /// The bytes that it adds to the size of its shard. Pages count by themselves.
+    pub fn counted(&self) -> usize {
+        if self.is_paged_string() {
+            0
+        } else {
+            self.len()
+        }
+    }
+
+    /// Whether it is a string with pages, which no group of level 3 can read.
+    pub fn is_paged_string(&self) -> bool {
+        matches!(self, Stored::Paged(..))
     }
 
     /// Whether the value has no bytes.
@@ -92,7 +115,9 @@ impl Stored {
     /// The number under which its pages are, if it has had any.
     pub fn paged(&self) -> Option<u64> {
         match self {
-            Stored::Collection(_, number @ 1.., _) => Some(*number),
+            Stored::Collection(_, number @ 1.., _) | Stored::Paged(number @ 1.., _) => {
+                Some(*number)
+            }
             _ => None,
         }
     }
@@ -100,7 +125,7 @@ impl Stored {
     /// Number of rows with pieces.
     pub fn pieces(&self) -> u32 {
         match self {
-            Stored::Whole(_) | Stored::Collection(..) => 0,
+            Stored::Whole(_) | Stored::Collection(..) | Stored::Paged(..) => 0,
             Stored::Pieces(len) => pieces(*len),
         }
     }
@@ -135,6 +160,9 @@ impl Head {
             Stored::Whole(value) => (0, &[], value),
             Stored::Pieces(len) => (PIECES, &(*len as u32).to_be_bytes(), &[]),
             Stored::Collection(_, number, head) => (0, &number.to_be_bytes(), head),
+            Stored::Paged(number, len) => {
+                (PAGED, &number.to_be_bytes(), &(*len as u32).to_be_bytes())
+            }
         };
         let times = [self.deadline, self.unix_ms].into_iter().flatten();
         let flags =
@@ -192,6 +220,18 @@ impl Head {
                     Stored::Pieces(len as usize)
                 }
                 _ => return unknown("its length is", &rest[..rest.len().min(4)]),
+            },
+            PAGED => match (
+                rest.first_chunk(),
+                rest.last_chunk().map(|len| u32::from_be_bytes(*len)),
+            ) {
+                (Some(number), Some(len))
+                    if rest.len() == 12
+                        && (PIECE_BYTES + 1..=MAX_STRING).contains(&(len as usize)) =>
+                {
+                    Stored::Paged(u64::from_be_bytes(*number), len as usize)
+                }
+                _ => return unknown("its pages and length are", &rest[..rest.len().min(12)]),
             },
             _ => return unknown("flags are", &[*flags]),
         };

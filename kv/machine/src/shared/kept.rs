@@ -3,7 +3,7 @@
 
 use crate::formats::record::{self, Batch, Mark, Moment};
 use crate::formats::state::ShardRow;
-use crate::formats::txn::Unfinished;
+use crate::formats::txn::{Fate, Stage, Staging, Unfinished};
 use ctrler_client::config::ShardId;
 use raft::store::{Pin, StoreError};
 use std::collections::BTreeMap;
@@ -30,23 +30,50 @@ pub struct KeptState {
     /// The row of each complete copy.
     pub(crate) shards: BTreeMap<ShardId, ShardRow>,
     pub(crate) unfinished: Vec<Unfinished>,
+    pub(crate) staged: Vec<KeptSlices>,
+}
+
+/// The slices of a transaction in a shard. They stay in their rows.
+pub(crate) struct KeptSlices {
+    pub(crate) shard: ShardId,
+    pub(crate) stage: Stage,
+    pub(crate) staging: Staging,
+    /// The time of day at which its keys were locked.
+    pub(crate) unix_ms: u64,
 }
 
 impl KeptState {
     /// What it knows of transactions, from this place on: a batch's bytes, or one longer item.
-    pub fn unfinished(&self, from: usize) -> Vec<Unfinished> {
-        let mut bytes = 0;
-        let fits = |item: &&Unfinished| {
-            let is_first = bytes == 0;
-            bytes += item.bytes();
-            is_first || bytes <= record::BATCH_BYTES
-        };
-        self.unfinished
-            .iter()
-            .skip(from)
-            .take_while(fits)
-            .cloned()
-            .collect()
+    /// `None`: the store has closed the state. Blocks.
+    pub fn unfinished(&self, from: usize) -> Option<Result<Vec<Unfinished>, StoreError>> {
+        let slices = self.staged.iter().flat_map(|kept| {
+            let numbers = kept.staging.slices.clone();
+            numbers.map(move |number| (kept, number))
+        });
+        self.pin.read(|rows| {
+            let read = |(kept, number): (&KeptSlices, u32)| {
+                let Staging { lock, fate, .. } = kept.staging;
+                world::mark!("backup: a slice is staged at the cut");
+                Ok(Unfinished::Staged {
+                    of: (lock.id, kept.shard),
+                    locked: (lock.version, kept.unix_ms),
+                    is_committed: fate == Fate::Committed,
+                    part: kept.stage.get(rows, number)?.part.into(),
+                })
+            };
+            let slices = slices.skip(from.saturating_sub(self.unfinished.len()));
+            let (others, mut bytes) = (self.unfinished.iter().skip(from).cloned(), 0);
+            let fits = |item: &Result<Unfinished, StoreError>| {
+                let is_first = bytes == 0;
+                bytes += item.as_ref().map_or(0, Unfinished::bytes);
+                is_first || bytes <= record::BATCH_BYTES
+            };
+            others
+                .map(Ok)
+                .chain(slices.map(read))
+                .take_while(fits)
+                .collect()
+        })
     }
 
     /// The keys of a shard that follow `after`. `None`: the store has closed the state, or
@@ -59,12 +86,19 @@ impl KeptState {
             true => row.frozen_ms,
             false => row.time(moment.now.log_ms),
         };
-        let is_locked = |key: &_| {
-            let holds = |item: &_| matches!(item, Unfinished::Locks { keys, .. } if keys.binary_search(key).is_ok());
-            self.unfinished.iter().any(holds)
+        // Its transaction may change a part of it, and keep the rest.
+        let is_kept = |key: &_, has_pages: bool| {
+            let is_staged = |(id, shard)| {
+                let mut all = self.staged.iter();
+                all.any(|kept| (kept.stage.1, kept.shard) == (id, shard))
+            };
+            self.unfinished.iter().any(|item| {
+                matches!(item, Unfinished::Locks { of, keys, .. }
+                    if keys.binary_search(key).is_ok() && (has_pages || is_staged(*of)))
+            })
         };
         self.pin
-            .read(|rows| record::batch(rows, copy, moment, after, is_locked))
+            .read(|rows| record::batch(rows, copy, moment, after, is_kept))
     }
 }
 

@@ -167,6 +167,18 @@ impl Line {
         lock(&self.state).locked.extend(keys.cloned());
     }
 
+    /// Number of the keys that are locked.
+    pub fn locked(&self) -> usize {
+        lock(&self.state).locked.len()
+    }
+
+    /// Frees the place that is kept under this name, if there is one.
+    pub fn give_up(&self, name: Name) {
+        if self.keeps_places() {
+            self.present().give_up(name);
+        }
+    }
+
     /// Takes in that it has freed them.
     pub(crate) fn unlock<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
         let mut state = lock(&self.state);

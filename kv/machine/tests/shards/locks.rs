@@ -12,11 +12,11 @@ use kv_machine::state::to_runs;
 use kv_redis::{Reply, Write};
 use std::sync::Arc;
 
-fn ask(group: &mut Group, command: &Command) -> Response {
+pub fn ask(group: &mut Group, command: &Command) -> Response {
     postcard::from_bytes(&group.commit(command, 1)).unwrap()
 }
 
-fn step(group: &mut Group, shard: u32, step: Step) -> Stepped {
+pub fn step(group: &mut Group, shard: u32, step: Step) -> Stepped {
     let (seq, step) = (None, step.into());
     match ask(group, &Command::Step { shard, seq, step }) {
         Response::Stepped(stepped) => stepped,
@@ -24,7 +24,7 @@ fn step(group: &mut Group, shard: u32, step: Step) -> Stepped {
     }
 }
 
-fn claim(key: &'static str) -> Claim {
+pub fn claim(key: &'static str) -> Claim {
     Claim {
         keys: [(key.into(), true)].into(),
         stores: Some(1),
@@ -32,14 +32,14 @@ fn claim(key: &'static str) -> Claim {
     }
 }
 
-fn begin(group: &mut Group, key: &'static str) -> TxnId {
+pub fn begin(group: &mut Group, key: &'static str) -> TxnId {
     match step(group, 0, Step::Begin(7, claim(key))) {
         Stepped::Granted(id, _) => id,
         other => panic!("{other:?}"),
     }
 }
 
-fn set(key: &'static str, value: impl Into<Bytes>) -> Arc<Part> {
+pub fn set(key: &'static str, value: impl Into<Bytes>) -> Arc<Part> {
     Arc::new(Part {
         changes: vec![(key.into(), Change::Set(value.into(), None))],
         notes: Vec::new(),

@@ -143,7 +143,7 @@ impl MoveHandler<'_> {
                     Err(command) => command,
                 };
                 match ask.request.is_copy() {
-                    true => self.propose(command).await?,
+                    true => self.propose(self.guarded(command, &ask.request)).await?,
                     false => self.freeze_plain(*shard, ask.num, &query).await?,
                 }
                 let reply: PullReply = self.query(&query).await?;
@@ -159,6 +159,18 @@ impl MoveHandler<'_> {
                 Ok(MoveReply::Noted)
             }
         }
+    }
+
+    /// The command that freezes a shard only if the group that asks can read all its rows.
+    fn guarded(&self, command: Command, asked: &MoveRequest) -> Command {
+        let is_older = !matches!(asked, MoveRequest::CopyAt { level: 4.., .. });
+        let (shard, num, turn) = match command {
+            _ if !is_older || self.wakeup.level() < 4 => return command,
+            Command::Freeze { shard, num } => (shard, num, None),
+            Command::Turn(turn) if turn.last => (turn.shard, turn.num, Some(turn)),
+            _ => return command,
+        };
+        Command::FreezeOlder { shard, num, turn }
     }
 
     /// Freezes a shard for a new owner that cannot copy in rounds, unless it has got what only

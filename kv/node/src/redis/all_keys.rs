@@ -23,8 +23,9 @@ const STEP: usize = 1000;
 const WIDTH: usize = 256;
 /// Most rounds of one step. It then returns what it has, and a cursor.
 const ROUNDS: usize = 16;
-/// Bytes of the keys that KEYS returns, each with the memory of its place in the reply.
-const MAX_KEYS_BYTES: usize = 8 << 20;
+/// Bytes of the keys that KEYS collects without a turn, each with the memory of its place in the
+/// reply. No server has a lower limit.
+const FEW_KEYS_BYTES: usize = 8 << 20;
 /// Longest pattern, bytes: matching takes up to its length times that of a key.
 const MAX_PATTERN: usize = 1 << 10;
 
@@ -212,6 +213,7 @@ pub(super) async fn keys(
     let pattern = check_pattern(pattern)?;
     let listed = Listed::of(store, sieve).await?;
     let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(0));
+    let (most, mut turn) = (FEW_KEYS_BYTES.max(store.capacity().bytes / 2), None);
     while let Some(from) = cursor {
         let (mut keys, next) = listed.step(from, STEP).await?;
         keys.retain(|key| glob::matches(pattern, key, false));
@@ -219,12 +221,15 @@ pub(super) async fn keys(
             .iter()
             .map(|key| key.len() + size_of::<Reply>())
             .sum::<usize>();
-        if bytes > MAX_KEYS_BYTES {
+        if bytes > most {
             return Err(Reply::error(format_args!(
                 "too many keys for one reply: at least {bytes} bytes, with {} on top of each key, and the \
-                 limit is {MAX_KEYS_BYTES}; use SCAN",
+                 limit is {most}; use SCAN",
                 size_of::<Reply>()
             )));
+        }
+        if bytes > FEW_KEYS_BYTES && turn.is_none() {
+            turn = store.listing_turn().await;
         }
         found.extend(keys);
         cursor = next;

@@ -27,6 +27,7 @@ use ahead::{Ahead, Request};
 use bytes::Bytes;
 use inbox::Inbox;
 use intake::Intake;
+use kv_client::api::MAX_BATCH_BYTES;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
 use outbox::Outbox;
@@ -306,6 +307,12 @@ impl<'a> Served<'a> {
             match (request.words, &self.intake) {
                 (Ok(words), Intake::Open) => self.begin_one(words, request.announced),
                 (Ok(_), _) => self.refused += 1,
+                (Err(error), Intake::Open) if request.is_too_large => {
+                    if let Begun::Now(done) = self.session.refuse(error) {
+                        self.push_done(done);
+                    }
+                }
+                (Err(_), _) if request.is_too_large => self.refused += 1,
                 (Err(error), Intake::Open) => {
                     self.close_intake();
                     self.push_done(Done::reply(error));
@@ -353,12 +360,15 @@ impl<'a> Served<'a> {
 
     fn begin_one(&mut self, request: Vec<Bytes>, announced: Option<Announced>) {
         let argument = |argument: &Bytes| argument.len() + size_of::<Bytes>();
-        let size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
+        let mut size = COMMAND_BYTES + request.iter().map(argument).sum::<usize>();
         let held = self.session.held();
         let begun = self.session.begin(request, announced);
         // A transaction takes its memory along. Outside of the account while there is room: it may
         // wait for others whose replies wait for this connection's memory.
-        let queued = held.saturating_sub(self.session.held());
+        let mut queued = held.saturating_sub(self.session.held());
+        if size > MAX_BATCH_BYTES {
+            (size, queued) = (COMMAND_BYTES, queued + size);
+        }
         let size = match self.port.shared.execute(queued) {
             Some(permit) => (size, Some(permit)),
             None => (size + queued, None),

@@ -4,7 +4,6 @@ use super::all_keys;
 use super::port::Port;
 use super::store::Kind;
 use bytes::Bytes;
-use kv_client::api::MAX_VALUE;
 use kv_redis::{Reply, glob};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +29,7 @@ const SETTINGS: &[(&str, &str)] = &[
 
 /// CONFIG GET pattern …. `classes`: the setting of notifications, if it was read.
 pub(super) fn config(port: &Port, patterns: &[Bytes], classes: Option<String>) -> Reply {
-    let longest = MAX_VALUE.to_string();
+    let longest = port.store.longest_string().to_string();
     let settings = SETTINGS.iter().copied();
     let settings = settings.chain([("proto-max-bulk-len", &longest[..])]);
     let limits: Vec<_> = port

@@ -7,6 +7,8 @@ use ctrler_client::config::ShardId;
 use futures_util::{StreamExt, stream};
 use kv_client::Client;
 use kv_client::api::{MAX_VALUE, Op, Outcome};
+use kv_client::capacity::are_many;
+use kv_client::execute::HEAVY;
 use kv_redis::{Read, Reply, Write};
 
 /// Parts of one MGET that are read at once.
@@ -21,7 +23,8 @@ pub(super) async fn read(
 ) -> Result<Reply, Unread> {
     let split = store.kind() == Kind::Proxy && read.key_list().len() > 1;
     let mut refusal = None;
-    if split && are_spread(read.key_list()) {
+    let is_large = store.level() >= 4 && are_many(read.key_list().len());
+    if split && (is_large || are_spread(read.key_list())) {
         // Boxed, or the future of every read would be larger.
         match Box::pin(store.read_across(&read, limit)).await? {
             Ok(reply) => return Ok(reply),
@@ -86,10 +89,15 @@ async fn read_part(
     read: Read,
     limit: usize,
 ) -> Result<Reply, Unread> {
-    let read = |client: Client| async move { client.read_within(vec![read], limit as u64).await };
-    match store.carry(shard, read).await? {
-        Ok(mut replies) => Ok(replies.pop().unwrap_or_else(no_reply)),
-        Err(bytes) => Err(Unread::Long(bytes as usize)),
+    let reads = vec![read.clone()];
+    let ask = |client: Client| async move { client.read_within(reads, limit as u64).await };
+    match store.carry(shard, ask).await {
+        Ok(Ok(mut replies)) => Ok(replies.pop().unwrap_or_else(no_reply)),
+        Ok(Err(bytes)) => Err(Unread::Long(bytes as usize)),
+        Err(error) if error == Reply::error(HEAVY) => {
+            Ok(Box::pin(store.read_across(&read, limit)).await??)
+        }
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -96,6 +96,7 @@ impl RedisPorts {
             Client::builder(ctrlers.clone())
                 .hello(Hello::server)
                 .send_queue(limits.send_queue)
+                .capacity(service.capacity)
                 .build_inside(inside.clone())
         };
         let (Ok(client), Ok(waiting)) = (build(), build()) else {

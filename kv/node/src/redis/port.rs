@@ -44,7 +44,7 @@ impl Shared {
             waits,
             scripts: Scripts::new(memory),
             routing: Routing::new(service, client, options.timeout.unwrap_or(TIMEOUT)),
-            executing: Arc::new(Semaphore::new((memory / 16) as usize)),
+            executing: Arc::new(Semaphore::new((memory / 8) as usize)),
         })
     }
 

@@ -33,7 +33,8 @@ use cluster::OwnGroup;
 use ctrler::access::{Guard, Rights};
 use ctrler_client::config::ShardId;
 use ctrler_client::users::Right;
-use kv_client::api::{Op, Outcome, Sieve};
+use kv_client::api::{MAX_KEY, MAX_STRING, MAX_VALUE, Op, Outcome, Sieve};
+use kv_client::capacity::Capacity;
 use kv_client::feed::{Errand, Told};
 use kv_client::step::Lane;
 use kv_client::{Client, ShardSize, WriteError, slot};
@@ -42,6 +43,10 @@ use proxy::AnyGroup;
 use refusal::Refusal;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Commands of a port that collect the keys for a long reply at a time.
+const LONG_LISTINGS: usize = 2;
 
 /// The keys behind a port, as one command sees them: it knows how long that may wait.
 pub(super) struct Store {
@@ -64,6 +69,7 @@ struct Behind {
     turns: Arc<turns::Turns>,
     /// Each pipeline that goes to several groups holds a clone.
     spread: Arc<()>,
+    listings: Semaphore,
 }
 
 /// Why a read has no reply yet.
@@ -98,6 +104,7 @@ impl Store {
             routing,
             turns: Arc::default(),
             spread: Arc::default(),
+            listings: Semaphore::new(LONG_LISTINGS),
         };
         Store {
             port: Arc::new(port),
@@ -349,6 +356,24 @@ impl Store {
         self.port.service.wakeup.level()
     }
 
+    /// The limits of a transaction.
+    pub(super) fn capacity(&self) -> Capacity {
+        self.port.service.capacity
+    }
+
+    /// Bytes of the longest string that a client can send.
+    pub(super) fn longest_string(&self) -> usize {
+        match self.level() {
+            ..=3 => MAX_VALUE,
+            _ => MAX_STRING.min(self.capacity().bytes - MAX_KEY),
+        }
+    }
+
+    /// A turn to collect the keys for a long reply.
+    pub(super) async fn listing_turn(&self) -> Option<SemaphorePermit<'_>> {
+        self.port.listings.acquire().await.ok()
+    }
+
     /// Whether single writes are sent as steps. This server's level is only a guess at that of a
     /// key's group, and either way works at both. The level of a group that has never joined says
     /// nothing, so it takes the way that keeps a pipeline's order.
@@ -385,9 +410,13 @@ impl Store {
         limit: usize,
     ) -> Result<Reply, Unread> {
         let slot = self.told(one_slot(read.key_list()))?;
-        let may_be_heavy = matches!(read, Read::Words(_) | Read::Dump(_)).then(|| read.clone());
-        let found = self.read_in(slot, vec![read], read_only, limit).await?;
-        if let (Err(Refusal::Heavy), Some(read)) = (&found, may_be_heavy) {
+        let found = self
+            .read_in(slot, vec![read.clone()], read_only, limit)
+            .await?;
+        // A coordinator has higher limits than a member.
+        if matches!(found, Err(Refusal::Heavy))
+            || matches!(found, Err(Refusal::Invalid(_))) && self.level() >= 4
+        {
             return Ok(Box::pin(self.read_across(&read, limit)).await??);
         }
         let mut replies = self

@@ -1,17 +1,18 @@
 //! Answers the requests of backups and restores.
 
 use bytes::Bytes;
-use ctrler_client::config::ShardId;
 use kv_machine::KvMachine;
 use kv_machine::backup::{Load, MAX_HOLD_MS, Step, Stepped};
 use kv_machine::command::Command;
 use kv_machine::inspect::inspect;
+use kv_machine::kept::KeptState;
 use kv_machine::query::{PendingWork, Query};
 use kv_machine::reply::Reply;
 use kv_machine::wakeup::Wakeup;
 use kv_machine::wire::backups::{Request, Response, Standing};
 use raft::Replica;
 use raft::replica::{Class, ProposeError};
+use raft::store::StoreError;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -55,17 +56,19 @@ impl BackupService {
                 None => self.not_kept(id, index),
             },
             Some(Request::Unfinished { id, index, from }) => {
-                match self.wakeup.kept().get(id, index) {
-                    Some(state) => Response::Unfinished(state.unfinished(from)),
-                    None => self.not_kept(id, index),
-                }
+                let read = move |state: &KeptState| state.unfinished(from);
+                self.read_kept((id, index), read, Response::Unfinished)
+                    .await
             }
             Some(Request::Read {
                 id,
                 index,
                 shard,
                 after,
-            }) => self.read_kept(id, index, shard, after).await,
+            }) => {
+                let read = move |state: &KeptState| state.batch(shard, after.as_ref());
+                self.read_kept((id, index), read, Response::Batch).await
+            }
         };
         response.to_bytes()
     }
@@ -85,7 +88,10 @@ impl BackupService {
         if !self.replica.is_leader() || self.replica.is_catching_up() {
             return Response::NotNow;
         }
-        if self.wakeup.level() < Command::Backup(Step::Restoring(None)).level() {
+        let is_long =
+            matches!(&step, Step::Load(load) if load.records.iter().any(|one| one.is_long()));
+        if self.wakeup.level() < Command::Backup(Step::Restoring(None)).level() + u32::from(is_long)
+        {
             return Response::Level(self.wakeup.level());
         }
         if let Step::Hold { unix_ms, .. } | Step::Load(Load { unix_ms, .. }) = &mut step {
@@ -159,20 +165,18 @@ impl BackupService {
         }
     }
 
-    async fn read_kept(
+    async fn read_kept<T: Send + 'static>(
         &self,
-        id: u128,
-        index: u64,
-        shard: ShardId,
-        after: Option<kv_machine::record::Mark>,
+        (id, index): (u128, u64),
+        read: impl FnOnce(&KeptState) -> Option<Result<T, StoreError>> + Send + 'static,
+        respond: fn(T) -> Response,
     ) -> Response {
         let Some(state) = self.wakeup.kept().get(id, index) else {
             return self.not_kept(id, index);
         };
         let _turn = self.reads.acquire().await;
-        let read = move || state.batch(shard, after.as_ref());
-        match self.disk.job(read).await {
-            Some(Ok(batch)) => Response::Batch(batch),
+        match self.disk.job(move || read(&state)).await {
+            Some(Ok(found)) => respond(found),
             Some(Err(error)) => {
                 warn!(%error, "the state that is kept for a backup cannot be read");
                 Response::Gone

@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 use world::clock::{sleep, timeout};
 use world::net::{Hello, Limits};
 
@@ -42,6 +42,7 @@ pub(super) async fn run(service: KvService, controllers: Vec<String>, limits: Li
         service,
         client,
         notices,
+        turn: Mutex::default(),
     };
     let (mut begun, mut running) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
@@ -68,6 +69,8 @@ struct Janitor {
     service: KvService,
     client: Client,
     notices: Arc<Gatherer<Notices>>,
+    /// Large transactions take turns, so that other keys wait for one slice at most.
+    turn: Mutex<()>,
 }
 
 /// Sends the notices for one group in one entry, whatever their transactions are.
@@ -114,6 +117,7 @@ impl Janitor {
         let is_done = match chore {
             Chore::Finish(id) => self.finish_all(id).await,
             Chore::Abort(id) => self.tell(id.home, id, Notice::Abort).await,
+            Chore::Proceed(id, shard) => self.proceed(id, shard).await,
             Chore::Ask(id, shard) => {
                 self.client.call(id.home, Call::Ask(id)).await == Ok(Stepped::Over)
                     && self.tell(shard, id, Notice::Release).await
@@ -123,6 +127,18 @@ impl Janitor {
             sleep(TICK).await;
         }
         chore
+    }
+
+    /// Returns whether nothing is left of a transaction in a shard.
+    async fn proceed(&self, id: TxnId, shard: ShardId) -> bool {
+        let client = self.client.with_timeout(SHARED);
+        loop {
+            let _turn = self.turn.lock().await;
+            match client.call(shard, Call::Tell(id, Notice::Proceed)).await {
+                Ok(Stepped::Stopped(_)) => {}
+                answer => return answer.is_ok(),
+            }
+        }
     }
 
     async fn finish_all(&self, id: TxnId) -> bool {

@@ -17,7 +17,9 @@ pub(super) fn begin<'a>(
         Request::Get { shard, .. } | Request::Read { shard, .. } => (Kind::Read, Some(*shard)),
         Request::Write { shard, .. } | Request::Step { shard, .. } => (Kind::Write, Some(*shard)),
         Request::Txn { shard, call } => match **call {
-            Call::Look { .. } | Call::Ask(_) | Call::Pages(_) => (Kind::Read, Some(*shard)),
+            Call::Look { .. } | Call::Ask(_) | Call::Pages(_) | Call::Blocks(_) => {
+                (Kind::Read, Some(*shard))
+            }
             Call::Questions(_) => (Kind::Read, None),
             Call::Tell(..) | Call::TellAll(_) => (Kind::Write, Some(*shard)),
             Call::Wait { .. } | Call::Await(..) | Call::Interest(_) | Call::Poll(_) => {

@@ -6,6 +6,7 @@ mod expiry;
 mod forwarder;
 mod guarded;
 mod janitor;
+mod lists;
 pub(crate) mod local;
 mod measuring;
 mod proposer;
@@ -248,6 +249,7 @@ impl Member {
             self.limits.clone(),
         ));
         let mut trimming = Box::pin(service.clone().trim_feeds());
+        let mut listing = Box::pin(lists::run(self.replica.clone()));
         let mut keeping = Box::pin(self.wakeup.kept().run(self.disk.clone()));
         let mut sampling = Box::pin(self.reporter.sample());
         let mut redis = Box::pin(redis.serve(service.clone(), controllers, self.limits.clone()));
@@ -273,6 +275,7 @@ impl Member {
                 () = &mut expiring => return "the expiry of keys ended".to_owned(),
                 () = &mut tidying => return "the finishing of transactions ended".to_owned(),
                 () = &mut trimming => return "the trimming of feeds ended".to_owned(),
+                () = &mut listing => return "the listing of databases ended".to_owned(),
                 () = &mut keeping => return "the keeping of states for backups ended".to_owned(),
                 never = &mut sampling => match never {},
             }
@@ -311,6 +314,7 @@ impl Member {
             ports: Arc::new(redis.addresses()),
             runner: Arc::new(LightRuns::default()),
             reads: self.reads,
+            capacity: kv_client::capacity::Capacity::of(self.limits.longest_backlog()),
         }
     }
 

@@ -72,6 +72,8 @@ pub(crate) struct KvService {
     pub(super) runner: Arc<dyn Runner>,
     /// The highest level that this member reads.
     pub(super) reads: u32,
+    /// The limits of a transaction, by this server's memory.
+    pub(crate) capacity: kv_client::capacity::Capacity,
 }
 
 impl Service for KvService {

@@ -17,6 +17,7 @@ pub(crate) trait Db {
     fn page(&self, key: &Bytes, number: u64) -> Run<Option<Bytes>>;
     fn spend(&self, work: u64) -> Run<()>;
     fn roam(&self) -> Run<()>;
+    fn is_copy(&self) -> bool;
     fn patch(&self, key: &Bytes, patch: Patch) -> Run<()>;
     fn delete(&self, key: &Bytes) -> Run<bool>;
     fn notify(&self, class: Classes, event: &'static str, key: &Bytes);
@@ -114,6 +115,10 @@ impl<K: Keyspace> Db for Erased<'_, K> {
 
     fn roam(&self) -> Run<()> {
         self.with(K::roam)
+    }
+
+    fn is_copy(&self) -> bool {
+        (self.mutable).is_some_and(|mutable| mutable(&mut self.keys.borrow_mut()).is_copy())
     }
 
     fn patch(&self, key: &Bytes, patch: Patch) -> Run<()> {

@@ -10,6 +10,7 @@
 //! contain all of this, so neither a format nor a size changes within a released feature level.
 //! Coordinators write pages too, so no content may make a member panic or loop.
 
+mod bulk;
 mod codec;
 mod content;
 pub(crate) mod db;
@@ -204,25 +205,29 @@ impl<'a> Collection<'a> {
     }
 }
 
-/// Copies a collection page by page.
+/// Copies a collection of at most `capacity` bytes page by page.
 pub(crate) fn copy(
     db: &dyn Db,
     from: &Bytes,
     to: &Bytes,
     stat: crate::Stat,
-    level: u32,
+    (level, capacity): (u32, usize),
 ) -> Run<()> {
     let source = Collection::open(db, from, stat.kind)?;
     let (kind, head) = (stat.kind, db.read(from, stat.len)?);
-    if paged(&head) > crate::MAX_VALUE as u64 {
-        let size = crate::size_seen(paged(&head) as usize, level);
+    if paged(&head) > capacity as u64 {
+        let (size, mib) = (
+            crate::size_seen(paged(&head) as usize, level),
+            capacity >> 20,
+        );
         return Err(Reply::error(format_args!(
-            "a collection of more than 8 MiB{size} cannot be copied at once: copy it in parts, or \
+            "a collection of more than {mib} MiB{size} cannot be copied at once: copy it in parts, or \
              RENAME it to a key with the same {{tag}}, outside of a script",
         )));
     }
     let mut pages = std::collections::BTreeMap::new();
     for tree in [&source.main, &source.index] {
+        tree.prefetch(0..tree.len())?;
         tree.each_page(&mut |number, page| match pages.insert(number, Some(page)) {
             None => Ok(()),
             Some(_) => Err(codec::malformed()),

@@ -37,7 +37,6 @@ impl<'a> Pages<'a> {
         (state.bytes, state.next) = (bytes, next);
     }
 
-    #[cfg(test)]
     pub(super) fn bytes(&self) -> u64 {
         self.state.borrow().bytes
     }

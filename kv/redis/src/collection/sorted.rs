@@ -88,6 +88,22 @@ impl Collection<'_> {
         self.index.splice(0..0, items)
     }
 
+    /// The set after each of the `given` members has passed `update`, which gets its score and
+    /// returns a new one, if any.
+    pub(crate) fn with_scores(
+        self,
+        given: Vec<(&Bytes, f64)>,
+        mut update: impl FnMut(Option<f64>, f64) -> Run<Option<f64>>,
+    ) -> Run<Self> {
+        let all = self.merged(given, |old, score| {
+            let new = update(old.map(|old| score_in(old)).transpose()?, score)?;
+            Ok(new.map(|new| Bytes::copy_from_slice(&ordered(new))))
+        })?;
+        let scored = |(member, score): (Bytes, Bytes)| Ok((member, score_in(&score)?));
+        let (all, mut set) = (all.into_iter().map(scored), self.emptied());
+        set.set_scores(&all.collect::<Run<Vec<_>>>()?).map(|()| set)
+    }
+
     fn unrank(&mut self, member: &[u8], score: f64) -> Run<()> {
         let rank = self.rank(member, score)?;
         self.index.remove(rank..rank + 1)

@@ -15,6 +15,8 @@ use std::ops::Range;
 use std::rc::Rc;
 
 const MAX_HEIGHT: u64 = 24;
+/// Items whose removal finds its pages one after the other.
+const FEW: u64 = 4;
 /// The work of handing an item to a command, which makes a reply of it.
 pub(crate) const ITEM_WORK: u64 = 512;
 
@@ -239,6 +241,9 @@ impl<'a> Tree<'a> {
             return Err(malformed());
         } else if range.is_empty() && added == 0 {
             return Ok(());
+        }
+        if range.end - range.start > FEW {
+            self.prefetch(range.clone())?;
         }
         self.len = self.len - (range.end - range.start) + added;
         self.searched.set(None);

@@ -7,7 +7,7 @@ use super::base::row::{Command, command};
 use super::bits::{offset_of, window};
 use crate::channels::Classes;
 use crate::limits::too_long;
-use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, number};
+use crate::{Keyspace, KeyspaceMut, Reply, number};
 use bytes::Bytes;
 
 /// The rows of this family.
@@ -45,8 +45,8 @@ pub(crate) fn run_change_fields<K: KeyspaceMut>(
     });
     // The value grows first, whether or not the numbers fit.
     if let Some(end) = written.max() {
-        if end > MAX_VALUE {
-            return Ok(too_long(end as u64, db.level()));
+        if let Some(refusal) = too_long(db, end as u64) {
+            return Ok(refusal);
         }
         if db.stat(key)?.is_none_or(|stat| stat.len < end) {
             db.write(key, end - 1, &[0])?;

@@ -7,7 +7,7 @@ use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
 use crate::limits::{clamped, range, too_long};
-use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, number};
+use crate::{Keyspace, KeyspaceMut, MAX_STRING, Reply, number};
 use bytes::Bytes;
 
 /// The rows of this family.
@@ -58,8 +58,8 @@ pub(crate) fn run_set_bit<K: KeyspaceMut>(
     bit: bool,
 ) -> Result<Reply, K::Error> {
     let at = (offset / 8) as usize;
-    if at >= MAX_VALUE {
-        return Ok(too_long(at as u64 + 1, db.level()));
+    if let Some(refusal) = too_long(db, at as u64 + 1) {
+        return Ok(refusal);
     }
     let before = window(db, key, at, 1)?[0];
     let mask = 0x80 >> (offset % 8);
@@ -235,11 +235,11 @@ pub(super) fn offset_of(text: &[u8], hash: bool, bits: u8) -> Parsed<u64> {
         digits => (digits, 1),
     };
     let offset = number::integer(digits).and_then(|offset| offset.checked_mul(unit));
-    const LIMIT: u64 = 8 * MAX_VALUE as u64;
+    const LIMIT: u64 = 8 * MAX_STRING as u64;
     match offset.and_then(|offset| u64::try_from(offset).ok()) {
         Some(offset @ ..LIMIT) => Ok(offset),
         Some(offset @ ..=0xffff_ffff) => Err(Reply::error(format_args!(
-            "{INVALID}: {offset} is beyond a value of {MAX_VALUE} bytes, which is the limit"
+            "{INVALID}: {offset} is beyond a value of {MAX_STRING} bytes, which is the limit"
         ))),
         // Redis has no such offset either.
         _ => Err(Reply::error(INVALID)),

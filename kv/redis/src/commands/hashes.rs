@@ -74,8 +74,8 @@ fn set(cx: &Cx) -> Run<Reply> {
     let (pairs, []) = cx.args[1..].as_chunks() else {
         return Err(wrong_number(cx.name()));
     };
-    let mut hash = cx.open(Hash)?;
-    let added = tally(pairs, |[field, value]| hash.main.set(field, value))?;
+    let pairs = pairs.iter().map(|[field, value]| (field, value));
+    let (hash, added) = cx.open(Hash)?.set_each(pairs)?;
     hash.save_as("hset").map(|()| int(added))
 }
 

@@ -12,7 +12,7 @@ use super::base::row::{Command, command};
 use super::{FamilyWrite, expiry};
 use crate::channels::Classes;
 use crate::collection::{self, db::writing};
-use crate::{Keyspace, KeyspaceMut, Kind, Reply, Stat, database};
+use crate::{Keyspace, KeyspaceMut, Kind, MAX_VALUE, Reply, Stat, database};
 use bytes::Bytes;
 use payloads::restore;
 use serde::{Deserialize, Serialize};
@@ -140,13 +140,15 @@ fn transfer<K: KeyspaceMut>(
     to: &Bytes,
     keeps: bool,
 ) -> Result<Option<Reply>, K::Error> {
-    if stat.kind == Kind::String {
+    let has_pages = stat.kind != Kind::String || stat.len > MAX_VALUE;
+    let is_moved = !keeps && has_pages && db.relink(from, to)?;
+    if !is_moved && stat.kind == Kind::String {
         let value = db.read(from, 0..stat.len)?;
         db.set(to, value, stat.deadline)?;
-    } else if keeps || !db.relink(from, to)? {
-        let level = db.level();
+    } else if !is_moved {
+        let limits = (db.level(), db.capacity());
         let copied = writing(db, |db| {
-            collection::copy(db, from, to, stat, level).map(|()| Reply::Null)
+            collection::copy(db, from, to, stat, limits).map(|()| Reply::Null)
         })?;
         if let Reply::Error(text) = &copied {
             db.give_up(text.trim_start_matches("ERR "))?;

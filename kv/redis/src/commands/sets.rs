@@ -9,6 +9,7 @@ use crate::Kind::Set;
 use crate::Reply;
 use crate::collection::Collection;
 use crate::collection::table::Pair;
+use bytes::Bytes;
 
 /// The rows of this family.
 #[rustfmt::skip]
@@ -53,8 +54,10 @@ fn has_each(cx: &Cx) -> Run<Reply> {
 }
 
 fn add(cx: &Cx) -> Run<Reply> {
-    let mut set = cx.open(Set)?;
-    let added = tally(&cx.args[1..], |member| set.main.set(member, &[]))?;
+    let (members, none) = (cx.args[1..].iter(), Bytes::new());
+    let (set, added) = cx
+        .open(Set)?
+        .set_each(members.map(|member| (member, &none)))?;
     set.save_changed(added, "sadd")
 }
 

@@ -132,7 +132,7 @@ fn count(cx: &Cx, by: By) -> Run<Reply> {
 fn remove(cx: &Cx, by: By) -> Run<Reply> {
     let (mut set, ranks) = select(cx, cx.args, by, false)?;
     let removed = ranks.end - ranks.start;
-    if removed > set.len() / 8 * 7 {
+    if removed > set.len() / 8 * 7 || set.is_rebuilt_for(removed) {
         let kept = [
             set.ranked(0..ranks.start, false)?,
             set.ranked(ranks.end..set.len(), false)?,

@@ -9,6 +9,7 @@ use super::base::signature::Wait;
 use super::members;
 use crate::Kind::SortedSet;
 use crate::collection::Collection;
+use crate::collection::db::for_each;
 use crate::limits::window;
 use crate::{Reply, database};
 use bytes::Bytes;
@@ -85,30 +86,38 @@ impl Adding {
         }
     }
 
+    /// The score that a member gets. `None`: the options leave it alone.
+    fn judge(&self, old: Option<f64>, given: f64) -> Run<Option<f64>> {
+        let new = old
+            .filter(|_| self.increments)
+            .map_or(given, |old| old + given);
+        Ok(match old {
+            None if self.present => None,
+            Some(_) if self.absent => None,
+            Some(_) if new.is_nan() => return fail("resulting score is not a number (NaN)"),
+            Some(old) if self.greater && new <= old || self.less && new >= old => None,
+            _ => Some(new),
+        })
+    }
+
     pub(super) fn apply(&self, cx: &Cx, members: Vec<(&Bytes, f64)>) -> Run<Reply> {
-        let (mut set, mut added, mut last) = (cx.open(SortedSet)?, 0u64, None);
-        let changed = tally(members, |(member, given)| {
-            let slot = set.main.slot(member)?;
-            let old = slot.score()?;
-            let new = old
-                .filter(|_| self.increments)
-                .map_or(given, |old| old + given);
-            match old {
-                None if self.present => return Ok(false),
-                None => added += 1,
-                Some(_) if self.absent => return Ok(false),
-                Some(_) if new.is_nan() => return fail("resulting score is not a number (NaN)"),
-                Some(old) if self.greater && new <= old || self.less && new >= old => {
-                    return Ok(false);
-                }
-                Some(_) => {}
-            }
-            last = Some(new);
-            if old != last {
-                set.set_score(slot, member, new)?;
-            }
-            Ok(old != last)
-        })?;
+        let (mut set, mut added, mut changed) = (cx.open(SortedSet)?, 0u64, 0);
+        let mut last = None;
+        let mut update = |old: Option<f64>, given| {
+            let new = self.judge(old, given)?;
+            last = new.or(last);
+            let new = new.filter(|_| old != new);
+            added += u64::from(new.is_some() && old.is_none());
+            changed += u64::from(new.is_some());
+            Ok(new)
+        };
+        match set.is_rebuilt_for(members.len() as u64) {
+            true => set = set.with_scores(members, update)?,
+            false => for_each(members, |(member, given)| {
+                let slot = set.main.slot(member)?;
+                update(slot.score()?, given)?.map_or(Ok(()), |new| set.set_score(slot, member, new))
+            })?,
+        }
         set.save_changed(changed, if self.increments { "zincr" } else { "zadd" })?;
         Ok(match self.increments {
             true => last.map_or(Reply::Null, score),

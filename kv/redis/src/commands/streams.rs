@@ -30,6 +30,8 @@ pub(super) const COMMANDS: &[Command] = &[
 
 /// Trimming with `~` removes a multiple of this, as Redis does with nodes of its default size.
 pub(super) const NODE: u64 = 100;
+/// Without a `LIMIT` it removes about so many bytes at most.
+const ROUGH_BYTES: u64 = 8 << 20;
 
 pub(super) fn open<'a>(cx: &Cx<'a>) -> Run<Stream<'a>> {
     Stream::open(cx.db, &cx.args[0])
@@ -168,11 +170,18 @@ impl Trimming {
             if count < stream.len() {
                 count -= count % NODE;
             }
+            if self.limit.is_none() {
+                count = count.min(stream.stored.items_within(ROUGH_BYTES));
+            }
         }
         if count > 0 {
             stream.stored.notify("xtrim");
         }
-        stream.stored.main.remove(0..count).map(|()| count)
+        match stream.stored.is_rebuilt_of(stream.len() - count) {
+            true => stream.stored.rebuild_of(count..stream.len())?,
+            false => stream.stored.main.remove(0..count)?,
+        }
+        Ok(count)
     }
 }
 

@@ -6,7 +6,7 @@ use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::channels::Classes;
 use crate::limits::{range, too_long};
-use crate::{Keyspace, KeyspaceMut, MAX_VALUE, Reply, lcs};
+use crate::{Keyspace, KeyspaceMut, Reply, lcs};
 use bytes::Bytes;
 
 /// The rows of this family.
@@ -44,8 +44,8 @@ pub(crate) fn run_append<K: KeyspaceMut>(
     value: &Bytes,
 ) -> Result<Reply, K::Error> {
     let len = db.stat(key)?.map_or(0, |stat| stat.len);
-    if len + value.len() > MAX_VALUE {
-        return Ok(too_long((len + value.len()) as u64, db.level()));
+    if let Some(refusal) = too_long(db, (len + value.len()) as u64) {
+        return Ok(refusal);
     }
     db.write(key, len, value)?;
     db.notify(Classes::STRING, "append", key);
@@ -93,8 +93,8 @@ pub(crate) fn run_set_range<K: KeyspaceMut>(
         return Ok(Reply::count(len));
     }
     let end = offset.saturating_add(bytes.len() as u64);
-    if end > MAX_VALUE as u64 {
-        return Ok(too_long(end, db.level()));
+    if let Some(refusal) = too_long(db, end) {
+        return Ok(refusal);
     }
     db.write(key, offset as usize, bytes)?;
     db.notify(Classes::STRING, "setrange", key);

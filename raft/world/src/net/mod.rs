@@ -104,6 +104,9 @@ pub struct Limits {
     /// Memory for all connections with frames that a server accepts: incomplete frames, requests in
     /// service and replies. See [`LEAST_MEMORY`].
     pub memory: usize,
+    /// Memory that one connection of a stream port at a time may have for a long request, reply or
+    /// pipeline. It gets at least half of [`Limits::stream_memory`].
+    pub large_memory: usize,
     /// Time for a frame to arrive completely once its first byte is here. A tenth of it while
     /// others wait for the memory that the frame takes.
     pub frame_timeout: Duration,
@@ -129,6 +132,7 @@ impl Default for Limits {
             max_connections: 10_000,
             reserve: 512,
             memory: DEFAULT_MEMORY,
+            large_memory: 0,
             frame_timeout: Duration::from_secs(10),
             hello_timeout: Duration::from_secs(5),
             connect_timeout: Duration::from_millis(1500),
@@ -160,9 +164,10 @@ impl Limits {
         self.memory
     }
 
-    /// Bytes that a stream port reads at least from a client that takes no replies meanwhile.
+    /// Bytes that a stream port reads at least from a client that takes no replies meanwhile. A
+    /// request or a reply may have as many.
     pub fn longest_backlog(&self) -> usize {
-        self.stream_memory() / 2
+        self.large_memory.max(self.stream_memory() / 2)
     }
 
     /// The part of [`Limits::memory`] for values that were read from the state and are not sent

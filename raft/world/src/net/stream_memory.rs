@@ -16,8 +16,9 @@
 //! A stream does not say how long a transaction or a pipeline will be, so connections hold memory
 //! while they wait for more, and could wait for each other. The *turn* prevents that. One
 //! connection has it at a time, first come, first served. That one waits for nothing: it may hold
-//! its longest request or reply whatever the pool has, and half of the budget as backlog or for
-//! a still longer reply. It gives the turn up as soon as the shared parts cover what it holds.
+//! its longest request or reply whatever the pool has, and half of the budget, or
+//! [`Limits::large_memory`], as backlog or for a still longer one. It gives the turn up as soon as
+//! the shared parts cover what it holds.
 
 use super::Limits;
 use super::budget::{Count, Share};
@@ -73,6 +74,8 @@ pub struct Memory {
     turn: Turn,
     /// Bytes of the turn that a reply has.
     reply: usize,
+    /// Those that a request or a transaction has so far. `None`: it may have none.
+    request: Option<usize>,
     /// Whether it was told to wait since it last settled: for the pool, and for the turn.
     waits: (bool, bool),
 }
@@ -91,24 +94,35 @@ impl Memory {
             shared: 0,
             turn: Turn::No,
             reply: 0,
+            request: None,
             waits: (false, false),
         }
     }
 
-    /// The most bytes of requests that a connection ever gets.
+    /// The most bytes of requests and replies that the connection may hold for now.
     pub fn most(&self) -> usize {
-        self.share.most()
+        let request = self.request.map_or(0, |_| self.backlogs.with_turn);
+        self.share.most() + self.reply + request
+    }
+
+    /// Waits for the turn, and raises [`Memory::most`] for one long request or transaction. False:
+    /// it is raised already.
+    pub fn poll_enlarge(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        std::task::ready!(self.poll_turn(cx));
+        let is_new = self.request.is_none();
+        self.request.get_or_insert(0);
+        Poll::Ready(is_new)
     }
 
     /// Whether the connection may hold `bytes` of requests and replies at once.
     pub fn try_hold(&mut self, bytes: usize) -> bool {
-        self.share.try_grant(bytes) || (self.has_turn() && bytes <= self.share.most() + self.reply)
+        self.share.try_grant(bytes) || (self.has_turn() && bytes <= self.most())
     }
 
     /// Waits until a connection that holds `held` bytes may hold `more`. False when that would be
     /// more than one connection ever gets.
     pub fn poll_hold(&mut self, held: usize, more: usize, cx: &mut Context<'_>) -> Poll<bool> {
-        if held + more > self.share.most() + self.reply {
+        if held + more > self.most() {
             return Poll::Ready(false);
         }
         // A grant may have been asked for when less was needed.
@@ -153,7 +167,8 @@ impl Memory {
         if turn.is_pending() && !waited {
             self.backlogs.pressure.note(Limited::Pipeline);
         }
-        turn.map(|()| bytes + self.reply <= self.shared + self.backlogs.with_turn)
+        let taken = self.reply + self.request.unwrap_or(0);
+        turn.map(|()| bytes + taken <= self.shared + self.backlogs.with_turn)
     }
 
     /// Gives back what a connection does not need that holds `held` bytes and a backlog of
@@ -164,9 +179,11 @@ impl Memory {
             self.share.stop_waiting();
         }
         self.share.trim(held);
-        if held <= self.share.most() {
+        let beyond = held.saturating_sub(self.share.most());
+        if beyond == 0 {
             self.reply = 0;
         }
+        self.request = self.request.and(Some(beyond)).filter(|_| beyond > 0);
         if self.shared > backlog {
             let spare = self.shared - backlog;
             self.backlogs.free.fetch_add(spare, Ordering::Relaxed);
@@ -176,7 +193,7 @@ impl Memory {
             Turn::No => false,
             Turn::Awaited { .. } => !for_turn,
             Turn::Held { .. } => {
-                self.reply == 0 && self.share_backlog(backlog) && self.share.try_grant(held)
+                beyond == 0 && self.share_backlog(backlog) && self.share.try_grant(held)
             }
         };
         if over {
@@ -259,6 +276,24 @@ mod tests {
             first.settle(0, 0);
             assert_eq!(second.poll_hold(5 * MIB, 4 * MIB, cx), Poll::Ready(true));
             assert_eq!(second.poll_hold(9 * MIB, 4 * MIB, cx), Poll::Ready(false));
+        });
+    }
+
+    #[test]
+    fn one_connection_at_a_time_holds_a_long_request() {
+        crate::testing::block_on_test(async {
+            let cx = &mut Context::from_waker(Waker::noop());
+            let [mut first, mut second] = connections();
+            assert_eq!(first.poll_hold(0, 60 * MIB, cx), Poll::Ready(false));
+            assert_eq!(first.poll_enlarge(cx), Poll::Ready(true));
+            assert_eq!(first.poll_hold(0, 60 * MIB, cx), Poll::Ready(true));
+            first.settle(60 * MIB, 0);
+            assert_eq!(first.poll_hold(60 * MIB, 60 * MIB, cx), Poll::Ready(false));
+            assert_eq!(first.poll_enlarge(cx), Poll::Ready(false));
+            assert_eq!(second.poll_enlarge(cx), Poll::Pending);
+            first.settle(0, 0);
+            assert_eq!(second.poll_enlarge(cx), Poll::Ready(true));
+            assert_eq!(first.poll_hold(0, 60 * MIB, cx), Poll::Ready(false));
         });
     }
 

@@ -1,20 +1,23 @@
 //! Makes the parts of a transaction of the changes of its copy.
 
-use super::lack::Fetched;
 use super::{Key, Scratch};
 use crate::txn::effects::{Effects, Seen};
-use crate::txn::{Change, Part, Parts};
+use crate::txn::{Change, Part, Parts, check_recorded, slices};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_thresholds::Threshold;
 use std::sync::Arc;
 
 impl Key {
     fn hand_in(&mut self, name: &Bytes, part: &mut Part) {
         if std::mem::take(&mut self.changed) {
             let set = |value| Change::Set(value, self.found.expires);
-            let change = match self.patch.take() {
-                Some(patch) => Change::Patch(patch, self.found.expires),
-                None => self.found.value.clone().map_or(Change::Delete, set),
+            let change = match (self.patch.take(), &mut self.blocks) {
+                (Some(patch), _) => Change::Patch(*patch, self.found.expires),
+                (_, Some(blocks)) => {
+                    Change::Write(blocks.hand_in(self.found.len), self.found.expires)
+                }
+                (None, None) => self.found.value.clone().map_or(Change::Delete, set),
             };
             part.changes.push((name.clone(), change));
         }
@@ -25,14 +28,10 @@ impl Key {
         let Some(patch) = &self.patch else {
             return;
         };
-        if patch.fresh {
-            let is_whole = true;
-            self.fetched = Some(Arc::new(Fetched {
-                is_whole,
-                ..Fetched::default()
-            }));
-        }
         let fetched = Arc::make_mut(self.fetched.get_or_insert_default());
+        if patch.fresh {
+            (fetched.is_whole, fetched.pages) = (true, Default::default());
+        }
         fetched.pages.extend(patch.pages.clone());
     }
 }
@@ -53,7 +52,8 @@ impl Scratch<'_> {
                 key.is_new = false;
                 key.keep_pages();
                 key.hand_in(name, self.parts.entry(key.shard).or_default());
-                let kept = if is_watched { key.found.len } else { 0 };
+                let is_copied = is_watched && key.blocks.is_none();
+                let kept = if is_copied { key.found.len } else { 0 };
                 self.count(kept as usize)?;
             }
         }
@@ -74,7 +74,8 @@ impl Scratch<'_> {
     }
 
     /// Its changes, with the keys that they rest on.
-    pub fn into_effects(self) -> Effects {
+    pub fn into_effects(mut self) -> Effects {
+        self.keys.sort_unstable_keys();
         let seen = |(name, key): (&Bytes, &Key)| Seen {
             key: name.clone(),
             version: key.seen,
@@ -89,13 +90,25 @@ impl Scratch<'_> {
     }
 
     /// Its changes, if all keys were looked at just now.
-    pub fn into_parts(self) -> Parts {
-        self.into_parts_after(|_| 0)
+    pub fn into_parts(mut self) -> Parts {
+        self.take_parts_after(|_| 0)
+    }
+
+    /// The length that the value of a key had at its look.
+    pub fn stored_len(&self, name: &Bytes) -> usize {
+        self.keys.get(name).map_or(0, |key| key.stored as usize)
+    }
+
+    /// Whether its changes are for one log entry, which the keys of others wait for.
+    pub fn are_few(&self, parts: &Parts) -> bool {
+        let weigh = |part: &Arc<Part>| slices::weight_of(part, |key| self.stored_len(key));
+        let weight = self.replaced / 2 + parts.values().map(weigh).sum::<usize>();
+        weight <= 4 * Threshold::SliceBytes.get() && check_recorded(parts.values()).is_ok()
     }
 
     /// Its changes, if each shard was locked at most `age` milliseconds ago. A shard counts
     /// deadlines from its lock, so a new one gets that time on top. One that is kept stays exact.
-    pub fn into_parts_after(mut self, age: impl Fn(ShardId) -> u64) -> Parts {
+    pub fn take_parts_after(&mut self, age: impl Fn(ShardId) -> u64) -> Parts {
         for (name, key) in &mut self.keys {
             key.hand_in(name, self.parts.entry(key.shard).or_default());
         }
@@ -111,7 +124,7 @@ impl Scratch<'_> {
                 }
             }
         }
-        self.parts
+        std::mem::take(&mut self.parts)
             .into_iter()
             .map(|(shard, part)| (shard, part.into()))
             .collect()

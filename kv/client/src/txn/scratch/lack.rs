@@ -1,7 +1,7 @@
 //! What a run on a copy has not had, and how the next one gets it.
 
 use super::{Key, Scratch};
-use crate::txn::{ABSENT, Fetch, Found, MAX_KEYS};
+use crate::txn::{ABSENT, Fetch, Found};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 /// The widest block that is read ahead has 2 to this power of pages.
 const WIDEST: u32 = 11;
-/// Bytes of a key from which nothing is read ahead: the rest of the limit is for what is needed.
-const AHEAD_UNTIL: usize = 64 << 20;
+/// Blocks of a string from which as many further ones are read ahead.
+const FEW_BLOCKS: usize = 64;
 
 /// What a run has not had.
 #[derive(Debug, PartialEq)]
@@ -34,18 +34,29 @@ pub(super) struct Fetched {
     pub(super) pages: BTreeMap<u64, Option<Bytes>>,
     /// It has no others.
     pub(super) is_whole: bool,
+    /// They are the blocks of a string.
+    pub(super) is_string: bool,
 }
 
 impl Fetched {
     /// The width of the blocks in which to fetch these rising numbers. They cover up to a quarter
     /// of what was fetched before. So a job that finds its pages bit by bit still takes few runs.
-    fn width(&self, numbers: &[u64]) -> u64 {
+    /// From `until` bytes on nothing is read ahead: the rest of the limit is for what is needed.
+    fn width(&self, numbers: &[u64], until: usize) -> u64 {
         let fits = |width: &u64| {
             let blocks = numbers.chunk_by(|a, b| a / width == b / width).count();
-            blocks as u64 * width <= self.covered / 4 && self.bytes < AHEAD_UNTIL
+            blocks as u64 * width <= self.covered / 4 && self.bytes < until
         };
         let widths = (1..=WIDEST).map(|power| 1 << power);
         widths.take_while(fits).last().unwrap_or(1)
+    }
+
+    /// Blocks of a string of `len` bytes to fetch besides those that are lacked, for that reason.
+    fn ahead<'a>(&'a self, lacked: &'a BTreeSet<u64>, len: u32) -> impl Iterator<Item = u64> {
+        let all = 0..u64::from(len).div_ceil(Threshold::StringBlock.get() as u64);
+        let count = Some(self.pages.len()).filter(|count| *count >= FEW_BLOCKS);
+        all.filter(|number| !self.pages.contains_key(number) && !lacked.contains(number))
+            .take(count.unwrap_or(0))
     }
 }
 
@@ -69,19 +80,27 @@ impl Scratch<'_> {
         for (key, numbers) in &self.lacking_pages {
             let Some(Key {
                 shard,
+                stored,
                 fetched: Some(fetched),
                 ..
             }) = self.keys.get(key)
             else {
                 continue;
             };
-            let numbers = Vec::from_iter(numbers.iter().copied());
-            let width = fetched.width(&numbers);
-            let blocks = numbers.chunk_by(|a, b| width == 1 || a / width == b / width);
+            let (lacked, mut numbers) = (numbers, Vec::from_iter(numbers.iter().copied()));
+            let (width, later) = match fetched.is_string {
+                true => {
+                    numbers.extend(fetched.ahead(lacked, *stored));
+                    let block = Threshold::StringBlock.get() as u64;
+                    (block, block)
+                }
+                false => (fetched.width(&numbers, self.capacity.fetched() / 2), 1),
+            };
+            let blocks = numbers.chunk_by(|a, b| width == later || a / width == b / width);
             for (part, numbers) in
                 blocks.flat_map(|block| block.chunks(Threshold::FetchPages.get()).enumerate())
             {
-                let width = if part == 0 { width } else { 1 };
+                let width = if part == 0 { width } else { later };
                 let (key, version, numbers) = (key.clone(), fetched.version, numbers.to_vec());
                 requests.push((
                     *shard,
@@ -100,6 +119,28 @@ impl Scratch<'_> {
     /// Number of the pages that the run has lacked so far.
     pub fn count_lacking_pages(&self) -> usize {
         self.lacking_pages.values().map(BTreeSet::len).sum()
+    }
+
+    /// About their bytes.
+    pub fn lacking_bytes(&self) -> usize {
+        let bytes = |(key, numbers): (&Bytes, &BTreeSet<u64>)| match self.has_blocks(key) {
+            true => numbers.len() * Threshold::StringBlock.get(),
+            false => numbers.len() << 10,
+        };
+        self.lacking_pages.iter().map(bytes).sum()
+    }
+
+    /// Whether what is fetched of a key are the blocks of a string.
+    pub fn has_blocks(&self, name: &Bytes) -> bool {
+        let fetched = self.keys.get(name).and_then(|key| key.fetched.as_ref());
+        fetched.is_some_and(|fetched| fetched.is_string)
+    }
+
+    pub(super) fn lack_page(&mut self, name: &Bytes, number: u64) {
+        self.lacking_pages
+            .entry(name.clone())
+            .or_default()
+            .insert(number);
     }
 
     /// Whether the run has lacked a page so far.
@@ -143,25 +184,31 @@ impl Scratch<'_> {
 
     /// Takes over the work of an earlier copy, and its pages where the keys have not changed since.
     pub fn inherit(&mut self, earlier: Self) {
-        self.work = earlier.work;
+        (self.work, self.is_heavy) = (earlier.work, earlier.is_heavy);
         for (name, Key { fetched, found, .. }) in earlier.keys {
-            if let Some(key) = self
-                .keys
-                .get_mut(&name)
-                .filter(|key| key.found.version == found.version)
+            if fetched.is_some()
+                && let Some(key) = self.keys.get_mut(&name)
+                && key.found.version == found.version
             {
                 key.fetched = fetched;
             }
         }
     }
 
+    /// Frees the memory of a copy from which a later one is to inherit only the work.
+    pub fn forget_keys(&mut self) {
+        (self.keys, self.models, self.now) = Default::default();
+    }
+
     /// Lets a key that is lacked seem like the one with the nearest name, and not absent. Else a
     /// script that computes with the values of many keys fails at each, and finds one in a run.
     pub fn guess_keys(&mut self) {
         self.models = Some(Arc::new(
-            self.found()
-                .map(|(name, found)| (name.clone(), found.clone()))
-                .collect(),
+            (self
+                .found()
+                .filter(|(_, found)| found.value.is_some() || !found.exists()))
+            .map(|(name, found)| (name.clone(), found.clone()))
+            .collect(),
         ));
     }
 
@@ -184,7 +231,7 @@ impl Scratch<'_> {
         let models = self
             .models
             .as_ref()
-            .filter(|all| self.keys.len() < (4 * all.len()).min(MAX_KEYS - 1024));
+            .filter(|all| self.keys.len() < (4 * all.len()).min(self.capacity.keys - 1024));
         models.and_then(nearest).unwrap_or(Found {
             version: ABSENT,
             ..Found::default()

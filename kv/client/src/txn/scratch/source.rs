@@ -17,6 +17,7 @@ pub trait Source: Sync {
     fn key(&self, key: &Bytes) -> Option<(ShardId, Classes, Found)>;
 
     /// A page of a collection that [`Source::key`] has returned, if it has one with this number.
+    /// Of a string, a block.
     fn page(&self, shard: ShardId, key: &Bytes, number: u64) -> Option<Option<Bytes>>;
 }
 
@@ -45,7 +46,7 @@ impl<'a> Scratch<'a> {
         };
         let read = found.value.as_ref().map_or(0, Bytes::len) as u64;
         self.work = self.work.saturating_sub(ROW_WORK + read);
-        let key = Key::new(shard, CHANGED, classes, found);
+        let key = Key::new(shard, CHANGED, classes, found, !self.is_whole);
         self.keys.insert(name.clone(), key);
         Ok(true)
     }

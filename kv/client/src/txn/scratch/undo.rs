@@ -9,8 +9,10 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Default)]
 pub(super) struct Undo {
-    /// The keys that the write has used, as they were before. `None`: the copy lacked it.
-    keys: BTreeMap<Bytes, Option<Key>>,
+    /// The keys that the write has used, by their places, as they were before.
+    keys: Vec<(usize, Key)>,
+    /// The number of the keys before it.
+    known: usize,
     /// The numbers of the changes and notes of each part.
     parts: BTreeMap<ShardId, (usize, usize)>,
 }
@@ -21,7 +23,8 @@ impl Scratch<'_> {
         let parts = self.parts.iter();
         let lengths = parts.map(|(shard, part)| (*shard, (part.changes.len(), part.notes.len())));
         self.undo = Some(Undo {
-            keys: BTreeMap::new(),
+            keys: Vec::new(),
+            known: self.keys.len(),
             parts: lengths.filter(|(_, lengths)| *lengths != (0, 0)).collect(),
         });
     }
@@ -49,13 +52,12 @@ impl Scratch<'_> {
         self.keep_write().map_or_else(too_large, |_| outcomes)
     }
 
-    pub(super) fn note_use(&mut self, name: &Bytes) {
-        if let Some(undo) = self
-            .undo
-            .as_mut()
-            .filter(|undo| !undo.keys.contains_key(name))
+    pub(super) fn note_use(&mut self, place: usize) {
+        if let Some(undo) = &mut self.undo
+            && let key @ Key { is_used: false, .. } = &mut self.keys[place]
         {
-            undo.keys.insert(name.clone(), self.keys.get(name).cloned());
+            undo.keys.push((place, key.clone()));
+            key.is_used = true;
         }
     }
 
@@ -64,8 +66,13 @@ impl Scratch<'_> {
     /// # Errors
     /// The reason names a limit. The write is undone.
     pub fn keep_write(&mut self) -> Result<Vec<Bytes>, String> {
-        let used = self.undo.iter().flat_map(|undo| undo.keys.keys().cloned());
-        let used: Vec<Bytes> = used.collect();
+        let places = self.undo.iter().flat_map(|undo| &undo.keys);
+        let mut used = Vec::from_iter(places.filter_map(|(place, _)| {
+            let (name, key) = self.keys.get_index_mut(*place)?;
+            key.is_used = false;
+            Some(name.clone())
+        }));
+        used.sort();
         let ended = self.end_write(used.iter());
         match ended {
             Ok(()) => self.undo = None,
@@ -79,11 +86,12 @@ impl Scratch<'_> {
         let Some(undo) = self.undo.take() else {
             return;
         };
-        for (name, before) in undo.keys {
-            match before {
-                Some(key) => self.keys.insert(name, key),
-                None => self.keys.remove(&name),
-            };
+        for (place, before) in undo.keys {
+            self.keys[place] = before;
+        }
+        // Guesses go. What a source has given stays, since the outcome rests on it.
+        if self.source.is_none() {
+            self.keys.truncate(undo.known);
         }
         for (shard, part) in &mut self.parts {
             let (changes, notes) = undo.parts.get(shard).copied().unwrap_or_default();

@@ -140,9 +140,11 @@ impl Backups {
             log_ms: at.time_ms,
             unix_ms: shards.unix_ms(),
         };
+        let (unfinished, staged) = txns.unfinished(shards, at.time_ms, unix_ms);
         let state = KeptState {
             pin: rows.pin(),
-            unfinished: txns.unfinished(shards, at.time_ms, unix_ms),
+            unfinished,
+            staged,
             moment: Moment { now, unix_ms },
             shards: complete.map(|copy| row(copy.shard)).collect(),
         };

@@ -14,9 +14,10 @@ use crate::formats::backup::{Load, Loaded, Stepped};
 use crate::formats::record::{BATCH_RECORDS, Record, Value};
 use crate::formats::state::Counters;
 use crate::formats::target::Target;
+use crate::formats::value::PIECE_BYTES;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::api::{MAX_VALUE, Response, check_key};
+use kv_client::api::{MAX_STRING, MAX_VALUE, Response, check_key};
 use kv_client::slot;
 use kv_redis::collection::{MAX_PAGE, paged};
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Patch, database};
@@ -101,6 +102,11 @@ pub(crate) fn check_load(load: &Load, shards: u32) -> Result<(), String> {
                 return Err(format!("a value of more than {MAX_VALUE} bytes"));
             }
             Value::String(_) => {}
+            Value::Long(head)
+                if !(PIECE_BYTES + 1..=MAX_STRING).contains(&(paged(head) as usize)) =>
+            {
+                return Err("a long string that cannot be".to_owned());
+            }
             Value::Head(Kind::String, _) => return Err("a string with a head".to_owned()),
             _ if (1..=MAX_PAGE).contains(&value.bytes().len()) => {}
             _ => return Err("a head or a page that cannot be".to_owned()),
@@ -140,6 +146,11 @@ fn load_one(
         value => {
             match value {
                 Value::Head(kind, head) => unstage(&mut changes, [&staged(), key], *kind, head)?,
+                Value::Long(head) => {
+                    // Any kind that has pages.
+                    unstage(&mut changes, [&staged(), key], Kind::List, head)?;
+                    changes.end_pages(key, paged(head) as usize)?;
+                }
                 _ => changes.set(key, value.bytes().clone(), None)?,
             }
             changes.set_deadline(key, deadline)?;
@@ -147,7 +158,7 @@ fn load_one(
             replaced = before.map_or(0, |stat| stat.len);
         }
     }
-    if let Value::Head(..) = record.value {
+    if let Value::Head(..) | Value::Long(_) = record.value {
         changes.delete(&staged())?;
     }
     changes.store(counters, report)?;

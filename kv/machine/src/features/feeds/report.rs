@@ -25,6 +25,8 @@ pub struct Report<'a> {
     pub(crate) earliest: [Option<u64>; 2],
     /// Pages are to be deleted.
     pub(crate) has_graves: bool,
+    /// The present change of a key goes on in a later entry, which has its event.
+    pub(crate) is_cut: bool,
 }
 
 /// Who has subscribed in a shard.

@@ -1,6 +1,6 @@
 //! The limits of one command on keys.
 
-use kv_client::api::MAX_FOUND_BYTES;
+use kv_client::api::{MAX_FOUND_BYTES, MAX_VALUE};
 use kv_client::execute::HEAVY;
 use kv_client::txn::scratch::too_many_values;
 use kv_thresholds::Threshold;
@@ -71,6 +71,14 @@ impl Budget {
             )));
         }
         Ok(())
+    }
+
+    /// Bytes of one value. A coordinator reads a string that is longer than an answer in blocks.
+    pub(super) fn value(&mut self, bytes: usize) -> Result<(), Failure> {
+        match bytes {
+            0..=MAX_VALUE => self.bytes(bytes),
+            _ => Err(Failure::heavy()),
+        }
     }
 
     pub(super) fn bytes(&mut self, bytes: usize) -> Result<(), Failure> {

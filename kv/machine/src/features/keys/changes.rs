@@ -8,8 +8,10 @@ use crate::formats::absence;
 use crate::formats::target::Target;
 use crate::formats::value::{self, PIECE_BYTES, Stored, pieces, span};
 use bytes::{Bytes, BytesMut};
+use kv_client::api::MAX_VALUE;
 use kv_redis::channels::{Classes, Message, Note};
 use kv_redis::{Deadline, Keyspace, KeyspaceMut, Now, Patch, Stat};
+use kv_thresholds::Threshold;
 use raft::store::Rows;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -109,6 +111,15 @@ impl<'a> Changes<'a> {
         Ok(before.is_some())
     }
 
+    /// Makes a string of `len` bytes of a key whose pages are its pieces.
+    pub(crate) fn end_pages(&mut self, key: &Bytes, len: usize) -> Result<(), Failure> {
+        if let Some(now) = &mut self.touch(key)?.now {
+            (now.kind, now.len, now.is_paged) = (Default::default(), len, true);
+            now.pieces.clear();
+        }
+        Ok(())
+    }
+
     /// Whether a key is as it was when it had this version, which may be that of an absent key.
     ///
     /// # Errors
@@ -155,13 +166,14 @@ impl Keyspace for Changes<'_> {
 
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, Failure> {
         let position = self.position(key)?;
-        self.budget.bytes(range.len())?;
+        self.budget.value(range.len())?;
         let Some(now) = &self.touched[position].now else {
             return Ok(Bytes::new());
         };
         let (rows, target) = (&*self.rows, self.target);
         Ok(join(range, |number| match now.changed(number) {
             Ok(at) => Ok(now.pieces[at].1.clone()),
+            Err(_) if now.is_paged => now.paged_piece(rows, &target, number),
             Err(_) => target.stored_piece(rows, key, number, now.kept),
         })?)
     }
@@ -195,14 +207,17 @@ impl KeyspaceMut for Changes<'_> {
         value: Bytes,
         deadline: Option<Deadline>,
     ) -> Result<(), Failure> {
-        check_length(value.len())?;
+        check_length(value.len(), self.longest())?;
+        if value.len() > MAX_VALUE {
+            return Err(Failure::heavy());
+        }
         self.replace(key, Some(Value::new(value, deadline)))?;
         Ok(())
     }
 
     fn write(&mut self, key: &Bytes, offset: usize, bytes: &[u8]) -> Result<(), Failure> {
         let end = offset + bytes.len();
-        check_length(end)?;
+        check_length(end, self.longest())?;
         let target = self.target;
         let position = self.position(key)?;
         let rows = &*self.rows;
@@ -211,6 +226,12 @@ impl KeyspaceMut for Changes<'_> {
         touched.created |= touched.now.is_none();
         let now = touched.now.get_or_insert_default();
         let (before, len) = (now.len, now.len.max(end));
+        if target.level >= 4 && len > Threshold::PagedString.get() && !now.is_paged {
+            self.budget.bytes(now.make_paged(rows, &target, key)?)?;
+        }
+        if now.is_paged {
+            return Ok(now.write_pages(rows, &target, offset, bytes)?);
+        }
         now.len = len;
         // A value that grows also changes its former last piece, which was not full.
         let from = if len > before {
@@ -258,7 +279,7 @@ impl KeyspaceMut for Changes<'_> {
         }
         let before = self.touch(key)?.now.as_mut();
         let mut value = Value::new(patch.head, before.as_ref().and_then(|of| of.deadline));
-        if let Some(before) = before.filter(|_| !patch.fresh) {
+        if let Some(before) = before.filter(|before| !patch.fresh && !before.is_paged) {
             (value.collection, value.pages) =
                 (before.collection, std::mem::take(&mut before.pages));
         }
@@ -272,6 +293,13 @@ impl KeyspaceMut for Changes<'_> {
         source.changed = true;
         let value = source.now.take();
         self.replace(to, value).map(|_| true)
+    }
+
+    /// From level 4 on, a coordinator has a way.
+    fn give_up(&mut self, _: &str) -> Result<(), Failure> {
+        (self.target.level < 4)
+            .then_some(())
+            .ok_or_else(Failure::heavy)
     }
 
     fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> Result<(), Failure> {
@@ -304,6 +332,6 @@ impl KeyspaceMut for Changes<'_> {
 }
 
 /// The limit of a value.
-fn check_length(len: usize) -> Result<(), Failure> {
-    kv_client::execute::check_length(len).map_err(Failure::TooLarge)
+fn check_length(len: usize, limit: usize) -> Result<(), Failure> {
+    kv_client::execute::check_length(len, limit).map_err(Failure::TooLarge)
 }

@@ -21,6 +21,8 @@ use raft::store::{Rows, StoreError};
 
 /// A command that has deleted this many pieces of long values deletes no further key.
 const EXPIRE_PIECES: u32 = 64;
+/// Most locked keys that a search for deadlines passes. The keys behind them wait for the locks.
+const PASSED_LOCKS: usize = 2048;
 
 impl Keys {
     /// Deletes expired keys of a shard, the earliest deadline first, and pages that no key has.
@@ -43,7 +45,17 @@ impl Keys {
         let due = |index, until_ms| {
             let (from, to) = keys::deadlines(shard, target.generation, index, until_ms);
             let front = self.copies[&shard].front(index);
-            front.free_deadlines(rows, locked, (&from, &to), Threshold::ExpiredKeys.get())
+            let passed = if shards.level() >= 4 {
+                PASSED_LOCKS
+            } else {
+                usize::MAX
+            };
+            front.free_deadlines(
+                rows,
+                (locked, passed),
+                (&from, &to),
+                Threshold::ExpiredKeys.get(),
+            )
         };
         let mut expired = due(DEADLINES, at.time_ms)?;
         if expired.is_empty() && shards.unix_ms() > 0 {
@@ -100,7 +112,8 @@ impl Keys {
             }
             let (from, to) = keys::deadlines(*shard, here.generation(), index, u64::MAX);
             let front = stock.front(index);
-            let first = (front.free_deadlines(rows, locked(*shard), (&from, &to), 1)?).pop();
+            let locks = (locked(*shard), PASSED_LOCKS);
+            let first = front.free_deadlines(rows, locks, (&from, &to), 1)?.pop();
             // Every key that expires is in this index.
             if index == DEADLINES {
                 stock
@@ -146,11 +159,12 @@ fn delete(
     for row in keys::indices(deadline, &data) {
         rows.delete(&row)?;
     }
-    counters.remove((key.len() + head.value.len()) as u64, true);
+    counters.remove((key.len() + head.value.counted()) as u64, true);
     if target.level >= 3 {
         let copy = (target.shard, target.incarnation);
         absence::deleted(rows, copy, absence::bucket(key), head.change)?;
-        target.ledger().count(rows, key, [Some(true), None])?;
+        target.count(rows, (key, counters.keys), [Some(true), None])?;
+        (target.ledger()).count_paged(rows, [head.value.is_paged_string(), false])?;
     }
     if let Some(collection) = head.value.paged() {
         target.pages().dig(rows, collection, 0)?;

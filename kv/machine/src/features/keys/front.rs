@@ -34,17 +34,17 @@ impl Front {
     }
 
     /// The first rows in a range that begins with the index. A locked key does not expire: its
-    /// transaction may have seen it.
+    /// transaction may have seen it. At most `passed` of those are looked at.
     pub(super) fn free_deadlines(
         &self,
         rows: &Rows,
-        locked: Locked<'_>,
+        (locked, passed): (Locked<'_>, usize),
         (index, to): (&[u8], &[u8]),
         count: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         let mut first = self.first.borrow_mut();
         let from = [index, &first].concat();
-        let mut found = rows.range(&from, to, count + locked.count(), usize::MAX)?;
+        let mut found = rows.range(&from, to, count + locked.count().min(passed), usize::MAX)?;
         let next = found.first().map_or(to, |(row, _)| row);
         if *next > *from {
             let behind_all = u64::MAX.to_be_bytes();

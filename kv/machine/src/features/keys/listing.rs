@@ -2,8 +2,9 @@
 
 use super::Keys;
 use crate::features::shards::Shards;
-use crate::formats::keys::{self, DEADLINES, Place};
+use crate::formats::keys::{self, DATA, DEADLINES, Place};
 use crate::formats::ledger::Ledger;
+use crate::formats::lists::bit;
 use crate::formats::target::Target;
 use crate::formats::value;
 use bytes::Bytes;
@@ -18,64 +19,95 @@ const SCAN_BYTES: usize = 1 << 20;
 /// Most deadlines that one query counts in shards that have no counter of them (level 2).
 const COUNTED_DEADLINES: usize = 16 << 10;
 
-/// One step of a scan. All keys that share a place are in the same step, so the next place is a
-/// complete cursor. `locked_at` is the time of a key's lock: it does not expire after that.
-pub(crate) fn scan(
-    shards: &Shards,
+/// Rows with their keys, and the place of the next one.
+type Step = (Vec<(Bytes, Bytes)>, Option<Place>);
+
+/// About `count` of the rows that have a prefix, and behind it a place from `from` on. All rows
+/// that share a place are in the same step, so the next place is a complete cursor.
+pub(super) fn step(
     rows: &Rows,
-    (now_ms, locked_at): (u64, impl Fn(&[u8]) -> Option<Now>),
-    shard: ShardId,
-    from: u64,
-    count: u32,
-    sieve: Sieve,
-) -> Result<Response, StoreError> {
-    let here = match shards.served_for_read(shard) {
-        Ok(here) => here,
-        Err(refusal) => return Ok(refusal),
+    prefix: &[u8],
+    from: Place,
+    count: usize,
+) -> Result<Step, StoreError> {
+    let at = |place: Place| [prefix, &place.to_bytes()].concat();
+    let end = [prefix, &[u8::MAX]].concat();
+    let mut found = rows.range(&at(from), &end, count, SCAN_BYTES)?;
+    let Some((last, _)) = found.last() else {
+        return Ok((found, None));
     };
-    let Some(from) = Place::from_cursor(from) else {
-        return Ok(Response::Invalid(format!("{from} is not a cursor")));
-    };
-    let Target {
-        generation, now, ..
-    } = shards.target(shard, here, here.time(now_ms), 0);
-    let end = keys::data_end(shard, generation);
-    let start = keys::data_from(shard, generation, from);
-    let count = (count as usize).clamp(1, Threshold::ScanKeys.get());
-    let mut found = rows.range(&start, &end, count, SCAN_BYTES)?;
-    let mut next = None;
-    if let Some((last, _)) = found.last() {
-        let last = last[keys::COPY_LEN..].to_vec();
-        next = keys::place_in(&last).and_then(Place::next);
-        // The other keys at the last place.
-        let behind = [&keys::copy(shard, generation)[..], &last, &[0]].concat();
-        let until = match next {
-            Some(next) => keys::data_from(shard, generation, next),
-            None => end.clone(),
-        };
-        found.append(&mut rows.range(&behind, &until, usize::MAX, usize::MAX)?);
-        next = match next {
-            Some(_) if rows.range(&until, &end, 1, 1)?.is_empty() => None,
-            next => next,
-        };
-    }
-    let mut keys = Vec::with_capacity(found.len());
-    for (row, value) in found {
-        let row = row.slice(keys::COPY_LEN..);
-        let head = value::head(rows, &value)?;
-        if let Some(key) = keys::key_in(&row)
-            && (head.lives(now) || locked_at(key).is_some_and(|then| head.lives(then)))
-            && sieve.kind.is_none_or(|kind| kind == head.value.kind())
-            && database::of(key) == sieve.database
-        {
-            keys.push(Bytes::copy_from_slice(key));
-        }
-    }
-    let next = next.map(Place::cursor);
-    Ok(Response::Keys { keys, next })
+    let next = Place::from_bytes(&last[prefix.len()..]).and_then(Place::next);
+    let (behind, until) = ([&last[..], &[0]].concat(), next.map_or(end.clone(), at));
+    found.append(&mut rows.range(&behind, &until, usize::MAX, usize::MAX)?);
+    let is_last = rows.range(&until, &end, 1, 1)?.is_empty();
+    Ok((found, next.filter(|_| !is_last)))
 }
 
 impl Keys {
+    /// One step of a scan. `locked_at` is the time of a key's lock: it does not expire after that.
+    pub(crate) fn scan(
+        &self,
+        shards: &Shards,
+        rows: &Rows,
+        (now_ms, locked_at): (u64, impl Fn(&[u8]) -> Option<Now>),
+        (shard, from, count): (ShardId, u64, u32),
+        sieve: Sieve,
+    ) -> Result<Response, StoreError> {
+        let here = match shards.served_for_read(shard) {
+            Ok(here) => here,
+            Err(refusal) => return Ok(refusal),
+        };
+        let Some(from) = Place::from_cursor(from) else {
+            return Ok(Response::Invalid(format!("{from} is not a cursor")));
+        };
+        let target = shards.target(shard, here, here.time(now_ms), 0);
+        let (found, next) = self.rows_of(shards, rows, &target, (from, count), sieve.database)?;
+        let (mut keys, now) = (Vec::with_capacity(found.len()), target.now);
+        for (row, value) in found {
+            let row = row.slice(keys::COPY_LEN..);
+            let head = value::head(rows, &value)?;
+            if let Some(key) = keys::key_in(&row)
+                && (head.lives(now) || locked_at(key).is_some_and(|then| head.lives(then)))
+                && sieve.kind.is_none_or(|kind| kind == head.value.kind())
+                && database::of(key) == sieve.database
+            {
+                keys.push(Bytes::copy_from_slice(key));
+            }
+        }
+        let next = next.map(Place::cursor);
+        Ok(Response::Keys { keys, next })
+    }
+
+    /// Rows of keys, among which are about `count` of a database.
+    fn rows_of(
+        &self,
+        shards: &Shards,
+        rows: &Rows,
+        target: &Target,
+        (from, count): (Place, u32),
+        database: u8,
+    ) -> Result<Step, StoreError> {
+        let (lists, count) = (target.lists(), u64::from(count.max(1)));
+        let most = |count: u64| (count as usize).min(Threshold::ScanKeys.get());
+        let all = self.databases(shards, rows, target.shard)?;
+        let Some(&(_, own)) = all.iter().find(|(number, _)| *number == database) else {
+            return Ok((Vec::new(), None));
+        };
+        if lists.listed(rows)?.complete & bit(database) == 0 {
+            let prefix = [&keys::copy(target.shard, target.generation)[..], &[DATA]].concat();
+            let each = self.counters(target.shard).keys / own;
+            return step(rows, &prefix, from, most(count.saturating_mul(each.max(1))));
+        }
+        world::mark!("scan: it reads the list of its database");
+        let (mut found, next) = step(rows, &lists.prefix(database), from, most(count))?;
+        for (row, value) in &mut found {
+            *row = lists.data(row);
+            let missing = || rows.damaged("a listed key does not exist");
+            *value = rows.get(row)?.ok_or_else(missing)?;
+        }
+        Ok((found, next))
+    }
+
     /// The sizes of the shards that are served here. Refuses unless `shard` is one of them.
     pub(crate) fn sizes(
         &self,

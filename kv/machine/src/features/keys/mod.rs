@@ -10,6 +10,8 @@ mod expiry;
 mod flush;
 mod front;
 pub(crate) mod listing;
+mod lists;
+mod paged;
 mod plain;
 pub(crate) mod reading;
 mod storing;

@@ -38,7 +38,7 @@ impl Keys {
             Some(len) => counters.remove((key.len() + len) as u64, false),
             None => {
                 counters.more.created = target.change.max(counters.more.created);
-                target.ledger().count(rows, key, [None, Some(false)])?;
+                target.count(rows, (key, counters.keys), [None, Some(false)])?;
             }
         }
         Ok(true)

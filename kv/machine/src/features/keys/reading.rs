@@ -9,7 +9,8 @@ use crate::formats::query::{Answer, Query};
 use crate::formats::txn::Locked;
 use crate::formats::{keys, value};
 use ctrler_client::config::ShardId;
-use kv_client::api::Response;
+use kv_client::api::{MAX_VALUE, Response};
+use kv_client::execute::long_value;
 use kv_client::question::Stock;
 use kv_client::slot;
 use kv_client::step::Stepped;
@@ -72,6 +73,12 @@ impl Keys {
         let now_ms = here.time(now_ms);
         let target = shards.target(shard, here, now_ms, self.counters(shard).more.created);
         let mut view = View::of(rows, target);
+        if let [kv_redis::Read::Type(key), kv_redis::Read::Get(_)] = reads
+            && let Ok(Some(stat)) = view.stat(key)
+            && stat.len > MAX_VALUE
+        {
+            return refused(Response::Invalid(long_value(stat.len as u64)));
+        }
         if let [kv_redis::Read::Get(key)] = reads {
             match view.stat(key) {
                 Ok(Some(stat)) if stat.len as u64 > limit => {
@@ -116,7 +123,8 @@ pub(crate) fn value_bytes(
     };
     let row = rows.get(&keys::data(shard, here.generation(), key))?;
     let head = row.map(|row| value::head(rows, &row)).transpose()?;
-    Ok(head.map_or(0, |head| head.value.len()))
+    let len = head.map_or(0, |head| head.value.len());
+    Ok(if len > MAX_VALUE { 0 } else { len })
 }
 
 /// The answer to [`kv_client::txn::Call::Pages`].
@@ -137,6 +145,38 @@ pub(crate) fn fetch_pages(
             .map(Response::Stepped),
         Err(refusal) => Ok(refusal),
     }
+}
+
+/// The answer to [`kv_client::txn::Call::Blocks`].
+pub(crate) fn fetch_blocks(
+    shards: &Shards,
+    rows: &Rows,
+    shard: ShardId,
+    asked: &Fetch,
+) -> Result<Response, StoreError> {
+    if asked.numbers.len() > MAX_FETCH || asked.width > value::PIECE_BYTES as u64 {
+        return Ok(Response::Invalid(format!(
+            "more than {MAX_FETCH} blocks of {} bytes in one request",
+            value::PIECE_BYTES
+        )));
+    }
+    let mut view = match shards.served_for_read(shard) {
+        Ok(here) => View::of(rows, shards.target(shard, here, 0, 0)),
+        Err(refusal) => return Ok(refusal),
+    };
+    let mut blocks = Vec::with_capacity(asked.numbers.len());
+    for &number in &asked.numbers {
+        match view.block(
+            &asked.key,
+            Some(asked.version),
+            (number, asked.width as usize),
+        ) {
+            Ok(Some(block)) => blocks.push((number, block)),
+            Ok(None) => return Ok(Response::Stepped(Stepped::Over)),
+            Err(failure) => return failure.limit().map(Response::Invalid),
+        }
+    }
+    Ok(Response::Stepped(Stepped::Pages(blocks)))
 }
 
 /// What [`kv_client::txn::Call::Await`] waits for. It is a hint, and may be of an older state.

@@ -1,7 +1,7 @@
 //! Makes rows of the changes of a write.
 
 use super::changes::Changes;
-use super::touched::{Touched, client_key};
+use super::touched::{Touched, Value, client_key};
 use crate::features::feeds::report::Report;
 use crate::formats::state::Counters;
 use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces};
@@ -89,13 +89,17 @@ impl Changes<'_> {
             before.map(|of| of.deadline.is_some()),
             touched.now.as_ref().map(|of| of.deadline.is_some()),
         ];
-        ledger.count(self.rows, key, deadlines)?;
+        self.target
+            .count(self.rows, (key, counters.keys), deadlines)?;
+        let was_paged = before.is_some_and(|before| before.value.is_paged_string());
+        let is_paged = touched.now.as_ref().is_some_and(|now| now.is_paged);
+        ledger.count_paged(self.rows, [was_paged, is_paged])?;
         let was_one = before.is_some_and(|before| before.value.kind() != Kind::String);
-        let now = touched.now.as_mut().filter(|now| now.kind != Kind::String);
-        if was_one || now.is_some() {
+        if was_one || (touched.now.as_ref()).is_some_and(|now| now.kind != Kind::String) {
             report.collections.push(Bytes::copy_from_slice(key));
         }
-        let Some(now) = now else {
+        let has_pages = |now: &&mut Value| now.kind != Kind::String || is_paged;
+        let Some(now) = touched.now.as_mut().filter(has_pages) else {
             return Ok(());
         };
         if now.collection == 0 && !now.pages.is_empty() {
@@ -148,8 +152,9 @@ impl Changes<'_> {
             head.remove();
             return self.drop_pieces(key, 0..old);
         };
-        let whole = now.len <= PIECE_BYTES;
+        let whole = now.len <= PIECE_BYTES || now.is_paged;
         let value = match now.pieces.first_mut() {
+            _ if now.is_paged => Stored::Paged(now.collection, now.len),
             Some((_, head)) if now.kind != Kind::String => {
                 Stored::Collection(now.kind, now.collection, std::mem::take(head))
             }
@@ -216,10 +221,11 @@ impl Changes<'_> {
 /// deleted.
 fn count(counters: &mut Counters, key: &[u8], touched: &Touched) {
     if let Some(before) = &touched.before {
-        let bytes = key.len() + before.value.len();
+        let bytes = key.len() + before.value.counted();
         counters.remove(bytes as u64, before.deadline.is_some());
     }
     if let Some(now) = &touched.now {
-        counters.add((key.len() + now.len) as u64, now.deadline.is_some());
+        let own = if now.is_paged { 0 } else { now.len };
+        counters.add((key.len() + own) as u64, now.deadline.is_some());
     }
 }

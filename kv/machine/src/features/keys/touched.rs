@@ -29,6 +29,8 @@ pub(super) struct Value {
     pub(super) collection: u64,
     /// Pages that differ from those.
     pub(super) pages: BTreeMap<u64, Option<Bytes>>,
+    /// It is a string that has pages in the place of pieces.
+    pub(super) is_paged: bool,
 }
 
 impl Value {
@@ -53,6 +55,13 @@ impl Value {
                 len: *len,
                 deadline: head.expires(),
                 kept: *len,
+                ..Value::default()
+            },
+            Stored::Paged(collection, len) => Value {
+                len: *len,
+                deadline: head.expires(),
+                collection: *collection,
+                is_paged: true,
                 ..Value::default()
             },
             Stored::Collection(kind, collection, own) => Value {
@@ -113,6 +122,7 @@ impl Touched {
             report.happened(Classes::NEW, "new", key);
         }
         match &self.now {
+            Some(_) if report.is_cut => {}
             Some(now) => report.put(key, target.level >= 4 && self.has_grown(now), |key| {
                 let first = now.pieces.first().map(|(_, piece)| piece.clone());
                 let value = (now.len <= PIECE_BYTES && now.kind == Kind::String)

@@ -124,6 +124,44 @@ impl<'a> View<'a> {
         Ok(self.row(key)?.is_some_and(|head| head.lives(earlier)))
     }
 
+    /// A block of `width` bytes of a string, alive or not, without the zeros at its end. `None`:
+    /// the key holds no string with this `version`.
+    pub(crate) fn block(
+        &mut self,
+        key: &Bytes,
+        version: Option<u64>,
+        (number, width): (u64, usize),
+    ) -> Result<Option<Bytes>, Failure> {
+        let is_meant = |head: &&Head| version.is_none_or(|version| version == head.change);
+        let Some(value) = self
+            .row(key)?
+            .filter(is_meant)
+            .map(|head| head.value.clone())
+        else {
+            return Ok(None);
+        };
+        let start = (number as usize).saturating_mul(width).min(value.len());
+        let (rows, target, range) = (
+            self.rows,
+            self.target,
+            start..value.len().min(start + width),
+        );
+        let block = match value {
+            Stored::Collection(..) => return Ok(None),
+            Stored::Whole(value) => value.slice(range),
+            Stored::Pieces(len) => {
+                join(range, |number| target.stored_piece(rows, key, number, len))?
+            }
+            Stored::Paged(pages, len) => join(range, |number| {
+                target.pages().piece(rows, pages, number, len)
+            })?,
+        };
+        let zeros = block
+            .rchunks_exact(64)
+            .take_while(|chunk| *chunk == [0; 64]);
+        Ok(Some(block.slice(..block.len() - 64 * zeros.count())))
+    }
+
     fn head(&mut self, key: &Bytes) -> Result<Option<&Head>, Failure> {
         let now = self.target.now;
         Ok(self.row(key)?.filter(|head| head.lives(now)))
@@ -161,13 +199,16 @@ impl Keyspace for View<'_> {
     }
 
     fn read(&mut self, key: &Bytes, range: Range<usize>) -> Result<Bytes, Failure> {
-        self.budget.bytes(range.len())?;
+        self.budget.value(range.len())?;
         let (rows, target) = (self.rows, self.target);
         Ok(match self.head(key)?.map(|head| head.value.clone()) {
             Some(Stored::Whole(value) | Stored::Collection(.., value)) => part(&value, range),
             Some(Stored::Pieces(len)) => {
                 join(range, |number| target.stored_piece(rows, key, number, len))?
             }
+            Some(Stored::Paged(pages, len)) => join(range, |number| {
+                target.pages().piece(rows, pages, number, len)
+            })?,
             None => Bytes::new(),
         })
     }

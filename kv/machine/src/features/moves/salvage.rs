@@ -44,7 +44,10 @@ pub(crate) fn salvage(
             if key[COPY_LEN] == DATA {
                 let head = value::head(rows, row)?;
                 changes = changes.max(head.change.saturating_add(LOST_CHANGES));
-                if head.value.pieces() == 0 && head.value.paged().is_none() {
+                if head.value.pieces() == 0
+                    && head.value.paged().is_none()
+                    && !head.value.is_paged_string()
+                {
                     if head.value.kind() != kv_redis::Kind::String {
                         ledger.open(rows)?;
                     }

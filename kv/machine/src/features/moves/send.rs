@@ -2,7 +2,7 @@
 
 use super::Moves;
 use crate::features::shards::Shards;
-use crate::formats::chunk::sent_rows;
+use crate::formats::chunk::{self, sent_rows};
 use crate::formats::feed;
 use crate::formats::keys::{self, COPY_LEN};
 use crate::formats::query::PullReply;
@@ -29,7 +29,8 @@ impl Moves {
     /// attempt, it gets the first rows of this one.
     ///
     /// A shard whose feed that level cannot read stays here. If it is frozen already, it is copied
-    /// anew without its subscriptions, whose readers are told of the gap.
+    /// anew without its subscriptions, whose readers are told of the gap. One with such keys or
+    /// transactions stays in any case.
     pub(crate) fn send(
         &self,
         shards: &Shards,
@@ -46,7 +47,7 @@ impl Moves {
             attempt, mut round, ..
         } = row.rounds;
         let is_beyond = feed::is_beyond(rows, (shard, row.incarnation), level)?;
-        if is_beyond && !row.frozen {
+        if is_beyond && !row.frozen || chunk::is_beyond(rows, (shard, row.incarnation), level)? {
             return Ok(PullReply::NotYet);
         }
         if row.frozen && (is_beyond || asked.attempt == FROZEN_FIRST) {

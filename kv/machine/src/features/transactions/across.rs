@@ -12,8 +12,8 @@ use kv_client::execute::{failed, is_heavy};
 use kv_client::feed::TransactionId;
 use kv_client::txn::scratch::{Lack, Scratch};
 use kv_client::txn::{Claims, Parts, check_keys};
-use kv_redis::Keyspace;
 use kv_redis::collection::ROW_WORK;
+use kv_redis::{Keyspace, Kind};
 use kv_thresholds::Threshold;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -42,7 +42,7 @@ pub(crate) fn run_across(
             shard,
             version: target.change,
         });
-        store_part(keys, feeds, rows, target, (id, &part), |_| true)?;
+        store_part(keys, feeds, rows, target, (id, &part, false), |_| true)?;
         shards.observe_execute(at, shard);
     }
     Ok(outcomes)
@@ -59,15 +59,24 @@ fn compute(
 ) -> Result<(Vec<Outcome>, Parts), Failure> {
     check_keys(claims.values().flat_map(|claim| claim.keys.keys())).map_err(Failure::TooLarge)?;
     let (mut scratch, mut left) = (Scratch::new(shards.level()), MAX_FOUND_BYTES as u64);
+    let block = Threshold::StringBlock.get();
     for (shard, claim) in claims {
-        let look = look_to_change(
+        let target = shards.target_at(*shard, at);
+        let mut look = look_to_change(
             feeds,
             rows,
-            shards.target_at(*shard, at),
+            target,
             claim,
-            left,
+            if scratch.is_whole { left } else { 0 },
             &mut left,
         )?;
+        // A long string is read in blocks.
+        for ((key, needed), found) in claim.keys.iter().zip(&mut look.found) {
+            let is_short = found.kind != Kind::String || found.len <= block as u64;
+            if *needed && is_short && found.exists() && found.value.is_none() && !scratch.is_whole {
+                found.value = View::of(rows, target).get(key)?;
+            }
+        }
         scratch.add(*shard, claim, look);
     }
     let light = Threshold::LightWork.get() as u64;
@@ -95,7 +104,11 @@ fn compute(
         for (shard, asked) in lacking {
             let (mut view, mut pages) = (View::of(rows, shards.target_at(shard, at)), Vec::new());
             for &number in &asked.numbers {
-                pages.extend(view.page(&asked.key, number)?.map(|page| (number, page)));
+                let page = match scratch.has_blocks(&asked.key) {
+                    true => view.block(&asked.key, None, (number, block))?,
+                    false => view.page(&asked.key, number)?,
+                };
+                pages.extend(page.map(|page| (number, page)));
             }
             scratch.supply(&asked, pages);
         }

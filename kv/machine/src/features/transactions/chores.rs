@@ -2,13 +2,16 @@
 
 use super::Transactions;
 use crate::features::shards::Shards;
-use crate::formats::txn::{Backlog, Chore, Unfinished};
+use crate::formats::record::BATCH_BYTES;
+use crate::formats::txn::{Backlog, Chore, Fate, Unfinished};
+use crate::shared::kept::KeptSlices;
+use bytes::Bytes;
 use ctrler::report::OldLock;
-use kv_client::txn::{Parts, TxnId};
+use kv_client::txn::{MAX_KEYS, Parts, TxnId};
 
 /// An open transaction is aborted after this long without a sign of life, milliseconds.
 const SILENCE_MS: u64 = 2000;
-/// It is aborted at this age in any case.
+/// It is aborted this long after its beginning, or after it was last prolonged.
 const MAX_AGE_MS: u64 = 30_000;
 /// The home is asked about a lock of this age.
 const DOUBT_MS: u64 = 1000;
@@ -32,7 +35,15 @@ impl Transactions {
                     chores.push(Chore::Abort(*id));
                 }
             }
-            for (id, (lock, _)) in &table.locks {
+            let is_decided = |id| {
+                table
+                    .stagings
+                    .get(id)
+                    .is_some_and(|of| of.fate != Fate::Open)
+            };
+            let decided = table.stagings.keys().filter(|id| is_decided(id));
+            chores.extend(decided.map(|id| Chore::Proceed(*id, *shard)));
+            for (id, (lock, _)) in table.locks.iter().filter(|(id, _)| !is_decided(id)) {
                 if age(lock.now().log_ms) >= DOUBT_MS && !table.records.contains_key(id) {
                     world::mark!("txn: a shard asks about an old lock");
                     chores.push(Chore::Ask(*id, *shard));
@@ -65,27 +76,50 @@ impl Transactions {
         record.committed.as_ref().map(|(parts, _)| parts.clone())
     }
 
-    /// The locks and committed records of all complete copies, at a log time and a time of day.
-    pub(crate) fn unfinished(&self, shards: &Shards, log_ms: u64, unix_ms: u64) -> Vec<Unfinished> {
-        let mut all = Vec::new();
+    /// The locks and committed records of all complete copies, and the slices that may take effect,
+    /// at a log time and a time of day.
+    pub(crate) fn unfinished(
+        &self,
+        shards: &Shards,
+        log_ms: u64,
+        unix_ms: u64,
+    ) -> (Vec<Unfinished>, Vec<KeptSlices>) {
+        let (mut all, mut staged) = (Vec::new(), Vec::new());
         for (shard, table) in &self.tables {
             let now_ms = shards[*shard].time(log_ms);
-            all.extend(
-                table
-                    .locks
-                    .iter()
-                    .map(|(id, (lock, keys))| Unfinished::Locks {
-                        of: (*id, *shard),
-                        keys: keys.clone(),
-                        version: lock.version,
-                        unix_ms: unix_ms.saturating_sub(now_ms.saturating_sub(lock.now().log_ms)),
-                    }),
-            );
+            for (id, (lock, keys)) in &table.locks {
+                let (of, version) = ((*id, *shard), lock.version);
+                let unix_ms = unix_ms.saturating_sub(now_ms.saturating_sub(lock.now().log_ms));
+                let (mut keys, mut bytes) = (keys.iter().peekable(), 0);
+                while keys.peek().is_some() {
+                    let mut fits = |key: &&Bytes| {
+                        bytes += key.len() + BATCH_BYTES / MAX_KEYS;
+                        bytes <= BATCH_BYTES
+                    };
+                    let keys = std::iter::from_fn(|| keys.next_if(&mut fits).cloned()).collect();
+                    all.push(Unfinished::Locks {
+                        of,
+                        keys,
+                        version,
+                        unix_ms,
+                    });
+                    bytes = 0;
+                }
+                if let Some(staging) = table.stagings.get(id).filter(|of| of.fate != Fate::Dropped)
+                {
+                    staged.push(KeptSlices {
+                        shard: *shard,
+                        stage: table.stage(*id),
+                        staging: staging.clone(),
+                        unix_ms,
+                    });
+                }
+            }
             for id in table.records.keys() {
                 let parts = self.parts(*id).into_iter().flatten();
                 all.extend(parts.map(|(shard, part)| Unfinished::Committed((*id, shard), part)));
             }
         }
-        all
+        (all, staged)
     }
 }

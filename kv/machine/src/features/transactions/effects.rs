@@ -1,7 +1,7 @@
 //! Commits what scripts have done on a copy, if their keys are as they were. It takes no locks.
 
 use super::Transactions;
-use super::values::{look_at_key, store_part};
+use super::values::{look_at_key, replaced_bytes, store_part};
 use crate::features::feeds::Feeds;
 use crate::features::keys::Keys;
 use crate::features::keys::view::View;
@@ -64,7 +64,7 @@ impl Transactions {
             let holds = |key: &Bytes| {
                 effects.place_of(key).is_some() && slot::shard(key, shards.total()) == shard
             };
-            store_part(keys, feeds, rows, target, (id, &part), holds)?;
+            store_part(keys, feeds, rows, target, (id, &part, false), holds)?;
             shards.observe_execute(at, shard);
         }
         Ok((vec![Ok(Vec::new())], None))
@@ -96,7 +96,7 @@ impl Transactions {
                 world::mark!("script: a key has changed since the leader ran it");
                 return Ok(Err(Obstacle::Changed));
             }
-            bytes += found.len as usize;
+            bytes += replaced_bytes(&found) as usize;
             all.push(found);
         }
         // Changing a key reads its old value.

@@ -13,6 +13,7 @@ mod chores;
 mod effects;
 pub(crate) mod protocol;
 mod source;
+pub(crate) mod staging;
 mod table;
 mod values;
 
@@ -103,7 +104,7 @@ impl Transactions {
             return None;
         }
         if is_flush(ops) {
-            return Some(locked.keys().cloned().collect());
+            return Some(self.tables[&shard].last_keys().cloned().collect());
         }
         let keys = || ops.iter().flat_map(Op::key_list);
         locked.has_any(keys()).then(|| keys().cloned().collect())
@@ -125,16 +126,16 @@ impl Transactions {
             .then_some(Obstacle::Locked(shard))
     }
 
-    /// The locked keys in the served shards that a scan or a count looks at.
+    /// The keys that a scan or a count waits for, in the served shards that it looks at.
     pub(crate) fn locked_for(&self, shards: &Shards, query: &Query) -> Vec<Bytes> {
         let range = match *query {
             Query::Scan { shard, .. } | Query::Sift(shard, ..) => shard..=shard,
             _ => 0..=ShardId::MAX,
         };
-        let with_locks = self.tables.range(range).map(|(shard, _)| *shard);
-        let served = with_locks.filter(|shard| shards[*shard].accepts());
+        let with_locks = self.tables.range(range);
+        let served = with_locks.filter(|(shard, _)| shards[**shard].accepts());
         served
-            .flat_map(|shard| self.locked(shard).keys())
+            .flat_map(|(_, table)| table.last_keys())
             .cloned()
             .collect()
     }

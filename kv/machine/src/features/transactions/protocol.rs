@@ -8,12 +8,12 @@ use crate::features::keys::Keys;
 use crate::features::quota::Space;
 use crate::features::shards::Shards;
 use crate::formats::target::Target;
-use crate::formats::txn::{Lock, Record};
+use crate::formats::txn::{Fate, Lock, Record};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_FOUND_BYTES, Response};
 use kv_client::step::{Locker, Obstacle, Stepped};
-use kv_client::txn::{Claim, Claims, Notice, Part, Parts, TxnId, check_parts};
+use kv_client::txn::{Claim, Claims, Notice, Part, Parts, TxnId, check_recorded};
 use kv_thresholds::Threshold;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
@@ -191,6 +191,11 @@ impl Transactions {
         if let Err(reason) = check_claim(shards, shard, claim) {
             return Ok(Stepped::Invalid(reason));
         }
+        if self.is_staging(shard, id) {
+            return Ok(Stepped::Invalid(
+                "its locks here are taken in slices".to_owned(),
+            ));
+        }
         let holder = |key| self.tables.get(&shard)?.keys.get(key);
         if claim
             .keys
@@ -224,9 +229,7 @@ impl Transactions {
         (target, id): (Target, TxnId),
         claim: &Claim,
     ) -> Result<(), StoreError> {
-        let shard = target.shard;
-        let (version, since) = (target.change, (target.now.log_ms, target.now.unix_ms));
-        let lock = Lock { id, version, since };
+        let (shard, lock) = (target.shard, Lock::of(id, &target));
         if self.target_of(shards, shard, id).is_some() {
             let held = self.with_table(shards, shard, |table| table.unlock(rows, id))?;
             self.wakeup
@@ -285,7 +288,7 @@ impl Transactions {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
         for (shard, part) in own {
-            self.finish_txn(shards, keys, feeds, rows, (shard, id), &part)?;
+            self.finish_txn(shards, keys, feeds, rows, (shard, id), Some(&part))?;
         }
         world::mark!("txn: it is decided");
         if commit != Commit::AtHome && others.is_empty() {
@@ -301,7 +304,8 @@ impl Transactions {
         self.tables.get(&home)?.open(id)
     }
 
-    /// Changes the keys that a transaction holds in a shard, and frees them.
+    /// Changes the keys that a transaction holds in a shard, and frees them. Without a part it has
+    /// not committed.
     fn finish_txn(
         &mut self,
         shards: &Shards,
@@ -309,15 +313,25 @@ impl Transactions {
         feeds: &mut Feeds,
         rows: &mut Rows,
         (shard, id): (ShardId, TxnId),
-        part: &Part,
+        part: Option<&Part>,
     ) -> Result<(), StoreError> {
         let Some(target) = self.target_of(shards, shard, id) else {
             return Ok(());
         };
+        if let Some(staging) = self.tables[&shard].stagings.get(&id) {
+            if let Some(part) = part.filter(|_| staging.fate == Fate::Open) {
+                let holds = |key: &Bytes| self.tables[&shard].keys.get(key) == Some(&id);
+                store_part(keys, feeds, rows, target, (id.into(), part, false), holds)?;
+            }
+            let fate = part.map_or(Fate::Dropped, |_| Fate::Committed);
+            return self.decide_staging(shards, (keys, feeds), rows, (shard, id), fate);
+        }
         let held = self.with_table(shards, shard, |table| table.unlock(rows, id))?;
         // They were locked, and are loaded, in their order.
         let holds = |key: &Bytes| held.binary_search(key).is_ok();
-        store_part(keys, feeds, rows, target, (id.into(), part), holds)?;
+        if let Some(part) = part {
+            store_part(keys, feeds, rows, target, (id.into(), part, false), holds)?;
+        }
         self.wakeup.line().unlock(held.iter());
         Ok(())
     }
@@ -340,18 +354,31 @@ impl Transactions {
                 record.renewed_ms = now_ms;
                 self.with_table(shards, shard, |table| table.put(rows, record))?;
             }
+            (Notice::Prolong, Some(mut record)) => {
+                record.begun_ms = now_ms;
+                self.with_table(shards, shard, |table| table.put(rows, record))?;
+            }
+            (Notice::Proceed, _) => {
+                let is_over = self.proceed(shards, (keys, feeds), rows, (shard, id))?;
+                let more = Stepped::Stopped(Obstacle::Heavy);
+                return Ok(Response::Stepped(if is_over {
+                    Stepped::Done
+                } else {
+                    more
+                }));
+            }
             (Notice::Abort, Some(_)) | (Notice::Forget, None) => {
-                self.finish_txn(shards, keys, feeds, rows, (shard, id), &Part::default())?;
+                self.finish_txn(shards, keys, feeds, rows, (shard, id), None)?;
                 self.with_table(shards, shard, |table| table.remove(rows, id))?;
             }
             (Notice::Release, None) => {
                 world::mark!("txn: a shard is told to release its locks");
-                self.finish_txn(shards, keys, feeds, rows, (shard, id), &Part::default())?
+                self.finish_txn(shards, keys, feeds, rows, (shard, id), None)?
             }
-            (Notice::Finish(part), None) => match check_parts(std::iter::once(part)) {
+            (Notice::Finish(part), None) => match check_recorded(std::iter::once(part)) {
                 Ok(()) => {
                     world::mark!("txn: a shard is told its changes");
-                    self.finish_txn(shards, keys, feeds, rows, (shard, id), part)?
+                    self.finish_txn(shards, keys, feeds, rows, (shard, id), Some(part))?
                 }
                 Err(reason) => return Ok(Response::Invalid(reason)),
             },
@@ -374,6 +401,6 @@ impl Transactions {
 }
 
 /// What the locks of a claim count against the limit of the group.
-fn lock_bytes(claim: &Claim) -> usize {
+pub(super) fn lock_bytes(claim: &Claim) -> usize {
     claim.keys.keys().map(|key| key.len() + LOCK_BYTES).sum()
 }

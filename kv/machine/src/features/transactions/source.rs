@@ -16,7 +16,8 @@ use kv_client::step::Obstacle;
 use kv_client::txn::Found;
 use kv_client::txn::scratch::{Scratch, Source};
 use kv_redis::channels::Classes;
-use kv_redis::{Keyspace, Now};
+use kv_redis::collection::MAX_PAGE;
+use kv_redis::{Keyspace, Kind, Now};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 use std::sync::Mutex;
@@ -52,11 +53,15 @@ impl Here<'_> {
     }
 
     fn find(&self, shard: ShardId, key: &Bytes) -> Result<(Classes, Found), Failure> {
-        let (hearers, room) = (
-            self.feeds.report(shard).hearers,
-            Threshold::HeavyBytes.get(),
-        );
+        let hearers = self.feeds.report(shard).hearers;
         let mut view = View::of(self.rows, self.target(shard));
+        let room = match view
+            .stat(key)?
+            .is_some_and(|stat| stat.kind == Kind::String)
+        {
+            true => Threshold::StringBlock.get(),
+            false => MAX_PAGE,
+        };
         let found = look_at_key(&mut view, hearers, key, Some(room as u64))?;
         let here = &self.shards[shard];
         let state = self.shards.target(shard, here, here.time(self.state_ms), 0);
@@ -92,7 +97,13 @@ impl Source for Here<'_> {
     }
 
     fn page(&self, shard: ShardId, key: &Bytes, number: u64) -> Option<Option<Bytes>> {
-        self.noting(View::of(self.rows, self.target(shard)).page(key, number))
+        let mut view = View::of(self.rows, self.target(shard));
+        let block = view.block(key, None, (number, Threshold::StringBlock.get()));
+        self.noting(
+            block
+                .transpose()
+                .map_or_else(|| view.page(key, number), |block| block.map(Some)),
+        )
     }
 }
 

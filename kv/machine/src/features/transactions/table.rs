@@ -2,26 +2,32 @@
 
 use crate::formats::keys::{self, COPY_LEN, TRANSACTIONS};
 use crate::formats::row::{Row, scan};
-use crate::formats::txn::{LOCK, Lock, RECORD, Record};
+use crate::formats::txn::{LOCK, Lock, RECORD, Record, STAGING, Stage, Staging};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::txn::{Parts, TxnId};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// What a locked key counts besides its bytes.
 pub(super) const LOCK_BYTES: usize = 96;
+/// Lists of keys that one entry deletes.
+const LISTS_AT_ONCE: u32 = 16;
 
 /// The transactions of one copy of a shard.
 #[derive(Debug)]
 pub(super) struct Table {
     copy: [u8; COPY_LEN],
     pub(super) keys: BTreeMap<Bytes, TxnId>,
-    pub(super) locks: BTreeMap<TxnId, (Lock, Vec<Bytes>)>,
+    /// The keys of each transaction, in their order.
+    pub(super) locks: BTreeMap<TxnId, (Lock, VecDeque<Bytes>)>,
+    pub(super) stagings: BTreeMap<TxnId, Staging>,
     pub(super) records: BTreeMap<TxnId, Record>,
     /// What counts against the limit of the group.
     pub(super) bytes: usize,
+    /// The same for the locks of large transactions, which have a limit of their own.
+    pub(super) staged_bytes: usize,
 }
 
 impl Table {
@@ -31,7 +37,9 @@ impl Table {
             keys: BTreeMap::new(),
             locks: BTreeMap::new(),
             records: BTreeMap::new(),
+            stagings: BTreeMap::new(),
             bytes: 0,
+            staged_bytes: 0,
         }
     }
 
@@ -39,6 +47,15 @@ impl Table {
     pub(super) fn load(&mut self, rows: &Rows) -> Result<(), StoreError> {
         let of = |kind| scan(rows, &self.row(kind, &[]), &self.row(kind + 1, &[]));
         let (locks, records) = (of(LOCK)?, of(RECORD)?);
+        for (_, staging) in of(STAGING)? {
+            let staging = Staging::from_row(&staging)?;
+            let (lock, keys) = (
+                staging.lock,
+                self.stage(staging.lock.id).keys(rows, &staging)?,
+            );
+            self.stagings.insert(lock.id, staging);
+            keys.into_iter().for_each(|key| self.note(key, lock));
+        }
         for (row, lock) in locks {
             self.note(
                 Bytes::copy_from_slice(&row[COPY_LEN + 2..]),
@@ -59,7 +76,7 @@ impl Table {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.locks.is_empty() && self.records.is_empty()
+        self.locks.is_empty() && self.records.is_empty() && self.stagings.is_empty()
     }
 
     fn row(&self, kind: u8, rest: &[u8]) -> Vec<u8> {
@@ -74,11 +91,19 @@ impl Table {
         [&self.record_row(id)[..], &(number as u32).to_be_bytes()].concat()
     }
 
+    /// What the locks of a transaction count towards.
+    fn account(&mut self, id: TxnId) -> &mut usize {
+        match self.stagings.contains_key(&id) {
+            true => &mut self.staged_bytes,
+            false => &mut self.bytes,
+        }
+    }
+
     fn note(&mut self, key: Bytes, lock: Lock) {
-        self.bytes += key.len() + LOCK_BYTES;
+        *self.account(lock.id) += key.len() + LOCK_BYTES;
         self.keys.insert(key.clone(), lock.id);
-        let (_, keys) = self.locks.entry(lock.id).or_insert((lock, Vec::new()));
-        keys.push(key);
+        let (_, keys) = self.locks.entry(lock.id).or_insert((lock, VecDeque::new()));
+        keys.push_back(key);
     }
 
     /// Locks a key that is free.
@@ -90,13 +115,97 @@ impl Table {
 
     /// Frees the keys of a transaction, and returns them.
     pub(super) fn unlock(&mut self, rows: &mut Rows, id: TxnId) -> Result<Vec<Bytes>, StoreError> {
-        let keys = self.locks.remove(&id).map_or(Vec::new(), |(_, keys)| keys);
+        self.unlock_first(rows, id, usize::MAX, None)
+    }
+
+    /// The same for at most `count` of them, which are below a key.
+    pub(super) fn unlock_first(
+        &mut self,
+        rows: &mut Rows,
+        id: TxnId,
+        count: usize,
+        below: Option<&Bytes>,
+    ) -> Result<Vec<Bytes>, StoreError> {
+        let Some((_, held)) = self.locks.get_mut(&id) else {
+            return Ok(Vec::new());
+        };
+        let end = below.map_or(held.len(), |below| held.partition_point(|key| key < below));
+        let keys = Vec::from_iter(held.drain(..end.min(count)));
+        if held.is_empty() {
+            self.locks.remove(&id);
+        }
+        let is_listed = self.stagings.contains_key(&id);
         for key in &keys {
-            rows.delete(&self.row(LOCK, key))?;
+            if !is_listed {
+                rows.delete(&self.row(LOCK, key))?;
+            }
             self.keys.remove(key);
-            self.bytes -= key.len() + LOCK_BYTES;
+            *self.account(id) -= key.len() + LOCK_BYTES;
         }
         Ok(keys)
+    }
+
+    /// Keys that are free only when all of the present locks are gone.
+    pub(super) fn last_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.locks.iter().flat_map(|(id, (_, keys))| {
+            let is_large = self.stagings.contains_key(id);
+            keys.range(if is_large { keys.len() - 1 } else { 0 }..)
+        })
+    }
+
+    pub(super) fn stage(&self, id: TxnId) -> Stage {
+        Stage(self.copy, id)
+    }
+
+    /// Stores the staging of a transaction, and locks further keys that are free. The keys that it
+    /// has held before its first staging move into its lists.
+    pub(super) fn put_staging(
+        &mut self,
+        rows: &mut Rows,
+        mut staging: Staging,
+        further: &[Bytes],
+    ) -> Result<(), StoreError> {
+        let (id, lock) = (staging.lock.id, staging.lock);
+        let earlier = match self.stagings.contains_key(&id) {
+            true => Vec::new(),
+            false => self.unlock(rows, id)?,
+        };
+        for keys in [&earlier, further] {
+            self.stage(id).put_keys(rows, &mut staging.lists, keys);
+        }
+        rows.put(&self.stage(id).row(), &staging.to_row())?;
+        self.stagings.insert(id, staging);
+        let last = self.locks.get(&id).and_then(|(_, keys)| keys.back());
+        let is_in_order = further.is_empty() || further.first() > last.or(earlier.last());
+        for key in earlier.iter().chain(further) {
+            self.note(key.clone(), lock);
+        }
+        if let Some((own, keys)) = self.locks.get_mut(&id) {
+            *own = lock;
+            if !is_in_order {
+                keys.make_contiguous().sort();
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes some of the rows of one that has neither locks nor slices. Returns whether that is
+    /// all.
+    pub(super) fn remove_staging(
+        &mut self,
+        rows: &mut Rows,
+        mut staging: Staging,
+    ) -> Result<bool, StoreError> {
+        let stage = self.stage(staging.lock.id);
+        for _ in 0..staging.lists.min(LISTS_AT_ONCE) {
+            staging.lists -= 1;
+            rows.delete(&stage.list_row(staging.lists))?;
+        }
+        if staging.lists > 0 {
+            return self.put_staging(rows, staging, &[]).map(|()| false);
+        }
+        self.stagings.remove(&staging.lock.id);
+        rows.delete(&stage.row()).map(|_| true)
     }
 
     /// The record of a transaction that is not decided.

@@ -13,12 +13,13 @@ use crate::formats::target::Target;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_FOUND_BYTES, MAX_VALUE, Response};
+use kv_client::execute::long_value;
 use kv_client::feed::TransactionId;
 use kv_client::slot;
 use kv_client::step::Stepped;
 use kv_client::txn::scratch::too_many_values;
-use kv_client::txn::{ABSENT, Change, Claim, Found, Look, Part, Remaining, TxnId};
-use kv_redis::{Keyspace, KeyspaceMut};
+use kv_client::txn::{ABSENT, Change, Claim, Found, Look, Overwrite, Part, Remaining, TxnId};
+use kv_redis::{Keyspace, KeyspaceMut, Kind};
 use raft::store::{Rows, StoreError};
 
 pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Result<(), String> {
@@ -84,6 +85,15 @@ fn look(
     })
 }
 
+/// The bytes that a change of a key reads. Pages are deleted later.
+pub(super) fn replaced_bytes(found: &Found) -> u64 {
+    if found.len > MAX_VALUE as u64 {
+        0
+    } else {
+        found.len
+    }
+}
+
 /// Looks at keys that may be changed, which reads their old values. `left` is how many bytes of
 /// those the entry may still have.
 pub(super) fn look_to_change(
@@ -102,7 +112,7 @@ pub(super) fn look_to_change(
         target.change,
         room,
     )?;
-    let bytes: u64 = look.found.iter().map(|found| found.len).sum();
+    let bytes: u64 = look.found.iter().map(replaced_bytes).sum();
     let all = MAX_FOUND_BYTES - *left as usize + bytes as usize;
     let too_many = || Failure::TooLarge(too_many_values(all, target.level));
     *left = left.checked_sub(bytes).ok_or_else(too_many)?;
@@ -118,19 +128,38 @@ fn delete(changes: &mut Changes<'_>, key: &Bytes) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Stores a part of a transaction, for the keys that it `holds`. No limit refuses that.
+/// Changes parts of a string.
+fn overwrite(changes: &mut Changes<'_>, key: &Bytes, write: &Overwrite) -> Result<(), Failure> {
+    world::mark!("txn: parts of a string are changed");
+    let stat = changes
+        .stat(key)?
+        .filter(|stat| stat.kind == Kind::String && !write.fresh);
+    if stat.is_none() {
+        changes.set(key, Bytes::new(), None)?;
+    }
+    if stat.map_or(0, |stat| stat.len) < write.len as usize {
+        changes.write(key, write.len as usize, &[])?;
+    }
+    let mut runs = write.runs.iter();
+    runs.try_for_each(|(offset, run)| changes.write(key, *offset as usize, run))
+}
+
+/// Stores a part of a transaction, for the keys that it `holds`. No limit refuses that. `is_cut`:
+/// its last change goes on in another part.
 pub(super) fn store_part(
     keys: &mut Keys,
     feeds: &mut Feeds,
     rows: &mut Rows,
     target: Target,
-    (id, part): (TransactionId, &Part),
+    (id, part, is_cut): (TransactionId, &Part, bool),
     holds: impl Fn(&Bytes) -> bool,
 ) -> Result<(), StoreError> {
     keys.changing(feeds, rows, target, |rows, counters, report| {
         let mut expires = false;
         report.transaction = Some(id);
-        for (key, change) in part.changes.iter().filter(|(key, _)| holds(key)) {
+        let held = (1..).zip(&part.changes).filter(|(_, (key, _))| holds(key));
+        for (count, (key, change)) in held {
+            report.is_cut = is_cut && count == part.changes.len();
             let mut changes = Changes::new(rows, target);
             let deadline = change.expires().map(|left| left.after(target.now));
             let changed = match change {
@@ -138,6 +167,8 @@ pub(super) fn store_part(
                 Change::Set(value, _) => changes.set(key, value.clone(), deadline),
                 Change::Patch(patch, _) => changes
                     .patch(key, patch.clone())
+                    .and_then(|()| changes.set_deadline(key, deadline)),
+                Change::Write(write, _) => overwrite(&mut changes, key, write)
                     .and_then(|()| changes.set_deadline(key, deadline)),
             };
             if let Err(failure) = changed {
@@ -189,6 +220,13 @@ impl Transactions {
             room.min(MAX_VALUE as u64),
         ) {
             Ok(look) => {
+                // Who asks for all that an answer can have would ask again and again.
+                let mut needed = claim.keys.values().zip(&look.found).filter(|one| *one.0);
+                if room >= MAX_VALUE as u64
+                    && let Some((_, long)) = needed.find(|one| one.1.len > MAX_VALUE as u64)
+                {
+                    return answer(Stepped::Invalid(long_value(long.len)));
+                }
                 let deadline = view.deadline().filter(|_| holder.is_none());
                 let deadline = deadline.map(|at| here.log_deadline(at));
                 Ok(Answer::Timed(

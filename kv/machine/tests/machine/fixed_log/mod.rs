@@ -11,9 +11,12 @@ mod variants;
 
 use groups::{Entry, Groups};
 use kv_client::step::{Locker, Share, Step};
-use kv_client::txn::TxnId;
+use kv_client::txn::{Change, Notice, Part, TxnId};
+use kv_machine::backup::{self, Load};
 use kv_machine::command::Command;
+use kv_machine::record::{Record, Value};
 use kv_redis::table::{self, Action};
+use raft::session::Seq;
 use variants::Variants;
 
 /// The level of the release.
@@ -28,12 +31,45 @@ fn later_commands() -> Vec<Command> {
         secret,
     };
     let (parts, adds) = (Default::default(), false);
+    let overwrite = Part {
+        changes: vec![("k".into(), Change::Write(Default::default(), None))],
+        notes: Vec::new(),
+    };
+    let long = Record {
+        key: "k".into(),
+        version,
+        expiry: None,
+        value: Value::long(1),
+    };
+    let load = Load {
+        shard: home,
+        seq: Seq {
+            session: 1,
+            seq: 1,
+            acked: 0,
+        },
+        unix_ms: 0,
+        keep_existing: false,
+        records: vec![long],
+    };
+    let notice = |notice| Command::Notice {
+        shard: home,
+        id,
+        notice,
+    };
     let shares = vec![Share::Run(Vec::new()), Share::Effects(Box::default())];
     let lockers = [Locker::Begin(secret), Locker::Lock(id), Locker::Widen(id)];
     let steps = [
         Step::Shared(shares),
         Step::CommitAll { id, parts, adds },
         Step::YieldIn(home),
+        Step::LockMore(id, Default::default()),
+        Step::Stage {
+            id,
+            slice: Default::default(),
+            adds,
+        },
+        Step::Commit(id, [(home, overwrite.into())].into()),
     ];
     let locks = lockers.map(|locker| Step::LockAll(locker, Default::default()));
     let step = |step: Step| Command::Step {
@@ -47,6 +83,15 @@ fn later_commands() -> Vec<Command> {
             num: 1,
         },
         Command::Notices(Vec::new()),
+        Command::FreezeOlder {
+            shard: home,
+            num: 1,
+            turn: None,
+        },
+        Command::List { shard: home },
+        Command::Backup(backup::Step::Load(load)),
+        notice(Notice::Proceed),
+        notice(Notice::Prolong),
     ];
     steps
         .into_iter()

@@ -15,6 +15,8 @@ use std::collections::VecDeque;
 pub(super) struct Request {
     /// The error is that of the protocol.
     pub(super) words: Result<Vec<Bytes>, Reply>,
+    /// It only exceeds a limit, and further ones follow.
+    pub(super) is_too_large: bool,
     pub(super) announced: Option<Announced>,
     /// Its bytes, if it subscribes or unsubscribes.
     subscription: Option<usize>,
@@ -24,8 +26,16 @@ impl Request {
     pub(super) fn new(words: Result<Vec<Bytes>, Reply>) -> Request {
         Request {
             words,
+            is_too_large: false,
             announced: None,
             subscription: None,
+        }
+    }
+
+    pub(super) fn too_large(error: Reply) -> Request {
+        Request {
+            is_too_large: true,
+            ..Request::new(Err(error))
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The bytes that a client sends, until they are requests.
 
 use bytes::{Bytes, BytesMut};
-use kv_client::api::MAX_VALUE;
+use kv_client::capacity::Capacity;
 use kv_redis::request::{Limits, Parser, ProtocolError};
 use std::collections::VecDeque;
 use std::io;
@@ -20,11 +20,10 @@ const _: () = assert!(SMALL_READ < world::net::FLOOR);
 /// Bytes counted for each piece of the backlog besides its own.
 const PIECE_BYTES: usize = 48;
 
-/// What a client may send.
-const LIMITS: Limits = Limits {
-    arguments: 64 << 10,
-    argument_bytes: MAX_VALUE,
-};
+/// Arguments that a request may have for each key of a transaction.
+const ARGUMENTS: usize = 4;
+/// A request that grows by so many bytes is not left unfinished.
+const PROGRESS: usize = 1 << 20;
 
 /// What became of an attempt to read.
 pub(super) enum Filled {
@@ -61,6 +60,8 @@ pub(super) struct Inbox {
     silent: Option<Instant>,
     /// Since when a request is not complete.
     half: Option<Instant>,
+    /// Bytes that have arrived since then.
+    arrived: usize,
 }
 
 impl Inbox {
@@ -114,9 +115,28 @@ impl Inbox {
         self.emptied && self.silent().is_some()
     }
 
+    /// Whether further requests follow this error.
+    pub(super) fn goes_on(&self, error: ProtocolError) -> bool {
+        self.parser.goes_on(error)
+    }
+
+    /// Passes over the request that is arriving. False: there is none.
+    pub(super) fn drop_request(&mut self) -> bool {
+        self.parser.drop_request();
+        (self.buffer, self.dry) = (BytesMut::from(&self.buffer[..]), false);
+        self.parser.is_within_request()
+    }
+
     /// The next request, if it is complete.
-    pub(super) fn next(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
-        let request = self.parser.next(&mut self.buffer, LIMITS)?;
+    pub(super) fn next(&mut self, capacity: Capacity) -> Result<Option<Vec<Bytes>>, ProtocolError> {
+        let limits = Limits {
+            arguments: ARGUMENTS * capacity.keys,
+            argument_bytes: capacity.bytes - kv_client::api::MAX_KEY,
+        };
+        let request = self.parser.next(&mut self.buffer, limits)?;
+        if self.arrived >= PROGRESS {
+            (self.half, self.arrived) = (None, 0);
+        }
         self.dry = request.is_none();
         let within = self.parser.is_within_request() || !self.buffer.is_empty();
         self.half = (self.dry && within).then(|| self.half.unwrap_or_else(now));
@@ -167,6 +187,7 @@ impl Inbox {
         };
         if let Filled::Bytes(bytes @ 1..) = filled {
             (self.dry, self.much) = (false, bytes >= SMALL_READ);
+            self.arrived += bytes;
         }
         Ok(filled)
     }

@@ -8,7 +8,7 @@ use kv_redis::request::ProtocolError::{LongArgument, LongInline, ManyArguments};
 use raft::measure::Limit;
 use std::fmt::Display;
 use std::io;
-use std::task::Context;
+use std::task::{Context, Poll};
 use world::clock::now;
 
 /// What a connection does with requests.
@@ -36,13 +36,40 @@ impl Served<'_> {
         if self.inbox.is_dry() {
             return None;
         }
-        let words = self.inbox.next().transpose()?.map_err(|error| {
-            if matches!(error, ManyArguments(..) | LongArgument(..) | LongInline) {
-                self.port.instruments.measures().hit(Limit::RequestSize);
+        let error = match self.inbox.next(self.port.store.capacity()).transpose()? {
+            Ok(words) => return Some(Request::new(Ok(words))),
+            Err(error) => error,
+        };
+        if matches!(error, ManyArguments(..) | LongArgument(..) | LongInline) {
+            self.port.instruments.measures().hit(Limit::RequestSize);
+        }
+        Some(match self.inbox.goes_on(error) {
+            true => Request::too_large(Reply::error(error)),
+            false => Request::new(Err(Reply::error(error))),
+        })
+    }
+
+    /// Asks for more memory than a connection usually gets, for one request or transaction. If it
+    /// has all there is, that is refused. Returns whether something has changed.
+    fn enlarge(&mut self, held: usize, cx: &mut Context<'_>) -> bool {
+        if self.session.is_known() {
+            match self.memory.poll_enlarge(cx) {
+                Poll::Ready(false) => {}
+                turn => return turn.is_ready(),
             }
-            Reply::error(error)
-        });
-        Some(Request::new(words))
+        }
+        let most = self.memory.most();
+        let why = format!(
+            "a request, or a transaction, has more than {held} bytes: a connection may hold {most}"
+        );
+        if self.inbox.drop_request() {
+            self.port.instruments.measures().hit(Limit::RequestSize);
+            self.ahead
+                .push(Request::too_large(Reply::error(why)), &self.session);
+        } else {
+            self.refuse(why);
+        }
+        true
     }
 
     /// Reads once, if there is a use for it. Returns whether something has changed.
@@ -116,13 +143,7 @@ impl Served<'_> {
                 Ok(false)
             }
             // Nothing is under way that would give memory back.
-            Some(Filled::Full) if open && self.is_answered() => {
-                self.refuse(format_args!(
-                    "a request, or a transaction, has more than {held} bytes: a connection may hold {}",
-                    self.memory.most()
-                ));
-                Ok(true)
-            }
+            Some(Filled::Full) if open && self.is_answered() => Ok(self.enlarge(held, cx)),
             _ => Ok(false),
         }
     }

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 use world::clock::{Duration, Instant, now, timeout};
-use world::sync::{lock, spawn};
+use world::sync::{apart, lock, spawn};
 
 /// After this long the next batch with a key begins beside the last, which may wait for a group
 /// that the next does not need. The groups' locks keep them apart.
@@ -82,6 +82,9 @@ impl Batches {
         shards: u32,
         time: Duration,
     ) -> Ran<Vec<Outcome>> {
+        if job.is_large() {
+            return self.run_apart(job, shards, time).await;
+        }
         let (ticket, (done, mut ran)) = (self.tickets.fetch_add(1, Relaxed), oneshot::channel());
         let waiting = self.prepare(job, shards, time, done);
         let begun = lock(&self.forming).arrive(ticket, waiting);
@@ -98,6 +101,30 @@ impl Batches {
             },
         }
         ran.await.unwrap_or_else(stops)
+    }
+
+    /// Runs a large job. It shares nothing, and what is done for each of its keys delays nobody.
+    async fn run_apart(
+        self: &Arc<Self>,
+        job: Arc<dyn Job>,
+        shards: u32,
+        time: Duration,
+    ) -> Ran<Vec<Outcome>> {
+        world::mark!("staged: a large job goes alone");
+        let members = Members {
+            jobs: vec![job],
+            learned: Vec::new(),
+            scouts: false,
+            only_group_of: None,
+            shards,
+            deadline: now() + time,
+        };
+        let batches = self.clone();
+        let run = async move {
+            let mut done = batches.transactor.carry_out(members).await?;
+            Ok(done.pop().unwrap_or_default().0)
+        };
+        apart(Box::pin(run), || true).await
     }
 
     fn prepare(

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use kv_client::api::{Op, Outcome};
+use kv_client::capacity::Size;
 use kv_client::route::Kind;
 use kv_client::txn::scratch::Scratch;
 use kv_client::txn::{Claim, Claims, claims};
@@ -24,6 +25,9 @@ pub(in crate::redis) trait Job: Send + Sync {
 
     /// About the bytes of its arguments.
     fn bytes(&self) -> usize;
+
+    /// Whether it takes [`Route::Staged`](kv_client::route::Route::Staged).
+    fn is_large(&self) -> bool;
 
     /// Runs it at a time of day, in microseconds. If an outcome fails, it has changed nothing.
     fn run_on(&self, keys: &mut Scratch<'_>, unix_us: i64, deadline: Instant) -> Done;
@@ -71,6 +75,10 @@ impl Job for Plain {
 
     fn bytes(&self) -> usize {
         self.ops.iter().map(Op::bytes).sum()
+    }
+
+    fn is_large(&self) -> bool {
+        Size::of(&self.ops) > Size::Small
     }
 
     fn run_on(&self, keys: &mut Scratch<'_>, _: i64, _: Instant) -> Done {

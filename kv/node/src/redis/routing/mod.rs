@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  writes ─┬─ Shared ──▶ entries ──▶ one entry per group and turn ◀── effects ─┐
-//!          ├─ Alone, Older, Parts                                              │
+//!          ├─ Alone, Older, Staged, Parts                                      │
 //!          └─ Locks ───▶ batches ─┬─ Locks: one transaction per batch          │
 //!  scripts ────────────▶          └─ Leader ──▶ queries ───────────────────────┘
 //!  reads ────────────────────────────────────▶ queries ──▶ one query per group and turn

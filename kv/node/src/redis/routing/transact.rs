@@ -10,10 +10,10 @@ use kv_client::route::{self, Kind, Next, Route, Span, Stop, View, Work};
 use kv_client::step::{Share, Stepped};
 use kv_client::txn::scratch::Scratch;
 use kv_client::txn::{Call, Claim, Claims};
-use kv_client::{Client, Novelty, WriteError, slot};
+use kv_client::{Client, LONG_RUN, Novelty, WriteError, slot};
 use kv_redis::Keyspace;
 use std::sync::Arc;
-use world::clock::{Instant, now, timeout, unix_ms};
+use world::clock::{Duration, Instant, now, timeout, unix_ms};
 
 /// An error comes with the home of its transaction.
 pub(in crate::redis) type Ran<T> = Result<T, (WriteError, ShardId)>;
@@ -59,6 +59,7 @@ impl Transactor {
             },
             span: Span::Group,
             needs_steps: true,
+            is_large: false,
         };
         let view = View {
             level: if has(Novelty::Level4) && has(Novelty::Questions) {
@@ -172,13 +173,26 @@ impl Transactor {
             dated: true,
             ..Claim::default()
         };
-        let mut claims = claims_of(members, &unknown);
-        let (jobs, own_ms, deadline) = (members.jobs.clone(), unix_ms(), members.deadline);
+        let (began, mut claims) = (now(), claims_of(members, &unknown));
+        // Sorting a million keys is no waiting.
+        let is_large = matches!(&members.jobs[..], [only] if only.is_large());
+        let deadline = members.deadline
+            + if is_large {
+                began.elapsed()
+            } else {
+                Duration::ZERO
+            };
+        let (jobs, own_ms) = (members.jobs.clone(), unix_ms());
         let blocks = jobs.iter().any(|job| job.kind() != Kind::Write);
         let run = move |keys: &mut Scratch<'static>| {
             let unix_ms = Some(keys.now().unix_ms as i64)
                 .filter(|ms| *ms > 0)
                 .unwrap_or(own_ms);
+            let deadline = if keys.is_long {
+                deadline.max(now() + LONG_RUN)
+            } else {
+                deadline
+            };
             let mut all = Vec::with_capacity(jobs.len());
             for (unix_us, job) in (1000 * unix_ms..).zip(&jobs) {
                 let done = job.run_on(keys, unix_us, deadline);
@@ -214,7 +228,10 @@ fn claims_of(members: &Members, unknown: &Claim) -> Claims {
         .iter()
         .flat_map(|job| job.claims(members.shards, unknown))
     {
-        let sum = all.entry(shard).or_default();
+        let Some(sum) = all.get_mut(&shard) else {
+            all.insert(shard, claim);
+            continue;
+        };
         sum.dated |= claim.dated;
         sum.stores = [sum.stores, claim.stores]
             .into_iter()

@@ -147,6 +147,7 @@ impl kv_script::Host for Host<'_, '_> {
         // What it stores is outside of the interpreter's memory.
         self.keys.count(op.bytes() + 64)?;
         self.limits.check(self.keys.spent)?;
+        self.keys.allow_for(&op);
         self.keys.adds |= op.grows() && !op.only_moves();
         Ok(op.execute(self.keys)?.at(self.unix_us / 1000))
     }

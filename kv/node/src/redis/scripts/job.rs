@@ -4,7 +4,8 @@ use super::light;
 use super::program::{Program, Step};
 use crate::redis::routing::{Done, Job};
 use bytes::Bytes;
-use kv_client::api::Outcome;
+use kv_client::api::{MAX_BATCH_BYTES, Outcome};
+use kv_client::capacity::are_many;
 use kv_client::execute::failed;
 use kv_client::route::Kind;
 use kv_client::slot;
@@ -14,6 +15,23 @@ use kv_script::Limits;
 use std::sync::atomic::Ordering::Relaxed;
 use world::clock::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+impl Program {
+    /// About the memory that its scripts need for their arguments and keys.
+    fn input_bytes(&self, keys: &Scratch<'_>) -> usize {
+        let arguments = |step: &Step| match step {
+            Step::Script { invocation, .. } => {
+                let all = invocation.keys.iter().chain(&invocation.args);
+                Some(all.map(|word| 256 + 4 * word.len()).sum::<usize>())
+            }
+            _ => None,
+        };
+        let own = self.steps.iter().filter_map(arguments).reduce(|a, b| a + b);
+        own.map_or(0, |own| {
+            own + keys.input_bytes().max(512 * self.listings.count())
+        })
+    }
+}
 
 impl Job for Program {
     fn kind(&self) -> Kind {
@@ -55,10 +73,19 @@ impl Job for Program {
         self.steps.iter().map(bytes).sum()
     }
 
+    fn is_large(&self) -> bool {
+        let keys = || self.keys().count();
+        self.level >= 4
+            && (are_many(self.steps.len().max(self.listings.count()))
+                || are_many(keys())
+                || self.bytes() > MAX_BATCH_BYTES)
+    }
+
     /// With as much memory as it turns out to need.
     fn run_on(&self, keys: &mut Scratch<'_>, unix_us: i64, deadline: Instant) -> Done {
         let (failures, spent) = (&self.fate.failures, keys.spending());
-        let size = || self.runs.size(failures.load(Relaxed));
+        let input = self.input_bytes(keys);
+        let size = || self.runs.size(failures.load(Relaxed), input);
         loop {
             let Some((memory, _taken)) =
                 size().and_then(|bytes| Some((bytes, self.runs.take(bytes, deadline)?)))
@@ -72,7 +99,8 @@ impl Job for Program {
             };
             let limits = Limits::new(memory, self.fate.killed.clone());
             let done = self.run_within(keys, &limits, unix_us, Some(deadline));
-            if !limits.lacks_memory() || self.runs.size(failures.load(Relaxed) + 1) <= Some(memory)
+            if !limits.lacks_memory()
+                || self.runs.size(failures.load(Relaxed) + 1, input) <= Some(memory)
             {
                 return done;
             }

@@ -4,8 +4,8 @@
 use crate::redis::all_keys;
 use crate::redis::store::Store;
 use bytes::Bytes;
-use kv_client::api::{MAX_FOUND_BYTES, Sieve};
-use kv_client::txn::scratch::{Scratch, too_many_values};
+use kv_client::api::Sieve;
+use kv_client::txn::scratch::{Scratch, values_above};
 use kv_redis::{Reply, database, glob};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -65,12 +65,21 @@ impl Listings {
         let mut known = lock(&self.known);
         known.push(((sieve, pattern), listed));
         match known.iter().map(|(_, listed)| weight(listed)).sum() {
-            0..=MAX_FOUND_BYTES => Ok(true),
-            bytes => Err(Reply::error(too_many_values(
+            bytes if bytes <= store.capacity().read => Ok(true),
+            bytes => Err(Reply::error(values_above(
+                store.capacity().read,
                 bytes,
                 kv_machine::command::LEVEL,
             ))),
         }
+    }
+
+    /// Number of the keys that were listed.
+    pub(super) fn count(&self) -> usize {
+        lock(&self.known)
+            .iter()
+            .map(|(_, listed)| listed.len())
+            .sum()
     }
 }
 

@@ -24,6 +24,7 @@ use ctrler::access::{Rights, audit};
 use ctrler_client::users::Right;
 use futures_util::future::join;
 use kv_client::api::{Op, Outcome};
+use kv_client::capacity::are_many;
 use kv_redis::table::{Killed, Library, Script};
 use kv_redis::{Reply, number};
 use kv_script::{Code, Invocation};
@@ -32,6 +33,7 @@ use program::{Program, Step};
 use runs::Runs;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What the scripts of a server share.
 pub(super) struct Scripts {
@@ -187,10 +189,16 @@ impl Scripts {
         if program.steps.iter().all(light::takes) {
             program.find_first_key();
         }
+        let mut later = None;
         loop {
+            let store = later.as_ref().unwrap_or(store);
             let outcomes = store.compute(program.clone()).await?;
             if !outcomes.iter().any(Outcome::fails) || !program.listings.supply(store).await? {
                 return Ok(outcomes);
+            }
+            // Listing many keys may have taken all its time.
+            if are_many(program.listings.count()) {
+                later = Some(store.anew(Duration::ZERO));
             }
         }
     }

@@ -56,13 +56,21 @@ pub(super) enum Step {
 impl Program {
     /// Its operations, if a group can carry out all that it does.
     pub(super) fn as_write(&self) -> Option<Vec<Op>> {
+        if self
+            .steps
+            .iter()
+            .filter(|step| !matches!(step, Step::Reply(_)))
+            .count()
+            > MAX_BATCH
+        {
+            return None;
+        }
         let plain = |step: &Step| match step {
             Step::Reply(_) => None,
             Step::Op(op) if !op.words().is_some_and(Words::roams) => Some(Some(op.clone())),
             _ => Some(None),
         };
-        let ops: Option<Vec<Op>> = self.steps.iter().filter_map(plain).collect();
-        ops.filter(|ops| ops.len() <= MAX_BATCH)
+        self.steps.iter().filter_map(plain).collect()
     }
 
     /// Its outcomes, from those of [`Program::as_write`].
@@ -111,7 +119,7 @@ impl Program {
     /// One run with little memory and time, beside the rows of a group. `None`: that was not
     /// enough.
     pub(super) fn run_lightly(&self, keys: &mut Scratch<'_>, unix_us: i64) -> Option<Vec<Outcome>> {
-        let mut limits = Limits::new(self.runs.size(0)?, self.fate.killed.clone());
+        let mut limits = Limits::new(self.runs.size(0, 0)?, self.fate.killed.clone());
         limits.is_light = true;
         let (outcomes, _) = self.run_within(keys, &limits, unix_us, None);
         let is_too_large = |outcome: &Outcome| matches!(outcome, Outcome::TooLarge(_));
@@ -175,7 +183,11 @@ impl Program {
             Step::Op(ref op) => {
                 keys.adds |= op.adds();
                 let Ok(mut one) = execute::all(keys, std::slice::from_ref(op));
-                return Ok(one.remove(0));
+                match one.remove(0) {
+                    // Those of strings are counted when they are read.
+                    Outcome::Reply(reply) if op.words().is_some() && !keys.is_whole => reply,
+                    outcome => return Ok(outcome),
+                }
             }
             Step::Script {
                 ref invocation,

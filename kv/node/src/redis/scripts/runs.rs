@@ -24,6 +24,8 @@ const BUSY: Duration = Duration::from_millis(10);
 pub(super) struct Runs {
     /// The bytes that a program gets, one after the other.
     sizes: [usize; 3],
+    /// The most that it gets for a large input.
+    largest: usize,
     /// Bytes of the pool that are free.
     free: Mutex<usize>,
     freed: Condvar,
@@ -55,15 +57,20 @@ impl Runs {
         let pool = (memory / 4).clamp(SMALL[1] as u64, MAX_POOL) as usize;
         Runs {
             sizes: [SMALL[0], SMALL[1], pool.min(MAX_MEMORY)],
+            largest: pool,
             free: Mutex::new(pool),
             freed: Condvar::new(),
             running: Mutex::default(),
         }
     }
 
-    /// The bytes of a program that has run out of memory so many times. `None`: it gets no more.
-    pub(super) fn size(&self, failures: usize) -> Option<usize> {
-        self.sizes.get(failures).copied()
+    /// The bytes of a program that has run out of memory so many times, and whose input takes about
+    /// `input` bytes. `None`: it gets no more.
+    pub(super) fn size(&self, failures: usize, input: usize) -> Option<usize> {
+        match input > SMALL[1] {
+            true => (failures < self.sizes.len()).then(|| self.largest.min(self.sizes[2] + input)),
+            false => self.sizes.get(failures).copied(),
+        }
     }
 
     /// Blocks until a program may use `bytes`. `None`: its deadline has come first.

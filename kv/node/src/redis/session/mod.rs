@@ -29,7 +29,8 @@ use super::timeouts::Timeouts;
 use super::{all_keys, cluster, info, keys};
 use crate::access;
 use bytes::Bytes;
-use ctrler::access::Rights;
+use ctrler::access::{Denied, Rights};
+use kv_client::capacity::are_many;
 use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, Command, Control, InTransaction, Remote};
@@ -130,6 +131,11 @@ impl Session {
     /// Bytes that the connection keeps between requests.
     pub(super) fn held(&self) -> usize {
         self.transaction.as_ref().map_or(0, Transaction::held) + self.watched.bytes()
+    }
+
+    /// Whether it may take the server's memory for long requests.
+    pub(super) fn is_known(&self) -> bool {
+        !matches!(self.present_rights(), Err(denied) if !matches!(denied, Denied::NotYet))
     }
 
     /// Whether MULTI was sent, and neither EXEC nor DISCARD.
@@ -268,9 +274,9 @@ impl Session {
     }
 
     /// A request that is wrong. Within a transaction EXEC will refuse the others.
-    fn refuse(&mut self, reply: Reply) -> Begun {
+    pub(super) fn refuse(&mut self, reply: Reply) -> Begun {
         if let Some(transaction) = &mut self.transaction {
-            transaction.broken = true;
+            transaction.refuse();
         }
         Begun::Now(Done::reply(reply))
     }
@@ -313,8 +319,8 @@ impl Session {
     /// Carries out tasks as one transaction that this server coordinates.
     fn compute(&self, tasks: Vec<Task>) -> impl Future<Output = super::store::Outcomes> + use<> {
         let (port, rights) = (self.port.clone(), self.rights.clone());
-        let (store, from) = (self.relay(), self.from);
-        async move {
+        let (store, from, is_long) = (self.relay(), self.from, are_many(tasks.len()));
+        let computing = async move {
             let caller = Caller {
                 store,
                 rights,
@@ -331,7 +337,8 @@ impl Session {
                     .hit(raft::measure::Limit::Script);
             }
             Ok(outcomes)
-        }
+        };
+        world::sync::apart(Box::pin(computing), move || is_long)
     }
 
     fn compute_one(&self, task: Task) -> Begun {

@@ -60,7 +60,7 @@ impl Session {
         world::mark!("read: a long one is repeated");
         let (read, mut store) = (long.read.clone(), self.store());
         // Finding the length of a collection has taken as long as reading it will.
-        if long.room() > long.bytes {
+        if long.room() > long.bytes || long.bytes > kv_redis::MAX_VALUE {
             store = store.anew(std::time::Duration::ZERO);
         }
         match keys::read(&store, read, long.read_only, long.room()).await {

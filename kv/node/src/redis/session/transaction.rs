@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 /// Keys that a connection may watch.
 const MAX_WATCHED: usize = 1024;
-/// Commands of a transaction. More than those of one write run under locks.
+/// Commands of a transaction, with the least memory. More than those of one write run under locks.
 const MAX_QUEUED: usize = 64 << 10;
 /// Bytes that a queued command takes besides its words, with the spare room of the lists.
 const STEP_BYTES: usize = (size_of::<Step>() + size_of::<Request>()) * 3 / 2;
@@ -54,7 +54,8 @@ pub(super) struct Transaction {
     /// The request of each step, for the instruments.
     requests: Vec<Request>,
     /// One of them was refused: EXEC refuses all.
-    pub(super) broken: bool,
+    broken: bool,
+    commands: usize,
     pub(super) bytes: usize,
     /// That of the next command.
     database: u8,
@@ -68,15 +69,31 @@ impl Transaction {
         }
     }
 
-    /// Bytes of its memory, up to what a connection may hold. Commands beyond the limit are
-    /// counted, and not kept.
+    /// Bytes of its memory. One within the least limits counts as what any connection may hold.
     pub(super) fn held(&self) -> usize {
-        (self.bytes + STEP_BYTES * self.steps.len()).min(MAX_BATCH_BYTES)
+        match (self.broken, self.is_within(MAX_QUEUED)) {
+            (true, _) => 0,
+            (_, true) => self.memory().min(MAX_BATCH_BYTES),
+            (_, false) => self.memory(),
+        }
+    }
+
+    fn memory(&self) -> usize {
+        self.bytes + STEP_BYTES * self.commands
+    }
+
+    fn is_within(&self, commands: usize) -> bool {
+        self.commands <= commands && self.bytes <= MAX_BATCH_BYTES
+    }
+
+    /// Lets EXEC refuse it. Its commands are only counted from now on.
+    pub(super) fn refuse(&mut self) {
+        (self.broken, self.steps, self.requests) = (true, Vec::new(), Vec::new());
     }
 
     /// Number of commands that are queued.
     pub(super) fn commands(&self) -> usize {
-        self.steps.len()
+        self.commands
     }
 }
 
@@ -134,37 +151,45 @@ impl Session {
             .iter()
             .map(|a| a.len() + size_of::<Bytes>())
             .sum::<usize>();
-        let most = if self.port.relay.sends_steps() {
-            MAX_QUEUED
-        } else {
-            MAX_BATCH
+        transaction.commands += 1;
+        let (most, bytes) = match (self.port.relay.sends_steps(), self.port.store.level()) {
+            (false, _) => (MAX_BATCH, 0),
+            (true, ..=3) => (MAX_QUEUED, 0),
+            (true, _) => (MAX_QUEUED, self.port.limits.longest_backlog()),
         };
         let step = step.and_then(|step| {
-            if transaction.steps.len() >= most || transaction.bytes > MAX_BATCH_BYTES {
-                self.port.instruments.measures().hit(Limit::Transaction);
-                return Err(Reply::error(format_args!(
-                    "a transaction may have {most} commands and {MAX_BATCH_BYTES} bytes: this is \
-                     command {}, with {} bytes so far",
-                    transaction.steps.len() + 1,
-                    transaction.bytes
-                )));
+            if transaction.is_within(most) || transaction.memory() <= bytes {
+                return Ok(step);
             }
-            Ok(step)
+            self.port.instruments.measures().hit(Limit::Transaction);
+            let (number, own, all) = (transaction.commands, transaction.bytes, transaction.memory());
+            Err(Reply::error(match bytes > MAX_BATCH_BYTES {
+                true => format!(
+                    "a transaction may have {bytes} bytes, with {STEP_BYTES} on top of each command: \
+                     this is command {number}, with {all} bytes so far"
+                ),
+                false => format!(
+                    "a transaction may have {most} commands and {MAX_BATCH_BYTES} bytes: this is \
+                     command {number}, with {own} bytes so far"
+                ),
+            }))
         });
         match step {
             Ok(step) => {
                 if let Step::Local((table::Local::Select, ..)) = step {
                     transaction.database = database::parse(&copies[1]).unwrap_or(selected);
                 }
-                transaction.steps.push(step);
-                transaction.requests.push(Request {
-                    command,
-                    words: copies,
-                });
+                if !transaction.broken {
+                    transaction.steps.push(step);
+                    transaction.requests.push(Request {
+                        command,
+                        words: copies,
+                    });
+                }
                 Reply::Simple("QUEUED".into())
             }
             Err(error) => {
-                transaction.broken = true;
+                transaction.refuse();
                 error
             }
         }

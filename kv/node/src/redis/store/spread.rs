@@ -5,6 +5,7 @@ use super::Store;
 use super::refusal::Refusal;
 use crate::redis::routing::Plain;
 use kv_client::api::{Op, Outcome};
+use kv_client::capacity::are_many;
 use kv_client::{Client, WriteError, slot};
 use kv_redis::{Read, Reply};
 
@@ -17,6 +18,10 @@ impl Store {
         limit: u64,
     ) -> Result<Result<Reply, u64>, Refusal> {
         let (keys, batches) = (read.key_list(), &self.port.routing.batches);
+        let alone = |client: Client| async move { client.read_across(read.clone(), limit).await };
+        if are_many(keys.len()) {
+            return self.any_group().carry_across(&[], alone).await;
+        }
         let named = Vec::from_iter(keys.iter().map(|key| slot::shard(key, shards)));
         if !batches.is_contended(&keys) {
             let look = |client: Client| async move { client.read_unlocked(read, limit).await };
@@ -41,7 +46,6 @@ impl Store {
             return Ok(if size <= limit { Ok(reply) } else { Err(size) });
         }
         // A read may have a longer reply than a write.
-        let alone = |client: Client| async move { client.read_across(read.clone(), limit).await };
         self.any_group().carry_across(&named, alone).await
     }
 }

@@ -6,8 +6,10 @@ use super::{Kind, Store, are_spread, one_slot};
 use crate::redis::routing::{Carried, Entries, Plain};
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, check_write};
+use kv_client::capacity::Size;
 use kv_client::route::{self, Next, Route, Span, Stop, View, Work};
 use kv_client::step::{Batch, Lane, Share, Written};
+use kv_client::txn::MAX_SHARDS;
 use kv_client::{Client, Tried, keys_in, slot};
 use kv_redis::{Reply, Write};
 use kv_thresholds::Threshold;
@@ -143,6 +145,19 @@ impl Store {
             _ if ops.iter().any(returns_value) => route::Kind::WriteWithValue,
             _ => route::Kind::Write,
         };
+        if self.is_large(ops, shards) {
+            let home = keys().next().map_or(0, |key| slot::shard(key, shards));
+            let (span, needs_steps, is_large) = (Span::Groups, true, true);
+            return Ok((
+                home,
+                Work {
+                    kind,
+                    span,
+                    needs_steps,
+                    is_large,
+                },
+            ));
+        }
         // A DEL beyond the limits is done in parts.
         if kind != route::Kind::Delete {
             check_write(ops).map_err(Refusal::Invalid)?;
@@ -160,8 +175,19 @@ impl Store {
                 kind,
                 span,
                 needs_steps,
+                is_large: false,
             },
         ))
+    }
+
+    /// Whether a write takes [`Route::Staged`]. One that fits into an entry may have any number of
+    /// shards there.
+    fn is_large(&self, ops: &[Op], shards: u32) -> bool {
+        match Size::of(ops) {
+            Size::Small => false,
+            Size::Slow => self.level() >= 4 && shards as usize <= MAX_SHARDS,
+            Size::Large => self.level() >= 4 || self.sends_steps(),
+        }
     }
 
     fn view(&self, home: ShardId, writes: &Writes) -> View {
@@ -283,6 +309,7 @@ impl Store {
                 );
                 return None;
             }
+            (Route::Staged, _) => self.in_a_batch(Plain::new(ops), &[], shards).await.map(Ok),
             _ => self.write_alone(route, home, ops, (shards, true)).await,
         };
         match result {

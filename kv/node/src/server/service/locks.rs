@@ -79,6 +79,13 @@ impl KvService {
             }
             _ => Vec::new(),
         };
+        if let Step::LockMore(id, _) = *step {
+            line.give_up((shard, id.secret));
+            // Members keep all locks in memory.
+            if line.locked() > 2 * self.capacity.keys {
+                step = Arc::default();
+            }
+        }
         // After its turn in one shard it passes the lines of the others. Else two might never meet
         // with both their turns.
         let has_waited = places.iter().any(|(_, is_kept, _)| *is_kept);
@@ -202,9 +209,15 @@ impl KvService {
                 self.write(command, false, deadline, watch).await
             }
             // As release 0.3.0, for which such a member stands in the simulation.
-            Call::Questions(_) | Call::Interest(_) | Call::Poll(_) if self.reads < 4 => {
+            Call::Questions(_) | Call::Interest(_) | Call::Poll(_) | Call::Blocks(_)
+                if self.reads < 4 =>
+            {
                 Response::Malformed("a request that this version does not know".into()).into()
             }
+            Call::Blocks(asked) => Served::of_read(
+                self.read(Query::Blocks(shard, asked.into()), deadline, watch)
+                    .await,
+            ),
             // A follower hears of changes later, and knows less of the time.
             Call::Questions(_) | Call::Interest(_) | Call::Poll(_)
                 if !self.replica.is_elected() =>

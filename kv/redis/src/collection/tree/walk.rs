@@ -5,7 +5,7 @@
 
 use super::{ITEM_WORK, Tree};
 use crate::Reply;
-use crate::collection::db::Run;
+use crate::collection::db::{Run, for_each};
 use crate::collection::node::cells;
 use bytes::Bytes;
 use std::ops::Range;
@@ -38,6 +38,31 @@ impl Tree<'_> {
     /// Visits the items in a range, from its end if `reverse`. Before an error some may be skipped.
     pub(crate) fn each(&self, range: Range<u64>, reverse: bool, visit: Visit<'_>) -> Run<()> {
         self.walk(range, reverse, AHEAD, visit)
+    }
+
+    /// On a coordinator, reads all pages of a range. So one run finds those that it lacks.
+    pub(crate) fn prefetch(&self, range: Range<u64>) -> Run<()> {
+        match self.pages.db.is_copy() {
+            true => self.prefetch_below(&self.root, self.height, range),
+            false => Ok(()),
+        }
+    }
+
+    fn prefetch_below(&self, node: &[u8], height: u64, range: Range<u64>) -> Run<()> {
+        let mut end = 0u64;
+        for_each(cells(node), |cell| {
+            let start = end;
+            end = end.saturating_add(cell.items(height));
+            if end <= range.start || start >= range.end {
+                return Ok(());
+            } else if height == 0 {
+                self.pages.db.spend(64 * cell.count)?;
+                let pages = cell.page..cell.page + cell.count;
+                return for_each(pages, |number| self.pages.read(number).map(drop));
+            }
+            let own = range.start.saturating_sub(start)..range.end - start;
+            self.prefetch_below(&self.pages.read(cell.page)?, height - 1, own)
+        })
     }
 
     fn walk(&self, range: Range<u64>, reverse: bool, ahead: u64, visit: Visit<'_>) -> Run<()> {

@@ -66,6 +66,11 @@ impl Words {
         }
     }
 
+    /// Number of its arguments.
+    pub fn arguments(&self) -> usize {
+        self.args().len()
+    }
+
     /// Whether its reply may have elements, which may be long.
     pub fn returns_elements(&self) -> bool {
         self.signature().returns_elements

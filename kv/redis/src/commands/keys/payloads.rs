@@ -6,7 +6,7 @@ use crate::collection::db::{reading, writing};
 use crate::commands::base::arguments::{Call, Options, Parsed, integer, syntax};
 use crate::commands::base::op::{Lifetime, Op, Write};
 use crate::commands::expiry::{self, store};
-use crate::{Keyspace, KeyspaceMut, Kind, MAX_VALUE, Reply, dump};
+use crate::{Keyspace, KeyspaceMut, Kind, MAX_STRING, MAX_VALUE, Reply, dump};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,7 @@ pub(super) fn restore(Call { args, .. }: Call) -> Parsed<Op> {
         }
         .into());
     }
-    let value = dump::read(&args[2], MAX_VALUE).map_err(unreadable)?;
+    let value = dump::read(&args[2], MAX_STRING).map_err(unreadable)?;
     Ok(Op::Write(Write::Restore {
         key: args[0].clone(),
         value: value.into(),
@@ -96,17 +96,17 @@ pub struct RestoreCollection {
 
 impl RestoreCollection {
     pub(crate) fn execute<K: KeyspaceMut>(&self, db: &mut K) -> Result<Reply, K::Error> {
-        const ROOM: usize = 8 * MAX_VALUE;
+        let room = (8 * MAX_VALUE).max(3 * db.capacity());
         let key = &self.key;
         if db.stat(key)?.is_some() && !self.replace {
             return Ok(busy_key());
         }
         db.spend(256 * self.payload.len() as u64)?;
-        let mut content = dump::read_collection(&self.payload, (64 * self.payload.len()).min(ROOM));
+        let mut content = dump::read_collection(&self.payload, (64 * self.payload.len()).min(room));
         if matches!(content, Err(dump::PayloadError::Value)) {
             // It may be compressed very well.
-            db.spend(4 * ROOM as u64)?;
-            content = dump::read_collection(&self.payload, ROOM);
+            db.spend(4 * room as u64)?;
+            content = dump::read_collection(&self.payload, room);
         }
         let content = match content {
             Ok(content) => content,

@@ -1,0 +1,251 @@
+//! What a coordinator does for a large transaction: it locks in slices, and stages its changes.
+//! `kv/docs/internals.md` has the rules.
+
+use super::{Coordinator, RENEW, Way, refusal, tell};
+use crate::capacity::are_many;
+use crate::error::WriteError;
+use crate::route::Stop;
+use crate::router::Novelty;
+use crate::step::{Obstacle, Step, Stepped};
+use crate::txn::scratch::Scratch;
+use crate::txn::{Claim, Notice, Part, Parts, TxnId, check_claims, slices};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use kv_redis::channels::Note;
+use std::sync::Arc;
+use tokio::task::JoinHandle;
+use world::clock::{Duration, now, sleep, timeout};
+
+/// Shards that take slices at a time. The other keys of a group wait for all that are under way.
+const SIDE_BY_SIDE: usize = 2;
+/// The longest wait in a shard's line. Somebody ahead may wait for keys that are held already.
+const BEHIND_OTHERS: Duration = Duration::from_millis(50);
+/// Signs of life between two that prolong the transaction.
+const PROLONG: u32 = 20;
+
+/// Keeps a record alive, however long its coordinator computes, until this is dropped.
+pub(super) struct Pulse(JoinHandle<()>);
+
+impl Drop for Pulse {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Coordinator<'_> {
+    /// Whether all its groups may take slices.
+    pub(super) fn may_slice(&self) -> bool {
+        let has_level = |shard: &ShardId| {
+            let group = self.client.group_of(*shard);
+            group.is_none_or(|group| self.client.may_have(group, Novelty::Level4))
+        };
+        self.way != Way::Whole && self.claims.keys().all(has_level)
+    }
+
+    fn count_keys(&self) -> usize {
+        self.claims.values().map(|claim| claim.keys.len()).sum()
+    }
+
+    /// Chooses how the present claims are locked, and judges their limits.
+    pub(super) async fn choose_way(&mut self) -> Result<(), WriteError> {
+        if !self.may_slice() {
+            self.way = Way::Whole;
+            return check_claims(&self.claims).map_err(WriteError::Invalid);
+        } else if are_many(self.count_keys()) || check_claims(&self.claims).is_err() {
+            self.way = Way::Sliced;
+        }
+        if self.way == Way::Sliced {
+            self.patience.lengthen().await;
+            self.locking.be_careful();
+            self.strides.shard_by_shard();
+            let checked = self.client.capacity().check_claims(&self.claims);
+            checked.map_err(WriteError::Invalid)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the memory for its keys. Only one that `waits` for it may hold no locks.
+    pub(super) async fn reserve(&mut self, waits: bool) -> bool {
+        if self.way != Way::Sliced {
+            return true;
+        }
+        self.memory = None;
+        let (all, keys) = (self.client.inner.keys.clone(), self.count_keys() as u32);
+        let left = self
+            .patience
+            .long_deadline()
+            .saturating_duration_since(now());
+        self.memory = match waits {
+            true => timeout(left, all.acquire_many_owned(keys))
+                .await
+                .ok()
+                .and_then(Result::ok),
+            false => all.try_acquire_many_owned(keys).ok(),
+        };
+        self.memory.is_some()
+    }
+
+    /// From now on the record of the present attempt lives by itself.
+    pub(in crate::client) fn keep_alive(&mut self) {
+        let Some(id) = self.locking.id().filter(|_| self.pulse.is_none()) else {
+            return;
+        };
+        let (client, patience) = (self.client.clone(), self.patience.clone());
+        self.pulse = Some(Pulse(world::sync::spawn(async move {
+            let mut known = patience.deadline();
+            for beat in 1u32.. {
+                world::sync::spawn(tell(client.clone(), vec![(id.home, id, Notice::Renew)]));
+                if beat % PROLONG == 0 && std::mem::replace(&mut known, patience.deadline()) < known
+                {
+                    let prolong = vec![(id.home, id, Notice::Prolong)];
+                    world::sync::spawn(tell(client.clone(), prolong));
+                }
+                sleep(RENEW).await;
+            }
+        })));
+    }
+
+    /// Sends a step of level 4. `None`: its group is below that, and the next attempt goes without.
+    async fn novel(&self, shard: ShardId, step: Step) -> Result<Option<Stepped>, WriteError> {
+        let client = self.client.until(self.patience.deadline());
+        match client.step(shard, step.into()).await {
+            Err(error) if error.stop() == Some(Stop::TooNew) => {
+                let group = client.group_of(shard);
+                group.inspect(|group| client.inner.router.lacks(*group, Novelty::Level4));
+                Ok(None)
+            }
+            // Without a commit it has no effect.
+            Err(WriteError::Unknown(reason)) => Err(WriteError::Unavailable(reason)),
+            answer => answer.map(Some),
+        }
+    }
+
+    /// Locks the keys of a claim beside those that it holds, in their order. It `waits` only if it
+    /// holds no higher ones. False: the attempt must end.
+    pub(super) async fn lock_more(
+        &mut self,
+        shard: ShardId,
+        claim: &Claim,
+        waits: bool,
+    ) -> Result<bool, WriteError> {
+        let id = self.locking.id().expect("it has begun");
+        self.keep_alive();
+        self.looks.remove(&shard);
+        for slice in slices::of_claim(claim) {
+            loop {
+                let sent = now();
+                match self.novel(shard, Step::LockMore(id, slice.clone())).await? {
+                    Some(Stepped::Done) => {
+                        world::mark!("staged: a slice of keys is locked");
+                        self.locking.granted(shard, id);
+                        self.moments.locked(shard, sent);
+                        self.patience.progress();
+                        break;
+                    }
+                    Some(Stepped::Stopped(Obstacle::Locked(_))) if waits => {}
+                    Some(Stepped::Stopped(Obstacle::Locked(_))) => return Ok(false),
+                    Some(Stepped::Nothing) => {
+                        let why = "a group has too little --memory to lock so many keys";
+                        return Err(WriteError::Invalid(why.into()));
+                    }
+                    Some(other) => return Err(refusal(other)),
+                    None => {
+                        self.way = Way::Whole;
+                        return Ok(false);
+                    }
+                }
+                world::mark!("staged: a slice of keys waits for a lock");
+                let keys = slice.keys.keys().cloned().collect();
+                let briefly = self.client.with_timeout(BEHIND_OTHERS);
+                let _ = briefly.await_keys(shard, keys, self.secret).await;
+                if now() >= self.patience.deadline() {
+                    return Err(super::out_of_time());
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Stages all changes. Returns what is left for the commit. `None`: the attempt must end.
+    pub(super) async fn stage(
+        &mut self,
+        id: TxnId,
+        scratch: Scratch<'static>,
+        parts: Parts,
+    ) -> Result<Option<Parts>, WriteError> {
+        let capacity = self.client.capacity();
+        let bytes = parts.values().map(|part| part.bytes()).sum();
+        let notes = parts.values().flat_map(|part| &part.notes);
+        let longest = notes.map(Note::bytes).max().unwrap_or(0);
+        (capacity.check_bytes(bytes))
+            .and(crate::capacity::Capacity::ENTRY.check_bytes(longest))
+            .map_err(WriteError::Invalid)?;
+        if bytes > 4 * kv_thresholds::Threshold::SliceBytes.get() {
+            self.patience.lengthen().await;
+            self.keep_alive();
+        }
+        let (adds, empty) = (scratch.adds, Arc::<Part>::default());
+        let left = parts.keys().map(|shard| (*shard, empty.clone())).collect();
+        let cut = |(shard, part)| {
+            let stored = |key: &Bytes| scratch.stored_len(key);
+            (shard, slices::of_part(Arc::unwrap_or_clone(part), stored))
+        };
+        let all = Vec::from_iter(parts.into_iter().map(cut));
+        drop(scratch);
+        let width = if self.patience.is_long() {
+            SIDE_BY_SIDE
+        } else {
+            all.len()
+        };
+        let this = &*self;
+        let each = |(shard, slices)| this.stage_in(shard, (id, adds), slices);
+        let each = Vec::from_iter(all.into_iter().map(each));
+        let staged = async {
+            let (mut each, mut result) = (stream::iter(each).buffer_unordered(width), Ok(true));
+            while result == Ok(true)
+                && let Some(one) = each.next().await
+            {
+                result = one;
+            }
+            result
+        };
+        if !self.alive(staged).await? {
+            self.way = Way::Whole;
+            return Ok(None);
+        }
+        Ok(Some(left))
+    }
+
+    /// False: the shard's group is below level 4.
+    async fn stage_in(
+        &self,
+        shard: ShardId,
+        (id, adds): (TxnId, bool),
+        slices: Vec<slices::Slice>,
+    ) -> Result<bool, WriteError> {
+        for slice in slices {
+            match self.novel(shard, Step::Stage { id, slice, adds }).await? {
+                Some(Stepped::Done) => self.patience.progress(),
+                Some(other) => return Err(refusal(other)),
+                None => return Ok(false),
+            }
+            world::mark!("staged: its coordinator hears that a slice is kept");
+        }
+        Ok(true)
+    }
+
+    /// Waits, for a while, until the shards have applied a large transaction that is committed. Its
+    /// caller's next command would run out of time at the locks.
+    pub(super) async fn until_applied(&self) {
+        let client = self
+            .client
+            .with_timeout(RENEW + 2 * self.patience.elapsed());
+        let last = |(shard, claim): (&ShardId, &Claim)| {
+            let last = claim.keys.keys().next_back().cloned();
+            client.await_keys(*shard, Vec::from_iter(last), self.secret)
+        };
+        join_all(Vec::from_iter(self.claims.iter().map(last))).await;
+    }
+}

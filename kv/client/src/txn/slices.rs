@@ -1,0 +1,255 @@
+//! Cuts the keys and the changes of a large transaction into slices, one for each log entry. Pure.
+//!
+//! A shard's slices have its keys in their order, so it frees each key when it is past that.
+
+use super::{Change, Claim, Overwrite, Part};
+use crate::op::MAX_VALUE;
+use bytes::Bytes;
+use kv_redis::Patch;
+use kv_redis::channels::Note;
+use kv_thresholds::Threshold;
+use serde::{Deserialize, Serialize};
+use std::mem::take;
+
+/// Changes of a shard that one log entry stages, and a later one applies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Slice {
+    /// The changes and notes.
+    pub part: Part,
+    /// Its last change goes on in the next slice. Watchers hear of it only at its end.
+    pub is_cut: bool,
+}
+
+/// The least weight of a key, so that one limit stands for keys and bytes.
+fn key_weight(key: &Bytes) -> usize {
+    key.len() + Threshold::SliceBytes.get() / Threshold::SliceKeys.get()
+}
+
+/// Claims that together have the keys of this one, in their order.
+pub fn of_claim(claim: &Claim) -> impl Iterator<Item = Claim> {
+    let mut keys = claim.keys.iter().peekable();
+    std::iter::from_fn(move || {
+        keys.peek()?;
+        let (mut own, mut weight) = (Vec::new(), 0);
+        while let Some((key, needed)) = keys.next_if(|_| weight < Threshold::SliceBytes.get()) {
+            weight += key_weight(key);
+            own.push((key.clone(), *needed));
+        }
+        Some(Claim {
+            keys: own.into_iter().collect(),
+            ..*claim
+        })
+    })
+}
+
+/// What a change costs a member, in bytes. It reads the `stored` string that it replaces, writes
+/// the zeros by which one grows, and a whole block for each run.
+fn weight(key: &Bytes, change: &Change, stored: usize) -> usize {
+    let unpaged = |len| if len > MAX_VALUE { 0 } else { len };
+    key_weight(key)
+        + match change {
+            Change::Write(Overwrite { fresh, len, runs }, _) => {
+                let (old, new) = (unpaged(stored), unpaged(*len as usize));
+                let filled = if *fresh { old + new } else { new.abs_diff(old) };
+                filled + runs.iter().map(run_weight).sum::<usize>()
+            }
+            Change::Patch(patch, _) if !patch.fresh => change.bytes(),
+            _ => change.bytes() + unpaged(stored),
+        }
+}
+
+fn run_weight((_, run): &(u64, Bytes)) -> usize {
+    run.len().max(Threshold::StringBlock.get())
+}
+
+/// That of all changes of a part. `stored` is the length of a key's stored value.
+pub fn weight_of(part: &Part, stored: impl Fn(&Bytes) -> usize) -> usize {
+    let changes = part.changes.iter();
+    let notes = part.notes.iter().map(note_weight);
+    (changes.map(|(key, change)| weight(key, change, stored(key))))
+        .chain(notes)
+        .sum()
+}
+
+fn note_weight(note: &Note) -> usize {
+    note.bytes() + key_weight(note.subject()) / 2
+}
+
+/// Divides items into lists of a slice's weight. There is at least one list.
+fn lists<T>(items: impl IntoIterator<Item = T>, weigh: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let (mut all, mut list, mut sum) = (Vec::new(), Vec::new(), 0);
+    for item in items {
+        if sum >= Threshold::SliceBytes.get() {
+            all.push(take(&mut list));
+            sum = 0;
+        }
+        sum += weigh(&item);
+        list.push(item);
+    }
+    all.push(list);
+    all
+}
+
+/// Changes that together do what this one does. Only the last has the deadline: the key must not
+/// expire between two of them.
+fn fragments(change: Change) -> Vec<Change> {
+    let (most, expires) = (Threshold::SliceBytes.get(), change.expires());
+    let mut all: Vec<Change> = match change {
+        Change::Set(value, _) if value.len() > most => {
+            let run = |at| (at as u64, value.slice(at..value.len().min(at + most)));
+            let runs = (0..value.len()).step_by(most).map(run).collect();
+            let (fresh, len) = (true, value.len() as u64);
+            return fragments(Change::Write(Overwrite { fresh, len, runs }, expires));
+        }
+        Change::Write(
+            Overwrite {
+                mut fresh,
+                len,
+                runs,
+            },
+            _,
+        ) => {
+            let write = |runs| {
+                let fresh = take(&mut fresh);
+                Change::Write(Overwrite { fresh, len, runs }, None)
+            };
+            lists(runs, run_weight).into_iter().map(write).collect()
+        }
+        Change::Patch(mut whole, _) => {
+            let page = |(_, page): &(u64, Option<Bytes>)| {
+                page.as_ref()
+                    .map_or(super::DELETED_PAGE, |page| 128 + page.len())
+            };
+            let pages = lists(take(&mut whole.pages), page);
+            let patch = |pages: Vec<_>| Patch {
+                fresh: take(&mut whole.fresh),
+                pages: pages.into_iter().collect(),
+                ..whole.clone()
+            };
+            let patches = pages.into_iter().map(patch);
+            patches.map(|patch| Change::Patch(patch, None)).collect()
+        }
+        Change::Delete | Change::Set(..) => return vec![change],
+    };
+    if let Some(Change::Patch(_, last) | Change::Write(_, last)) = all.last_mut() {
+        *last = expires;
+    }
+    all
+}
+
+#[derive(Default)]
+struct Cutter {
+    done: Vec<Slice>,
+    part: Part,
+    weight: usize,
+}
+
+impl Cutter {
+    fn end(&mut self, is_cut: bool) {
+        let part = take(&mut self.part);
+        self.done.push(Slice { part, is_cut });
+        self.weight = 0;
+    }
+
+    /// The part that takes something of this weight.
+    fn room_for(&mut self, weight: usize) -> &mut Part {
+        if self.weight > 0 && self.weight + weight > Threshold::SliceBytes.get() {
+            self.end(false);
+        }
+        self.weight += weight;
+        &mut self.part
+    }
+
+    fn note(&mut self, note: Note) {
+        self.room_for(note_weight(&note)).notes.push(note);
+    }
+}
+
+/// The slices of a part. Each key keeps the order of its changes, and behind them of its notes.
+pub fn of_part(mut part: Part, stored: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
+    part.changes.sort_by(|a, b| a.0.cmp(&b.0));
+    part.notes.sort_by(|a, b| a.subject().cmp(b.subject()));
+    let (mut cutter, mut notes) = (Cutter::default(), part.notes.into_iter().peekable());
+    for (key, change) in part.changes {
+        while let Some(note) = notes.next_if(|note| *note.subject() < key) {
+            cutter.note(note);
+        }
+        for (number, fragment) in fragments(change).into_iter().enumerate() {
+            if number > 0 {
+                cutter.end(true);
+            }
+            let part = cutter.room_for(weight(&key, &fragment, stored(&key)));
+            part.changes.push((key.clone(), fragment));
+        }
+    }
+    notes.for_each(|note| cutter.note(note));
+    if cutter.weight > 0 {
+        cutter.end(false);
+    }
+    cutter.done
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::txn::Remaining;
+    use kv_redis::Kind;
+
+    #[test]
+    fn a_change_that_is_cut_is_fresh_first_and_has_its_deadline_last() {
+        let expires = Some(Remaining {
+            ms: 0,
+            unix_ms: None,
+        });
+        let patch = Patch {
+            kind: Kind::List,
+            fresh: true,
+            head: "h".into(),
+            pages: (0..2000).map(|n| (n, Some(vec![7; 1000].into()))).collect(),
+            ..Patch::default()
+        };
+        let changes = vec![
+            (
+                "string".into(),
+                Change::Set(vec![1; 3 << 20].into(), expires),
+            ),
+            ("list".into(), Change::Patch(patch, expires)),
+        ];
+        let notes = vec![Note::Happened(
+            Default::default(),
+            "e".into(),
+            "list".into(),
+        )];
+        let slices = of_part(Part { changes, notes }, |_| 0);
+        assert!(slices.iter().all(|slice| slice.part.bytes() < 600 << 10));
+        let subjects = slices.iter().flat_map(|slice| slice.part.subjects());
+        assert!(subjects.is_sorted());
+        for key in ["list", "string"] {
+            let own = slices.iter().flat_map(|slice| {
+                let changes = slice.part.changes.iter().filter(|(name, _)| name == key);
+                changes.map(|(_, change)| match change {
+                    Change::Patch(Patch { fresh, .. }, at)
+                    | Change::Write(Overwrite { fresh, .. }, at) => {
+                        (*fresh, slice.is_cut, at.is_some())
+                    }
+                    other => panic!("{other:?} is not cut"),
+                })
+            });
+            let mut own = Vec::from_iter(own);
+            own.dedup();
+            let [first, middle] = [true, false].map(|fresh| (fresh, true, false));
+            assert_eq!(own, [first, middle, (false, false, true)], "{key}");
+        }
+    }
+
+    #[test]
+    fn the_strings_that_are_replaced_count() {
+        let changes = (0..64u8).map(|n| (vec![n].into(), Change::Delete));
+        let part = Part {
+            changes: changes.collect(),
+            notes: Vec::new(),
+        };
+        let slices = |stored| of_part(part.clone(), |_| stored).len();
+        assert_eq!([0, MAX_VALUE, MAX_VALUE + 1].map(slices), [1, 64, 1]);
+    }
+}

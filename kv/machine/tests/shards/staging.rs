@@ -1,0 +1,233 @@
+//! Large transactions in one shard, and long strings. Each test is the schedule of one rule.
+
+use super::cluster::{Cluster, done};
+use super::group::Group;
+use super::locks::{ask, begin, claim, set, step};
+use bytes::Bytes;
+use kv_client::api::{MAX_STRING, MAX_VALUE, Request, Response};
+use kv_client::execute::LONG_VALUE;
+use kv_client::step::{Step, Stepped};
+use kv_client::txn::slices::{self, Slice};
+use kv_client::txn::{Change, Claim, Notice, Part, Remaining, TxnId};
+use kv_machine::command::Command;
+use kv_machine::query::{Query, Timed};
+use kv_redis::Reply;
+use kv_thresholds::Threshold;
+
+fn stage(group: &mut Group, id: TxnId, part: &Part) -> Stepped {
+    let (part, is_cut, adds) = (part.clone(), false, true);
+    let slice = Slice { part, is_cut };
+    step(group, 0, Step::Stage { id, slice, adds })
+}
+
+fn tell(group: &mut Group, id: TxnId, notice: Notice) -> bool {
+    let shard = 0;
+    ask(group, &Command::Notice { shard, id, notice }) == Response::Stepped(Stepped::Done)
+}
+
+fn commit(group: &mut Group, id: TxnId) {
+    let (parts, adds) = ([(0, Default::default())].into(), true);
+    assert_eq!(
+        step(group, 0, Step::CommitAll { id, parts, adds }),
+        Stepped::Done
+    );
+}
+
+fn proceed(group: &mut Group, id: TxnId) {
+    while !tell(group, id, Notice::Proceed) {}
+}
+
+/// `None`: it is locked.
+fn get(group: &Group, key: &'static str) -> Option<Option<Bytes>> {
+    let (shard, key) = (0, key.into());
+    let (machine, rows) = (&group.members[0].machine, &group.members[0].rows);
+    match raft::TypedMachine::read_typed(machine, rows, group.time_ms, &Query::Get { shard, key }) {
+        Ok(kv_machine::query::Answer::Timed(_, Response::Value(value))) => Some(value),
+        Ok(kv_machine::query::Answer::Locked(_)) => None,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A transaction that has staged `a = 1`, `b = half` and `b = 2`.
+fn staged(group: &mut Group) -> TxnId {
+    let id = begin(group, "a");
+    assert_eq!(
+        step(group, 0, Step::LockMore(id, claim("b"))),
+        Stepped::Done
+    );
+    for (key, value) in [("a", "1"), ("b", "half"), ("b", "2")] {
+        assert_eq!(stage(group, id, &set(key, value)), Stepped::Done);
+    }
+    id
+}
+
+#[test]
+fn a_key_is_freed_only_after_its_last_slice_and_no_late_notice_undoes_a_commit() {
+    let mut cluster = Cluster::new(&[4], usize::MAX);
+    let group = cluster.owner();
+    let id = staged(group);
+    assert!(
+        tell(group, id, Notice::Proceed),
+        "nothing is applied before the commit"
+    );
+    commit(group, id);
+    let [one, two] = ["1", "2"].map(|value| Some(Some(Bytes::from(value))));
+    for expected in [[None, None], [one.clone(), None], [one, two]] {
+        tell(group, id, Notice::Release);
+        assert_eq!(stage(group, id, &set("b", "late")), Stepped::Over);
+        group.restart(0);
+        tell(group, id, Notice::Proceed);
+        assert_eq!([get(group, "a"), get(group, "b")], expected);
+    }
+}
+
+#[test]
+fn what_is_staged_counts_against_the_quota_and_is_deleted_after_an_abort() {
+    let mut cluster = Cluster::new(&[4], usize::MAX);
+    let group = cluster.owner();
+    let disks = [(1, 300_000)].into();
+    done(group, &Command::Quota { disks });
+    let (before, part) = (group.members[0].rows.bytes(), set("k", vec![7; 200_000]));
+    let id = begin(group, "k");
+    assert_eq!(stage(group, id, &part), Stepped::Done);
+    assert!(matches!(stage(group, id, &part), Stepped::Full(_)));
+    tell(group, id, Notice::Abort);
+    proceed(group, id);
+    assert_eq!(get(group, "k"), Some(None));
+    assert!(group.members[0].rows.bytes() < before + 100);
+}
+
+#[test]
+fn a_key_that_is_locked_late_gets_a_higher_version_on_every_member() {
+    let mut cluster = Cluster::new(&[4], usize::MAX);
+    let id = begin(cluster.owner(), "a");
+    cluster.redis(None, "set b meanwhile");
+    let group = cluster.owner();
+    step(group, 0, Step::LockMore(id, claim("b")));
+    for _ in 0..2 {
+        let (shard, holder, claim, room) = (0, Some(id), Box::<Claim>::new(claim("b")), 0);
+        let answer = Timed::split(group.read(&Query::Look {
+            shard,
+            holder,
+            claim,
+            room,
+        }))
+        .1;
+        let Ok(Response::Stepped(Stepped::Looked(look))) = postcard::from_bytes(&answer) else {
+            panic!("the holder does not see its key");
+        };
+        assert!(look.version > look.found[0].version);
+        group.restart(0);
+    }
+}
+
+#[test]
+fn a_value_whose_time_is_over_at_once_is_not_left_in_part() {
+    Threshold::SliceBytes.lower(64);
+    let mut cluster = Cluster::new(&[4], usize::MAX);
+    let group = cluster.owner();
+    let (id, expires) = (
+        begin(group, "k"),
+        Some(Remaining {
+            ms: 0,
+            unix_ms: None,
+        }),
+    );
+    let (changes, notes) = (
+        vec![("k".into(), Change::Set(vec![7; 200].into(), expires))],
+        Vec::new(),
+    );
+    let slices = slices::of_part(Part { changes, notes }, |_| 0);
+    let deadlines = slices.iter().map(|slice| slice.part.changes[0].1.expires());
+    assert_eq!(Vec::from_iter(deadlines), [None, None, None, expires]);
+    for slice in slices {
+        step(
+            group,
+            0,
+            Step::Stage {
+                id,
+                slice,
+                adds: true,
+            },
+        );
+    }
+    commit(group, id);
+    proceed(group, id);
+    assert_eq!(get(group, "k"), Some(None));
+}
+
+#[test]
+fn a_shard_moves_with_half_of_its_slices_applied() {
+    let mut cluster = Cluster::new(&[4, 4], 1);
+    let id = staged(cluster.owner());
+    commit(cluster.owner(), id);
+    cluster.enter(1);
+    for _ in 0..2 {
+        tell(cluster.owner(), id, Notice::Proceed);
+        cluster.step(1);
+    }
+    cluster.hand_over(1);
+    assert_eq!(get(cluster.owner(), "b"), None);
+    proceed(cluster.owner(), id);
+    let both = Reply::Array(vec![Reply::bulk("1"), Reply::bulk("2")]);
+    assert_eq!(cluster.redis(None, "mget a b"), both);
+}
+
+#[test]
+fn a_group_of_level_3_gets_no_shard_with_slices_or_a_long_string() {
+    let mut cluster = Cluster::new(&[4, 3], usize::MAX);
+    cluster.enter(1);
+    let stays = |cluster: &mut Cluster| {
+        assert!(cluster.fetch(1).is_none());
+        let (shard, num, turn) = (0, 2, None);
+        cluster
+            .owner()
+            .commit(&Command::FreezeOlder { shard, num, turn }, 1);
+        assert!(!cluster.owner().row(shard).frozen);
+    };
+    let id = staged(cluster.owner());
+    stays(&mut cluster);
+    commit(cluster.owner(), id);
+    proceed(cluster.owner(), id);
+    cluster.redis(None, "setbit long 100000000 1");
+    stays(&mut cluster);
+    cluster.redis(None, "del long");
+    cluster.hand_over(1);
+    assert_eq!(cluster.redis(None, "get b"), Reply::bulk("2"));
+}
+
+#[test]
+fn a_long_string_costs_the_pages_that_are_written() {
+    let mut cluster = Cluster::new(&[4, 4], usize::MAX);
+    cluster.redis(None, "setrange k 20000 start");
+    let last = 8 * MAX_STRING - 1;
+    assert_eq!(
+        cluster.redis(None, &format!("setbit k {last} 1")),
+        Reply::Integer(0)
+    );
+    assert!(matches!(cluster.redis(None, "append k x"), Reply::Error(_)));
+    cluster.redis(None, "rename k renamed");
+    cluster.move_to(1);
+    assert!(cluster.owner().members[0].rows.bytes() < 50_000);
+    assert_eq!(
+        cluster.redis(None, "getrange renamed 19999 20005"),
+        Reply::bulk("\0start\0")
+    );
+    assert_eq!(
+        cluster.redis(None, "getrange renamed -2 -1"),
+        Reply::bulk("\0\x01")
+    );
+    let (shard, key) = (0, "renamed".into());
+    let refusal = cluster.owner().serve(Request::Get { shard, key }, 1);
+    assert!(matches!(refusal, Response::Invalid(why) if why.starts_with(LONG_VALUE)));
+    cluster.redis(None, "del renamed");
+    cluster.owner().commit(&Command::Expire { shard }, 1);
+    assert_eq!(cluster.owner().page().shards[0].bytes, 0);
+}
+
+#[test]
+fn below_level_4_no_string_is_longer_than_an_entry() {
+    let mut cluster = Cluster::new(&[3], usize::MAX);
+    let reply = cluster.redis(None, &format!("setbit k {} 1", 8 * MAX_VALUE));
+    assert!(matches!(reply, Reply::Error(_)));
+}
