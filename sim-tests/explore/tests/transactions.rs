@@ -5,11 +5,26 @@ use explore::transactions::{Bound, explore};
 use std::time::Duration;
 
 fn whole(shards: [&'static [u32]; 2], moving: Option<u32>, restarts: u8) {
-    let bound = Bound {
+    let is_staged = false;
+    exhaust(Bound {
         shards,
         moving,
         restarts,
-    };
+        is_staged,
+    });
+}
+
+fn staged(moving: Option<u32>) {
+    let (shards, restarts, is_staged) = ([&[0, 1][..], &[1]], 0, true);
+    exhaust(Bound {
+        shards,
+        moving,
+        restarts,
+        is_staged,
+    });
+}
+
+fn exhaust(bound: Bound) {
     let limits = Limits {
         time: Duration::from_secs(600),
         states: 2_000_000,
@@ -38,4 +53,14 @@ fn the_home_moves() {
 #[test]
 fn the_other_shard_moves() {
     whole([&[0, 1], &[0, 1]], Some(1), 0);
+}
+
+#[test]
+fn a_staged_one_whose_home_moves() {
+    staged(Some(0));
+}
+
+#[test]
+fn a_staged_one_whose_other_shard_moves() {
+    staged(Some(1));
 }

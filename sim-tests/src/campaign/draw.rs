@@ -176,7 +176,10 @@ impl Drawing {
             let is_own = self
                 .theme
                 .is_some_and(|of| of.thresholds.contains(threshold));
-            if self.draw.percent(if is_own { 70 } else { share }) && !self.is_exact() {
+            // A shard that has a string with pages never moves to a group below level 4.
+            let has_older = self.options.old_member || self.options.previous_release;
+            let is_barred = self.is_exact() || has_older && *threshold == Threshold::PagedString;
+            if self.draw.percent(if is_own { 70 } else { share }) && !is_barred {
                 let name = format!("{threshold:?}");
                 self.options.thresholds.insert(name, value);
             }

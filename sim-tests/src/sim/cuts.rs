@@ -43,7 +43,7 @@ pub(super) fn read_cut(disk: &Disk, manifest: &Manifest, at_us: u64) -> Result<C
     for part in &manifest.parts {
         let mut file = PartFile::open(disk, manifest.id, part)?;
         while let Some(records) = file.next_block()? {
-            for record in records {
+            for mut record in records {
                 match record.value.clone() {
                     Value::Page(number, page) => {
                         pages.insert(number, Some(page));
@@ -69,6 +69,13 @@ pub(super) fn read_cut(disk: &Disk, manifest: &Manifest, at_us: u64) -> Result<C
                             paged,
                             "I33: the pages of {record:?}"
                         );
+                    }
+                    Value::Long(head) => {
+                        let pieces = std::mem::take(&mut pages).into_values().flatten();
+                        let whole = Vec::from_iter(pieces).concat();
+                        let len = kv_redis::collection::paged(&head);
+                        assert_eq!(whole.len() as u64, len, "I33: the pages of {record:?}");
+                        record.value = Value::String(whole.into());
                     }
                     Value::String(_) => {}
                 }

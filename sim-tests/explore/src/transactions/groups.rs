@@ -90,7 +90,7 @@ pub(super) struct Groups {
 impl Groups {
     /// Group 1 has shards 0 and 2, and group 2 has shard 1, each with sessions 1 and 2. `moving` is
     /// about to go to the other group.
-    pub(super) fn start(&mut self, group: u64, moving: Option<u32>) -> StateId {
+    pub(super) fn start(&mut self, group: u64, (moving, level): (Option<u32>, u32)) -> StateId {
         let enter = |num, moved| {
             let owner = |shard| Some(1 + u64::from((shard == 1) != (moved == Some(shard))));
             let (owners, uids) = (to_runs(&[0, 1, 2].map(owner)), vec![(1, 1), (2, 2)]);
@@ -98,7 +98,7 @@ impl Groups {
         };
         let mut commands = vec![
             Command::Bootstrap { id: group.into() },
-            Command::Level { level: 3 },
+            Command::Level { level },
             enter(1, None),
         ];
         commands.extend((0..2 * SHARDS).map(|n| Command::Open { shard: n / 2 }));
@@ -154,7 +154,11 @@ impl Groups {
     }
 
     /// The next step of the move: the freeze, or the copy. The frozen copy stays.
-    pub(super) fn move_on(&mut self, mut states: [StateId; 2], shard: u32) -> Option<[StateId; 2]> {
+    pub(super) fn move_on(
+        &mut self,
+        mut states: [StateId; 2],
+        (shard, level): (u32, u32),
+    ) -> Option<[StateId; 2]> {
         let (old, new, num) = (usize::from(shard == 1), usize::from(shard != 1), 2);
         let work: PendingWork = self.states[states[new] as usize].ask(&Query::PendingWork);
         let (from, by) = (
@@ -166,7 +170,7 @@ impl Groups {
             num,
             from,
             by,
-            level: 3,
+            level,
         }) {
             PullReply::Freeze => (old, Command::Freeze { shard, num }),
             PullReply::Delta(delta) => (

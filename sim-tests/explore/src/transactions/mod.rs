@@ -7,7 +7,7 @@
 //! - a key that can be read has the letters of the committed transactions, in their order;
 //! - a transaction commits once, and its coordinator is told the truth;
 //! - the coordinators do not wait for each other;
-//! - if nothing can happen without a coordinator, no lock and no record is left.
+//! - if nothing can happen without a coordinator, no lock, record or slice is left.
 
 mod groups;
 
@@ -17,12 +17,13 @@ use kv_client::api::{Op, Response};
 use kv_client::step::{Obstacle, Step, Stepped};
 use kv_client::txn::locking::{Locking, Next};
 use kv_client::txn::scratch::Scratch;
-use kv_client::txn::{Claims, Notice, Parts, TxnId, claims};
+use kv_client::txn::slices::Slice;
+use kv_client::txn::{Change, Claims, Notice, Part, Parts, TxnId, claims};
 use kv_machine::command::Command;
 use kv_machine::query::Query;
 use kv_machine::txn::Chore;
 use raft::session::Seq;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use world::codec::{decode, encode};
 
 /// What is explored.
@@ -34,6 +35,32 @@ pub struct Bound {
     pub moving: Option<u32>,
     /// How often a transaction may begin anew, both together.
     pub restarts: u8,
+    /// The first transaction stages its changes, each in two slices.
+    pub is_staged: bool,
+}
+
+impl Bound {
+    fn level(&self) -> u32 {
+        3 + u32::from(self.is_staged)
+    }
+}
+
+/// The steps that stage and commit changes. The first slice of each is not for anybody to see.
+fn staged(id: TxnId, parts: Parts) -> VecDeque<(u32, Step)> {
+    let mut steps = VecDeque::new();
+    for (shard, part) in &parts {
+        let (changes, notes) = (
+            vec![(key(*shard), Change::Set("half".into(), None))],
+            Vec::new(),
+        );
+        for (part, is_cut) in [(Part { changes, notes }, true), (Part::clone(part), false)] {
+            let (slice, adds) = (Slice { part, is_cut }, true);
+            steps.push_back((*shard, Step::Stage { id, slice, adds }));
+        }
+    }
+    let empty = parts.into_keys().map(|shard| (shard, Default::default()));
+    steps.push_back((id.home, Step::Commit(id, empty.collect())));
+    steps
 }
 
 /// Visits every state within a bound. Also returns the orders of commits that were reached.
@@ -70,6 +97,8 @@ struct Coordinator {
     unanswered: BTreeSet<Message>,
     /// Encoded, by shard.
     looks: BTreeMap<u32, bytes::Bytes>,
+    /// The steps that it has yet to send, encoded, each with its shard.
+    steps: VecDeque<(u32, bytes::Bytes)>,
     ended: bool,
 }
 
@@ -125,6 +154,9 @@ impl Transactions {
     /// Lets a coordinator go on until it waits for something.
     fn drive(&mut self, world: &mut World, n: usize) {
         while !world.coordinators[n].ended && world.coordinators[n].unanswered.is_empty() {
+            if let Some((shard, step)) = world.coordinators[n].steps.pop_front() {
+                return self.send(world, n, shard, decode(&step).expect("a step"));
+            }
             let (claims, ops) = self.ops[n].clone();
             match world.coordinators[n].locking.next() {
                 Next::Begin(home) => {
@@ -150,7 +182,12 @@ impl Transactions {
                     for (shard, look) in std::mem::take(&mut world.coordinators[n].looks) {
                         scratch.add(shard, &claims[&shard], decode(&look).expect("a look"));
                     }
-                    self.send(world, n, id.home, Step::Commit(id, scratch.execute(&ops).1));
+                    let steps = match scratch.execute(&ops).1 {
+                        parts if self.bound.is_staged && n == 0 => staged(id, parts),
+                        parts => [(id.home, Step::Commit(id, parts))].into(),
+                    };
+                    let steps = steps.iter().map(|(shard, step)| (*shard, encode(step)));
+                    world.coordinators[n].steps = steps.collect();
                 }
             }
         }
@@ -160,6 +197,7 @@ impl Transactions {
         let own = &mut world.coordinators[n];
         let (id, held) = own.locking.restart().expect("it has begun");
         own.looks.clear();
+        own.steps.clear();
         own.ended = world.restarts == self.bound.restarts;
         world.restarts += u8::from(!own.ended);
         for shard in held {
@@ -182,6 +220,7 @@ impl Transactions {
             for chore in self.groups.states[state as usize].chores.clone() {
                 match chore {
                     Chore::Abort(id) => _ = self.tell(world, id.home, id, Notice::Abort),
+                    Chore::Proceed(id, shard) => _ = self.tell(world, shard, id, Notice::Proceed),
                     Chore::Ask(id, shard) => {
                         let ask = |state: StateId| {
                             self.groups.states[state as usize].ask(&Query::Record(id))
@@ -217,7 +256,11 @@ impl Transactions {
                 notice: Notice::Finish(_),
                 ..
             } => _ = world.confirmed.insert(message),
-            Command::Step { seq: Some(seq), .. } if world.confirmed.insert(message) => {
+            Command::Step {
+                seq: Some(seq),
+                step,
+                ..
+            } if matches!(**step, Step::Commit(..)) && world.confirmed.insert(message) => {
                 world.order.push(seq.session as usize - 1);
             }
             _ => {}
@@ -240,7 +283,7 @@ impl Transactions {
                 own.looks.insert(*shard, encode(look));
             }
             (Stepped::Stopped(Obstacle::Locked(shard)), _) => own.locking.refused(*shard),
-            (Stepped::Done, _) => own.ended = true,
+            (Stepped::Done, _) => own.ended = own.steps.is_empty(),
             (Stepped::Over, _) if !world.order.contains(&n) => self.restart(&mut world, n),
             (_, command) => return Err(format!("{command:?} is answered {answer:?}")),
         }
@@ -289,17 +332,19 @@ impl Model for Transactions {
     fn start(&mut self) -> World {
         let mut world = World::default();
         for n in 0..2 {
-            world.groups[n] = self.groups.start(n as u64 + 1, self.bound.moving);
+            world.groups[n] = self
+                .groups
+                .start(n as u64 + 1, (self.bound.moving, self.bound.level()));
             world.coordinators[n].locking = Locking::new(self.ops[n].0.keys().copied());
         }
         self.settle(world).expect("nothing has happened")
     }
 
     fn next(&mut self, world: &World, into: &mut Vec<Result<World, String>>) {
-        let moved = self
-            .bound
-            .moving
-            .and_then(|shard| self.groups.move_on(world.groups, shard));
+        let moved = self.bound.moving.and_then(|shard| {
+            self.groups
+                .move_on(world.groups, (shard, self.bound.level()))
+        });
         let mut goes_on = moved.is_some_and(|groups| groups != world.groups);
         into.extend(moved.map(|groups| {
             self.settle(World {

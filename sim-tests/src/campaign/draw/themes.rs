@@ -110,6 +110,12 @@ pub(super) const THEMES: &[Theme] = &[
         ..PLAIN
     },
     Theme {
+        favourites: &[Transactions],
+        likely: &[Scripts, Renames, Watchers, Lifetimes, Deletes, Guards],
+        thresholds: &[SliceKeys, SliceBytes, StringBlock, HeadBytes, BulkItems],
+        ..PLAIN
+    },
+    Theme {
         favourites: &[FlushAll],
         likely: &[Watchers, Scripts, Transactions, Blocking, Databases, Guards],
         ..PLAIN

@@ -13,10 +13,10 @@ use crate::sim::nodes::Key;
 use ctrler_client::config::{GroupId, ShardId};
 use kv_client::api::ShardState;
 use kv_machine::keys::{
-    COPY_LEN, DATA, DATES, DEADLINES, GRAVES, LEDGER, PAGES, PIECES, SESSIONS, copy, counters,
-    indices, shard, shard_of,
+    COPY_LEN, DATA, DATES, DEADLINES, GRAVES, LEDGER, LISTED, LISTS, PAGES, PIECES, SESSIONS,
+    TRANSACTIONS, copy, counters, indices, shard, shard_of,
 };
-use kv_machine::state::{Counters, Row, ShardRow};
+use kv_machine::state::{Counters, Listed, Row, ShardRow};
 use kv_machine::value::{Head, Stored};
 use kv_redis::{collection, database};
 use raft::store::{Opened, Stamp, Store, StoreError, StoreOptions};
@@ -46,6 +46,16 @@ pub struct Belonging {
     pages: BTreeMap<Vec<u8>, (Option<u64>, u64)>,
     /// Shard and database -> keys that were met, and that the ledger has not counted yet.
     databases: BTreeMap<(ShardId, u8), i64>,
+    /// The pages of strings, of which no head has the sum.
+    strings: BTreeSet<Vec<u8>>,
+    /// Shard -> its strings with pages that its ledger has not counted yet.
+    paged: BTreeMap<ShardId, i64>,
+    /// Copy -> the databases whose lists are complete.
+    listed: BTreeMap<[u8; COPY_LEN], u16>,
+    /// The rows of the keys that a list has, and that were not met yet.
+    lists: BTreeSet<Vec<u8>>,
+    /// The large transactions that have a row, and so may have slices.
+    stagings: BTreeSet<Vec<u8>>,
     /// Copy and session -> the highest sequence number that the client acknowledged.
     acked: BTreeMap<Vec<u8>, u64>,
     /// Stored replies. They come before their sessions in key order, so they are judged at the end.
@@ -79,12 +89,36 @@ impl Belonging {
         match (*kind, rest) {
             // Flushed, and being deleted.
             (..SESSIONS, _) if !self.generations.contains(prefix) => {}
+            (LISTED, _) => {
+                let listed = Listed::from_row(value).map_err(|e| e.to_string())?;
+                self.listed.insert(*prefix, listed.complete);
+            }
+            (LISTS, [_, place_and_key @ ..]) => {
+                self.lists
+                    .insert([prefix, &[DATA][..], place_and_key].concat());
+            }
+            (TRANSACTIONS, [2, id @ ..]) => {
+                self.stagings.insert(named(id));
+            }
+            (TRANSACTIONS, [3, id @ .., _, _, _, _, _, _, _, _] | [4, id @ .., _, _, _, _])
+                if !self.stagings.contains(&named(id)) =>
+            {
+                return Err("a slice or locks of no transaction".to_owned());
+            }
             (DATES | DEADLINES, _) => {
                 self.deadlines.insert(key.to_vec());
             }
             (DATA, [_, _, _, _, _, _, name @ ..]) => {
                 let head = Head::from_row(value)?;
                 self.pieces.insert(named(name), head.value.pieces());
+                let complete = u32::from(self.listed.get(prefix).copied().unwrap_or(0));
+                if !self.lists.remove(key) && complete >> database::of(name) & 1 == 1 {
+                    return Err("a key that the list of its database lacks".to_owned());
+                }
+                if let Stored::Paged(number, _) = head.value {
+                    *self.paged.entry(*shard).or_default() += 1;
+                    self.strings.insert(named(&number.to_be_bytes()));
+                }
                 *self
                     .databases
                     .entry((*shard, database::of(name)))
@@ -101,7 +135,7 @@ impl Belonging {
                     return Err(format!("two keys have the pages of collection {number}"));
                 }
                 let (_, sum) = self.sizes.entry(counters(*shard).into()).or_default();
-                let bytes = name.len() + head.value.len();
+                let bytes = name.len() + head.value.counted();
                 sum.add(bytes as u64, head.deadline.is_some());
                 if let Some(deadline) = head.expires()
                     && !indices(deadline, key).all(|row| self.deadlines.remove(&row))
@@ -117,7 +151,9 @@ impl Belonging {
                 }
             }
             (PAGES, [number @ .., _, _, _, _, _, _, _, _]) => {
-                self.pages.entry(named(number)).or_default().1 += value.len() as u64;
+                if !self.strings.contains(&named(number)) {
+                    self.pages.entry(named(number)).or_default().1 += value.len() as u64;
+                }
                 self.sizes
                     .entry(counters(*shard).into())
                     .or_default()
@@ -125,9 +161,14 @@ impl Belonging {
                     .bytes += value.len() as u64;
             }
             (GRAVES, number) => {
-                if let Some((Some(_), _)) = self.pages.remove(&named(number)) {
+                let pages = self.pages.remove(&named(number));
+                if matches!(pages, Some((Some(_), _))) || self.strings.contains(&named(number)) {
                     return Err("the grave of a collection that a key has".to_owned());
                 }
+            }
+            (LEDGER, [u8::MAX]) => {
+                let strings = u64::from_row(value).map_err(|e| e.to_string())?;
+                *self.paged.entry(*shard).or_default() -= strings as i64;
             }
             (LEDGER, [database @ 1..=u8::MAX]) => {
                 let (keys, _) = <(u64, u64)>::from_row(value).map_err(|e| e.to_string())?;
@@ -151,6 +192,14 @@ impl Belonging {
 
     /// After the last row. The error says what is missing.
     pub fn end(self) -> Result<(), String> {
+        if let Some(row) = self.lists.first() {
+            return Err(format!("a listed key that does not exist: {row:02x?}"));
+        }
+        if let Some(wrong) = self.paged.iter().find(|(_, strings)| **strings != 0) {
+            return Err(format!(
+                "a shard, and the long strings that its ledger lacks: {wrong:?}"
+            ));
+        }
         if let Some(row) = self.deadlines.first() {
             return Err(format!("a deadline that no key has: {row:02x?}"));
         }

@@ -1,0 +1,364 @@
+//! Writes that take many log entries, long strings, and what they cost.
+
+use super::counts::{cost, on};
+use super::sharing::lock;
+use super::*;
+use kv_admin::backup::{BackupOptions, RestoreOptions};
+use kv_client::{Event, Op};
+use kv_thresholds::Threshold;
+use sim_tests::sim::backups::Shelf;
+use world::clock::now;
+
+fn words(count: usize, word: impl Fn(usize) -> String) -> String {
+    (0..count).map(|n| format!(" {}", word(n))).collect()
+}
+
+fn keys(count: usize) -> String {
+    words(count, |n| format!("k{n}"))
+}
+
+/// Sets so many keys to one value.
+fn mset(count: usize, value: usize) -> String {
+    format!("mset{}", words(count, |n| format!("k{n} {value}")))
+}
+
+fn tiny_slices() {
+    Threshold::SliceKeys.lower(4);
+    Threshold::SliceBytes.lower(1000);
+}
+
+const BACKUP: BackupOptions = BackupOptions {
+    deadline: Duration::from_secs(60),
+    max_hold: Duration::from_millis(200),
+    rate: None,
+};
+
+/// Restores a backup of the cluster over its keys, after `between` has run.
+async fn back_up_and_restore(cluster: &KvCluster, between: impl Future) {
+    let (shelf, client) = (Shelf::default(), cluster.client());
+    let taken = cluster
+        .back_up(&shelf, BACKUP, &Recorder::default(), &drop)
+        .await;
+    taken.expect("a backup");
+    between.await;
+    assert_eq!(ask(&mut proxy(1).await, "flushall").await, Reply::ok());
+    let options = RestoreOptions {
+        deadline: BACKUP.deadline,
+        prefix: None,
+        keep_existing: false,
+        rate: None,
+    };
+    let restored = kv_admin::backup::restore(&client, &shelf.disk, &options, &drop).await;
+    restored.expect("a restore");
+}
+
+#[madsim::test]
+async fn more_keys_than_an_entry_takes_are_set_read_and_deleted() {
+    on(2, |_| async move {
+        let (mut redis, count) = (proxy(1).await, 17_000);
+        assert_eq!(ask(&mut redis, &mset(count, 7)).await, Reply::ok());
+        let all = ask(&mut redis, &format!("mget{}", keys(count))).await;
+        assert!(all == Reply::Array(vec![Reply::bulk("7"); count]));
+        let sweep =
+            "eval for\t_,k\tin\tipairs(redis.call('keys','k*'))do\tredis.call('del',k)end 0";
+        assert_eq!(ask(&mut redis, sweep).await, Reply::Null);
+        assert_eq!(ask(&mut redis, "dbsize").await, Reply::Integer(0));
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn large_writes_are_atomic_and_count_once_while_leaders_die_and_shards_move() {
+    tiny_slices();
+    let (cluster, count) = (groups(2).await, 60);
+    let (stop, node) = (
+        Arc::new(AtomicBool::new(false)),
+        cluster.nodes.client_node(),
+    );
+    let client = |group| {
+        let (stop, mut redis) = (stop.clone(), cluster.redis(RedisPort::Proxy));
+        let incr: String = (0..count).map(|n| format!("incr k{n};")).collect();
+        let lines = [format!("multi;{incr}exec"), format!("mget{}", keys(count))];
+        node.spawn(async move {
+            let (mut done, mut doubts) = (0, 0);
+            for (line, writes) in lines.iter().zip([1, 0]).cycle().skip(group) {
+                if stop.load(Relaxed) && done > 2 {
+                    break;
+                }
+                match redis.ask(b"k0", &commands(line)).await {
+                    Ok(Reply::Array(all)) => {
+                        assert!(
+                            all.iter().all(|one| number(one) == number(&all[0])),
+                            "{all:?}"
+                        );
+                        done += writes;
+                    }
+                    _ => doubts += writes,
+                }
+            }
+            (done, doubts)
+        })
+    };
+    let clients = [0, 1].map(client);
+    for round in 0..4 {
+        sleep(between(500, 1500)).await;
+        cluster.move_shard(round, 1 + u64::from(round % 2)).await;
+        another_leader(&cluster, 1 + u64::from(round % 2)).await;
+    }
+    stop.store(true, Relaxed);
+    let (mut least, mut most) = (0, 0);
+    for client in clients {
+        let (done, doubts) = client.await.expect("a client panicked");
+        (least, most) = (least + done, most + done + doubts);
+    }
+    let last = number(&say(&cluster, RedisPort::Proxy, "get k59").await);
+    assert!(
+        (least..=most).contains(&last),
+        "{last} for {least} to {most}"
+    );
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_backup_has_all_of_a_large_write_or_nothing() {
+    tiny_slices();
+    Threshold::StringBlock.lower(16);
+    on(2, |cluster| async move {
+        let append: String = (0..60).map(|n| format!("append k{n} {:020};", 0)).collect();
+        for _ in 0..6 {
+            let (stop, line) = (
+                Arc::new(AtomicBool::new(false)),
+                format!("multi;{append}exec"),
+            );
+            let stops = stop.clone();
+            let writer = tokio::spawn(async move {
+                let mut redis = proxy(2).await;
+                while !stops.load(Relaxed) {
+                    assert!(matches!(ask(&mut redis, &line).await, Reply::Array(_)));
+                }
+            });
+            sleep(between(100, 900)).await;
+            let end = async {
+                stop.store(true, Relaxed);
+                writer.await.expect("the writer panicked");
+            };
+            back_up_and_restore(&cluster, end).await;
+            let Reply::Array(all) = ask(&mut proxy(1).await, &format!("mget{}", keys(60))).await
+            else {
+                panic!("no values");
+            };
+            assert!(all.iter().all(|one| *one == all[0]), "{all:?}");
+        }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_command_that_makes_progress_outlasts_the_timeout_and_the_age_of_a_lock() {
+    Threshold::SliceKeys.lower(1);
+    let cluster = groups(2).await;
+    cluster
+        .nodes
+        .network(0.0, Duration::from_millis(8)..Duration::from_millis(9));
+    let test = async {
+        let (mut redis, began) = (proxy(1).await, now());
+        let answers = redis
+            .exchange(&commands(&mset(600, 1)), Duration::from_secs(300))
+            .await;
+        assert!(
+            matches!(&answers[0], Ok(reply) if *reply == Reply::ok()),
+            "{answers:?}"
+        );
+        assert!(began.elapsed().as_secs() > 40, "{:?}", began.elapsed());
+        assert_eq!(ask(&mut redis, "dbsize").await, Reply::Integer(600));
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
+    tiny_slices();
+    on(1, |cluster| async move {
+        let key = |n: usize| format!("{{t}}{n:02}");
+        let shard = kv_client::slot::shard(b"{t}", KvOptions::default().shards);
+        let held = lock(&cluster, shard, &key(19)).await;
+        let large = format!("mset{}", words(20, |n| format!("{} large", key(n))));
+        let small = format!(
+            "eval redis.call('time')return(redis.call('get',KEYS[2])) 2 {} {}",
+            key(0),
+            key(18)
+        );
+        let send =
+            |line: String| tokio::spawn(async move { ask(&mut proxy(1).await, &line).await });
+        let large = send(large);
+        sleep(Duration::from_millis(200)).await;
+        let small = send(small);
+        sleep(Duration::from_millis(200)).await;
+        let abort = kv_client::txn::Call::Tell(held, kv_client::txn::Notice::Abort);
+        cluster
+            .client()
+            .call(held.home, abort)
+            .await
+            .expect("an abort");
+        let freed = now();
+        assert_eq!(large.await.expect("it panicked"), Reply::ok());
+        assert_eq!(small.await.expect("it panicked"), Reply::bulk("large"));
+        assert!(freed.elapsed() < Duration::from_millis(500));
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_watch_gets_one_event_for_a_value_that_takes_many_entries() {
+    tiny_slices();
+    on(2, |cluster| async move {
+        let ([near, far], client) = (two_keys(&cluster).await, cluster.client());
+        let mut watch = client
+            .watch(kv_client::Watched::key(far.as_bytes()))
+            .await
+            .expect("a watch");
+        let values = [vec![1; 9000], vec![2]].map(Bytes::from);
+        for value in values.clone() {
+            let put = |key: &String| Op::Put {
+                key: key.clone().into(),
+                value: value.clone(),
+            };
+            client
+                .batch(vec![put(&near), put(&far)])
+                .await
+                .expect("a write");
+        }
+        for expected in values {
+            let event = watch.next().await.expect("an event");
+            assert!(matches!(&event, Event::Put { value, .. } if *value == Some(expected)));
+        }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_long_string_is_changed_in_part_moved_and_restored() {
+    on(2, |cluster| async move {
+        let ([near, far], mut redis) = (two_keys(&cluster).await, proxy(1).await);
+        let (client, mut value) = (cluster.client(), vec![b'x'; 9 << 20]);
+        client
+            .put(near.as_bytes(), &value)
+            .await
+            .expect("a long value");
+        let before = stored(&cluster).await;
+        let change = format!(
+            "multi;setrange {near} 16383 ab;append {near} end;setbit {far} 99999999 1;exec"
+        );
+        let spent = cost(&cluster, ask(&mut redis, &change)).await;
+        assert!(
+            spent < 16 && stored(&cluster).await < before + 20_000,
+            "{spent} entries"
+        );
+        value[16383..16385].copy_from_slice(b"ab");
+        value.extend(b"end");
+        assert_eq!(
+            ask(&mut redis, &format!("bitcount {far}")).await,
+            Reply::Integer(1)
+        );
+        assert_eq!(
+            ask(&mut redis, &format!("rename {near} {far}")).await,
+            Reply::ok()
+        );
+        back_up_and_restore(&cluster, async {}).await;
+        let config = cluster.config().await;
+        let shard = kv_client::slot::shard(far.as_bytes(), config.shards.len() as u32);
+        cluster
+            .move_shard(shard, config.shards[0].expect("an owner"))
+            .await;
+        cluster.settled().await;
+        assert!(client.get(far.as_bytes()).await == Ok(Some(value.clone().into())));
+        assert!(ask(&mut redis, &format!("get {far}")).await == Reply::Bulk(value.into()));
+    })
+    .await;
+}
+
+/// Bytes of the keys and values of both groups.
+async fn stored(cluster: &KvCluster) -> u64 {
+    let mut bytes = 0;
+    for group in 1..=2 {
+        let page = cluster.status(group, cluster.leader(group).await).await;
+        bytes += page
+            .expect("the leader answers")
+            .shards
+            .iter()
+            .map(|shard| shard.bytes)
+            .sum::<u64>();
+    }
+    bytes
+}
+
+#[madsim::test]
+async fn many_elements_are_added_and_removed_as_one_by_one() {
+    Threshold::BulkItems.lower(2);
+    Threshold::LightWork.lower(4 << 10);
+    on(1, |_| async move {
+        let (mut redis, mut model) = (proxy(1).await, kv_redis::memory::Memory::default());
+        let pairs = |from: usize| {
+            words(600, |n| {
+                format!("{} m{}", (n * 7 + from) % 90, (from + n) % 500)
+            })
+        };
+        let entries: String = (1..200)
+            .map(|n| format!("xadd x {n}-0 f {:0100};", n))
+            .collect();
+        let lines = format!(
+            "zadd z{a};zadd z gt ch{b};zremrangebyscore z 10 40;zrange z 0 -1 withscores;\
+             hset h{a};hset h{b};hmget h 0 7 89 90;hlen h;sadd s{a};sadd s{b};scard s;\
+             rpush l{a};ltrim l 500 -300;lrange l 0 -1;{entries}xgroup create x g 0;\
+             xreadgroup group g c count 3 streams x >;xtrim x maxlen 20;xrange x - +;xpending x g",
+            a = pairs(0),
+            b = pairs(300),
+        );
+        for line in lines.split(';') {
+            let request = Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.to_owned())));
+            let row = kv_redis::table::resolve(&request).expect("a command");
+            let kv_redis::table::Action::Parse(parser) = row.action else {
+                panic!("{line}");
+            };
+            let op = parser.parse(&request, kv_redis::parse::Clock { unix_ms: 0 });
+            let Ok(expected) = op.expect("a request").execute(&mut model);
+            let text = |reply: Reply| {
+                let mut text = bytes::BytesMut::new();
+                reply.write(kv_redis::Protocol::V2, &mut text);
+                text
+            };
+            assert_eq!(
+                text(ask(&mut redis, line).await),
+                text(expected),
+                "{line:.40}"
+            );
+        }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn groups_of_level_3_take_what_fits_an_entry_and_name_their_limit() {
+    tiny_slices();
+    Threshold::StringBlock.lower(16);
+    let cluster = at_level(3, 2).await;
+    let test = async {
+        let mut redis = proxy(1).await;
+        assert_eq!(ask(&mut redis, &mset(60, usize::MAX)).await, Reply::ok());
+        let append: String = (0..60).map(|n| format!("append k{n} x;")).collect();
+        let lengths = ask(&mut redis, &format!("multi;{append}exec")).await;
+        assert_eq!(lengths, Reply::Array(vec![Reply::Integer(21); 60]));
+        let refusal = ask(&mut redis, &mset(17_000, 1)).await;
+        assert!(
+            matches!(&refusal, Reply::Error(why) if why.contains("16384")),
+            "{refusal:?}"
+        );
+        assert_eq!(
+            ask(&mut redis, &format!("del{}", keys(17_000))).await,
+            Reply::Integer(60)
+        );
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
