@@ -7,6 +7,7 @@ use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::{sets, sorted_ranges};
 use crate::collection::Collection;
+use crate::collection::db::for_each;
 use crate::collection::sorted::{Scored, score_in};
 use crate::collection::table::pair;
 use crate::collection::tree::ITEM_WORK;
@@ -168,25 +169,40 @@ impl<'a> Formula<'a> {
     }
 
     fn union(&self, cx: &Cx) -> Run<Vec<Scored>> {
-        let mut all = BTreeMap::new();
-        for operand in &self.operands {
+        // A coordinator finds the pages of all in the same runs, and computes once.
+        let mut read = Vec::new();
+        for_each(&self.operands, |operand| {
             cx.db.spend(2 * ITEM_WORK * operand.set.len())?;
-            for (member, value) in operand.set.main.pairs()? {
-                let score = or_zero(operand.weighted(&value)?);
-                all.entry(member)
-                    .and_modify(|sum| *sum = (self.aggregate)(*sum, score))
-                    .or_insert(score);
+            operand.set.main.pairs().map(|pairs| read.push(pairs))
+        })?;
+        let mut all: Vec<Scored> = Vec::new();
+        for (operand, pairs) in self.operands.iter().zip(read) {
+            for (member, value) in pairs {
+                all.push((member, or_zero(operand.weighted(&value)?)));
             }
         }
-        Ok(all.into_iter().collect())
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        all.dedup_by(|next, sum| {
+            let is_same = next.0 == sum.0;
+            if is_same {
+                sum.1 = (self.aggregate)(sum.1, next.1);
+            }
+            is_same
+        });
+        Ok(all)
     }
 
     /// The members of the first operand that are in all others if `common`, and else in none.
     fn filter(&self, cx: &Cx, common: bool) -> Run<Vec<Scored>> {
         let (first, mut others, mut kept) = (&self.operands[0], Vec::new(), Vec::new());
+        let is_read = |set: &Collection| self.limit == 0 && set.len() < LOOKUP * first.set.len();
+        let sets = self.operands.iter().map(|operand| &operand.set);
+        for_each(sets.filter(|set| is_read(set)), |set| {
+            set.main.prefetch(0..set.len())
+        })?;
         for other in &self.operands[1..] {
             let mut whole = None;
-            if self.limit == 0 && other.set.len() < LOOKUP * first.set.len() {
+            if is_read(&other.set) {
                 cx.db
                     .spend(ITEM_WORK * (other.set.len() + first.set.len()))?;
                 whole = Some(BTreeMap::from_iter(other.set.main.pairs()?));
