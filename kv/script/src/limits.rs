@@ -19,7 +19,9 @@ const LIGHT: (u32, Duration) = (200_000, Duration::from_millis(20));
 const LIGHT_MOVES: f64 = 128.0;
 /// The instructions between two looks at both are this divided by the bytes of memory.
 const STRIDE_BYTES: usize = 256 << 20;
-/// The most bytes that a script gets, unless its input is large. With more it has more time too.
+/// With so many further bytes of memory it gets its instructions and its time once more.
+const MORE: usize = 16 << 20;
+/// The most bytes that a script gets, unless its input is large.
 pub const MAX_MEMORY: usize = 64 << 20;
 /// Deepest nesting of a reply, of JSON and of MessagePack.
 pub(crate) const DEPTH: usize = 200;
@@ -120,7 +122,8 @@ pub(crate) fn spend(lua: &Lua, instructions: u32) -> Result<()> {
         let (most, time) = match used.limits.is_light {
             true => LIGHT,
             false => {
-                let times = used.limits.memory.div_ceil(MAX_MEMORY).clamp(1, 16) as u32;
+                let times =
+                    (1 + used.limits.memory.saturating_sub(MAX_MEMORY) / MORE).min(25) as u32;
                 (times * INSTRUCTIONS, times * TIME)
             }
         };

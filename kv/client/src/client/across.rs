@@ -128,7 +128,7 @@ impl Client {
     ) -> Result<T, WriteError> {
         let computed = self
             .until(deadline)
-            .compute((claims, Claim::default()), job, false)
+            .compute((claims, Claim::default()), job, (false, false))
             .await;
         computed.map_err(|(error, _)| error)
     }

@@ -196,7 +196,8 @@ impl Client {
     }
 
     /// For Holdfast's own servers: runs a job under the locks of all keys that it uses, and commits
-    /// its changes. It begins with `claims`. Any further shard is claimed like `others`.
+    /// its changes. It begins with `claims`. Any further shard is claimed like `others`. A job that
+    /// `is_large` may compute for long, whatever its claims are.
     ///
     /// # Errors
     /// Those of a write, each with the shard whose session decides an unknown outcome.
@@ -205,9 +206,12 @@ impl Client {
         &self,
         claims: (Claims, Claim),
         job: Job<T>,
-        blocks: bool,
+        (blocks, is_large): (bool, bool),
     ) -> Result<T, (WriteError, ShardId)> {
         let patience = Patience::new(self.timeout);
+        if is_large {
+            patience.lengthen().await;
+        }
         let (client, own) = (self.clone(), patience.clone());
         let computing = async move { client.coordinate(claims, job, blocks, own).await };
         apart(Box::pin(computing), move || patience.is_long()).await

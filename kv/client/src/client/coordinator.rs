@@ -1,5 +1,6 @@
-//! Drives one transaction: sends what [`Locking`] says, keeps the record alive, and commits.
+//! Drives one transaction: sends what [`Locking`] says, and keeps the record alive.
 
+mod ending;
 mod staging;
 
 use super::Client;
@@ -8,26 +9,23 @@ use super::moments::Moments;
 use super::patience::Patience;
 use super::strides::Strides;
 use crate::error::{ReadError, WriteError};
-use crate::op::MAX_VALUE;
 use crate::route::Stop;
 use crate::router::Novelty;
 use crate::step::{Locker, Obstacle, Step, Stepped};
 use crate::txn::locking::{Locking, Next};
-use crate::txn::scratch::Scratch;
-use crate::txn::{Addressed, Call, Claim, Claims, Notice, Parts, TxnId, check_recorded};
+use crate::txn::{Addressed, Call, Claim, Claims, Notice, TxnId};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::{Either, join_all, select};
-use kv_redis::Keyspace;
 use kv_thresholds::Threshold;
 use staging::Pulse;
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
-use world::clock::{Instant, now, sleep, timeout};
+use world::clock::{Instant, now, sleep};
 use world::sync::lock;
 
 /// Time between two signs of life. The home ends a transaction after four times that.
@@ -36,8 +34,6 @@ const RENEW: Duration = Duration::from_millis(500);
 const SILENCE: Duration = Duration::from_secs(2);
 /// Pause before the next attempt, when a group is crowded or silent.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a caller waits for the release of its locks. That goes on without it.
-const RELEASE: Duration = Duration::from_millis(100);
 /// How long it waits for a shard while it holds a higher one. The wait may be part of a deadlock.
 const OUT_OF_ORDER: Duration = Duration::from_millis(50);
 /// One that has waited for this long sends one step at a time, and so does not risk its locks.
@@ -65,7 +61,7 @@ pub(super) struct Coordinator<'a> {
     pub(super) is_eager: bool,
     /// The memory for many keys.
     memory: Option<OwnedSemaphorePermit>,
-    pulse: Option<Pulse>,
+    pulse: OnceLock<Pulse>,
     secret: u64,
     locking: Locking,
     strides: Strides,
@@ -83,7 +79,7 @@ impl<'a> Coordinator<'a> {
             way: Way::Usual,
             is_eager: false,
             memory: None,
-            pulse: None,
+            pulse: OnceLock::new(),
             secret: world::random::random_u64(),
             locking: Locking::new(claims.keys().copied()),
             strides: Strides::default(),
@@ -390,13 +386,17 @@ impl<'a> Coordinator<'a> {
 
     /// Awaits something, and keeps the record alive meanwhile.
     pub(super) async fn alive<T>(&self, work: impl Future<Output = T>) -> T {
-        let Some(id) = self.locking.id().filter(|_| self.pulse.is_none()) else {
+        let Some(id) = self.locking.id().filter(|_| self.pulse.get().is_none()) else {
             return work.await;
         };
         let renew = async {
             loop {
                 let due = *lock(&self.renewed) + RENEW;
                 sleep(due.saturating_duration_since(now())).await;
+                if self.patience.is_long() {
+                    self.keep_alive();
+                    return std::future::pending().await;
+                }
                 *lock(&self.renewed) = now();
                 world::sync::spawn(tell(
                     self.client.clone(),
@@ -407,109 +407,6 @@ impl<'a> Coordinator<'a> {
         let (Either::Left((done, _)) | Either::Right((done, _))) =
             select(pin!(work), pin!(renew)).await;
         done
-    }
-
-    /// Commits the changes of a copy. False: they have had no effect, and what was read may be
-    /// wrong. `heavy` stands for their memory.
-    pub(super) fn commit(
-        &mut self,
-        mut scratch: Scratch<'static>,
-        mut heavy: Option<OwnedSemaphorePermit>,
-    ) -> Boxed<'_, Result<bool, WriteError>> {
-        Box::pin(async move {
-            if self.claims.is_empty() {
-                return Ok(true);
-            }
-            let (id, adds) = (
-                self.locking.id().expect("the keys are locked"),
-                scratch.adds,
-            );
-            if scratch.shows_time {
-                let shown = scratch.now().unix_ms;
-                self.alive(sleep(self.moments.until_past(shown, &self.looks)))
-                    .await;
-            }
-            let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
-            let changes = parts.values().any(|part| part.subjects().next().is_some());
-            let is_staged = self.way != Way::Whole && !scratch.are_few(&parts);
-            heavy.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
-            let left = match is_staged {
-                true => Box::pin(self.stage(id, scratch, parts)).await,
-                false => (check_recorded(parts.values()))
-                    .map(|()| Some(parts))
-                    .map_err(WriteError::Invalid),
-            };
-            drop(heavy);
-            let answer = match left {
-                Ok(Some(parts)) => self.alive(self.decide(id, parts, adds)).await,
-                Ok(None) => Ok(Stepped::Over),
-                // The next attempt may find its group again.
-                Err(WriteError::Unavailable(_)) if now() < self.patience.deadline() => {
-                    Ok(Stepped::Over)
-                }
-                Err(error) => Err(error),
-            };
-            let result = match answer {
-                Ok(Stepped::Done) => {
-                    self.pulse = None;
-                    if self.patience.is_long() && (is_staged || self.way == Way::Sliced) {
-                        Box::pin(self.until_applied()).await;
-                    }
-                    return Ok(true);
-                }
-                // It may be committed, so no lock may be released.
-                Err(WriteError::Unknown(reason)) if changes => {
-                    return Err(WriteError::Unknown(reason));
-                }
-                Err(WriteError::Unknown(reason)) => Err(WriteError::Unavailable(reason)),
-                Ok(Stepped::Over | Stepped::Stopped(_)) => Ok(false),
-                Ok(other) => Err(refusal(other)),
-                Err(error) => Err(error),
-            };
-            self.abandon().await;
-            result
-        })
-    }
-
-    /// Sends the commit. `adds`: it does more than move data or change deadlines.
-    async fn decide(&self, id: TxnId, parts: Parts, adds: bool) -> Result<Stepped, WriteError> {
-        let send = async |step: Step| {
-            let client = self.client.until(self.patience.deadline());
-            client.step(id.home, step.into()).await
-        };
-        world::mark!("txn: its commit is sent");
-        if let Some(group) = self.group_of(id.home) {
-            let parts = parts.clone();
-            let answer = send(Step::CommitAll { id, parts, adds }).await;
-            if let Some(answer) = self.client.if_it_has(group, Novelty::Level4, answer) {
-                return answer;
-            }
-        }
-        send(Step::Commit(id, parts)).await
-    }
-
-    /// Gives up the locks of an attempt that will never commit.
-    pub(super) fn abandon(&mut self) -> Boxed<'_, ()> {
-        Box::pin(async move {
-            self.looks.clear();
-            (self.pulse, self.memory) = (None, None);
-            let Some((id, held)) = self.locking.restart() else {
-                return;
-            };
-            world::mark!("txn: an attempt gives up its locks");
-            let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            for shard in held {
-                let notice = match shard == id.home {
-                    true => Notice::Abort,
-                    false => Notice::Release,
-                };
-                let group = groups.entry(self.client.group_of(shard)).or_default();
-                group.push((shard, id, notice));
-            }
-            let tell = |notices| tell(self.client.clone(), notices);
-            let told = world::sync::spawn(join_all(groups.into_values().map(tell)));
-            let _ = timeout(RELEASE, told).await;
-        })
     }
 }
 

@@ -41,10 +41,15 @@ impl Patience {
 
     /// The same for a computation, or a wait for memory.
     pub(super) fn long_deadline(&self) -> Instant {
-        match self.is_long() && self.elapsed() < LONGEST {
+        match self.may_go_on() {
             true => self.deadline().max(now() + LONG_RUN),
             false => self.deadline(),
         }
+    }
+
+    /// Whether it is large, and its progress still counts.
+    pub(super) fn may_go_on(&self) -> bool {
+        self.is_long() && self.elapsed() < LONGEST
     }
 
     pub(super) fn is_long(&self) -> bool {
@@ -60,7 +65,7 @@ impl Patience {
 
     /// A step has ended well.
     pub(super) fn progress(&self) {
-        if self.is_long() && self.elapsed() < LONGEST {
+        if self.may_go_on() {
             let mut deadline = lock(&self.deadline);
             *deadline = (*deadline).max(now() + self.timeout.max(STEP));
         }

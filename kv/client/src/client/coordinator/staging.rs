@@ -88,23 +88,23 @@ impl Coordinator<'_> {
     }
 
     /// From now on the record of the present attempt lives by itself.
-    pub(in crate::client) fn keep_alive(&mut self) {
-        let Some(id) = self.locking.id().filter(|_| self.pulse.is_none()) else {
+    pub(in crate::client) fn keep_alive(&self) {
+        let Some(id) = self.locking.id() else {
             return;
         };
         let (client, patience) = (self.client.clone(), self.patience.clone());
-        self.pulse = Some(Pulse(world::sync::spawn(async move {
-            let mut known = patience.deadline();
+        let beats = async move {
+            let send =
+                |notice| world::sync::spawn(tell(client.clone(), vec![(id.home, id, notice)]));
             for beat in 1u32.. {
-                world::sync::spawn(tell(client.clone(), vec![(id.home, id, Notice::Renew)]));
-                if beat % PROLONG == 0 && std::mem::replace(&mut known, patience.deadline()) < known
-                {
-                    let prolong = vec![(id.home, id, Notice::Prolong)];
-                    world::sync::spawn(tell(client.clone(), prolong));
+                send(Notice::Renew);
+                if beat % PROLONG == 0 && patience.may_go_on() {
+                    send(Notice::Prolong);
                 }
                 sleep(RENEW).await;
             }
-        })));
+        };
+        self.pulse.get_or_init(|| Pulse(world::sync::spawn(beats)));
     }
 
     /// Sends a step of level 4. `None`: its group is below that, and the next attempt goes without.

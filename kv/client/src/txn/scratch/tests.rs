@@ -1,4 +1,5 @@
 use super::*;
+use kv_redis::Keyspace;
 use kv_redis::Reply;
 use kv_redis::memory::Memory;
 use kv_redis::parse::{self, Clock};

@@ -217,7 +217,9 @@ impl Transactor {
         if members.scouts {
             client().scout(&mut claims, &unknown, &run).await;
         }
-        client().compute((claims, unknown), run, blocks).await
+        client()
+            .compute((claims, unknown), run, (blocks, is_large))
+            .await
     }
 }
 

@@ -1,0 +1,124 @@
+//! How a coordinator ends an attempt: it commits, or gives up its locks.
+
+use super::{Coordinator, Way, refusal, tell};
+use crate::error::WriteError;
+use crate::op::MAX_VALUE;
+use crate::router::Novelty;
+use crate::step::{Step, Stepped};
+use crate::txn::scratch::Scratch;
+use crate::txn::{Notice, Parts, TxnId, check_recorded};
+use futures_util::future::join_all;
+use kv_redis::Keyspace;
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use tokio::sync::OwnedSemaphorePermit;
+use world::Boxed;
+use world::clock::{Duration, now, sleep, timeout};
+
+/// How long a caller waits for the release of its locks. That goes on without it.
+const RELEASE: Duration = Duration::from_millis(100);
+
+impl Coordinator<'_> {
+    /// Commits the changes of a copy. False: they have had no effect, and what was read may be
+    /// wrong. `heavy` stands for their memory.
+    pub(in crate::client) fn commit(
+        &mut self,
+        mut scratch: Scratch<'static>,
+        mut heavy: Option<OwnedSemaphorePermit>,
+    ) -> Boxed<'_, Result<bool, WriteError>> {
+        Box::pin(async move {
+            if self.claims.is_empty() {
+                return Ok(true);
+            }
+            let (id, adds) = (
+                self.locking.id().expect("the keys are locked"),
+                scratch.adds,
+            );
+            if scratch.shows_time {
+                let shown = scratch.now().unix_ms;
+                self.alive(sleep(self.moments.until_past(shown, &self.looks)))
+                    .await;
+            }
+            let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
+            let changes = parts.values().any(|part| part.subjects().next().is_some());
+            let is_staged = self.way != Way::Whole && !scratch.are_few(&parts);
+            heavy.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
+            let left = match is_staged {
+                true => Box::pin(self.stage(id, scratch, parts)).await,
+                false => (check_recorded(parts.values()))
+                    .map(|()| Some(parts))
+                    .map_err(WriteError::Invalid),
+            };
+            drop(heavy);
+            let answer = match left {
+                Ok(Some(parts)) => self.alive(self.decide(id, parts, adds)).await,
+                Ok(None) => Ok(Stepped::Over),
+                // The next attempt may find its group again.
+                Err(WriteError::Unavailable(_)) if now() < self.patience.deadline() => {
+                    Ok(Stepped::Over)
+                }
+                Err(error) => Err(error),
+            };
+            let result = match answer {
+                Ok(Stepped::Done) => {
+                    self.pulse.take();
+                    if self.patience.is_long() && (is_staged || self.way == Way::Sliced) {
+                        Box::pin(self.until_applied()).await;
+                    }
+                    return Ok(true);
+                }
+                // It may be committed, so no lock may be released.
+                Err(WriteError::Unknown(reason)) if changes => {
+                    return Err(WriteError::Unknown(reason));
+                }
+                Err(WriteError::Unknown(reason)) => Err(WriteError::Unavailable(reason)),
+                Ok(Stepped::Over | Stepped::Stopped(_)) => Ok(false),
+                Ok(other) => Err(refusal(other)),
+                Err(error) => Err(error),
+            };
+            self.abandon().await;
+            result
+        })
+    }
+
+    /// Sends the commit. `adds`: it does more than move data or change deadlines.
+    async fn decide(&self, id: TxnId, parts: Parts, adds: bool) -> Result<Stepped, WriteError> {
+        let send = async |step: Step| {
+            let client = self.client.until(self.patience.deadline());
+            client.step(id.home, step.into()).await
+        };
+        world::mark!("txn: its commit is sent");
+        if let Some(group) = self.group_of(id.home) {
+            let parts = parts.clone();
+            let answer = send(Step::CommitAll { id, parts, adds }).await;
+            if let Some(answer) = self.client.if_it_has(group, Novelty::Level4, answer) {
+                return answer;
+            }
+        }
+        send(Step::Commit(id, parts)).await
+    }
+
+    /// Gives up the locks of an attempt that will never commit.
+    pub(in crate::client) fn abandon(&mut self) -> Boxed<'_, ()> {
+        Box::pin(async move {
+            self.looks.clear();
+            (self.pulse, self.memory) = (OnceLock::new(), None);
+            let Some((id, held)) = self.locking.restart() else {
+                return;
+            };
+            world::mark!("txn: an attempt gives up its locks");
+            let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            for shard in held {
+                let notice = match shard == id.home {
+                    true => Notice::Abort,
+                    false => Notice::Release,
+                };
+                let group = groups.entry(self.client.group_of(shard)).or_default();
+                group.push((shard, id, notice));
+            }
+            let tell = |notices| tell(self.client.clone(), notices);
+            let told = world::sync::spawn(join_all(groups.into_values().map(tell)));
+            let _ = timeout(RELEASE, told).await;
+        })
+    }
+}
