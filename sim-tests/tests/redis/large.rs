@@ -362,3 +362,35 @@ async fn groups_of_level_3_take_what_fits_an_entry_and_name_their_limit() {
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
 }
+
+#[madsim::test]
+async fn a_scan_waits_for_the_locks_of_its_own_database_only() {
+    on(1, |cluster| async move {
+        let mut redis = proxy(1).await;
+        let shard = kv_client::slot::shard(b"{t}", KvOptions::default().shards);
+        ask(&mut redis, "select 1;set {t}small v").await;
+        let (id, began) = (lock(&cluster, shard, "{t}a").await, now());
+        let mut claim = kv_client::txn::Claim::default();
+        claim
+            .keys
+            .insert(kv_redis::database::key(2, &"{t}b".into()), false);
+        let more = kv_client::step::Step::LockMore(id, claim);
+        cluster
+            .client()
+            .step(shard, more.into())
+            .await
+            .expect("a lock");
+        let keys = ask(&mut redis, "keys *").await;
+        assert_eq!(keys, Reply::Array(vec![Reply::bulk("{t}small")]));
+        assert!(began.elapsed() < Duration::from_secs(1));
+        for database in [0, 2] {
+            let line = commands(&format!("select {database};keys *"));
+            let answers = proxy(1)
+                .await
+                .exchange(&line, Duration::from_millis(300))
+                .await;
+            assert!(answers[1].is_err(), "{answers:?}");
+        }
+    })
+    .await;
+}

@@ -104,7 +104,7 @@ impl Transactions {
             return None;
         }
         if is_flush(ops) {
-            return Some(self.tables[&shard].last_keys().cloned().collect());
+            return Some(self.tables[&shard].last_keys(None).cloned().collect());
         }
         let keys = || ops.iter().flat_map(Op::key_list);
         locked.has_any(keys()).then(|| keys().cloned().collect())
@@ -128,14 +128,15 @@ impl Transactions {
 
     /// The keys that a scan or a count waits for, in the served shards that it looks at.
     pub(crate) fn locked_for(&self, shards: &Shards, query: &Query) -> Vec<Bytes> {
-        let range = match *query {
-            Query::Scan { shard, .. } | Query::Sift(shard, ..) => shard..=shard,
-            _ => 0..=ShardId::MAX,
+        let (range, database) = match *query {
+            Query::Scan { shard, .. } => (shard..=shard, Some(0)),
+            Query::Sift(shard, .., sieve) => (shard..=shard, Some(sieve.database)),
+            _ => (0..=ShardId::MAX, None),
         };
         let with_locks = self.tables.range(range);
         let served = with_locks.filter(|(shard, _)| shards[**shard].accepts());
         served
-            .flat_map(|(_, table)| table.last_keys())
+            .flat_map(|(_, table)| table.last_keys(database))
             .cloned()
             .collect()
     }

@@ -6,6 +6,7 @@ use crate::formats::txn::{LOCK, Lock, RECORD, Record, STAGING, Stage, Staging};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::txn::{Parts, TxnId};
+use kv_redis::database;
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 use std::collections::{BTreeMap, VecDeque};
@@ -145,12 +146,19 @@ impl Table {
         Ok(keys)
     }
 
-    /// Keys that are free only when all of the present locks are gone.
-    pub(super) fn last_keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.locks.iter().flat_map(|(id, (_, keys))| {
-            let is_large = self.stagings.contains_key(id);
-            keys.range(if is_large { keys.len() - 1 } else { 0 }..)
-        })
+    /// Keys that are free only when all of the present locks are gone, or those in one database.
+    pub(super) fn last_keys(&self, only: Option<u8>) -> impl Iterator<Item = &Bytes> {
+        let keys = self.locks.iter().flat_map(move |(id, (_, keys))| {
+            if !self.stagings.contains_key(id) {
+                return keys.range(..).chain(keys.range(..0));
+            }
+            // It frees them in their order. Only database 0 has keys behind the next one.
+            let next = database::key(only.unwrap_or(0).saturating_add(1), &Bytes::new());
+            let end = keys.partition_point(|key| *key < next);
+            let last = keys.range(end.max(keys.len() - 1)..);
+            keys.range(end.saturating_sub(1)..end).chain(last)
+        });
+        keys.filter(move |key| only.is_none_or(|only| only == database::of(key)))
     }
 
     pub(super) fn stage(&self, id: TxnId) -> Stage {
