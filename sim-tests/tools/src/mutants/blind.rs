@@ -289,8 +289,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "an acknowledged transaction has written nothing",
         edits: &[edit(
             "kv-client::transaction",
-            "if coordinator.commit(scratch).await? && stands(outcomes)? {",
-            "coordinator.commit(scratch).await?;\n            if stands(outcomes)? {",
+            "if coordinator.commit(scratch, None).await? && stands(outcomes)? {",
+            "coordinator.commit(scratch, None).await?;\n            if stands(outcomes)? {",
         )],
         tests: &[],
     },

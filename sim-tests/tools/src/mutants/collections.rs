@@ -258,8 +258,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "workers wait for the next request",
         edits: &[edit(
             "kv-machine::store_pages",
-            "was_one || now.is_some()",
-            "was_one && now.is_some()",
+            "was_one || (touched",
+            "was_one && (touched",
         )],
         tests: &["sim-tests/redis::blocking::they_are_served"],
     },
@@ -278,8 +278,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a script that loops over a collection costs the square of its turns",
         edits: &[edit(
             "kv-client::lacking_pages",
-            "fetched.width(&numbers)",
-            "fetched.width(&numbers).min(1)",
+            "fetched.width(&numbers, self.capacity.fetched() / 2)",
+            "fetched.width(&numbers, 0)",
         )],
         tests: &["kv-client/lib::txn::scratch::tests::a_loop_of_reads"],
     },

@@ -11,9 +11,9 @@
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
 //!   leadership), U (upgrades), A (backups), G (users and TLS), P (runs of the state), J (moves
 //!   in rounds), D (quota, dropped families, cold reads), T (transactions), F (feeds), Y
-//!   (collections and scripts), O (routes and batches) and X: bugs that this code base had, and
-//!   shortcuts that would lose data or availability in this design. Instead of a reference they
-//!   name the consequence or the broken rule.
+//!   (collections and scripts), O (routes and batches), I (large writes) and X: bugs that this code
+//!   base had, and shortcuts that would lose data or availability in this design. Instead of a
+//!   reference they name the consequence or the broken rule.
 //! - Z: bugs that were written without sight of the tests.
 
 mod access;
@@ -47,6 +47,7 @@ mod sessions;
 mod shards;
 mod sources;
 mod space;
+mod staging;
 mod state;
 mod transactions;
 mod upgrades;
@@ -132,6 +133,7 @@ const FAMILIES: &[&[Mutant]] = &[
     collections::MUTANTS,
     guarantees::MUTANTS,
     routes::MUTANTS,
+    staging::MUTANTS,
     blind::MUTANTS,
     blind_2::MUTANTS,
     blind_3::MUTANTS,

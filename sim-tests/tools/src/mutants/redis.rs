@@ -63,8 +63,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "DBSIZE and the sizes in `kvctl status` grow without end",
         edits: &[edit(
             "kv-machine::delete",
-            "    counters.remove((key.len() + head.value.len()) as u64, true);",
-            "    counters.remove((key.len() + head.value.len()) as u64, true);
+            "    counters.remove((key.len() + head.value.counted()) as u64, true);",
+            "    counters.remove((key.len() + head.value.counted()) as u64, true);
     counters.keys += u64::from(head.value.pieces() == 0);",
         )],
         tests: &["kv-machine/machine::redis::a_key_is_gone"],
@@ -200,10 +200,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a scan skips the keys that it has no room for in a step",
         seen: "a scan finds every key that is there from its beginning to its end",
         edits: &[edit(
-            "kv-machine::scan",
-            "let mut found = rows.range(&start, &end, count, SCAN_BYTES)?;",
-            "let mut found = rows.range(&start, &end, count + 1, SCAN_BYTES)?;
-        found.swap_remove(0);",
+            "kv-machine::step",
+            "let mut found = rows.range(&at(from), &end, count, SCAN_BYTES)?;",
+            "let mut found = rows.range(&at(from), &end, count + 1, SCAN_BYTES)?;
+        found.drain(..found.len().min(1));",
         )],
         tests: &["kv-machine/machine::redis::a_scan_finds"],
     },

@@ -60,7 +60,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "kv-machine::finish_txn",
             "return Ok(());",
             "let target = shards.target(shard, &shards[shard], 0, 1);
-            return store_part(keys, feeds, rows, target, (id.into(), part), |_| true);",
+            let Some(part) = part else { return Ok(()) };
+            return store_part(keys, feeds, rows, target, (id.into(), part, false), |_| true);",
         )],
         tests: &["explore/transactions::two_on"],
     },

@@ -1,0 +1,231 @@
+//! Shortcuts in large writes, and in the lists of small databases.
+
+use super::{Mutant, edit};
+
+pub const MUTANTS: &[Mutant] = &[
+    Mutant {
+        id: "I01",
+        star: false,
+        what: "a slice is applied before the outcome is known",
+        seen: "a reader sees a write that is then aborted",
+        edits: &[edit(
+            "kv-machine::proceed",
+            ".filter(|staging| staging.fate != Fate::Open)",
+            ".filter(|_| true)",
+        )],
+        tests: &["kv-machine/shards::staging::a_key_is_freed"],
+    },
+    Mutant {
+        id: "I02",
+        star: false,
+        what: "a key is freed with its first slice",
+        seen: "a reader sees half of a value",
+        edits: &[edit(
+            "kv-machine::proceed",
+            "below = (!staging.slices.is_empty()).then_some(last);",
+            "below = (!staging.slices.is_empty()).then(|| Bytes::from([&last[..], &[0]].concat()));",
+        )],
+        tests: &["kv-machine/shards::staging::a_key_is_freed"],
+    },
+    Mutant {
+        id: "I03",
+        star: false,
+        what: "a late release overrules a commit",
+        seen: "half of an acknowledged write is deleted",
+        edits: &[edit(
+            "kv-machine::decide_staging",
+            ".filter(|staging| staging.fate == Fate::Open)",
+            ".filter(|_| true)",
+        )],
+        tests: &["kv-machine/shards::staging::a_key_is_freed"],
+    },
+    Mutant {
+        id: "I04",
+        star: false,
+        what: "a slice is kept after the outcome",
+        seen: "a late copy changes keys behind the commit",
+        edits: &[edit(
+            "kv-machine::open_staging",
+            "(known.fate == Fate::Open).then",
+            "true.then",
+        )],
+        tests: &["kv-machine/shards::staging::a_key_is_freed"],
+    },
+    Mutant {
+        id: "I05",
+        star: false,
+        what: "the slices of an aborted transaction are applied",
+        seen: "a refused write has an effect",
+        edits: &[edit(
+            "kv-machine::proceed",
+            "if staging.fate == Fate::Dropped {",
+            "if staging.fate == Fate::Open {",
+        )],
+        tests: &["kv-machine/shards::staging::what_is_staged"],
+    },
+    Mutant {
+        id: "I06",
+        star: false,
+        what: "the quota does not judge a slice",
+        seen: "a large write fills the disk",
+        edits: &[edit(
+            "kv-machine::stage",
+            "stored.and_then(lacks)",
+            "stored.filter(|_| false).and_then(lacks)",
+        )],
+        tests: &["kv-machine/shards::staging::what_is_staged"],
+    },
+    Mutant {
+        id: "I07",
+        star: false,
+        what: "keys that are locked later keep the version of the first lock",
+        seen: "a key gets a version that it has had, and WATCH misses the change",
+        edits: &[edit(
+            "kv-machine::lock_more",
+            "Lock::of(id, &target));",
+            "self.tables.get(&target.shard).and_then(|table| table.locks.get(&id)).map_or(Lock::of(id, &target), |held| held.0));",
+        )],
+        tests: &["kv-machine/shards::staging::a_key_that_is_locked_late"],
+    },
+    Mutant {
+        id: "I08",
+        star: false,
+        what: "the rows do not say which keys are free again",
+        seen: "a member that restarts locks them anew, and diverges",
+        edits: &[edit(
+            "kv-machine::proceed",
+            "staging.freed += freed.len() as u32;",
+            "staging.freed += 0;",
+        )],
+        tests: &["kv-machine/shards::staging::a_key_is_freed"],
+    },
+    Mutant {
+        id: "I09",
+        star: false,
+        what: "every fragment of a value has its deadline",
+        seen: "the key expires between two of them, and the rest stays",
+        edits: &[edit(
+            "kv-client::fragments",
+            "Change::Write(Overwrite { fresh, len, runs }, None)",
+            "Change::Write(Overwrite { fresh, len, runs }, expires)",
+        )],
+        tests: &["kv-machine/shards::staging::a_value_whose_time"],
+    },
+    Mutant {
+        id: "I10",
+        star: false,
+        what: "watchers hear of every fragment of a value",
+        seen: "they see a value that never was",
+        edits: &[edit(
+            "kv-machine::store_part",
+            "is_cut && count",
+            "false && is_cut && count",
+        )],
+        tests: &["sim-tests/redis::large::a_watch_gets_one"],
+    },
+    Mutant {
+        id: "I11",
+        star: false,
+        what: "a shard with slices is sent to a group of level 3",
+        seen: "that group refuses the rows, and nobody serves the shard",
+        edits: &[edit(
+            "kv-machine::is_beyond",
+            "|| txn::has_staging(",
+            "|| false && txn::has_staging(",
+        )],
+        tests: &["kv-machine/shards::staging::a_group_of_level_3"],
+    },
+    Mutant {
+        id: "I12",
+        star: false,
+        what: "a shard that has got rows of level 4 during its copy is frozen for an older group",
+        seen: "nobody serves the shard",
+        edits: &[edit(
+            "kv-machine::freeze_older",
+            "row.incarnation), 3)?",
+            "row.incarnation), 4)?",
+        )],
+        tests: &["kv-machine/shards::staging::a_group_of_level_3"],
+    },
+    Mutant {
+        id: "I13",
+        star: false,
+        what: "a backup completes a large transaction only while its home has the record",
+        seen: "the backup has half of it",
+        edits: &[edit(
+            "kv-admin::new",
+            "if *is_committed || parts",
+            "if *is_committed && false || parts",
+        )],
+        tests: &[
+            "kv-admin/lib::backup::committed",
+            "sim-tests/redis::large::a_backup_has_all",
+        ],
+    },
+    Mutant {
+        id: "I14",
+        star: false,
+        what: "a backup completes a large transaction only where the shard knows the outcome",
+        seen: "the backup has half of it",
+        edits: &[edit(
+            "kv-admin::new",
+            "|| parts.contains_key(of) =>",
+            "|| false && parts.contains_key(of) =>",
+        )],
+        tests: &[
+            "kv-admin/lib::backup::committed",
+            "sim-tests/redis::large::a_backup_has_all",
+        ],
+    },
+    Mutant {
+        id: "I15",
+        star: false,
+        what: "the commit is sent when the first shard has its slices",
+        seen: "the other shards lose theirs",
+        edits: &[edit(
+            "kv-client::stage",
+            "result = one;",
+            "result = one;\n break;",
+        )],
+        tests: &[
+            "sim-tests/redis::large::more_keys_than",
+            "sim-tests/redis::large::large_writes_are_atomic",
+        ],
+    },
+    Mutant {
+        id: "I16",
+        star: false,
+        what: "a slice of keys waits in line without end",
+        seen: "whoever is ahead waits for keys that it holds",
+        edits: &[edit(
+            "kv-client::lock_more",
+            "with_timeout(BEHIND_OTHERS)",
+            "with_timeout(BEHIND_OTHERS * 100)",
+        )],
+        tests: &["sim-tests/redis::large::a_large_write_passes"],
+    },
+    Mutant {
+        id: "I17",
+        star: false,
+        what: "progress does not prolong a transaction",
+        seen: "a large write starts over every 30 s",
+        edits: &[edit(
+            "kv-client::keep_alive",
+            "if beat % PROLONG == 0 &&",
+            "if beat % PROLONG == PROLONG &&",
+        )],
+        tests: &["sim-tests/redis::large::a_command_that_makes_progress"],
+    },
+    Mutant {
+        id: "I18",
+        star: false,
+        what: "a list that is being made counts as complete",
+        seen: "a scan misses keys",
+        edits: &[edit(
+            "kv-machine::list",
+            "growing & !listed.growing",
+            "growing",
+        )],
+        tests: &["kv-machine/shards::lists::any_other"],
+    },
+];
