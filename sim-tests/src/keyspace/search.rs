@@ -222,8 +222,7 @@ impl<'a> Search<'a> {
             text.push('\n');
         }
         text.push_str("the operations, of which those with ? are not placed:\n");
-        let is_shown = |(_, op): &(usize, &Op)| op.end != End::Refused;
-        for (number, op) in history.ops.iter().enumerate().filter(is_shown) {
+        for (number, op) in history.ops.iter().enumerate() {
             let sign = if state.is_placed[number] { ' ' } else { '?' };
             let (sender, called, end, steps) = (&op.sender, op.called, op.end, &op.steps);
             let _ = writeln!(

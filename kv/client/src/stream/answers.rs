@@ -3,6 +3,7 @@
 use super::{Attempt, Payload, Stream, WINDOW};
 use crate::answer::{Answer, RouteError};
 use crate::error::WriteError;
+use crate::older;
 use crate::write_handle::WriteHandle;
 use raft_api::Refusal;
 
@@ -179,8 +180,9 @@ impl<T: WriteHandle<P::Done>, P: Payload> Stream<T, P> {
             self.expire(&reason);
             return None;
         }
-        // Another attempt may be executed: at a newer server, or after the level has risen.
-        if write.in_doubt || write.in_flight > 0 {
+        // Another attempt may be executed: at a newer server, or after the level has risen. So may
+        // a late copy of the one that was too new.
+        if write.in_doubt || write.in_flight > 0 || older::is_refusal(&reason) {
             write.give_up(WriteError::Invalid(reason));
         } else {
             write.finish(Err(WriteError::Invalid(reason)));

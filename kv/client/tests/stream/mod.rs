@@ -289,6 +289,23 @@ fn a_refusal_does_not_settle_a_write_that_has_another_attempt_in_flight() {
 }
 
 #[test]
+fn a_write_that_is_too_new_is_refused_only_when_its_filler_has_its_number() {
+    let reason = kv_client::older::refusal("level");
+    let executed = vec![Outcome::Written { len: 1 }];
+    for (stored, result) in [
+        (Vec::new(), Err(WriteError::Invalid(reason.clone()))),
+        (executed.clone(), Ok(executed)),
+    ] {
+        let (mut stream, callers, out) = sent(1);
+        stream.answer(out[0].attempt, Answer::Invalid(reason.clone()));
+        assert_eq!(callers[0].result(), None);
+        let filler = sends(&mut stream);
+        stream.answer(filler[0].attempt, Answer::Written(stored));
+        assert_eq!(callers[0].result(), Some(result));
+    }
+}
+
+#[test]
 fn a_lost_open_is_asked_again_and_a_late_answer_is_used() {
     let mut stream = Stream::default();
     stream.submit(put(1), Caller::new());

@@ -415,6 +415,9 @@ impl Line {
         reply: Option<Reply>,
     ) -> Result<Reply, End> {
         let is_old = || !scene.levels.is_level_3_since(called);
+        if let Some(Reply::Error(text)) = &reply {
+            tracing::debug!(server = ?self.server, called, text, "an error");
+        }
         let lost = || Err(Failure::Unknown("the connection is lost".into()));
         let (end, why) = match reply.map_or_else(lost, judge) {
             Ok(Reply::Error(text))
