@@ -2,9 +2,12 @@
 
 use crate::op::{MAX_BATCH, MAX_VALUE, Op, check_key};
 use crate::op::{MAX_BATCH_BYTES, MAX_FOUND_BYTES, MAX_LARGE_BYTES, MAX_LARGE_KEYS};
-use crate::txn::{Claims, MAX_KEYS, MAX_SHARDS};
 use kv_thresholds::Threshold;
 
+/// Most keys of one log entry.
+pub const MAX_KEYS: usize = 16 << 10;
+/// Most shards of a transaction that takes locks, or of a read at one moment.
+pub const MAX_SHARDS: usize = 256;
 /// The memory for one request with which a coordinator has the full limits.
 const AMPLE: usize = 512 << 20;
 /// The work of a heavy computation, with the least memory and with that: some seconds.
@@ -59,20 +62,6 @@ impl Capacity {
     /// The [work](kv_redis::Keyspace::spend) of a heavy computation, besides that for its input.
     pub fn work(self) -> u64 {
         (WORK.1 / AMPLE as u64 * self.read as u64).max(WORK.0)
-    }
-
-    /// The limits of the keys that a coordinator asks for.
-    ///
-    /// # Errors
-    /// The reason names the limit.
-    pub fn check_claims(self, claims: &Claims) -> Result<(), String> {
-        if claims.len() > MAX_SHARDS {
-            let shards = claims.len();
-            return Err(format!(
-                "keys of {shards} shards in one transaction: the limit is {MAX_SHARDS}"
-            ));
-        }
-        self.check_keys(claims.values().flat_map(|claim| claim.keys.keys()))
     }
 
     pub(crate) fn check_keys<'a>(

@@ -19,8 +19,8 @@ const MGET_AT_ONCE: usize = 64;
 /// Replaces the value `-` by the contents of standard input, which is read only if there is such a
 /// value.
 ///
-/// Fails if several values are `-`. At most [`MAX_STRING`](kv_client::api::MAX_STRING) + 1 bytes are
-/// read: a longer value fails later, with the error that names the limit.
+/// Fails if several values are `-`. At most [`MAX_STRING`](kv_client::api::MAX_STRING) + 1 bytes
+/// are read: a longer value fails later, with the error that names the limit.
 pub fn read_stdin(
     values: &mut [&mut std::ffi::OsString],
     stdin: &mut dyn Read,

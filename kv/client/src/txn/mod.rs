@@ -12,6 +12,7 @@ pub mod slices;
 pub use look::{ABSENT, Audience, Claim, Claims, Found, Look, Remaining};
 
 use crate::capacity::Capacity;
+pub use crate::capacity::{MAX_KEYS, MAX_SHARDS};
 use crate::feed::TransactionId;
 use crate::limits::bounded;
 use crate::op::{MAX_STRING, MAX_VALUE, Op};
@@ -28,11 +29,6 @@ use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Most keys of one log entry.
-pub const MAX_KEYS: usize = 16 << 10;
-/// Most shards of a transaction that takes locks, or of a read at one moment.
-pub const MAX_SHARDS: usize = 256;
 
 /// What the deletion of a page counts, in bytes: every member reads it.
 const DELETED_PAGE: usize = 512;
@@ -351,6 +347,22 @@ fn needs_values(op: &Op) -> bool {
 /// The reason names the limit.
 pub fn check_claims(claims: &Claims) -> Result<(), String> {
     Capacity::ENTRY.check_claims(claims)
+}
+
+impl Capacity {
+    /// The limits of the keys that a coordinator asks for.
+    ///
+    /// # Errors
+    /// The reason names the limit.
+    pub fn check_claims(self, claims: &Claims) -> Result<(), String> {
+        if claims.len() > MAX_SHARDS {
+            let shards = claims.len();
+            return Err(format!(
+                "keys of {shards} shards in one transaction: the limit is {MAX_SHARDS}"
+            ));
+        }
+        self.check_keys(claims.values().flat_map(|claim| claim.keys.keys()))
+    }
 }
 
 /// The limits of the keys of one log entry.

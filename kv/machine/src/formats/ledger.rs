@@ -1,6 +1,6 @@
 //! What a shard counts once it has collections or further databases. Line 0 has the last number
-//! that a collection was given, and the last line the strings that have pages (level 4), and each other
-//! line the keys of that database.
+//! that a collection was given, the last line the strings that have pages (level 4), and each
+//! other line the keys of that database.
 //!
 //! A shard that has any line cannot move to a group of level 2.
 

@@ -116,7 +116,7 @@ pub(crate) struct Moment {
 }
 
 /// Reads the keys of a generation of a shard that follow `after`. A key that `is_kept`, given
-/// whether it has pages, counts even if it has expired: its transaction may have given it more time.
+/// whether it has pages, counts even if it has expired: its transaction may give it more time.
 pub(crate) fn batch(
     rows: &Rows,
     (shard, generation): (ShardId, u64),
