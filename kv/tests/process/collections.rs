@@ -161,7 +161,7 @@ fn a_transaction_may_be_longer_than_a_write() {
 }
 
 #[test]
-fn a_collection_beyond_the_limits_of_a_write_is_read_and_renamed() {
+fn a_collection_beyond_one_entry_is_read_copied_and_renamed() {
     let _turn = turn();
     let up = Up::start(1, 1, 1);
     let redis = &mut Redis::connect(proxy(&up, 1, 1));
@@ -172,9 +172,9 @@ fn a_collection_beyond_the_limits_of_a_write_is_read_and_renamed() {
     assert_eq!((replies[0].len(), &*replies[1]), (12_500_001, "PONG"));
     #[rustfmt::skip]
     converse(redis, &[
-        ("set {k}2 old", "OK"), ("copy k c", "-ERR a collection of more"),
-        ("eval \"redis.call('del', '{k}2') redis.call('rename', 'k', '{k}2')\" 0", "-ERR a collection"),
-        ("get {k}2", "old"), ("rename k {k}2", "OK"), ("llen {k}2", "400"),
+        ("set {k}2 old", "OK"), ("copy k c", "1"), ("llen c", "400"),
+        ("eval \"redis.call('del', '{k}2') redis.call('rename', 'k', '{k}2')\" 0", "nil"),
+        ("llen {k}2", "400"), ("rename {k}2 k", "OK"), ("llen k", "400"),
     ]);
 }
 

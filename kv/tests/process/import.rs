@@ -174,7 +174,7 @@ fn scripted_redis() -> u16 {
             "TYPE h" => "+ReJSON-RL".into(),
             "STRLEN s" => ":1".into(),
             "STRLEN h" => "-WRONGTYPE Operation against a key".into(),
-            "STRLEN l" => format!(":{}", 9 << 20),
+            "STRLEN l" => format!(":{}", 129 << 20),
             "GET s" => bulk("v"),
             "PTTL s" => ":900000".into(),
             _ => "-ERR unknown command".into(),

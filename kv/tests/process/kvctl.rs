@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-const MAX_VALUE: usize = 8 << 20;
+const MAX_VALUE: usize = 128 << 20;
 
 /// `kvctl` for this cluster, to be given arguments.
 fn kvctl_of(up: &Up) -> Command {
@@ -111,10 +111,10 @@ fn longest_keys_and_values(up: &Up) {
     let too_long: Vec<u8> = (0..=255).cycle().take(MAX_VALUE + 1).collect();
     let long = &too_long[1..];
     with(&["put", "long", "-"], long).ok();
-    assert!(is_unchanged(long), "8 MiB come back");
-    with(&["put", "longer", "-"], &too_long).fails(1, "the limit is 8388608");
+    assert!(is_unchanged(long), "128 MiB come back");
+    with(&["put", "longer", "-"], &too_long).fails(1, "the limit is 134217728");
     up.kvctl(&["get", "longer"]).fails(1, "no such key");
-    up.kvctl(&["append", "long", "x"]).fails(1, "8388608");
+    up.kvctl(&["append", "long", "x"]).fails(1, "134217728");
     assert!(is_unchanged(long));
 
     let key = "k".repeat((64 << 10) + 1);

@@ -9,6 +9,7 @@ mod cluster;
 mod golden;
 mod golden_features;
 mod http;
+mod large;
 mod load;
 mod machine;
 mod older;

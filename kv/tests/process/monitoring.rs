@@ -34,7 +34,7 @@ fn controller(dir: &TempDir, ports: &Ports) -> (Server, u16) {
 #[test]
 fn operations_are_counted_by_port_kind_and_outcome() {
     let _turn = turn();
-    let up = Up::start(2, 1, 1);
+    let up = Up::start_with(2, 1, 1, &["--memory=128M"]);
     up.settled();
     let page = format!("http://127.0.0.1:{}/", http::port(&up, "ctrler-1"));
     assert!(up.said().contains(&page), "{}", up.said());
@@ -52,10 +52,12 @@ fn operations_are_counted_by_port_kind_and_outcome() {
     let mut cluster = Redis::connect(up.ports.base + 1011);
     let replies = cluster.pipeline(&["set b x", "incr b", "get b", "get a", "ping", &long]);
     assert!(replies[3].starts_with("-MOVED"), "{replies:?}");
-    assert!(cluster.ask("setrange b 8388608 x").starts_with("-ERR"));
+    assert!(cluster.ask("setrange b 134217728 x").starts_with("-ERR"));
     Redis::connect(proxy(&up, 1, 1)).pipeline(&["multi", "set b 2", "get b", "exec", "scan 0"]);
-    let transaction = [&["multi"][..], &["ping"].repeat(65_537)].concat();
-    cluster.pipeline(&transaction);
+    let transaction = [&["multi"][..], &["ping"].repeat(150_000)].concat();
+    let replies = cluster.pipeline(&transaction);
+    let refused = replies.iter().filter(|one| one.starts_with('-')).count();
+    assert!(refused > 0 && replies[65_536] == "QUEUED");
 
     let scrape = Scrape::of(port);
     for (labels, count) in [
@@ -75,7 +77,7 @@ fn operations_are_counted_by_port_kind_and_outcome() {
     assert!(scrape.sum(timed, "port=native kind=read") >= 1.0);
     assert_eq!(
         scrape.sum("holdfast_limit_hits_total", "limit=transaction"),
-        1.0
+        refused as f64
     );
     assert_eq!(
         scrape.sum("holdfast_keys", "group=1 node=1 state=serving"),

@@ -73,7 +73,7 @@ fn writes_keep_their_order_in_a_pipeline_that_keeps_the_server_busy() {
     }
 }
 
-/// Behind replies that fill the sockets come tiny commands, transactions, and one that is too long.
+/// Behind replies that fill the sockets come tiny commands, transactions, and a large one.
 pub fn tiny_commands_and_transactions_wait_behind_replies_that_are_not_read() {
     let up = Up::start(1, 1, 1);
     for port in [proxy(&up, 1, 1), proxy(&up, 1, 1) - 1000] {
@@ -96,7 +96,7 @@ pub fn tiny_commands_and_transactions_wait_behind_replies_that_are_not_read() {
             assert!(replies[4].ends_with(&format!("v {count}]")));
         }
         let last = (0..1502).map(|_| redis.reply()).last();
-        assert!(last.is_some_and(|reply| reply.starts_with("-EXECABORT")));
+        assert!(last.is_some_and(|reply| reply.matches("OK").count() == 1500));
         assert_eq!(redis.ask("ping"), "PONG");
     }
 }

@@ -149,17 +149,17 @@ pub fn long_pipelines_are_answered_to_the_last_reply() {
 #[test]
 fn a_malformed_request_is_refused_and_the_connection_closed() {
     let _turn = crate::machine::turn();
-    let up = Up::start(1, 1, 1);
+    let up = Up::start_with(1, 1, 1, &["--memory", "4G"]);
     let port = proxy(&up, 1, 1);
     for (sent, refusal) in [
         ("*1\r\n:1\r\n", "-ERR Protocol error: expected '$', got ':'"),
         (
-            "*99999999\r\n",
-            "-ERR Protocol error: invalid multibulk length: 99999999 arguments, and the limit is 65536",
+            "*9999999999\r\n",
+            "-ERR Protocol error: invalid multibulk length: 9999999999 arguments, and the limit is 4194304",
         ),
         (
             "*1\r\n$999999999\r\n",
-            "-ERR Protocol error: invalid bulk length: 999999999 bytes, and the limit is 8388608",
+            "-ERR Protocol error: invalid bulk length: 999999999 bytes, and the limit is 335478784",
         ),
         (
             "set k \"v\r\n",

@@ -116,20 +116,20 @@ fn a_script_and_a_function_are_killed_and_change_nothing() {
 #[test]
 fn a_refusal_for_size_names_the_size_and_the_limit() {
     let _turn = turn();
-    let up = Up::start(1, 1, 1);
+    let up = Up::start_with(1, 1, 1, &["--memory", "4G"]);
     for (line, size, limit) in [
         (
-            "*3\r\n$3\r\nset\r\n$1\r\nk\r\n$9000000",
-            "9000000",
-            "8388608",
+            "*3\r\n$3\r\nset\r\n$1\r\nk\r\n$400000000",
+            "400000000",
+            "335478784",
         ),
-        ("*70002", "70002", "65536"),
-        ("setbit b 100000000 1", "100000000", "8388608"),
-        ("setrange s 8388600 0123456789", "8388610", "8388608"),
+        ("*5000000", "5000000", "4194304"),
+        ("setbit b 2000000000 1", "2000000000", "134217728"),
+        ("setrange s 134217720 0123456789", "134217730", "134217728"),
         (
-            "eval \"return redis.call('setrange', 's', 8388600, '0123456789')\" 0",
-            "8388610",
-            "8388608",
+            "eval \"return redis.call('setrange', 's', 134217720, '0123456789')\" 0",
+            "134217730",
+            "134217728",
         ),
     ] {
         let reply = send(proxy(&up, 1, 1), line).reply();

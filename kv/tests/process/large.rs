@@ -1,0 +1,48 @@
+//! What the simulation cannot see of large requests: real sockets, and the memory of a server.
+
+use crate::cluster::Up;
+use crate::machine::turn;
+use crate::memory::peak;
+use crate::redis::{Redis, proxy};
+use std::io::Write;
+
+fn ask(redis: &mut Redis, words: &[String]) -> String {
+    let word = |word: &String| format!("${}\r\n{word}\r\n", word.len());
+    let request = format!("*{}\r\n", words.len()) + &String::from_iter(words.iter().map(word));
+    let sent = redis.0.get_mut().write_all(request.as_bytes());
+    sent.expect("the server reads");
+    redis.reply()
+}
+
+fn mset(keys: usize) -> Vec<String> {
+    let pairs = (0..keys).flat_map(|n| [format!("key:{n}"), n.to_string()]);
+    ["mset".to_owned()].into_iter().chain(pairs).collect()
+}
+
+#[test]
+fn little_memory_takes_what_it_can_and_refuses_the_rest_on_an_open_connection() {
+    let _turn = turn();
+    let up = Up::start_with(2, 1, 1, &["--memory=256M"]);
+    let mut redis = Redis::connect(proxy(&up, 1, 1));
+    let set = |mib: usize| ["set".into(), "long".into(), "x".repeat(mib << 20)];
+    for beyond in [&mset(80_000)[..], &mset(200_000), &set(40)] {
+        let reply = ask(&mut redis, beyond);
+        assert!(reply.contains("the limit is"), "{reply}");
+        assert_eq!(redis.ask("dbsize"), "0");
+    }
+    assert_eq!(redis.ask("multi"), "OK");
+    let queued = [(); 5].map(|()| ask(&mut redis, &set(9)));
+    assert!(
+        queued[0] == "QUEUED" && queued[4].starts_with("-ERR a "),
+        "{queued:?}"
+    );
+    assert!(redis.ask("exec").starts_with("-EXECABORT"));
+    assert_eq!(ask(&mut redis, &mset(70_000)), "OK");
+    assert_eq!(ask(&mut redis, &set(20)), "OK");
+    assert_eq!(redis.ask("dbsize"), "70001");
+    assert!(redis.ask("get long") == set(20)[2]);
+    if cfg!(target_os = "linux") {
+        let peaks = Vec::from_iter(up.pids().into_values().map(peak));
+        assert!(peaks.iter().all(|peak| *peak < 256), "{peaks:?} MiB");
+    }
+}
