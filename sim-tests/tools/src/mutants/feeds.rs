@@ -260,7 +260,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "shared values are sent to a group of level 3",
         seen: "the move is refused for good",
-        edits: &[edit("kv-machine::is_beyond", "level < 4", "level < 3")],
+        edits: &[edit(
+            "kv-machine::is_beyond",
+            "level < 4 && !rows",
+            "level < 3 && !rows",
+        )],
         tests: &["kv-machine/shards::feeds::a_shard_with_shared"],
     },
     Mutant {

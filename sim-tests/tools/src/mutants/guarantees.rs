@@ -29,7 +29,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a lifetime counts from the lock of its shard",
         seen: "a key expires early by the wait for another lock",
         edits: &[edit(
-            "kv-client::into_parts_after",
+            "kv-client::take_parts_after",
             "saturating_add(age(*shard))",
             "saturating_add(age(*shard) * 0)",
         )],
