@@ -167,6 +167,11 @@ pub trait KeyspaceMut: Keyspace {
         false
     }
 
+    /// Whether a removal may [leave its pages](crate::collection::free_cut) to later steps.
+    fn may_cut(&self) -> bool {
+        false
+    }
+
     /// Most bytes of a collection that one command may copy.
     fn capacity(&self) -> usize {
         crate::MAX_VALUE

@@ -24,6 +24,8 @@ pub struct Memory {
     pub unix_ms: u64,
     /// All that commands have [spent](Keyspace::spend).
     pub work: u64,
+    /// It stands for a coordinator that does heavy work.
+    pub is_heavy: bool,
     keys: BTreeMap<Bytes, Entry>,
     changes: u64,
 }
@@ -158,6 +160,14 @@ impl KeyspaceMut for Memory {
             };
         }
         Ok(())
+    }
+
+    fn is_copy(&self) -> bool {
+        self.is_heavy
+    }
+
+    fn may_cut(&self) -> bool {
+        self.is_heavy
     }
 
     fn delete(&mut self, key: &Bytes) -> Result<bool, Infallible> {

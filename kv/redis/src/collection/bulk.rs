@@ -6,10 +6,10 @@
 
 use super::Collection;
 use super::db::Run;
+use super::pages::Pages;
 use super::table::Pair;
 use bytes::Bytes;
 use kv_thresholds::Threshold;
-use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Changes of one element in so many rewrite nearly all pages of a table anyway.
@@ -17,11 +17,27 @@ const SPREAD: u64 = 8;
 /// What an element is taken to weigh, bytes.
 const ITEM_BYTES: u64 = 1 << 10;
 
+impl Pages<'_> {
+    /// Whether a trim cuts subtrees off.
+    pub(super) fn cuts(&self) -> bool {
+        self.bytes() >= Threshold::BulkItems.get() as u64 * ITEM_BYTES && self.db.may_cut()
+    }
+}
+
 impl<'a> Collection<'a> {
+    /// Whether so many elements are changed together.
+    pub(crate) fn takes_in_bulk(&self, count: u64) -> bool {
+        count >= Threshold::BulkItems.get() as u64 && self.pages.db.is_copy()
+    }
+
+    /// Whether a [trim](super::tree::Tree::trim) costs the same whatever it removes.
+    pub(crate) fn cuts(&self) -> bool {
+        self.pages.cuts()
+    }
+
     /// Whether a table is built anew when so many of its names change.
     pub(crate) fn is_rebuilt_for(&self, count: u64) -> bool {
-        count >= (Threshold::BulkItems.get() as u64).max(self.len() / SPREAD)
-            && self.pages.db.is_copy()
+        count >= self.len() / SPREAD && self.takes_in_bulk(count)
     }
 
     /// The pairs of its table after each of the `given` names has passed `update`, which gets the
@@ -64,22 +80,6 @@ impl<'a> Collection<'a> {
         }
         let added = self.len() - before;
         Ok((self, added))
-    }
-
-    /// Whether a list or a stream is built anew when only so many of its items stay.
-    pub(crate) fn is_rebuilt_of(&self, kept: u64) -> bool {
-        let is_large = self.pages.bytes() >= Threshold::BulkItems.get() as u64 * ITEM_BYTES;
-        is_large && 2 * (kept + self.index.len()) < self.len() && self.pages.db.is_copy()
-    }
-
-    /// Builds a list or a stream anew of the items in a range.
-    pub(crate) fn rebuild_of(&mut self, kept: Range<u64>) -> Run<()> {
-        let index = self.index.items(0..self.index.len(), false);
-        let (items, index) = (self.main.items(kept, false)?, index?);
-        let new = Collection::new(self.pages.db, &self.pages.key, self.kind);
-        *self = std::mem::replace(self, new).emptied();
-        self.main.splice(0..0, items)?;
-        self.index.splice(0..0, index)
     }
 
     /// About how many of its items have these bytes, if a coordinator removes them. At least two.

@@ -18,6 +18,7 @@ pub(crate) trait Db {
     fn spend(&self, work: u64) -> Run<()>;
     fn roam(&self) -> Run<()>;
     fn is_copy(&self) -> bool;
+    fn may_cut(&self) -> bool;
     fn patch(&self, key: &Bytes, patch: Patch) -> Run<()>;
     fn delete(&self, key: &Bytes) -> Run<bool>;
     fn notify(&self, class: Classes, event: &'static str, key: &Bytes);
@@ -119,6 +120,10 @@ impl<K: Keyspace> Db for Erased<'_, K> {
 
     fn is_copy(&self) -> bool {
         (self.mutable).is_some_and(|mutable| mutable(&mut self.keys.borrow_mut()).is_copy())
+    }
+
+    fn may_cut(&self) -> bool {
+        (self.mutable).is_some_and(|mutable| mutable(&mut self.keys.borrow_mut()).may_cut())
     }
 
     fn patch(&self, key: &Bytes, patch: Patch) -> Run<()> {

@@ -13,6 +13,7 @@
 mod bulk;
 mod codec;
 mod content;
+mod cuts;
 pub(crate) mod db;
 mod node;
 mod pages;
@@ -25,6 +26,7 @@ pub(crate) mod tree;
 
 pub(crate) use content::Readers;
 pub use content::{Content, History};
+pub use cuts::{CUT_PAGE, free_cut};
 pub use pages::ROW_WORK;
 
 use crate::channels::Classes;
@@ -173,7 +175,7 @@ impl<'a> Collection<'a> {
         let patch = Patch {
             kind: self.kind,
             fresh: self.fresh,
-            grows: Some(head.len() as u64 + paged) > self.before,
+            grows: Some(head.len() as u64 + paged) > self.before && !pages.contains_key(&CUT_PAGE),
             head: head.into(),
             pages,
         };
@@ -214,7 +216,7 @@ pub(crate) fn copy(
     (level, capacity): (u32, usize),
 ) -> Run<()> {
     let source = Collection::open(db, from, stat.kind)?;
-    let (kind, head) = (stat.kind, db.read(from, stat.len)?);
+    let (kind, mut head) = (stat.kind, db.read(from, stat.len)?);
     if paged(&head) > capacity as u64 {
         let (size, mib) = (
             crate::size_seen(paged(&head) as usize, level),
@@ -232,6 +234,16 @@ pub(crate) fn copy(
             None => Ok(()),
             Some(_) => Err(codec::malformed()),
         })?;
+    }
+    // What was cut off stays behind.
+    if level >= 4 {
+        let (mut own, mut rest) = (Vec::new(), Reader(&head));
+        rest.count()?;
+        put_number(
+            &mut own,
+            pages.values().flatten().map(|page| page.len() as u64).sum(),
+        );
+        head = [&own, rest.0].concat().into();
     }
     db.patch(
         to,

@@ -21,6 +21,8 @@ struct State {
     bytes: u64,
     /// The lowest number that no page has had.
     next: u64,
+    /// The pages of its key are its own.
+    is_resumed: bool,
     stored: BTreeMap<u64, Bytes>,
     changed: BTreeMap<u64, Option<Bytes>>,
 }
@@ -34,7 +36,7 @@ impl<'a> Pages<'a> {
     /// Continues with the numbers in a head.
     pub(super) fn resume(&self, bytes: u64, next: u64) {
         let state = &mut *self.state.borrow_mut();
-        (state.bytes, state.next) = (bytes, next);
+        (state.bytes, state.next, state.is_resumed) = (bytes, next, true);
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -51,18 +53,30 @@ impl<'a> Pages<'a> {
     }
 
     pub(super) fn read(&self, number: u64) -> Run<Bytes> {
+        self.find(number)?.ok_or_else(malformed)
+    }
+
+    /// Reads a page that need not exist.
+    pub(super) fn find(&self, number: u64) -> Run<Option<Bytes>> {
         let state = &mut *self.state.borrow_mut();
         let page = match (state.changed.get(&number), state.stored.get(&number)) {
-            (Some(changed), _) => changed.clone().ok_or_else(malformed)?,
-            (None, Some(stored)) => stored.clone(),
-            (None, None) => {
-                let page = self.db.page(&self.key, number)?.ok_or_else(malformed)?;
+            (Some(Some(page)), _) | (None, Some(page)) => page.clone(),
+            (None, None) if state.is_resumed => {
+                let Some(page) = self.db.page(&self.key, number)? else {
+                    return Ok(None);
+                };
                 self.db.spend(ROW_WORK + 4 * page.len() as u64)?;
                 state.stored.insert(number, page.clone());
                 page
             }
+            _ => return Ok(None),
         };
-        self.db.spend(64 + page.len() as u64).map(|()| page)
+        self.db.spend(64 + page.len() as u64).map(|()| Some(page))
+    }
+
+    /// Reads a page, and deletes it.
+    pub(super) fn take(&self, number: u64) -> Run<Bytes> {
+        self.read(number).inspect(|page| self.free(number, page))
     }
 
     /// Deletes a page that was read.

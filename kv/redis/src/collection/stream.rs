@@ -11,9 +11,10 @@
 
 use super::Collection;
 use super::codec::{Reader, malformed, put_bytes, put_number};
-use super::db::{Db, Run};
+use super::db::{Db, Run, for_each};
 use crate::Kind;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
 /// The id of an entry: milliseconds in the upper half, a sequence number in the lower.
@@ -64,6 +65,8 @@ pub(crate) struct Pending {
 
 /// The work of making a reply of a word. It limits their memory too.
 const WORD_WORK: usize = 512;
+/// Pending entries are removed together if they are at least one of so many in their range.
+const DENSE: u64 = 8;
 
 pub(crate) struct Stream<'a> {
     pub(crate) stored: Collection<'a>,
@@ -90,6 +93,13 @@ fn pending_path(group: &Bytes, consumer: Option<&Bytes>, id: Option<Id>) -> Vec<
         Some(consumer) => path(b'o', &[group, consumer], id),
         None => path(b'p', &[group], id),
     }
+}
+
+/// The id that follows a path in its item, and what follows that.
+fn behind(path: &[u8], item: &Bytes) -> Run<(Id, Bytes)> {
+    let mut reader = Reader(item);
+    reader.take(path.len() as u64)?;
+    Ok((reader.id()?, item.slice_ref(reader.0)))
 }
 
 fn entry(of: &Collection<'_>, item: Bytes) -> Run<Entry> {
@@ -216,6 +226,35 @@ impl<'a> Stream<'a> {
         self.stored.index.splice(self.span(path, path)?, item)
     }
 
+    /// Removes all items with a path, however many they are.
+    fn trim(&mut self, path: &[u8]) -> Run<()> {
+        self.stored.index.trim(self.span(path, path)?)
+    }
+
+    /// Removes the items of a path that have one of these rising ids. Adds them to `removed`.
+    fn remove_ids(&mut self, path: &[u8], ids: &[Id], removed: &mut Vec<(Id, Bytes)>) -> Run<()> {
+        let (Some(first), Some(last)) = (ids.first(), ids.last()) else {
+            return Ok(());
+        };
+        let [first, last] = [first, last].map(|id| [path, &id.to_be_bytes()].concat());
+        let span = self.span(&first, &last)?;
+        if ids.len() > 1 && span.end - span.start > DENSE * ids.len() as u64 {
+            let halves = ids.chunks(ids.len().div_ceil(2));
+            return for_each(halves, |ids| self.remove_ids(path, ids, removed));
+        }
+        let mut kept = Vec::new();
+        for item in self.stored.index.items(span.clone(), false)? {
+            match behind(path, &item)? {
+                found if ids.binary_search(&found.0).is_ok() => removed.push(found),
+                _ => kept.push(item),
+            }
+        }
+        match kept.len() as u64 == span.end - span.start {
+            true => Ok(()),
+            false => self.stored.index.splice(span, kept),
+        }
+    }
+
     /// The names behind a path in their order, each with what follows it.
     fn named(&self, path: &[u8]) -> Run<Vec<(Bytes, Bytes)>> {
         let mut all = Vec::new();
@@ -252,7 +291,7 @@ impl<'a> Stream<'a> {
     pub(crate) fn remove_group(&mut self, name: &Bytes) -> Run<()> {
         b"cgop"
             .iter()
-            .try_for_each(|tag| self.replace(&path(*tag, &[name], None), None))
+            .try_for_each(|tag| self.trim(&path(*tag, &[name], None)))
     }
 
     /// The consumers of a group, each with the time at which it was last seen.
@@ -281,12 +320,32 @@ impl<'a> Stream<'a> {
 
     /// Returns the number of its pending entries, which go with it.
     pub(crate) fn remove_consumer(&mut self, group: &Bytes, consumer: &Bytes) -> Run<usize> {
-        let owned = self.pending_list(group, Some(consumer), ALL, u64::MAX)?;
-        for pending in &owned {
-            self.acknowledge(group, pending.id)?;
-        }
+        let count = match self.stored.takes_in_bulk(self.stored.index.len()) {
+            true => self.remove_owned(group, consumer)?,
+            false => {
+                let owned = self.pending_list(group, Some(consumer), ALL, u64::MAX)?;
+                for pending in &owned {
+                    self.acknowledge(group, pending.id)?;
+                }
+                owned.len()
+            }
+        };
         self.replace(&path(b'c', &[group, consumer], None), None)?;
-        Ok(owned.len())
+        Ok(count)
+    }
+
+    /// Removes the pending entries of a consumer together, and returns their number.
+    fn remove_owned(&mut self, group: &Bytes, consumer: &Bytes) -> Run<usize> {
+        let [all, own] = [None, Some(consumer)].map(|of| pending_path(group, of, None));
+        let count = self.pending_count(group, Some(consumer))?;
+        if count == self.pending_count(group, None)? {
+            self.trim(&all)?;
+        } else {
+            let items = self.stored.index.items(self.span(&own, &own)?, false)?;
+            let ids = items.iter().map(|item| Ok(behind(&own, item)?.0));
+            self.remove_ids(&all, &ids.collect::<Run<Vec<_>>>()?, &mut Vec::new())?;
+        }
+        self.trim(&own).map(|()| count as usize)
     }
 
     pub(crate) fn pending(&self, group: &Bytes, id: Id) -> Run<Option<Pending>> {
@@ -359,6 +418,26 @@ impl<'a> Stream<'a> {
             self.replace(&pending_path(group, consumer, Some(id)), None)?;
         }
         Ok(true)
+    }
+
+    /// Acknowledges many entries together. Returns how many were pending.
+    pub(crate) fn acknowledge_all(&mut self, group: &Bytes, mut ids: Vec<Id>) -> Run<u64> {
+        let (mut removed, mut owned) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        ids.sort_unstable();
+        ids.dedup();
+        self.remove_ids(&pending_path(group, None, None), &ids, &mut removed)?;
+        let count = removed.len() as u64;
+        for (id, value) in removed {
+            owned
+                .entry(pending(id, value)?.consumer)
+                .or_default()
+                .push(id);
+        }
+        for_each(owned, |(consumer, ids)| {
+            let path = pending_path(group, Some(&consumer), None);
+            self.remove_ids(&path, &ids, &mut Vec::new())
+        })?;
+        Ok(count)
     }
 
     /// Whether `XDEL` has left a gap from this id on. `first` is [`Stream::first`].

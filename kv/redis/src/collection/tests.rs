@@ -3,6 +3,7 @@ use super::*;
 use crate::memory::Memory;
 use crate::testing::{encoded, run};
 use crate::{Keyspace, KeyspaceMut, dump, parse};
+use kv_thresholds::Threshold;
 use world::rng::Rng;
 
 static KEY: Bytes = Bytes::from_static(b"k");
@@ -67,6 +68,87 @@ fn a_tree_does_what_a_vector_does_and_leaks_no_page() {
         });
     }
     assert!(!heights[..3].contains(&0), "{heights:?}");
+}
+
+/// Frees all that was cut off. Returns the number of steps.
+fn free_all(db: &mut Memory) -> usize {
+    let steps = std::iter::repeat_with(|| free_cut(db, &KEY)).take_while(|more| *more == Ok(true));
+    steps.count()
+}
+
+#[test]
+fn a_trim_reads_only_its_ends_and_all_its_pages_are_freed_in_steps() {
+    Threshold::BulkItems.lower(2);
+    Threshold::ReapedPages.lower(7);
+    let (mut rng, mut steps) = (Rng::new(3), 0);
+    for round in 0..12 {
+        let item = |n| {
+            format!(
+                "{n}{}",
+                "x".repeat(rng.pick(&[0, 9, 9, 9, 200, 300, 20_000]))
+            )
+        };
+        let mut model = Vec::from_iter((0..1500).map(item).map(Bytes::from));
+        let db = &mut Memory::default();
+        db.is_heavy = true;
+        with(db, Kind::List, |list| list.main.splice(0..0, &model));
+        for _ in 0..1 + round % 3 {
+            let start = rng.below(model.len() as u64 / 2);
+            let end = start + 1 + rng.below(model.len() as u64 - start - 1);
+            model.drain(start as usize..end as usize);
+            db.work = 0;
+            with(db, Kind::List, |list| list.main.trim(start..end));
+            assert!(db.work < 200_000, "{}", db.work);
+        }
+        run(db, "copy k copy");
+        steps += free_all(db);
+        with(db, Kind::List, |list| {
+            assert_eq!(list.main.items(0..list.len(), false)?, model);
+            Ok(())
+        });
+        // The copy has only the pages that the tree reaches.
+        let copy = Bytes::from("copy");
+        let Ok(its_head) = db.get(&copy);
+        assert_eq!(
+            [db.paged(&copy), paged(&its_head.unwrap())],
+            [db.paged(&KEY); 2]
+        );
+    }
+    assert!(steps > 1000, "{steps}");
+}
+
+#[test]
+fn many_pending_entries_go_together_as_one_by_one() {
+    Threshold::BulkItems.lower(2);
+    let ids = |step| String::from_iter((0..2100).step_by(step).map(|n| format!(" {n}-1")));
+    let entries = String::from_iter((0..2000).map(|n| format!("xadd k {n}-1 f v;")));
+    let turns =
+        ["a", "b", "a", "c"].map(|by| format!("xreadgroup group g {by} count 90 streams k >;"));
+    let mut sound = sample(&format!(
+        "{entries}xgroup create k g 0;xgroup create k h 0;{}xreadgroup group h a streams k >",
+        turns.concat().repeat(5)
+    ));
+    let lines = format!(
+        "xack k g 5-1 5-1{};xack k g{};xack k g 1-1 x;xgroup delconsumer k g b;xgroup delconsumer k h a;\
+         xack k g{};xgroup destroy k g",
+        ids(50),
+        ids(3),
+        ids(1).split_at(5000).0.rsplit_once(' ').unwrap().0,
+    );
+    let (mut bulk, mut work) = (sound.clone(), [0; 2]);
+    bulk.is_heavy = true;
+    for line in lines.split(';') {
+        let [one, other] = [(&mut sound, 0), (&mut bulk, 1)].map(|(db, place)| {
+            db.work = 0;
+            let reply = run(db, line);
+            work[place] += db.work;
+            free_all(db);
+            let shown = ["xinfo stream k full count 0", "xpending k g - + 2000 a"];
+            (reply, shown.map(|line| run(db, line)))
+        });
+        assert!(one == other, "{line:.40}: {:?} {:?}", one.0, other.0);
+    }
+    assert!(4 * work[1] < work[0], "{work:?}");
 }
 
 #[test]

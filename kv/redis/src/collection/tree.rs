@@ -14,7 +14,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::rc::Rc;
 
-const MAX_HEIGHT: u64 = 24;
+pub(super) const MAX_HEIGHT: u64 = 24;
 /// Items whose removal finds its pages one after the other.
 const FEW: u64 = 4;
 /// The work of handing an item to a command, which makes a reply of it.
@@ -211,6 +211,12 @@ impl<'a> Tree<'a> {
         self.splice(range, None::<Bytes>)
     }
 
+    /// Like [`Tree::remove`], for any number of items. A coordinator reads only the pages at both
+    /// ends of the range, and [cuts off](super::cuts) what is between.
+    pub(crate) fn trim(&mut self, range: Range<u64>) -> Run<()> {
+        self.splice_root(range, (&[], 0), self.pages.cuts())
+    }
+
     /// Replaces the items in a range by any number of others.
     pub(crate) fn splice(
         &mut self,
@@ -222,7 +228,7 @@ impl<'a> Tree<'a> {
             self.put_item(&mut leaf, item.as_ref())?;
             added += 1;
         }
-        self.splice_root(range, &leaf, added)
+        self.splice_root(range, (&leaf, added), false)
     }
 
     fn put_item(&self, leaf: &mut Vec<u8>, item: &[u8]) -> Run<()> {
@@ -236,18 +242,23 @@ impl<'a> Tree<'a> {
         self.pages.db.spend(ITEM_WORK)
     }
 
-    fn splice_root(&mut self, range: Range<u64>, leaf: &[u8], added: u64) -> Run<()> {
+    fn splice_root(
+        &mut self,
+        range: Range<u64>,
+        (leaf, added): Counted<'_>,
+        cuts: bool,
+    ) -> Run<()> {
         if range.start > range.end || range.end > self.len {
             return Err(malformed());
         } else if range.is_empty() && added == 0 {
             return Ok(());
         }
-        if range.end - range.start > FEW {
+        if range.end - range.start > FEW && !cuts {
             self.prefetch(range.clone())?;
         }
         self.len = self.len - (range.end - range.start) + added;
         self.searched.set(None);
-        let mut root = self.spliced(&self.root()?, self.height, range, (leaf, added))?;
+        let mut root = self.spliced(&self.root()?, self.height, range, (leaf, added), cuts)?;
         let (small, page) = (Threshold::HeadBytes.get(), Threshold::PageBytes.get());
         if self.is_small() && root.len() > small {
             let mut sorted: Vec<Cell> = cells(&root).collect();
@@ -263,18 +274,12 @@ impl<'a> Tree<'a> {
             self.height += 1;
         }
         while self.height > 0 && cells(&root).nth(1).is_none() {
-            let only = cells(&root).next().map(|cell| self.take(cell.page));
+            let only = cells(&root).next().map(|cell| self.pages.take(cell.page));
             root = only.transpose()?.unwrap_or_default().into();
             self.height -= 1;
         }
         self.root = root.into();
         Ok(())
-    }
-
-    fn take(&self, number: u64) -> Run<Bytes> {
-        let page = self.pages.read(number)?;
-        self.pages.free(number, &page);
-        Ok(page)
     }
 
     /// A node with `new` cells in the place of a range of its items. It may have any length.
@@ -284,32 +289,40 @@ impl<'a> Tree<'a> {
         height: u64,
         range: Range<u64>,
         mut new: Counted<'_>,
+        cuts: bool,
     ) -> Run<Vec<u8>> {
         if height == 0 {
             let (before, rest) = node.split_at(offset(node, range.start));
             let (removed, behind) = rest.split_at(offset(rest, range.end - range.start));
-            self.pages_below(removed, 0, &mut |number, page| {
-                self.pages.free(number, &page);
-                Ok(())
-            })?;
+            match cuts {
+                true => self.pages.discard(0, removed)?,
+                false => self.pages_below(removed, 0, &mut |number, page| {
+                    self.pages.free(number, &page);
+                    Ok(())
+                })?,
+            }
             return Ok([before, new.0, behind].concat());
         }
         // The children that are replaced: the bytes of their cells, their pages, their contents.
         let (mut span, mut freed, mut joined) = (0..0, Freed::new(), Vec::new());
         let (mut start, mut items, mut previous, mut next) = (0, new.1, None, None);
+        let mut cut = Vec::new();
         for cell in cells(node) {
             let is_last = span.end + cell.raw.len() == node.len();
             if start + cell.count <= range.start && !is_last {
                 span.start += cell.raw.len();
                 previous = Some(cell);
+            } else if cuts && range.start <= start && start + cell.count <= range.end {
+                cut.extend_from_slice(cell.raw);
             } else if start < range.end || freed.is_empty() {
                 let own = range.start.saturating_sub(start)..range.end.saturating_sub(start);
                 items += cell.count - own.end.min(cell.count).saturating_sub(own.start);
                 let child = self.spliced(
-                    &self.take(cell.page)?,
+                    &self.pages.take(cell.page)?,
                     height - 1,
                     own,
                     std::mem::take(&mut new),
+                    cuts,
                 )?;
                 match joined.is_empty() {
                     true => joined = child,
@@ -323,16 +336,17 @@ impl<'a> Tree<'a> {
             span.end += cell.raw.len();
             start += cell.count;
         }
+        self.pages.discard(height, &cut)?;
         // A short node is joined with a neighbour.
         let is_short = (1..Threshold::PageBytes.get() / 4).contains(&joined.len());
         match (is_short, previous, next) {
             (true, _, Some(next)) => {
-                joined.extend_from_slice(&self.take(next.page)?);
+                joined.extend_from_slice(&self.pages.take(next.page)?);
                 (span.end, items) = (span.end + next.raw.len(), items + next.count);
                 freed.push(next.page);
             }
             (true, Some(previous), None) => {
-                joined = [&self.take(previous.page)?[..], &joined].concat();
+                joined = [&self.pages.take(previous.page)?[..], &joined].concat();
                 (span.start, items) = (span.start - previous.raw.len(), items + previous.count);
                 freed.push(previous.page);
             }

@@ -206,13 +206,13 @@ fn trim(cx: &Cx) -> Run<Reply> {
     let kept = positions(start, end, list.len());
     if !list.exists() {
         return Ok(Reply::ok());
-    } else if (kept.end - kept.start) * MOSTLY < list.len()
-        || list.is_rebuilt_of(kept.end - kept.start)
-    {
-        list.rebuild_of(kept)?;
+    } else if (kept.end - kept.start) * MOSTLY < list.len() && !list.cuts() {
+        let items = list.main.items(kept, false)?;
+        list = list.emptied();
+        list.main.splice(0..0, items)?;
     } else {
-        list.main.remove(kept.end..list.len())?;
-        list.main.remove(0..kept.start)?;
+        list.main.trim(kept.end..list.len())?;
+        list.main.trim(0..kept.start)?;
     }
     list.save_as("ltrim").map(|()| Reply::ok())
 }

@@ -47,7 +47,13 @@ fn acknowledge(cx: &Cx) -> Run<Reply> {
     } else {
         &[]
     };
-    let count = tally(ids, |id| stream.acknowledge(group, parse_id(id)?))?;
+    let count = match stream.stored.takes_in_bulk(ids.len() as u64) {
+        true => {
+            let ids = ids.iter().map(parse_id);
+            stream.acknowledge_all(group, ids.collect::<Run<_>>()?)?
+        }
+        false => tally(ids, |id| stream.acknowledge(group, parse_id(id)?))?,
+    };
     if count > 0 {
         stream.save()?;
     }

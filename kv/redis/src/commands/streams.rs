@@ -177,11 +177,7 @@ impl Trimming {
         if count > 0 {
             stream.stored.notify("xtrim");
         }
-        match stream.stored.is_rebuilt_of(stream.len() - count) {
-            true => stream.stored.rebuild_of(count..stream.len())?,
-            false => stream.stored.main.remove(0..count)?,
-        }
-        Ok(count)
+        stream.stored.main.trim(0..count).map(|()| count)
     }
 }
 
