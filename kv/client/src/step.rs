@@ -70,13 +70,15 @@ pub enum Step {
     /// Locks further keys of its own shard. All that the transaction holds there count as locked
     /// now, so earlier looks are void. Level 4.
     LockMore(TxnId, Claim),
-    /// Keeps changes of locked keys in its own shard, where nobody sees them. They take effect if
-    /// the transaction commits. Level 4.
+    /// Keeps changes of locked keys in shards of one group, where nobody sees them. They take
+    /// effect if the transaction commits, which it must not after a refusal other than
+    /// [`Obstacle::Split`]. Level 4.
     Stage {
         /// The transaction.
         id: TxnId,
-        /// The changes that follow those staged before.
-        slice: Slice,
+        /// For each shard, the changes that follow those staged before.
+        #[serde(deserialize_with = "bounded")]
+        slices: Vec<(ShardId, Slice)>,
         /// See [`Step::CommitAll`].
         adds: bool,
     },
@@ -240,11 +242,11 @@ impl Step {
     /// All changes that it commits or stages.
     pub fn parts(&self) -> impl Iterator<Item = &Part> {
         let staged = match self {
-            Step::Stage { slice, .. } => Some(&slice.part),
-            _ => None,
+            Step::Stage { slices, .. } => &slices[..],
+            _ => &[],
         };
         let committed = self.commits().flat_map(Parts::values);
-        committed.map(|part| &**part).chain(staged)
+        (committed.map(|part| &**part)).chain(staged.iter().map(|(_, slice)| &slice.part))
     }
 
     /// Bytes of its keys and values.
@@ -282,7 +284,7 @@ impl Step {
                 check_parts(parts.map(|part| &**part))?;
                 self.check_writes(SHARED_RUNS)
             }
-            Step::Stage { slice, .. } => check_parts(std::iter::once(&slice.part)),
+            Step::Stage { slices, .. } => check_parts(slices.iter().map(|(_, slice)| &slice.part)),
             Step::Begin(_, claim)
             | Step::Lock(_, claim)
             | Step::Widen(_, claim)

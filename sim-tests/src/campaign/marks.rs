@@ -225,6 +225,10 @@ pub const EXPECTED: &[&str] = &[
 /// races of a few milliseconds, and guards of the state machine that correct leaders never trigger.
 pub const ELSEWHERE: &[(&str, &str)] = &[
     (
+        "expiry: pages that were cut off are freed",
+        "sim-tests/tests/redis/large.rs::a_trim_cuts_pages_off_which_go_while_leaders_die_and_shards_move",
+    ),
+    (
         "string: it gets pages",
         "sim-tests/tests/redis/large.rs::a_long_string_is_changed_in_part_moved_and_restored",
     ),

@@ -163,14 +163,14 @@ async fn a_command_that_makes_progress_outlasts_the_timeout_and_the_age_of_a_loc
     let test = async {
         let (mut redis, began) = (proxy(1).await, now());
         let answers = redis
-            .exchange(&commands(&mset(600, 1)), Duration::from_secs(300))
+            .exchange(&commands(&mset(1000, 1)), Duration::from_secs(300))
             .await;
         assert!(
             matches!(&answers[0], Ok(reply) if *reply == Reply::ok()),
             "{answers:?}"
         );
         assert!(began.elapsed().as_secs() > 40, "{:?}", began.elapsed());
-        assert_eq!(ask(&mut redis, "dbsize").await, Reply::Integer(600));
+        assert_eq!(ask(&mut redis, "dbsize").await, Reply::Integer(1000));
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
@@ -334,6 +334,39 @@ async fn many_elements_are_added_and_removed_as_one_by_one() {
                 "{line:.40}"
             );
         }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_trim_cuts_pages_off_which_go_while_leaders_die_and_shards_move() {
+    Threshold::BulkItems.lower(2);
+    Threshold::LightWork.lower(256 << 10);
+    Threshold::ReapedPages.lower(1);
+    on(2, |cluster| async move {
+        let push = format!("rpush l{}", words(3000, |n| format!("{n:0200}")));
+        assert_eq!(ask(&mut proxy(1).await, &push).await, Reply::Integer(3000));
+        let trim = async { ask(&mut proxy(1).await, "ltrim l 1000 1999").await };
+        assert_eq!(trim.await, Reply::ok());
+        // The backup has pages that are not freed yet.
+        assert!(stored(&cluster).await > 500_000);
+        back_up_and_restore(&cluster, async {}).await;
+        let config = cluster.config().await;
+        let shard = kv_client::slot::shard(b"l", config.shards.len() as u32);
+        let other = 3 - config.shards[shard as usize].expect("an owner");
+        cluster.move_shard(shard, other).await;
+        another_leader(&cluster, other).await;
+        cluster.settled().await;
+        sleep(Duration::from_secs(30)).await;
+        let bytes = stored(&cluster).await;
+        assert!((200_000..220_000).contains(&bytes), "{bytes}");
+        let kept = (1000..2000).map(|n| Reply::bulk(format!("{n:0200}")));
+        let all = say(&cluster, RedisPort::Proxy, "lrange l 0 -1").await;
+        assert!(all == Reply::Array(kept.collect()));
+        assert!(
+            sim_tests::sim::trace::marks()
+                .contains_key("expiry: pages that were cut off are freed")
+        );
     })
     .await;
 }

@@ -76,7 +76,7 @@ async fn hold_all(
 ) -> Result<BTreeMap<GroupId, Held>, BackupError> {
     let step = &Step::Hold {
         id,
-        unix_ms: 0,
+        unix_ms: 1,
         limit_ms: limit.as_millis() as u64,
     };
     // The writes before it may take the limit, and so may the hold itself.

@@ -221,16 +221,21 @@ impl<'a> Coordinator<'a> {
     /// Looks at the shards that were locked in slices, and fetches the values. `None`: another
     /// attempt must follow.
     async fn load(&mut self, id: TxnId) -> Result<Option<Loaded>, ReadError> {
-        let room = Threshold::ShortValues.get() as u64;
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (shard, claim) in &self.claims {
             if !self.looks.contains_key(shard) {
-                let client = self.client.until(self.patience.deadline());
-                let Some(look) = client.look(*shard, Some(id), claim, room).await? else {
-                    return Ok(None);
-                };
-                self.looks.insert(*shard, look);
-                self.patience.progress();
+                groups
+                    .entry(self.client.group_of(*shard))
+                    .or_default()
+                    .push((*shard, claim));
             }
+        }
+        let each = Vec::from_iter(groups.into_values().map(|own| self.look_in_turn(id, own)));
+        for looks in join_all(each).await {
+            let Some(looks) = looks? else {
+                return Ok(None);
+            };
+            self.looks.extend(looks);
         }
         if self.moments.begins_anew(&self.looks) {
             return Ok(None);
@@ -248,28 +253,43 @@ impl<'a> Coordinator<'a> {
         self.alive(loaded).await
     }
 
+    /// Looks at shards one after the other. `None`: it has lost its locks.
+    async fn look_in_turn(
+        &self,
+        id: TxnId,
+        claims: Vec<(ShardId, &Claim)>,
+    ) -> Result<Option<Looks>, ReadError> {
+        let (mut looks, room) = (Looks::new(), Threshold::ShortValues.get() as u64);
+        for (shard, claim) in claims {
+            let client = self.client.until(self.patience.deadline());
+            let Some(look) = client.look(shard, Some(id), claim, room).await? else {
+                return Ok(None);
+            };
+            looks.insert(shard, look);
+            self.patience.progress();
+        }
+        Ok(Some(looks))
+    }
+
     /// Locks further keys, if they are free. A further shard is claimed like `others`. `None`:
     /// nothing is locked, and the next attempt asks for all keys in their order.
     pub(super) fn widen<'b>(
         &'b mut self,
-        keys: Vec<(ShardId, Bytes)>,
+        mut keys: Vec<(ShardId, Bytes)>,
         others: &'b Claim,
     ) -> Boxed<'b, Option<Loaded>> {
         Box::pin(async move {
             let mut more = Claims::new();
-            for (shard, key) in keys {
+            keys.sort_by_key(|(shard, _)| *shard);
+            for own in keys.chunk_by(|a, b| a.0 == b.0) {
+                let shard = own[0].0;
                 let claim = self.claims.entry(shard).or_insert_with(|| others.clone());
-                claim.keys.insert(key.clone(), true);
-                let like = || Claim {
-                    keys: BTreeMap::new(),
-                    ..*claim
-                };
-                more.entry(shard)
-                    .or_insert_with(like)
-                    .keys
-                    .insert(key, true);
+                let keys = BTreeMap::from_iter(own.iter().map(|(_, key)| (key.clone(), true)));
+                claim.keys.append(&mut keys.clone());
+                more.insert(shard, Claim { keys, ..*claim });
                 self.locking.include(shard);
             }
+            drop(keys);
             // Its other locks and its copy are those of the way that it has taken so far.
             let (was_whole, way) = (self.way == Way::Whole, self.choose_way().await);
             if let Some(id) = self.locking.id()

@@ -13,6 +13,7 @@ use crate::txn::scratch::{Scratch, values_above};
 use crate::txn::{Call, Claim, Claims, Found, Look, TxnId, check_keys, slices};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use kv_redis::Kind;
 use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
@@ -100,8 +101,11 @@ impl Client {
             return self.look_once(shard, holder, claim.clone(), room).await;
         }
         let mut all = Look::default();
-        for slice in slices::of_claim(claim) {
-            let Some(mut look) = self.look_once(shard, holder, slice, room).await? else {
+        let slices = Vec::from_iter(slices::of_claim(claim)).into_iter();
+        let each = Vec::from_iter(slices.map(|slice| self.look_once(shard, holder, slice, room)));
+        let mut each = stream::iter(each).buffered(slices::IN_FLIGHT);
+        while let Some(look) = each.next().await {
+            let Some(mut look) = look? else {
                 return Ok(None);
             };
             all.found.append(&mut look.found);
@@ -268,6 +272,7 @@ impl Client {
                     return Ok(None);
                 }
             }
+            scratch.reserve(looks.values().map(|look| look.found.len()).sum());
             for (shard, look) in looks {
                 scratch.add(shard, &claims[&shard], look);
             }

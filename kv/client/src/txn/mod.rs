@@ -223,7 +223,7 @@ pub enum Notice {
     /// To a shard that knows the outcome: applies or deletes a slice, and frees keys. `Done`:
     /// nothing is left. Level 4.
     Proceed,
-    /// To the home: it has made progress, so its age counts from now. Level 4.
+    /// To the home: it is large, so it may last for ten minutes in all. Level 4.
     Prolong,
 }
 
@@ -300,7 +300,7 @@ pub struct Fetch {
 
 /// What operations ask of their shards, in a cluster that has `shards`.
 pub fn claims<'a>(ops: impl IntoIterator<Item = &'a Op>, shards: u32) -> Claims {
-    let mut claims = Claims::new();
+    let mut all = BTreeMap::<ShardId, (Claim, Vec<(Bytes, bool)>)>::new();
     for op in ops {
         let (keys, needs_values) = (op.key_list(), needs_values(op));
         let share = op.stores().then(|| match op.adds() {
@@ -309,15 +309,21 @@ pub fn claims<'a>(ops: impl IntoIterator<Item = &'a Op>, shards: u32) -> Claims 
         });
         let dated = matches!(op, Op::Redis(kv_redis::Op::Write(w)) if w.names_time_of_day());
         for key in keys {
-            let claim = claims.entry(slot::shard(key, shards)).or_default();
-            *claim.keys.entry(key.clone()).or_default() |= needs_values;
+            let (claim, own) = all.entry(slot::shard(key, shards)).or_default();
+            own.push((key.clone(), needs_values));
             claim.dated |= dated;
             if let Some(share) = share {
                 *claim.stores.get_or_insert(0) += share;
             }
         }
     }
-    claims
+    let with_keys = |(shard, (claim, mut own)): (ShardId, (Claim, Vec<_>))| {
+        // Of the same key the last stays, which needs its value if any does.
+        own.sort();
+        let keys = own.into_iter().collect();
+        (shard, Claim { keys, ..claim })
+    };
+    all.into_iter().map(with_keys).collect()
 }
 
 /// Whether an operation may read a value, or keep a part of it.

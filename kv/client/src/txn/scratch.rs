@@ -26,7 +26,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use indexmap::IndexMap;
 use kv_redis::channels::Classes;
-use kv_redis::{Deadline, Kind, Now, Patch, size_seen};
+use kv_redis::{Deadline, Kind, Now, Patch, collection, size_seen};
 use kv_thresholds::Threshold;
 use lack::Fetched;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +41,8 @@ pub const TOO_MUCH: &str = "the command needs more elements at once than the lim
 const MAX_REPLACED: usize = 16 << 20;
 /// The work that a heavy write gets for each of its arguments, and for each of their bytes.
 const INPUT_WORK: (u64, u64) = (32 << 10, 256);
+/// What a key or an element counts besides its bytes.
+const ELEMENT_BYTES: u64 = 128;
 
 #[derive(Clone, Default)]
 struct Key {
@@ -103,6 +105,18 @@ impl Key {
         }
     }
 
+    /// What it counts for [`Scratch::growth`].
+    fn size(&self) -> i64 {
+        let Found {
+            kind, len, value, ..
+        } = &self.found;
+        let head = value.as_ref().filter(|_| *kind != Kind::String);
+        let (paged, elements) = head.map_or((0, 0), |head| {
+            (collection::paged(head), collection::len(head))
+        });
+        (len + paged + ELEMENT_BYTES * (elements + u64::from(self.found.exists()))) as i64
+    }
+
     /// Bytes of the stored pages that a patch is the first to change.
     fn replaced_by(&self, next: &Patch) -> usize {
         let is_stored = |number: &&u64| {
@@ -148,6 +162,8 @@ pub struct Scratch<'a> {
     level: u32,
     /// Bytes of values that were read or made.
     pub spent: usize,
+    /// See [`Scratch::growth`].
+    grown: i64,
     /// An operation that [adds](Op::adds) data was executed.
     pub adds: bool,
     /// Its time of day was shown to a script, so no later one may have an earlier time.
@@ -164,6 +180,7 @@ pub struct Scratch<'a> {
 pub struct Spending {
     work: u64,
     spent: usize,
+    grown: i64,
     replaced: usize,
 }
 
@@ -176,6 +193,11 @@ impl Scratch<'_> {
             is_whole: level < 4,
             ..Scratch::default()
         }
+    }
+
+    /// Makes room for so many further keys.
+    pub fn reserve(&mut self, keys: usize) {
+        self.keys.reserve(keys);
     }
 
     /// Adds the keys of a shard.
@@ -210,6 +232,22 @@ impl Scratch<'_> {
         self.keys.values().map(|key| 512 + 8 * fetched(key)).sum()
     }
 
+    /// About the bytes by which its values have grown, with some on top of each key and element. A
+    /// script that is endless but builds nothing has none.
+    pub fn growth(&self) -> usize {
+        self.grown.max(0) as usize
+    }
+
+    /// Changes the value of a key, and counts its growth.
+    fn resizing(&mut self, key: &Bytes, change: impl FnOnce(&mut Key)) -> Result<(), String> {
+        let key = self.key(key)?;
+        let before = key.size();
+        change(key);
+        let grown = key.size() - before;
+        self.grown = self.grown.saturating_add(grown);
+        Ok(())
+    }
+
     /// Lets a heavy write do the work that its arguments ask for.
     pub fn allow_for(&mut self, op: &kv_redis::Op) {
         if self.is_heavy && self.work > 0 && matches!(op, kv_redis::Op::Write(_)) {
@@ -228,6 +266,7 @@ impl Scratch<'_> {
         Spending {
             work: self.work,
             spent: self.spent,
+            grown: self.grown,
             replaced: self.replaced,
         }
     }
@@ -235,6 +274,7 @@ impl Scratch<'_> {
     /// Gives back what was used since then, for a run that is repeated.
     pub fn refund(&mut self, to: Spending) {
         (self.work, self.spent, self.replaced) = (to.work, to.spent, to.replaced);
+        self.grown = to.grown;
     }
 
     /// Executes operations. Returns their outcomes, and their changes: none if one has failed.
@@ -340,17 +380,17 @@ impl Scratch<'_> {
         deadline: Option<Deadline>,
     ) -> Result<(), String> {
         let expires = deadline.map(|at| Remaining::of(at, self.now));
-        let key = self.key(key)?;
-        (key.changed, key.patch, key.blocks) = (true, None, None);
-        key.found = Found {
-            version: key.next_version | if value.is_some() { 0 } else { ABSENT },
-            len: value.as_ref().map_or(0, |value| value.len() as u64),
-            expires,
-            value,
-            audience: key.found.audience,
-            kind: Kind::String,
-        };
-        Ok(())
+        self.resizing(key, |key| {
+            (key.changed, key.patch, key.blocks) = (true, None, None);
+            key.found = Found {
+                version: key.next_version | if value.is_some() { 0 } else { ABSENT },
+                len: value.as_ref().map_or(0, |value| value.len() as u64),
+                expires,
+                value,
+                audience: key.found.audience,
+                kind: Kind::String,
+            };
+        })
     }
 }
 

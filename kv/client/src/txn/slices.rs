@@ -3,13 +3,19 @@
 //! A shard's slices have its keys in their order, so it frees each key when it is past that.
 
 use super::{Change, Claim, Overwrite, Part};
-use crate::op::MAX_VALUE;
+use crate::op::{MAX_BATCH, MAX_VALUE};
 use bytes::Bytes;
+use ctrler_client::config::ShardId;
 use kv_redis::Patch;
 use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 use std::mem::take;
+
+/// Slices of a transaction that a group reads or applies at a time. Its other keys wait for them.
+pub const IN_FLIGHT: usize = 3;
+/// The weight of so many slices may be in one entry: that of a commit, or of a step that stages.
+pub const AT_ONCE: usize = 4;
 
 /// Changes of a shard that one log entry stages, and a later one applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,6 +193,27 @@ pub fn of_part(mut part: Part, stored: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
         cutter.end(false);
     }
     cutter.done
+}
+
+/// Divides the slices for a group into the steps that stage them.
+pub fn steps(slices: Vec<(ShardId, Slice)>) -> Vec<Vec<(ShardId, Slice)>> {
+    let (mut all, mut sum) = (Vec::<Vec<_>>::new(), 0);
+    for placed in slices {
+        let weight = weight_of(&placed.1.part, |_| 0);
+        sum += weight;
+        match all.last_mut() {
+            Some(step)
+                if sum <= AT_ONCE * Threshold::SliceBytes.get() && step.len() < MAX_BATCH =>
+            {
+                step.push(placed);
+            }
+            _ => {
+                all.push(vec![placed]);
+                sum = weight;
+            }
+        }
+    }
+    all
 }
 
 #[cfg(test)]

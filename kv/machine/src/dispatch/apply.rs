@@ -5,6 +5,7 @@ use crate::features::moves::config;
 use crate::formats::command::Command;
 use crate::formats::reply::Reply;
 use crate::formats::sets::Sets;
+use kv_client::txn::slices::AT_ONCE;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
@@ -71,7 +72,8 @@ impl KvMachine {
             }
             Command::Notice { shard, id, notice } => {
                 let (shards, keys, feeds) = (&self.shards, &mut self.keys, &mut self.feeds);
-                let (place, notice) = ((shard, at.time_ms), (id, &notice));
+                let mut left = AT_ONCE;
+                let (place, notice) = ((shard, at.time_ms, &mut left), (id, &notice));
                 let response = self.txns.notice(shards, keys, feeds, rows, place, notice)?;
                 return Ok(response.into());
             }

@@ -77,7 +77,7 @@ impl KvMachine {
         turn: Option<Turn>,
     ) -> Result<Ack, StoreError> {
         match (self.shards.get(shard), turn) {
-            (Some(row), _) if chunk::is_beyond(rows, (shard, row.incarnation), 3)? => {
+            (Some(row), _) if chunk::is_beyond(rows, shard, row, 3)? => {
                 refused("it has rows of level 4")
             }
             (_, Some(turn)) => self.turn(rows, at, turn),

@@ -9,6 +9,7 @@ use crate::formats::sets::Sets;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Outcome, Response};
 use kv_client::step::{Obstacle, Step, Stepped, Written};
+use kv_client::txn::slices::AT_ONCE;
 use kv_client::txn::{Addressed, Look, Parts, TxnId};
 use raft::LogPosition;
 use raft::session::{MAX_REPLY, Seq};
@@ -77,9 +78,9 @@ impl KvMachine {
                 self.txns
                     .lock_more(&self.shards, &self.space, rows, holder, claim)?
             }
-            Step::Stage { id, slice, adds } => {
+            Step::Stage { id, slices, adds } => {
                 self.txns
-                    .stage(&self.shards, &self.space, rows, (home, *id), (slice, *adds))?
+                    .stage_all(&self.shards, &self.space, rows, *id, (slices, *adds))?
             }
             Step::Commit(id, parts) => self.commit(rows, (home, *id, parts), Commit::AtHome)?,
             Step::CommitAll { id, parts, adds } => {
@@ -120,14 +121,14 @@ impl KvMachine {
         at: LogPosition,
         notices: &[Addressed],
     ) -> Result<Reply, StoreError> {
-        let mut confirmed = Vec::with_capacity(notices.len());
+        let (mut confirmed, mut left) = (Vec::with_capacity(notices.len()), AT_ONCE);
         for (shard, id, notice) in notices {
             let now_ms = self
                 .shards
                 .get(*shard)
                 .map_or(0, |here| here.time(at.time_ms));
             let (shards, keys, feeds) = (&self.shards, &mut self.keys, &mut self.feeds);
-            let (place, notice) = ((*shard, now_ms), (*id, notice));
+            let (place, notice) = ((*shard, now_ms, &mut left), (*id, notice));
             let response = self.txns.notice(shards, keys, feeds, rows, place, notice)?;
             confirmed.push(response == Response::Stepped(Stepped::Done));
         }

@@ -50,12 +50,24 @@ pub fn last_version(
     key: &[u8],
     expired: Option<&Head>,
 ) -> Result<u64, StoreError> {
-    let of = |bucket| {
-        number(
-            rows,
-            &keys::deletions(target.shard, target.incarnation, bucket),
-        )
-    };
-    let deleted = of(bucket(key))?.max(of(ALL_KEYS)?);
+    Ok(last_deleted(rows, target, ALL_KEYS)?.max(last_unflushed(rows, target, key, expired)?))
+}
+
+/// The same, if the shard was never flushed.
+pub(crate) fn last_unflushed(
+    rows: &Rows,
+    target: &Target,
+    key: &[u8],
+    expired: Option<&Head>,
+) -> Result<u64, StoreError> {
+    let deleted = last_deleted(rows, target, bucket(key))?;
     Ok(deleted.max(expired.map_or(0, |head| head.change)))
+}
+
+/// The highest version that a deleted key of a bucket had.
+pub(crate) fn last_deleted(rows: &Rows, target: &Target, bucket: u16) -> Result<u64, StoreError> {
+    number(
+        rows,
+        &keys::deletions(target.shard, target.incarnation, bucket),
+    )
 }

@@ -16,7 +16,8 @@ pub enum Step {
     Hold {
         /// The id of the backup.
         id: u128,
-        /// The time of day, milliseconds since 1970.
+        /// The time of day, milliseconds since 1970. In a request it is 0 if the sender cannot read
+        /// [slices](crate::txn::Unfinished::Staged), and else 1.
         unix_ms: u64,
         /// After this much log time, a change ends the hold. At most [`MAX_HOLD_MS`].
         limit_ms: u64,

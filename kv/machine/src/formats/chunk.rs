@@ -12,6 +12,7 @@
 //! time of day at which it expires. A group of level 2 is sent none of these.
 
 use super::keys::{self, COPY_LEN, DATA, DEADLINES, DELETIONS, FROZEN_AT, PIECES, SESSIONS};
+use super::pages::Pages;
 use super::row::{Row, number};
 use super::state::{Counters, Cursor, ShardRow};
 use super::value::{self, Head, PIECE_BYTES, Stored};
@@ -113,12 +114,16 @@ pub(crate) fn sent_rows(
 /// Whether a copy has keys or transactions that a group of this level cannot read.
 pub(crate) fn is_beyond(
     rows: &Rows,
-    (shard, incarnation): (ShardId, ConfigNum),
+    shard: ShardId,
+    here: &ShardRow,
     level: u32,
 ) -> Result<bool, StoreError> {
     Ok(level < 4
-        && (ledger::Ledger(shard, incarnation).has_paged(rows)?
-            || txn::has_staging(rows, &keys::copy(shard, incarnation))?))
+        && (ledger::Ledger(shard, here.incarnation).has_paged(rows)?
+            || !Pages(shard, here.generation())
+                .cut_keys(rows, 1)?
+                .is_empty()
+            || txn::has_staging(rows, &keys::copy(shard, here.incarnation))?))
 }
 
 /// Reads a chunk of a frozen copy for a group of this level: one row, and more up to `max_bytes`.
@@ -218,6 +223,7 @@ pub(crate) fn check_row(
             if level >= 3 && row.key.len() == 17 && row.value.len() <= PIECE_BYTES => {}
         Some(&keys::GRAVES)
             if level >= 3 && row.key.len() == 9 && u64::from_row(&row.value).is_ok() => {}
+        Some(&keys::GRAVES) if level >= 4 && row.key[1..].starts_with(&[0; 8]) => {}
         Some(&keys::LEDGER) if level >= 3 && ledger::is_sound(&row.key, &row.value, level) => {}
         Some(&keys::TRANSACTIONS) if level >= 3 && txn::is_sound(&row.key, &row.value, level) => {}
         Some(&keys::FEED) if level >= 3 && feed::is_sound(&row.key, &row.value, level) => {}

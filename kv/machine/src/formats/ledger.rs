@@ -102,11 +102,14 @@ impl Ledger {
         if !self.is_open(rows)? {
             return Ok(Vec::new());
         }
-        let lines = rows.range(&self.line(1), &self.line(PAGED), usize::MAX, usize::MAX)?;
-        lines
-            .iter()
-            .map(|(key, row)| Ok((key[keys::COPY_LEN + 1], Count::from_row(row)?)))
-            .collect()
+        // Reading a range would sort all changed rows.
+        let mut all = Vec::new();
+        for database in 1..=database::STAGED {
+            if let Some(row) = rows.get(&self.line(database))? {
+                all.push((database, Count::from_row(&row)?));
+            }
+        }
+        Ok(all)
     }
 
     /// Notes that no database has keys.

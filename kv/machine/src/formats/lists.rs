@@ -39,7 +39,7 @@ impl Lists {
     }
 
     pub(crate) fn put(self, rows: &mut Rows, listed: Listed) -> Result<(), StoreError> {
-        rows.put(
+        rows.put_hot(
             &keys::numbered(self.0, self.1, LISTED, &[]),
             &listed.to_row(),
         )
@@ -69,9 +69,18 @@ impl Lists {
         rows.put(&self.row(key), &[])
     }
 
-    /// Takes in that a key has got its row, or else lost it.
-    pub(crate) fn count(self, rows: &mut Rows, key: &[u8], exists: bool) -> Result<(), StoreError> {
+    /// Takes in that a key has got its row, or else lost it. In a shard that `is_large` the row
+    /// that it reads stays hot, or each such key might read a block of the disk for it.
+    pub(crate) fn count(
+        self,
+        rows: &mut Rows,
+        key: &[u8],
+        (exists, is_large): (bool, bool),
+    ) -> Result<(), StoreError> {
         let listed = self.listed(rows)?;
+        if is_large {
+            self.put(rows, listed)?;
+        }
         match (
             (listed.complete | listed.growing) & bit(database::of(key)),
             exists,

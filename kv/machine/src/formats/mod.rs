@@ -10,6 +10,7 @@ pub mod keys;
 pub(crate) mod ledger;
 pub(crate) mod level_1;
 pub(crate) mod lists;
+pub(crate) mod locked;
 pub(crate) mod pages;
 pub mod query;
 pub mod quota;

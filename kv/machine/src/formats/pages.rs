@@ -3,6 +3,8 @@
 //! They stand under a number that the shard never gives twice, not under their key: a rename
 //! rewrites one row, and a key that is made again does not see old pages. A collection that is
 //! deleted leaves a *grave*. Its pages go in bounded steps, with the keys that have expired.
+//! So do those that were [cut off](kv_redis::collection::free_cut) a collection that lives. Its key
+//! is noted among the graves, under the number 0, which no collection has.
 
 use super::keys::{self, GRAVES, PAGES};
 use super::row::Row;
@@ -14,6 +16,7 @@ use kv_client::step::Stepped;
 use kv_client::txn::Fetch;
 use kv_thresholds::Threshold;
 use raft::store::{Key, Rows, StoreError};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -102,19 +105,41 @@ impl Pages {
         )
     }
 
+    /// The first graves. None is before `front`, which is moved up to them.
     pub(crate) fn graves(
         self,
         rows: &Rows,
+        front: &Cell<u64>,
         count: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let [from, to] = [GRAVES, GRAVES + 1].map(|kind| keys::numbered(self.0, self.1, kind, &[]));
-        rows.range(&from, &to, count, usize::MAX)
+        let from = keys::numbered(self.0, self.1, GRAVES, &[front.get().max(1)]);
+        let to = keys::numbered(self.0, self.1, GRAVES + 1, &[]);
+        let found = rows.range(&from, &to, count, usize::MAX)?;
+        front.set((found.first()).map_or(u64::MAX, |(grave, _)| keys::last_number(grave)));
+        Ok(found)
+    }
+
+    /// The row that says that pages were cut off a key.
+    pub(crate) fn cut_row(self, key: &[u8]) -> Vec<u8> {
+        [&keys::numbered(self.0, self.1, GRAVES, &[0]), key].concat()
+    }
+
+    /// The first keys that have such a row.
+    pub(crate) fn cut_keys(self, rows: &Rows, count: usize) -> Result<Vec<Bytes>, StoreError> {
+        let [from, to] = [0, 1].map(|number| keys::numbered(self.0, self.1, GRAVES, &[number]));
+        let found = rows.range(&from, &to, count, usize::MAX)?.into_iter();
+        Ok(found.map(|(row, _)| row.slice(from.len()..)).collect())
     }
 
     /// Deletes some pages of the oldest graves.
-    pub(crate) fn reap(self, rows: &mut Rows, counters: &mut Counters) -> Result<(), StoreError> {
+    pub(crate) fn reap(
+        self,
+        rows: &mut Rows,
+        front: &Cell<u64>,
+        counters: &mut Counters,
+    ) -> Result<(), StoreError> {
         let mut left = (Threshold::ReapedPages.get(), STEP.1);
-        for (grave, from) in self.graves(rows, GRAVES_AT_ONCE)? {
+        for (grave, from) in self.graves(rows, front, GRAVES_AT_ONCE)? {
             world::mark!("expiry: pages of a deleted collection are deleted");
             let (collection, mut from) = (keys::last_number(&grave), u64::from_row(&from)?);
             loop {

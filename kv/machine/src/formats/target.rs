@@ -49,17 +49,17 @@ impl Target {
         change @ [before, after]: [Option<bool>; 2],
     ) -> Result<(), StoreError> {
         if self.level >= 4 && before.is_some() != after.is_some() {
-            let database = database::of(key);
+            let (database, is_large) = (database::of(key), keys > Threshold::ScanKeys.get() as u64);
             // The first key of a database is all that its list needs.
             if (1..database::COUNT).contains(&database)
-                && keys > Threshold::ScanKeys.get() as u64
+                && is_large
                 && self.ledger().keys_of(rows, database)? == 0
             {
                 let mut listed = self.lists().listed(rows)?;
                 listed.complete |= bit(database);
                 self.lists().put(rows, listed)?;
             }
-            self.lists().count(rows, key, after.is_some())?;
+            self.lists().count(rows, key, (after.is_some(), is_large))?;
         }
         self.ledger().count(rows, key, change)
     }

@@ -22,7 +22,6 @@ use kv_client::txn::{Part, Parts, TxnId};
 use kv_redis::Now;
 use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) const LOCK: u8 = 0;
@@ -61,12 +60,26 @@ impl Lock {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) id: TxnId,
-    /// The copy's time of its beginning, and of its coordinator's last sign of life.
+    /// See [`Record::begun`]; and the copy's time of its coordinator's last sign of life.
     pub(crate) begun_ms: u64,
     pub(crate) renewed_ms: u64,
     /// The changes in the other shards, and their bytes as rows. `None`: it is open.
     #[serde(skip)]
     pub(crate) committed: Option<(Parts, usize)>,
+}
+
+/// Marks the beginning of a record that is prolonged. Level 4.
+const PROLONGED: u64 = 1 << 62;
+
+impl Record {
+    pub(crate) fn prolong(&mut self) {
+        self.begun_ms |= PROLONGED;
+    }
+
+    /// The copy's time of its beginning, and whether it is prolonged.
+    pub(crate) fn begun(&self) -> (u64, bool) {
+        (self.begun_ms & !PROLONGED, self.begun_ms & PROLONGED != 0)
+    }
 }
 
 /// What a shard knows of the outcome of a large transaction. The first that it hears stays.
@@ -210,30 +223,6 @@ pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
     }
 }
 
-/// The locked keys of one shard, in their order.
-#[derive(Clone, Copy)]
-pub(crate) struct Locked<'a>(pub(crate) Option<&'a BTreeMap<Bytes, TxnId>>);
-
-impl<'a> Locked<'a> {
-    pub(crate) fn keys(self) -> impl ExactSizeIterator<Item = &'a Bytes> {
-        self.0.map(BTreeMap::keys).unwrap_or_default()
-    }
-
-    pub(crate) fn count(self) -> usize {
-        self.0.map_or(0, BTreeMap::len)
-    }
-
-    pub(crate) fn has(self, key: &[u8]) -> bool {
-        self.0.is_some_and(|locked| locked.contains_key(key))
-    }
-
-    /// Whether one of these keys is locked.
-    pub(crate) fn has_any<'k>(self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
-        self.0
-            .is_some_and(|locked| keys.any(|key| locked.contains_key(key)))
-    }
-}
-
 /// Work for the leader of a group. Any member may do it, at any later time, and twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Chore {
@@ -254,6 +243,8 @@ pub struct Backlog {
     pub records: usize,
     /// Its locked keys.
     pub locked: usize,
+    /// The slices that its shards keep.
+    pub slices: usize,
     /// Its oldest lock.
     pub oldest: Option<OldLock>,
 }

@@ -6,8 +6,10 @@
 //! nobody. Whoever has waited keeps that rank when it comes again, for any shard, so a transaction
 //! that has to give up its locks does not pass the line twice.
 
+use crate::formats::locked::Holders;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_client::txn::TxnId;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::AtomicBool;
@@ -58,7 +60,8 @@ struct Waiter {
 
 #[derive(Debug, Default)]
 struct State {
-    locked: BTreeSet<Bytes>,
+    /// Only lists have the name of their holder.
+    locked: Holders<Option<(ShardId, TxnId)>>,
     waiters: BTreeMap<Number, Waiter>,
     last: u64,
     queues: BTreeMap<Bytes, BTreeSet<Number>>,
@@ -102,7 +105,7 @@ impl State {
 
     fn meets_a_lock(&self, place: Number) -> bool {
         let keys = &self.waiters[&place].keys;
-        keys.iter().any(|key| self.locked.contains(key))
+        keys.iter().any(|key| self.locked.get(key).is_some())
     }
 
     fn is_first(&self, place: Number) -> bool {
@@ -123,7 +126,7 @@ impl State {
     }
 
     fn wake(&self, key: &Bytes) {
-        if !self.locked.contains(key) {
+        if self.queues.contains_key(key) && self.locked.get(key).is_none() {
             self.front(key)
                 .for_each(|place| self.waiters[&place].wake.notify_one());
         }
@@ -164,7 +167,20 @@ pub struct Place<'a>(&'a Line, Number);
 impl Line {
     /// Takes in that the state machine has locked keys.
     pub(crate) fn lock<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
-        lock(&self.state).locked.extend(keys.cloned());
+        (lock(&self.state).locked.single).extend(keys.map(|key| (key.clone(), None)));
+    }
+
+    /// The same for a large transaction in a shard. The keys are in their order.
+    pub(crate) fn list<'a>(&self, of: (ShardId, TxnId), keys: impl Iterator<Item = &'a Bytes>) {
+        lock(&self.state).locked.list(Some(of), keys);
+    }
+
+    /// Takes in that it has freed so many of the lowest of those.
+    pub(crate) fn unlist(&self, of: (ShardId, TxnId), count: usize) {
+        let mut state = lock(&self.state);
+        for key in state.locked.unlist(Some(of), count) {
+            state.wake(&key);
+        }
     }
 
     /// Number of the keys that are locked.
@@ -179,11 +195,11 @@ impl Line {
         }
     }
 
-    /// Takes in that it has freed them.
+    /// Takes in that it has freed keys of a small transaction.
     pub(crate) fn unlock<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
         let mut state = lock(&self.state);
         for key in keys {
-            state.locked.remove(key);
+            state.locked.single.remove(key);
             state.wake(key);
         }
     }

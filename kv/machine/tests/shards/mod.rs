@@ -9,6 +9,7 @@ mod chunks;
 mod client;
 mod cluster;
 mod collections;
+mod cuts;
 mod feeds;
 mod group;
 mod known_bugs;

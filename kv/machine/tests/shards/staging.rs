@@ -6,26 +6,31 @@ use super::locks::{ask, begin, claim, set, step};
 use bytes::Bytes;
 use kv_client::api::{MAX_STRING, MAX_VALUE, Request, Response};
 use kv_client::execute::LONG_VALUE;
-use kv_client::step::{Step, Stepped};
+use kv_client::step::{Obstacle, Step, Stepped};
 use kv_client::txn::slices::{self, Slice};
 use kv_client::txn::{Change, Claim, Notice, Part, Remaining, TxnId};
 use kv_machine::command::Command;
 use kv_machine::query::{Query, Timed};
+use kv_machine::txn::Chore;
 use kv_redis::Reply;
 use kv_thresholds::Threshold;
 
-fn stage(group: &mut Group, id: TxnId, part: &Part) -> Stepped {
-    let (part, is_cut, adds) = (part.clone(), false, true);
-    let slice = Slice { part, is_cut };
-    step(group, 0, Step::Stage { id, slice, adds })
+pub fn stage(group: &mut Group, id: TxnId, part: &Part) -> Stepped {
+    let (part, is_cut) = (part.clone(), false);
+    stage_slice(group, id, Slice { part, is_cut })
 }
 
-fn tell(group: &mut Group, id: TxnId, notice: Notice) -> bool {
+fn stage_slice(group: &mut Group, id: TxnId, slice: Slice) -> Stepped {
+    let (slices, adds) = (vec![(0, slice)], true);
+    step(group, 0, Step::Stage { id, slices, adds })
+}
+
+pub fn tell(group: &mut Group, id: TxnId, notice: Notice) -> bool {
     let shard = 0;
     ask(group, &Command::Notice { shard, id, notice }) == Response::Stepped(Stepped::Done)
 }
 
-fn commit(group: &mut Group, id: TxnId) {
+pub fn commit(group: &mut Group, id: TxnId) {
     let (parts, adds) = ([(0, Default::default())].into(), true);
     assert_eq!(
         step(group, 0, Step::CommitAll { id, parts, adds }),
@@ -33,7 +38,7 @@ fn commit(group: &mut Group, id: TxnId) {
     );
 }
 
-fn proceed(group: &mut Group, id: TxnId) {
+pub fn proceed(group: &mut Group, id: TxnId) {
     while !tell(group, id, Notice::Proceed) {}
 }
 
@@ -48,14 +53,22 @@ fn get(group: &Group, key: &'static str) -> Option<Option<Bytes>> {
     }
 }
 
-/// A transaction that has staged `a = 1`, `b = half` and `b = 2`.
+/// A transaction that has staged too many slices for its commit: `a = 0` twice, `a = 1`,
+/// `b = half` and `b = 2`.
 fn staged(group: &mut Group) -> TxnId {
     let id = begin(group, "a");
     assert_eq!(
         step(group, 0, Step::LockMore(id, claim("b"))),
         Stepped::Done
     );
-    for (key, value) in [("a", "1"), ("b", "half"), ("b", "2")] {
+    let changes = [
+        ("a", "0"),
+        ("a", "0"),
+        ("a", "1"),
+        ("b", "half"),
+        ("b", "2"),
+    ];
+    for (key, value) in changes {
         assert_eq!(stage(group, id, &set(key, value)), Stepped::Done);
     }
     id
@@ -72,13 +85,41 @@ fn a_key_is_freed_only_after_its_last_slice_and_no_late_notice_undoes_a_commit()
     );
     commit(group, id);
     let [one, two] = ["1", "2"].map(|value| Some(Some(Bytes::from(value))));
-    for expected in [[None, None], [one.clone(), None], [one, two]] {
+    let locked = std::iter::repeat_n([None, None], 3);
+    for expected in locked.chain([[one.clone(), None], [one, two]]) {
         tell(group, id, Notice::Release);
         assert_eq!(stage(group, id, &set("b", "late")), Stepped::Over);
         group.restart(0);
         tell(group, id, Notice::Proceed);
         assert_eq!([get(group, "a"), get(group, "b")], expected);
     }
+}
+
+#[test]
+fn a_commit_applies_a_few_slices_itself() {
+    let mut cluster = Cluster::new(&[4], usize::MAX);
+    let group = cluster.owner();
+    let id = begin(group, "k");
+    for number in 0..4 {
+        stage(group, id, &set("k", number.to_string()));
+    }
+    commit(group, id);
+    assert_eq!(get(group, "k"), Some(Some("3".into())));
+}
+
+#[test]
+fn no_slice_of_a_step_is_kept_if_one_is_for_a_shard_that_is_elsewhere() {
+    let mut cluster = Cluster::new(&[4], usize::MAX);
+    let group = cluster.owner();
+    let (id, part, is_cut) = (begin(group, "k"), Part::clone(&set("k", "v")), false);
+    let (slices, adds) = (
+        vec![(0, Slice { part, is_cut }), (1, Slice::default())],
+        true,
+    );
+    let answer = step(group, 0, Step::Stage { id, slices, adds });
+    assert_eq!(answer, Stepped::Stopped(Obstacle::Split));
+    commit(group, id);
+    assert_eq!(get(group, "k"), Some(None));
 }
 
 #[test]
@@ -122,6 +163,21 @@ fn a_key_that_is_locked_late_gets_a_higher_version_on_every_member() {
 }
 
 #[test]
+fn a_transaction_lasts_for_ten_minutes_however_often_it_is_prolonged() {
+    let mut cluster = Cluster::new(&[4], usize::MAX);
+    let group = cluster.owner();
+    let (id, shard) = (begin(group, "k"), 0);
+    for seconds in (20..=600).step_by(20) {
+        let notice = Notice::Prolong;
+        group.commit(&Command::Notice { shard, id, notice }, 20_000);
+        tell(group, id, Notice::Renew);
+        group.restart(0);
+        let chores: Vec<Chore> = group.ask(&Query::Chores(group.time_ms));
+        assert_eq!(chores == [Chore::Abort(id)], seconds == 600, "{seconds}");
+    }
+}
+
+#[test]
 fn a_value_whose_time_is_over_at_once_is_not_left_in_part() {
     Threshold::SliceBytes.lower(64);
     let mut cluster = Cluster::new(&[4], usize::MAX);
@@ -141,15 +197,7 @@ fn a_value_whose_time_is_over_at_once_is_not_left_in_part() {
     let deadlines = slices.iter().map(|slice| slice.part.changes[0].1.expires());
     assert_eq!(Vec::from_iter(deadlines), [None, None, None, expires]);
     for slice in slices {
-        step(
-            group,
-            0,
-            Step::Stage {
-                id,
-                slice,
-                adds: true,
-            },
-        );
+        stage_slice(group, id, slice);
     }
     commit(group, id);
     proceed(group, id);
@@ -162,7 +210,7 @@ fn a_shard_moves_with_half_of_its_slices_applied() {
     let id = staged(cluster.owner());
     commit(cluster.owner(), id);
     cluster.enter(1);
-    for _ in 0..2 {
+    for _ in 0..4 {
         tell(cluster.owner(), id, Notice::Proceed);
         cluster.step(1);
     }

@@ -8,6 +8,7 @@ use kv_machine::inspect::inspect;
 use kv_machine::kept::KeptState;
 use kv_machine::query::{PendingWork, Query};
 use kv_machine::reply::Reply;
+use kv_machine::txn::Backlog;
 use kv_machine::wakeup::Wakeup;
 use kv_machine::wire::backups::{Request, Response, Standing};
 use raft::Replica;
@@ -94,6 +95,7 @@ impl BackupService {
         {
             return Response::Level(self.wakeup.level());
         }
+        let is_older = matches!(step, Step::Hold { unix_ms: 0, .. });
         if let Step::Hold { unix_ms, .. } | Step::Load(Load { unix_ms, .. }) = &mut step {
             let Some(majority) = self.replica.time_of_day() else {
                 return Response::NotNow;
@@ -106,7 +108,10 @@ impl BackupService {
                 if !door.close(id, limit).await || !door.keep_closed(id, limit) {
                     return Response::Stepped(Stepped::Busy);
                 }
-                let response = self.commit(step, Class::Own, deadline).await;
+                let response = match is_older && self.has_slices().await {
+                    true => Response::Stepped(Stepped::Busy),
+                    false => self.commit(step, Class::Own, deadline).await,
+                };
                 match response {
                     Response::Stepped(Stepped::Held(_)) => {
                         door.keep_closed(id, limit);
@@ -139,6 +144,12 @@ impl BackupService {
                 self.commit(step, Class::Growing, left).await
             }
         }
+    }
+
+    /// A backup of release 0.3.0 could not read them, and tries again later.
+    async fn has_slices(&self) -> bool {
+        let backlog: Option<Backlog> = inspect(&self.replica, Query::Backlog(None)).await;
+        backlog.is_none_or(|backlog| backlog.slices > 0)
     }
 
     async fn commit(&self, step: Step, class: Class, deadline: Duration) -> Response {

@@ -10,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use kv_client::Client;
 use kv_client::api::MAX_BATCH;
 use kv_client::step::Stepped;
+use kv_client::txn::slices::IN_FLIGHT;
 use kv_client::txn::{Addressed, Call, Notice, Parts, TxnId};
 use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
@@ -19,7 +20,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use world::clock::{sleep, timeout};
 use world::net::{Hello, Limits};
 
@@ -42,7 +43,7 @@ pub(super) async fn run(service: KvService, controllers: Vec<String>, limits: Li
         service,
         client,
         notices,
-        turn: Mutex::default(),
+        turns: Semaphore::new(IN_FLIGHT),
     };
     let (mut begun, mut running) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
@@ -69,8 +70,8 @@ struct Janitor {
     service: KvService,
     client: Client,
     notices: Arc<Gatherer<Notices>>,
-    /// Large transactions take turns, so that other keys wait for one slice at most.
-    turn: Mutex<()>,
+    /// Large transactions take turns, so that other keys wait for few slices.
+    turns: Semaphore,
 }
 
 /// Sends the notices for one group in one entry, whatever their transactions are.
@@ -132,11 +133,18 @@ impl Janitor {
     /// Returns whether nothing is left of a transaction in a shard.
     async fn proceed(&self, id: TxnId, shard: ShardId) -> bool {
         let client = self.client.with_timeout(SHARED);
+        let step = || async {
+            let _turn = self.turns.acquire().await;
+            client.call(shard, Call::Tell(id, Notice::Proceed)).await
+        };
+        // Mostly one is enough.
+        let mut steps = FuturesUnordered::from_iter([step()]);
         loop {
-            let _turn = self.turn.lock().await;
-            match client.call(shard, Call::Tell(id, Notice::Proceed)).await {
-                Ok(Stepped::Stopped(_)) => {}
-                answer => return answer.is_ok(),
+            match steps.next().await {
+                Some(Ok(Stepped::Stopped(_))) => {
+                    steps.extend((steps.len()..IN_FLIGHT).map(|_| step()))
+                }
+                answer => return answer.is_some_and(|answer| answer.is_ok()),
             }
         }
     }

@@ -22,6 +22,7 @@ use kv_client::txn::{Change, Claims, Notice, Part, Parts, TxnId, claims};
 use kv_machine::command::Command;
 use kv_machine::query::Query;
 use kv_machine::txn::Chore;
+use kv_thresholds::Threshold;
 use raft::session::Seq;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use world::codec::{decode, encode};
@@ -47,15 +48,17 @@ impl Bound {
 
 /// The steps that stage and commit changes. The first slice of each is not for anybody to see.
 fn staged(id: TxnId, parts: Parts) -> VecDeque<(u32, Step)> {
+    // So the commit leaves the slices to later entries.
+    Threshold::SliceBytes.lower(64);
     let mut steps = VecDeque::new();
     for (shard, part) in &parts {
         let (changes, notes) = (
-            vec![(key(*shard), Change::Set("half".into(), None))],
+            vec![(key(*shard), Change::Set("half".repeat(64).into(), None))],
             Vec::new(),
         );
         for (part, is_cut) in [(Part { changes, notes }, true), (Part::clone(part), false)] {
-            let (slice, adds) = (Slice { part, is_cut }, true);
-            steps.push_back((*shard, Step::Stage { id, slice, adds }));
+            let (slices, adds) = (vec![(*shard, Slice { part, is_cut })], true);
+            steps.push_back((*shard, Step::Stage { id, slices, adds }));
         }
     }
     let empty = parts.into_keys().map(|shard| (shard, Default::default()));

@@ -126,8 +126,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a watch misses the change that created a key",
         edits: &[edit(
             "kv-client::keep_write",
-            "self.end_write(used.iter())",
-            "{ let old = |name: &&Bytes| self.undo.as_ref().is_some_and(|undo| undo.keys[*name].as_ref().is_some_and(|key| key.found.exists())); let old: Vec<&Bytes> = used.iter().filter(old).collect(); self.end_write(old.into_iter()) }",
+            "self.end_write_at(*place)",
+            "if self.keys[*place].is_new { Ok(()) } else { self.end_write_at(*place) }",
         )],
         tests: &[],
     },

@@ -40,8 +40,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
             ),
             edit(
                 "kv-machine::judge_claim",
-                ".any(|holder| *holder != id)",
-                ".is_some_and(|holder| *holder != id)",
+                ".any(|holder| holder != id)",
+                ".is_some_and(|holder| holder != id)",
             ),
         ],
         tests: &[],

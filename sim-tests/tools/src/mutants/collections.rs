@@ -222,8 +222,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "both change them",
         edits: &[edit(
             "kv-machine::judge_claim",
-            "*holder != id",
-            "*holder != id && self.target_of(shards, shard, id).is_none()",
+            "holder != id",
+            "holder != id && self.target_of(shards, shard, id).is_none()",
         )],
         tests: &["kv-machine/shards::locks::a_transaction_widens"],
     },

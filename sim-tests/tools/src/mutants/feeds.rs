@@ -213,7 +213,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "writes that share a transaction are one event",
         seen: "a watcher misses steps of a pipeline",
         edits: &[edit(
-            "kv-client::end_write",
+            "kv-client::end_write_at",
             "key.found.audience.watched",
             "false",
         )],

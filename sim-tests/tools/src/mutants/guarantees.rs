@@ -77,7 +77,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the changes of several scripts to one key are one event",
         seen: "a watch misses changes",
         edits: &[edit(
-            "kv-client::end_write",
+            "kv-client::end_write_at",
             "&& key.changed",
             "&& key.changed && false",
         )],

@@ -360,7 +360,7 @@ pub const MUTANTS: &[Mutant] = &[
         what: "a key that a plain SET creates has no new version for those who watch it absent",
         seen: "`EXEC` commits although its watched key has changed",
         edits: &[edit(
-            "kv-machine::overwrite",
+            "kv-machine::set_plainly",
             "target.change.max(counters.more.created)",
             "target.change.min(counters.more.created)",
         )],

@@ -1,4 +1,4 @@
-//! Shortcuts in large writes, and in the lists of small databases.
+//! Shortcuts in large writes and trims, and in the lists of small databases.
 
 use super::{Mutant, edit};
 
@@ -94,7 +94,7 @@ pub const MUTANTS: &[Mutant] = &[
         seen: "a member that restarts locks them anew, and diverges",
         edits: &[edit(
             "kv-machine::proceed",
-            "staging.freed += freed.len() as u32;",
+            "staging.freed += freed as u32;",
             "staging.freed += 0;",
         )],
         tests: &["kv-machine/shards::staging::a_key_is_freed"],
@@ -142,8 +142,8 @@ pub const MUTANTS: &[Mutant] = &[
         seen: "nobody serves the shard",
         edits: &[edit(
             "kv-machine::freeze_older",
-            "row.incarnation), 3)?",
-            "row.incarnation), 4)?",
+            "shard, row, 3)?",
+            "shard, row, 4)?",
         )],
         tests: &["kv-machine/shards::staging::a_group_of_level_3"],
     },
@@ -180,12 +180,12 @@ pub const MUTANTS: &[Mutant] = &[
     Mutant {
         id: "I15",
         star: false,
-        what: "the commit is sent when the first shard has its slices",
+        what: "the commit is sent when one group has its slices",
         seen: "the other shards lose theirs",
         edits: &[edit(
             "kv-client::stage",
-            "result = one;",
-            "result = one;\n break;",
+            "groups.into_values().map(",
+            "groups.into_values().take(1).map(",
         )],
         tests: &[
             "sim-tests/redis::large::more_keys_than",
@@ -227,5 +227,89 @@ pub const MUTANTS: &[Mutant] = &[
             "growing",
         )],
         tests: &["kv-machine/shards::lists::any_other"],
+    },
+    Mutant {
+        id: "I19",
+        star: false,
+        what: "a step stages slices until it meets a shard that has moved",
+        seen: "its coordinator sends them again, or starts over",
+        edits: &[edit(
+            "kv-machine::stage_all",
+            "if !slices.iter()",
+            "if false && !slices.iter()",
+        )],
+        tests: &["kv-machine/shards::staging::no_slice_of_a_step"],
+    },
+    Mutant {
+        id: "I20",
+        star: false,
+        what: "a transaction that is prolonged has no end",
+        seen: "a reader keeps a key locked for ever",
+        edits: &[edit(
+            "kv-machine::chores",
+            "if is_prolonged { LONGEST_MS }",
+            "if is_prolonged { 100 * LONGEST_MS }",
+        )],
+        tests: &["kv-machine/shards::staging::a_transaction_lasts"],
+    },
+    Mutant {
+        id: "I21",
+        star: false,
+        what: "the pages that were cut off a locked key are freed",
+        seen: "its transaction writes a head that counts them",
+        edits: &[edit(
+            "kv-machine::next",
+            "!locked.has(key)",
+            "true || !locked.has(key)",
+        )],
+        tests: &["kv-machine/shards::cuts::whoever_has_read"],
+    },
+    Mutant {
+        id: "I22",
+        star: false,
+        what: "a key that is renamed forgets its cut pages",
+        seen: "they stay until it is deleted",
+        edits: &[edit(
+            "kv-machine::store_pages",
+            "(is_renamed ||",
+            "(is_renamed && false ||",
+        )],
+        tests: &["kv-machine/shards::cuts::they_are_freed"],
+    },
+    Mutant {
+        id: "I23",
+        star: false,
+        what: "a shard with cut pages is sent to a group of level 3",
+        seen: "that group refuses the rows, and nobody serves the shard",
+        edits: &[edit(
+            "kv-machine::is_beyond",
+            "|| !Pages(",
+            "|| false && !Pages(",
+        )],
+        tests: &["kv-machine/shards::cuts::a_group_of_level_3"],
+    },
+    Mutant {
+        id: "I24",
+        star: false,
+        what: "the search for graves does not go back for a new one",
+        seen: "its pages stay, on the members that have not restarted",
+        edits: &[edit(
+            "kv-machine::admit_graves",
+            "low.min(*first)",
+            "low.max(*first)",
+        )],
+        tests: &["kv-machine/shards::cuts::a_grave_is_found"],
+    },
+    Mutant {
+        id: "I25",
+        star: false,
+        what: "a backup of release 0.3.0 is cut beside slices",
+        seen: "it cannot read them, and fails",
+        edits: &[edit(
+            "kv-node::take_step",
+            "is_older && self",
+            "false && is_older && self",
+        )],
+        tests: &["sim-tests/kv_scenarios::backups::a_backup_of_release_0_3"],
     },
 ];

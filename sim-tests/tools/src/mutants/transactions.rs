@@ -353,7 +353,7 @@ edits: &[edit("kv-node::send", "Ok(Stepped::Shared(all)) => (all, None),", "Ok(S
         star: false,
         what: "a key that the scripts of a batch create and delete is never stored",
         seen: "the campaign: `EXEC` commits although its watched key has changed",
-        edits: &[edit("kv-client::end_write", "key.is_new &&", "false &&")],
+        edits: &[edit("kv-client::end_write_at", "key.is_new &&", "false &&")],
         tests: &["kv-client/lib::txn::scratch::tests::a_key_that_one_write"],
     },
     Mutant {

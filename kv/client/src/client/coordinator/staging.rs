@@ -9,17 +9,14 @@ use crate::router::Novelty;
 use crate::step::{Obstacle, Step, Stepped};
 use crate::txn::scratch::Scratch;
 use crate::txn::{Claim, Notice, Part, Parts, TxnId, check_claims, slices};
-use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use futures_util::future::join_all;
-use futures_util::{StreamExt, stream};
+use futures_util::future::{join_all, try_join_all};
 use kv_redis::channels::Note;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
 use world::clock::{Duration, now, sleep, timeout};
 
-/// Shards that take slices at a time. The other keys of a group wait for all that are under way.
-const SIDE_BY_SIDE: usize = 2;
 /// The longest wait in a shard's line. Somebody ahead may wait for keys that are held already.
 const BEHIND_OTHERS: Duration = Duration::from_millis(50);
 /// Signs of life between two that prolong the transaction.
@@ -108,9 +105,9 @@ impl Coordinator<'_> {
     }
 
     /// Sends a step of level 4. `None`: its group is below that, and the next attempt goes without.
-    async fn novel(&self, shard: ShardId, step: Step) -> Result<Option<Stepped>, WriteError> {
+    async fn novel(&self, shard: ShardId, step: Arc<Step>) -> Result<Option<Stepped>, WriteError> {
         let client = self.client.until(self.patience.deadline());
-        match client.step(shard, step.into()).await {
+        match client.step(shard, step).await {
             Err(error) if error.stop() == Some(Stop::TooNew) => {
                 let group = client.group_of(shard);
                 group.inspect(|group| client.inner.router.lacks(*group, Novelty::Level4));
@@ -136,7 +133,10 @@ impl Coordinator<'_> {
         for slice in slices::of_claim(claim) {
             loop {
                 let sent = now();
-                match self.novel(shard, Step::LockMore(id, slice.clone())).await? {
+                match self
+                    .novel(shard, Step::LockMore(id, slice.clone()).into())
+                    .await?
+                {
                     Some(Stepped::Done) => {
                         world::mark!("staged: a slice of keys is locked");
                         self.locking.granted(shard, id);
@@ -182,58 +182,59 @@ impl Coordinator<'_> {
         (capacity.check_bytes(bytes))
             .and(crate::capacity::Capacity::ENTRY.check_bytes(longest))
             .map_err(WriteError::Invalid)?;
-        if bytes > 4 * kv_thresholds::Threshold::SliceBytes.get() {
+        if bytes > slices::AT_ONCE * kv_thresholds::Threshold::SliceBytes.get() {
             self.patience.lengthen().await;
             self.keep_alive();
         }
         let (adds, empty) = (scratch.adds, Arc::<Part>::default());
         let left = parts.keys().map(|shard| (*shard, empty.clone())).collect();
-        let cut = |(shard, part)| {
-            let stored = |key: &Bytes| scratch.stored_len(key);
-            (shard, slices::of_part(Arc::unwrap_or_clone(part), stored))
-        };
-        let all = Vec::from_iter(parts.into_iter().map(cut));
-        drop(scratch);
-        let width = if self.patience.is_long() {
-            SIDE_BY_SIDE
-        } else {
-            all.len()
-        };
-        let this = &*self;
-        let each = |(shard, slices)| this.stage_in(shard, (id, adds), slices);
-        let each = Vec::from_iter(all.into_iter().map(each));
-        let staged = async {
-            let (mut each, mut result) = (stream::iter(each).buffer_unordered(width), Ok(true));
-            while result == Ok(true)
-                && let Some(one) = each.next().await
-            {
-                result = one;
-            }
-            result
-        };
-        if !self.alive(staged).await? {
-            self.way = Way::Whole;
-            return Ok(None);
+        let (stored, mut groups) = (scratch.stored_lens(), BTreeMap::<_, Vec<_>>::new());
+        for (shard, part) in parts {
+            let slices = slices::of_part(Arc::unwrap_or_clone(part), stored);
+            let group = groups.entry(self.client.group_of(shard)).or_default();
+            group.extend(slices.into_iter().map(|slice| (shard, slice)));
         }
-        Ok(Some(left))
+        drop(scratch);
+        let each = Vec::from_iter(
+            groups
+                .into_values()
+                .map(|own| self.stage_in((id, adds), own)),
+        );
+        match self.alive(try_join_all(each)).await {
+            Ok(_) => Ok(Some(left)),
+            Err(Some(error)) => Err(error),
+            Err(None) => {
+                self.way = Way::Whole;
+                Ok(None)
+            }
+        }
     }
 
-    /// False: the shard's group is below level 4.
+    /// Sends the slices of a group in their order. No error: it is below level 4.
     async fn stage_in(
         &self,
-        shard: ShardId,
         (id, adds): (TxnId, bool),
-        slices: Vec<slices::Slice>,
-    ) -> Result<bool, WriteError> {
-        for slice in slices {
-            match self.novel(shard, Step::Stage { id, slice, adds }).await? {
-                Some(Stepped::Done) => self.patience.progress(),
-                Some(other) => return Err(refusal(other)),
-                None => return Ok(false),
+        slices: Vec<(ShardId, slices::Slice)>,
+    ) -> Result<(), Option<WriteError>> {
+        let mut steps = VecDeque::from(slices::steps(slices));
+        while let Some(slices) = steps.pop_front() {
+            let home = slices[0].0;
+            let step = Arc::new(Step::Stage { id, slices, adds });
+            match (self.novel(home, step.clone()).await?, &*step) {
+                (Some(Stepped::Done), _) => self.patience.progress(),
+                // A session follows its own shard wherever that moves.
+                (Some(Stepped::Stopped(Obstacle::Split)), Step::Stage { slices, .. })
+                    if slices.iter().any(|(shard, _)| *shard != home) =>
+                {
+                    let each = slices.chunk_by(|a, b| a.0 == b.0).rev();
+                    each.for_each(|own| steps.push_front(own.to_vec()));
+                    continue;
+                }
+                (other, _) => return Err(other.map(refusal)),
             }
             world::mark!("staged: its coordinator hears that a slice is kept");
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Waits, for a while, until the shards have applied a large transaction that is committed. Its

@@ -5,6 +5,7 @@ use crate::txn::effects::{Effects, Seen};
 use crate::txn::{Change, Part, Parts, check_recorded, slices};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::collection::CUT_PAGE;
 use kv_thresholds::Threshold;
 use std::sync::Arc;
 
@@ -43,19 +44,25 @@ impl Scratch<'_> {
     /// # Errors
     /// The reason names the limit of their bytes.
     pub fn end_write<'a>(&mut self, names: impl Iterator<Item = &'a Bytes>) -> Result<(), String> {
-        for name in names {
-            if let Some(key) = self.keys.get_mut(name)
-                && let is_watched = key.found.audience.watched
-                && (is_watched || key.is_new && key.found.exists())
-                && key.changed
-            {
-                key.is_new = false;
-                key.keep_pages();
-                key.hand_in(name, self.parts.entry(key.shard).or_default());
-                let is_copied = is_watched && key.blocks.is_none();
-                let kept = if is_copied { key.found.len } else { 0 };
-                self.count(kept as usize)?;
-            }
+        let places = Vec::from_iter(names.filter_map(|name| self.keys.get_index_of(name)));
+        places
+            .into_iter()
+            .try_for_each(|place| self.end_write_at(place))
+    }
+
+    /// The same for the key at a place.
+    pub(super) fn end_write_at(&mut self, place: usize) -> Result<(), String> {
+        if let Some((name, key)) = self.keys.get_index_mut(place)
+            && let is_watched = key.found.audience.watched
+            && (is_watched || key.is_new && key.found.exists())
+            && key.changed
+        {
+            key.is_new = false;
+            key.keep_pages();
+            key.hand_in(name, self.parts.entry(key.shard).or_default());
+            let is_copied = is_watched && key.blocks.is_none();
+            let kept = if is_copied { key.found.len } else { 0 };
+            self.count(kept as usize)?;
         }
         Ok(())
     }
@@ -94,16 +101,27 @@ impl Scratch<'_> {
         self.take_parts_after(|_| 0)
     }
 
-    /// The length that the value of a key had at its look.
-    pub fn stored_len(&self, name: &Bytes) -> usize {
-        self.keys.get(name).map_or(0, |key| key.stored as usize)
+    /// Tells the length that the value of a key had at its look. One that weighs less than the key
+    /// itself is not looked up, and counts as 0.
+    pub fn stored_lens(&self) -> impl Fn(&Bytes) -> usize + Copy + '_ {
+        let short = Threshold::SliceBytes.get() / Threshold::SliceKeys.get();
+        let has_long = self.keys.values().any(|key| key.stored as usize > short);
+        move |name| {
+            let key = has_long.then(|| self.keys.get(name)).flatten();
+            key.map_or(0, |key| key.stored as usize)
+        }
     }
 
     /// Whether its changes are for one log entry, which the keys of others wait for.
     pub fn are_few(&self, parts: &Parts) -> bool {
-        let weigh = |part: &Arc<Part>| slices::weight_of(part, |key| self.stored_len(key));
+        let stored = self.stored_lens();
+        let weigh = |part: &Arc<Part>| slices::weight_of(part, stored);
         let weight = self.replaced / 2 + parts.values().map(weigh).sum::<usize>();
-        weight <= 4 * Threshold::SliceBytes.get() && check_recorded(parts.values()).is_ok()
+        // Only a group that takes slices frees what is cut off.
+        let cuts = |(_, change): &(Bytes, Change)| matches!(change, Change::Patch(patch, _) if patch.pages.contains_key(&CUT_PAGE));
+        weight <= slices::AT_ONCE * Threshold::SliceBytes.get()
+            && !parts.values().flat_map(|part| &part.changes).any(cuts)
+            && check_recorded(parts.values()).is_ok()
     }
 
     /// Its changes, if each shard was locked at most `age` milliseconds ago. A shard counts

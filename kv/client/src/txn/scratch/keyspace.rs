@@ -145,18 +145,18 @@ impl KeyspaceMut for Scratch<'_> {
                 "the command removes more than {MAX_REPLACED} bytes of pages{size}: use smaller ranges"
             ));
         }
-        let key = self.key(key)?;
-        (key.changed, key.found.version, key.found.kind) = (true, key.next_version, next.kind);
-        (key.found.len, key.found.value) = (next.head.len() as u64, Some(next.head.clone()));
-        key.blocks = None;
-        match &mut key.patch {
-            Some(patch) if !next.fresh => {
-                (patch.head, patch.grows) = (next.head, patch.grows || next.grows);
-                patch.pages.extend(next.pages);
+        self.resizing(key, |key| {
+            (key.changed, key.found.version, key.found.kind) = (true, key.next_version, next.kind);
+            (key.found.len, key.found.value) = (next.head.len() as u64, Some(next.head.clone()));
+            key.blocks = None;
+            match &mut key.patch {
+                Some(patch) if !next.fresh => {
+                    (patch.head, patch.grows) = (next.head, patch.grows || next.grows);
+                    patch.pages.extend(next.pages);
+                }
+                patch => *patch = Some(Box::new(next)),
             }
-            patch => *patch = Some(Box::new(next)),
-        }
-        Ok(())
+        })
     }
 
     fn renew(&mut self, key: &Bytes) {
@@ -167,6 +167,10 @@ impl KeyspaceMut for Scratch<'_> {
 
     fn is_copy(&self) -> bool {
         self.level > 3
+    }
+
+    fn may_cut(&self) -> bool {
+        self.is_heavy && !self.is_whole
     }
 
     fn capacity(&self) -> usize {

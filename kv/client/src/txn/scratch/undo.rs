@@ -70,15 +70,15 @@ impl Scratch<'_> {
         let mut used = Vec::from_iter(places.filter_map(|(place, _)| {
             let (name, key) = self.keys.get_index_mut(*place)?;
             key.is_used = false;
-            Some(name.clone())
+            Some((name.clone(), *place))
         }));
-        used.sort();
-        let ended = self.end_write(used.iter());
+        used.sort_by(|a, b| a.0.cmp(&b.0));
+        let ended = (used.iter()).try_for_each(|(_, place)| self.end_write_at(*place));
         match ended {
             Ok(()) => self.undo = None,
             Err(_) => self.undo_write(),
         }
-        ended.map(|()| used)
+        ended.map(|()| used.into_iter().map(|(name, _)| name).collect())
     }
 
     /// Undoes the changes of the write. What was lacked and spent stays.

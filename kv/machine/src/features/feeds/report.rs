@@ -25,6 +25,8 @@ pub struct Report<'a> {
     pub(crate) earliest: [Option<u64>; 2],
     /// Pages are to be deleted.
     pub(crate) has_graves: bool,
+    /// The lowest number of a collection that has got a grave.
+    pub(crate) lowest_grave: Option<u64>,
     /// The present change of a key goes on in a later entry, which has its event.
     pub(crate) is_cut: bool,
 }
@@ -69,6 +71,15 @@ impl<'a> Report<'a> {
         for (earliest, own) in self.earliest.iter_mut().zip([Some(at.log_ms), at.unix_ms]) {
             *earliest = own.into_iter().chain(*earliest).min();
         }
+    }
+
+    /// A collection has got a grave.
+    pub(crate) fn dug(&mut self, collection: u64) {
+        self.has_graves = true;
+        self.lowest_grave = Some(
+            self.lowest_grave
+                .map_or(collection, |low| low.min(collection)),
+        );
     }
 
     pub(crate) fn is_heard(&self) -> bool {

@@ -44,6 +44,8 @@ pub(super) struct Budget {
     keys: usize,
     bytes: usize,
     pub(super) work: u64,
+    /// Its work has no limit.
+    pub(super) is_boundless: bool,
     /// The feature level whose words a refusal has.
     level: u32,
 }
@@ -58,7 +60,7 @@ impl Budget {
 
     pub(super) fn work(&mut self, work: u64) -> Result<(), Failure> {
         self.work = self.work.saturating_add(work);
-        (self.work < Threshold::LightWork.get() as u64)
+        (self.work < Threshold::LightWork.get() as u64 || self.is_boundless)
             .then_some(())
             .ok_or_else(Failure::heavy)
     }

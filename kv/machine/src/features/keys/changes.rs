@@ -50,6 +50,12 @@ impl<'a> Changes<'a> {
         self
     }
 
+    /// For a change that bounds its own work.
+    pub(super) fn without_limit_of_work(mut self) -> Changes<'a> {
+        self.budget.is_boundless = true;
+        self
+    }
+
     /// The work of its log entry so far, that of earlier writes included.
     pub(crate) fn work(&mut self) -> &mut u64 {
         &mut self.budget.work

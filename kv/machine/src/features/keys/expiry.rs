@@ -1,18 +1,18 @@
 //! Deletes the rows of expired keys in bounded steps. For reads and writes a key does not exist
 //! from its deadline on, whether its rows are deleted or not.
 
-use super::Keys;
+use super::{Keys, cuts};
 use crate::features::feeds::Feeds;
 use crate::features::feeds::report::Report;
 use crate::features::shards::Shards;
 use crate::formats::command::Ack;
 use crate::formats::keys::{self, DATES, DEADLINES};
+use crate::formats::locked::Locked;
 use crate::formats::pages::Pages;
 use crate::formats::query::Deadline;
 use crate::formats::row::Row;
 use crate::formats::state::Counters;
 use crate::formats::target::Target;
-use crate::formats::txn::Locked;
 use crate::formats::{absence, value};
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
@@ -38,10 +38,11 @@ impl Keys {
         let Some(here) = shards.get(shard).filter(|s| s.accepts()) else {
             return Ok(Ack::Refused("the shard is not served here".to_owned()));
         };
-        let (target, mut counters) = (
-            shards.target(shard, here, at.time_ms, 0),
-            self.counters(shard),
-        );
+        let target = shards.target(shard, here, at.time_ms, here.change(at.index));
+        if target.level >= 4 {
+            self.free_cut_pages(feeds, rows, target, locked)?;
+        }
+        let mut counters = self.counters(shard);
         let due = |index, until_ms| {
             let (from, to) = keys::deadlines(shard, target.generation, index, until_ms);
             let front = self.copies[&shard].front(index);
@@ -61,7 +62,8 @@ impl Keys {
         if expired.is_empty() && shards.unix_ms() > 0 {
             expired = due(DATES, shards.unix_ms())?;
         }
-        target.pages().reap(rows, &mut counters)?;
+        let first_grave = &self.copies[&shard].first_grave;
+        target.pages().reap(rows, first_grave, &mut counters)?;
         let is_unchanged = expired.is_empty() && counters == self.counters(shard);
         self.stock(shard).reaped_ms = at.time_ms;
         if is_unchanged {
@@ -79,6 +81,7 @@ impl Keys {
             dropped += delete(rows, &target, key, &mut counters, &mut report)?;
             self.wakeup.expired.add(1);
         }
+        self.stock(shard).admit_graves(&report);
         feeds.announce(rows, (shard, at.time_ms), report.entries)?;
         rows.put(&keys::counters(shard), &counters.to_row())?;
         self.stock(shard).counters = counters;
@@ -106,8 +109,12 @@ impl Keys {
             if !stock.may_expire.get() || (index == DATES && shards.unix_ms() == 0) {
                 continue;
             }
-            if index == DEADLINES && !Pages(*shard, here.generation()).graves(rows, 1)?.is_empty() {
-                offer(*shard, stock.reaped_ms);
+            let pages = Pages(*shard, here.generation());
+            if index == DEADLINES
+                && (!pages.graves(rows, &stock.first_grave, 1)?.is_empty()
+                    || cuts::next(rows, pages, locked(*shard))?.is_some())
+            {
+                offer(*shard, here.log_time(stock.reaped_ms));
                 continue;
             }
             let (from, to) = keys::deadlines(*shard, here.generation(), index, u64::MAX);
@@ -167,6 +174,7 @@ fn delete(
         (target.ledger()).count_paged(rows, [head.value.is_paged_string(), false])?;
     }
     if let Some(collection) = head.value.paged() {
+        report.dug(collection);
         target.pages().dig(rows, collection, 0)?;
     }
     report.expired(key, head.change);

@@ -2,7 +2,7 @@
 //! which every search from the start would walk. No result depends on it, so members may differ.
 
 use crate::formats::keys::{self, COPY_LEN};
-use crate::formats::txn::Locked;
+use crate::formats::locked::Locked;
 use bytes::Bytes;
 use raft::store::{Rows, StoreError};
 use std::cell::{Cell, RefCell};

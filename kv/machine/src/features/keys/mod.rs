@@ -6,13 +6,14 @@
 
 pub(crate) mod budget;
 pub(crate) mod changes;
+mod cuts;
 mod expiry;
 mod flush;
 mod front;
 pub(crate) mod listing;
 mod lists;
 mod paged;
-mod plain;
+pub(crate) mod plain;
 pub(crate) mod reading;
 mod storing;
 mod touched;
@@ -49,15 +50,22 @@ struct Stock {
     /// False once the index of deadlines was found empty, until a key gets a deadline. The leader
     /// asks for the next one every second, and reading a range sorts all changed rows.
     may_expire: Cell<bool>,
-    /// The log time at which graves were last looked at. Only a leader's choice depends on it.
+    /// The copy's time at which graves were last looked at. Only a leader's choice depends on it.
     reaped_ms: u64,
     /// Of the deadlines in log time, and of the times of day.
     fronts: [Front; 2],
+    /// The same for the graves: no lower collection has one.
+    first_grave: Cell<u64>,
 }
 
 impl Stock {
     fn front(&self, index: u8) -> &Front {
         &self.fronts[usize::from(index == keys::DATES)]
+    }
+
+    fn admit_graves(&mut self, report: &Report<'_>) {
+        let first = self.first_grave.get_mut();
+        *first = report.lowest_grave.map_or(*first, |low| low.min(*first));
     }
 }
 
@@ -94,6 +102,7 @@ impl Keys {
             may_expire: Cell::new(true),
             reaped_ms: 0,
             fronts: Default::default(),
+            first_grave: Cell::default(),
         };
         self.copies.insert(shard, stock);
     }
@@ -115,7 +124,7 @@ impl Keys {
     /// The size of a shard that is here, for those who write its rows themselves. They store it.
     pub(crate) fn counters_mut(&mut self, shard: ShardId) -> &mut Counters {
         let stock = self.stock(shard);
-        stock.fronts = Default::default();
+        (stock.fronts, stock.first_grave) = Default::default();
         &mut stock.counters
     }
 
@@ -141,6 +150,7 @@ impl Keys {
         let (before, mut report) = (here.counters, feeds.report(shard));
         let (changed, expires) = change(rows, &mut here.counters, &mut report)?;
         *here.may_expire.get_mut() |= expires;
+        here.admit_graves(&report);
         let mut is_news = report.has_graves;
         for (front, earliest) in here.fronts.iter_mut().zip(report.earliest) {
             is_news |= earliest.is_some_and(|ms| front.admit(ms));

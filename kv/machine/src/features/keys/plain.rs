@@ -4,12 +4,43 @@
 use super::Keys;
 use crate::formats::row::Row;
 use crate::formats::sets::PlainSet;
+use crate::formats::state::Counters;
 use crate::formats::target::Target;
 use crate::formats::{keys, value};
 use raft::store::{Rows, StoreError};
 
 /// Most bytes by which the row with the size of a shard makes the state grow.
 const SIZE_ROW: u64 = 128;
+
+/// Sets a key that nobody hears of, and returns whether the size of its shard has changed. `None`:
+/// it has a deadline or further rows, and nothing is changed. `row` is only a buffer.
+pub(crate) fn set_plainly(
+    rows: &mut Rows,
+    target: &Target,
+    (counters, row): (&mut Counters, &mut Vec<u8>),
+    PlainSet { key, value }: PlainSet<'_>,
+) -> Result<Option<bool>, StoreError> {
+    let data = target.data(key);
+    let entry = rows.entry(&data)?;
+    let before = match entry.get().map(value::plain) {
+        Some(None) => return Ok(None),
+        found => found.flatten().map(<[u8]>::len),
+    };
+    value::write_plain(row, target.change, value);
+    entry.set_copy(row);
+    if before == Some(value.len()) {
+        return Ok(Some(false));
+    }
+    counters.add((key.len() + value.len()) as u64, false);
+    match before {
+        Some(len) => counters.remove((key.len() + len) as u64, false),
+        None => {
+            counters.more.created = target.change.max(counters.more.created);
+            target.count(rows, (key, counters.keys), [None, Some(false)])?;
+        }
+    }
+    Ok(Some(true))
+}
 
 impl Keys {
     /// Sets a free key of a served shard without a feed. False: the key has a deadline or further
@@ -18,30 +49,15 @@ impl Keys {
         &mut self,
         rows: &mut Rows,
         target: &Target,
-        PlainSet { key, value }: PlainSet<'_>,
+        set: PlainSet<'_>,
     ) -> Result<bool, StoreError> {
-        let data = target.data(key);
-        let entry = rows.entry(&data)?;
-        let before = match entry.get().map(value::plain) {
-            Some(None) => return Ok(false),
-            found => found.flatten().map(<[u8]>::len),
-        };
-        value::write_plain(&mut self.row, target.change, value);
-        entry.set_copy(&self.row);
-        if before == Some(value.len()) {
-            return Ok(true);
+        let stock = self.copies.get_mut(&target.shard);
+        let counters = &mut stock.expect("ownership was judged").counters;
+        let has_resized = set_plainly(rows, target, (counters, &mut self.row), set)?;
+        if has_resized == Some(true) {
+            self.unstored.insert(target.shard);
         }
-        self.unstored.insert(target.shard);
-        let counters = &mut self.stock(target.shard).counters;
-        counters.add((key.len() + value.len()) as u64, false);
-        match before {
-            Some(len) => counters.remove((key.len() + len) as u64, false),
-            None => {
-                counters.more.created = target.change.max(counters.more.created);
-                target.count(rows, (key, counters.keys), [None, Some(false)])?;
-            }
-        }
-        Ok(true)
+        Ok(has_resized.is_some())
     }
 
     /// Stores the sizes that plain `SET`s have changed.

@@ -7,6 +7,7 @@ use crate::formats::state::Counters;
 use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces};
 use crate::formats::{absence, keys};
 use bytes::Bytes;
+use kv_redis::collection::CUT_PAGE;
 use kv_redis::{Deadline, Kind};
 use raft::store::StoreError;
 use std::collections::BTreeSet;
@@ -27,8 +28,8 @@ impl Changes<'_> {
         counters: &mut Counters,
         report: &mut Report<'_>,
     ) -> Result<bool, StoreError> {
-        let mut expires = self.dig_graves()?;
-        report.has_graves |= expires;
+        self.dig_graves(report)?;
+        let mut expires = false;
         for mut touched in std::mem::take(&mut self.touched) {
             if touched.changed {
                 count(counters, client_key(&touched.data), &touched);
@@ -57,20 +58,21 @@ impl Changes<'_> {
             }
         }
         self.notes.iter().for_each(|note| report.note(note));
-        Ok(expires)
+        Ok(expires || report.has_graves)
     }
 
-    /// Gives up the pages that no key has any more. Returns whether there are any.
-    fn dig_graves(&mut self) -> Result<bool, StoreError> {
+    /// Gives up the pages that no key has any more.
+    fn dig_graves(&mut self, report: &mut Report<'_>) -> Result<(), StoreError> {
         let changed = || self.touched.iter().filter(|touched| touched.changed);
         let mut dead = BTreeSet::new();
         dead.extend(changed().filter_map(|touched| touched.before.as_ref()?.value.paged()));
         for now in changed().filter_map(|touched| touched.now.as_ref()) {
             dead.remove(&now.collection);
         }
-        dead.iter()
-            .try_for_each(|collection| self.target.pages().dig(self.rows, *collection, 0))?;
-        Ok(!dead.is_empty())
+        dead.into_iter().try_for_each(|collection| {
+            report.dug(collection);
+            self.target.pages().dig(self.rows, collection, 0)
+        })
     }
 
     /// Stores the pages of a key, and its share in the ledger.
@@ -102,17 +104,21 @@ impl Changes<'_> {
         let Some(now) = touched.now.as_mut().filter(has_pages) else {
             return Ok(());
         };
+        let had = before.and_then(|before| before.value.paged());
+        let is_renamed = now.collection != 0 && had != Some(now.collection);
         if now.collection == 0 && !now.pages.is_empty() {
             now.collection = ledger.next_number(self.rows)?;
         } else if !was_one {
             ledger.open(self.rows)?;
         }
-        self.target.pages().store(
-            self.rows,
-            now.collection,
-            std::mem::take(&mut now.pages),
-            counters,
-        )
+        let (pages, changed) = (self.target.pages(), std::mem::take(&mut now.pages));
+        let may_be_cut = self.target.level >= 4 && (is_renamed || changed.contains_key(&CUT_PAGE));
+        pages.store(self.rows, now.collection, changed, counters)?;
+        if may_be_cut && (self.rows.get(&pages.row(now.collection, CUT_PAGE))?).is_some() {
+            report.has_graves = true;
+            self.rows.put(&pages.cut_row(key), &[])?;
+        }
+        Ok(())
     }
 
     /// Records that a key was created or deleted, for those who watch it while it is absent.

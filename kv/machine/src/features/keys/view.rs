@@ -57,6 +57,8 @@ pub struct View<'a> {
     paged: BTreeMap<Bytes, u64>,
     /// See [`View::deadline`].
     deadline: Option<Deadline>,
+    /// The bucket of all keys, once it is read.
+    flushed: Option<u64>,
 }
 
 impl<'a> View<'a> {
@@ -85,6 +87,7 @@ impl<'a> View<'a> {
             last: None,
             paged: BTreeMap::new(),
             deadline: None,
+            flushed: None,
         }
     }
 
@@ -116,7 +119,12 @@ impl<'a> View<'a> {
     /// The highest version that an absent key may have had.
     pub(crate) fn last_version(&mut self, key: &Bytes) -> Result<u64, Failure> {
         let (rows, target) = (self.rows, self.target);
-        Ok(absence::last_version(rows, &target, key, self.row(key)?)?)
+        let flushed = match self.flushed {
+            Some(flushed) => flushed,
+            None => absence::last_deleted(rows, &target, absence::ALL_KEYS)?,
+        };
+        self.flushed = Some(flushed);
+        Ok(flushed.max(absence::last_unflushed(rows, &target, key, self.row(key)?)?))
     }
 
     /// Whether a key had not expired yet at an earlier time.

@@ -11,8 +11,10 @@ use kv_client::txn::{MAX_KEYS, Parts, TxnId};
 
 /// An open transaction is aborted after this long without a sign of life, milliseconds.
 const SILENCE_MS: u64 = 2000;
-/// It is aborted this long after its beginning, or after it was last prolonged.
+/// It is aborted this long after its beginning.
 const MAX_AGE_MS: u64 = 30_000;
+/// The same for one that is prolonged, however often that is.
+const LONGEST_MS: u64 = 600_000;
 /// The home is asked about a lock of this age.
 const DOUBT_MS: u64 = 1000;
 
@@ -27,10 +29,11 @@ impl Transactions {
             }
             let age = |since_ms| row.time(log_ms).saturating_sub(since_ms);
             for (id, record) in &table.records {
+                let (begun_ms, is_prolonged) = record.begun();
+                let most_ms = if is_prolonged { LONGEST_MS } else { MAX_AGE_MS };
                 if record.committed.is_some() {
                     chores.push(Chore::Finish(*id));
-                } else if age(record.renewed_ms) >= SILENCE_MS || age(record.begun_ms) >= MAX_AGE_MS
-                {
+                } else if age(record.renewed_ms) >= SILENCE_MS || age(begun_ms) >= most_ms {
                     world::mark!("txn: its coordinator is silent");
                     chores.push(Chore::Abort(*id));
                 }
@@ -66,6 +69,8 @@ impl Transactions {
             backlog.oldest = backlog.oldest.max(locks.max());
             backlog.records += table.records.len();
             backlog.locked += table.keys.len();
+            let slices = table.stagings.values().map(|of| of.slices.len());
+            backlog.slices += slices.sum::<usize>();
         }
         backlog
     }
@@ -87,10 +92,10 @@ impl Transactions {
         let (mut all, mut staged) = (Vec::new(), Vec::new());
         for (shard, table) in &self.tables {
             let now_ms = shards[*shard].time(log_ms);
-            for (id, (lock, keys)) in &table.locks {
+            for (id, (lock, _)) in &table.locks {
                 let (of, version) = ((*id, *shard), lock.version);
                 let unix_ms = unix_ms.saturating_sub(now_ms.saturating_sub(lock.now().log_ms));
-                let (mut keys, mut bytes) = (keys.iter().peekable(), 0);
+                let (mut keys, mut bytes) = (table.held(*id).iter().peekable(), 0);
                 while keys.peek().is_some() {
                     let mut fits = |key: &&Bytes| {
                         bytes += key.len() + BATCH_BYTES / MAX_KEYS;

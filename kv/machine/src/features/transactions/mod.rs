@@ -19,9 +19,9 @@ mod values;
 
 use crate::features::keys::write::is_flush;
 use crate::features::shards::Shards;
+use crate::formats::locked::Locked;
 use crate::formats::query::Query;
 use crate::formats::target::Target;
-use crate::formats::txn::Locked;
 use crate::shared::wakeup::Wakeup;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -62,18 +62,25 @@ impl Transactions {
         shard: ShardId,
     ) -> Result<(), StoreError> {
         self.with_table(shards, shard, |table| table.load(rows))?;
-        if self.tables.contains_key(&shard) {
+        if let Some(Table { keys, .. }) = self.tables.get(&shard) {
             world::mark!("txn: locks or records are read from their rows");
+            self.wakeup.line().lock(keys.single.keys());
+            for (id, list) in keys.lists() {
+                self.wakeup.line().list((shard, *id), list.iter());
+            }
         }
-        self.wakeup.line().lock(self.locked(shard).keys());
         self.wakeup.has_chores();
         Ok(())
     }
 
     /// Forgets the transactions of a copy that is given up.
     pub(crate) fn forget(&mut self, shard: ShardId) {
-        self.wakeup.line().unlock(self.locked(shard).keys());
-        self.tables.remove(&shard);
+        if let Some(Table { keys, .. }) = self.tables.remove(&shard) {
+            self.wakeup.line().unlock(keys.single.keys());
+            for id in keys.lists().keys() {
+                self.wakeup.line().unlist((shard, *id), usize::MAX);
+            }
+        }
     }
 
     /// Whether a shard has locks or records.
@@ -89,7 +96,7 @@ impl Transactions {
     /// The time at which a key was locked, if it is.
     pub(crate) fn locked_at(&self, shard: ShardId, key: &[u8]) -> Option<kv_redis::Now> {
         let table = self.tables.get(&shard)?;
-        Some(table.locks.get(table.keys.get(key)?)?.0.now())
+        Some(table.locks.get(&table.keys.get(key)?)?.0.now())
     }
 
     /// The keys that a write to a served shard has to wait for, if one of them is locked.

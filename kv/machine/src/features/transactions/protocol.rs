@@ -1,7 +1,7 @@
 //! The steps and notices of a transaction: it locks keys, is decided in its home, and finishes.
 
 use super::Transactions;
-use super::table::LOCK_BYTES;
+use super::table::weight;
 use super::values::{check_claim, look_to_change, store_part};
 use crate::features::feeds::Feeds;
 use crate::features::keys::Keys;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_FOUND_BYTES, Response};
 use kv_client::step::{Locker, Obstacle, Stepped};
+use kv_client::txn::slices::AT_ONCE;
 use kv_client::txn::{Claim, Claims, Notice, Part, Parts, TxnId, check_recorded};
 use kv_thresholds::Threshold;
 use raft::LogPosition;
@@ -191,17 +192,17 @@ impl Transactions {
         if let Err(reason) = check_claim(shards, shard, claim) {
             return Ok(Stepped::Invalid(reason));
         }
-        if self.is_staging(shard, id) {
+        if self.fate(shard, id).is_some() {
             return Ok(Stepped::Invalid(
                 "its locks here are taken in slices".to_owned(),
             ));
         }
-        let holder = |key| self.tables.get(&shard)?.keys.get(key);
+        let holder = |key: &Bytes| self.tables.get(&shard)?.keys.get(key);
         if claim
             .keys
             .keys()
             .filter_map(holder)
-            .any(|holder| *holder != id)
+            .any(|holder| holder != id)
         {
             return Ok(Stepped::Stopped(Obstacle::Locked(shard)));
         }
@@ -287,8 +288,10 @@ impl Transactions {
         if self.is_crowded(others.values().map(|part| part.bytes()).sum()) {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
+        let mut left = AT_ONCE;
         for (shard, part) in own {
             self.finish_txn(shards, keys, feeds, rows, (shard, id), Some(&part))?;
+            self.hasten(shards, (keys, feeds), rows, (shard, id), &mut left)?;
         }
         world::mark!("txn: it is decided");
         if commit != Commit::AtHome && others.is_empty() {
@@ -320,11 +323,11 @@ impl Transactions {
         };
         if let Some(staging) = self.tables[&shard].stagings.get(&id) {
             if let Some(part) = part.filter(|_| staging.fate == Fate::Open) {
-                let holds = |key: &Bytes| self.tables[&shard].keys.get(key) == Some(&id);
+                let holds = |key: &Bytes| self.tables[&shard].keys.get(key) == Some(id);
                 store_part(keys, feeds, rows, target, (id.into(), part, false), holds)?;
             }
             let fate = part.map_or(Fate::Dropped, |_| Fate::Committed);
-            return self.decide_staging(shards, (keys, feeds), rows, (shard, id), fate);
+            return self.decide_staging(shards, rows, (shard, id), fate);
         }
         let held = self.with_table(shards, shard, |table| table.unlock(rows, id))?;
         // They were locked, and are loaded, in their order.
@@ -336,26 +339,28 @@ impl Transactions {
         Ok(())
     }
 
-    /// Takes in a notice, at a time of the shard's copy. Only a served copy confirms it.
+    /// Takes in a notice, at a time of the shard's copy. Only a served copy confirms it. Its entry
+    /// has so many slices `left`.
     pub(crate) fn notice(
         &mut self,
         shards: &Shards,
         keys: &mut Keys,
         feeds: &mut Feeds,
         rows: &mut Rows,
-        (shard, now_ms): (ShardId, u64),
+        (shard, now_ms, left): (ShardId, u64, &mut usize),
         (id, notice): (TxnId, &Notice),
     ) -> Result<Response, StoreError> {
         if let Some(refusal) = shards.refusal(shard) {
             return Ok(refusal);
         }
+        let was_open = self.fate(shard, id) == Some(Fate::Open);
         match (notice, self.open_record(shard, id).cloned()) {
             (Notice::Renew, Some(mut record)) => {
                 record.renewed_ms = now_ms;
                 self.with_table(shards, shard, |table| table.put(rows, record))?;
             }
             (Notice::Prolong, Some(mut record)) => {
-                record.begun_ms = now_ms;
+                record.prolong();
                 self.with_table(shards, shard, |table| table.put(rows, record))?;
             }
             (Notice::Proceed, _) => {
@@ -384,6 +389,9 @@ impl Transactions {
             },
             _ => {}
         }
+        if was_open && self.fate(shard, id) != Some(Fate::Open) {
+            self.hasten(shards, (keys, feeds), rows, (shard, id), left)?;
+        }
         Ok(Response::Stepped(Stepped::Done))
     }
 
@@ -402,5 +410,5 @@ impl Transactions {
 
 /// What the locks of a claim count against the limit of the group.
 pub(super) fn lock_bytes(claim: &Claim) -> usize {
-    claim.keys.keys().map(|key| key.len() + LOCK_BYTES).sum()
+    weight(claim.keys.keys())
 }

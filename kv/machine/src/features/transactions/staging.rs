@@ -25,20 +25,19 @@ use kv_client::txn::slices::Slice;
 use kv_client::txn::{Claim, TxnId};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
+use std::cell::Cell;
 
 /// Most bytes of the locks of a group's large transactions. Shards that arrive may bring more.
 pub const MAX_STAGED_LOCKS: usize = 512 << 20;
-/// The entry that brings the outcome does all the rest, if that is at most this part of a slice.
-const AT_ONCE: usize = 4;
 
 impl Transactions {
     fn staging(&self, shard: ShardId, id: TxnId) -> Option<&Staging> {
         self.tables.get(&shard)?.stagings.get(&id)
     }
 
-    /// Whether a transaction is a large one in a shard.
-    pub(super) fn is_staging(&self, shard: ShardId, id: TxnId) -> bool {
-        self.staging(shard, id).is_some()
+    /// What a shard knows of the outcome of a transaction, if that is a large one there.
+    pub(super) fn fate(&self, shard: ShardId, id: TxnId) -> Option<Fate> {
+        Some(self.staging(shard, id)?.fate)
     }
 
     /// That of a transaction which may go on, with its lock. `None`: the shard knows its outcome.
@@ -84,7 +83,7 @@ impl Transactions {
                 .and_then(|table| table.keys.get(key))
             {
                 None => free.push(key.clone()),
-                Some(holder) if *holder == id => {}
+                Some(holder) if holder == id => {}
                 Some(_) => return Ok(Stepped::Stopped(Obstacle::Locked(shard))),
             }
         }
@@ -96,16 +95,51 @@ impl Transactions {
         if let Some(reason) = claim.stores.and_then(lacks) {
             return Ok(Stepped::Full(reason));
         }
-        self.with_table(shards, shard, |table| {
-            table.put_staging(rows, staging, &free)
+        self.keep_open(shards, rows, (shard, staging), &free)
+    }
+
+    /// Stores the staging of a transaction that goes on, and locks further keys that are free.
+    fn keep_open(
+        &mut self,
+        shards: &Shards,
+        rows: &mut Rows,
+        (shard, staging): (ShardId, Staging),
+        further: &[Bytes],
+    ) -> Result<Stepped, StoreError> {
+        let of = (shard, staging.lock.id);
+        let earlier = self.with_table(shards, shard, |table| {
+            table.put_staging(rows, staging, further)
         })?;
-        self.wakeup.line().lock(free.iter());
+        let line = self.wakeup.line();
+        line.list(of, earlier.iter());
+        line.list(of, further.iter());
+        line.unlock(earlier.iter());
         Ok(Stepped::Done)
     }
 
-    /// See [`Step::Stage`](kv_client::step::Step::Stage). Here the quota is judged: nothing refuses
-    /// a slice once it is committed.
-    pub(crate) fn stage(
+    /// See [`Step::Stage`](kv_client::step::Step::Stage).
+    pub(crate) fn stage_all(
+        &mut self,
+        shards: &Shards,
+        space: &Space,
+        rows: &mut Rows,
+        id: TxnId,
+        (slices, adds): (&[(ShardId, Slice)], bool),
+    ) -> Result<Stepped, StoreError> {
+        if !slices.iter().all(|(shard, _)| shards.serves(*shard)) {
+            return Ok(Stepped::Stopped(Obstacle::Split));
+        }
+        for (shard, slice) in slices {
+            match self.stage(shards, space, rows, (*shard, id), (slice, adds))? {
+                Stepped::Done => {}
+                refusal => return Ok(refusal),
+            }
+        }
+        Ok(Stepped::Done)
+    }
+
+    /// Here the quota is judged: nothing refuses a slice once it is committed.
+    fn stage(
         &mut self,
         shards: &Shards,
         space: &Space,
@@ -126,20 +160,17 @@ impl Transactions {
             return Ok(Stepped::Full(reason));
         }
         world::mark!("staged: a slice is kept");
-        self.with_table(shards, shard, |table| {
-            staging.bytes += table.stage(id).put(rows, staging.slices.end, slice) as u64;
-            staging.slices.end += 1;
-            table
-                .put_staging(rows, staging, &[])
-                .map(|()| Stepped::Done)
-        })
+        staging.bytes += self.tables[&shard]
+            .stage(id)
+            .put(rows, staging.slices.end, slice) as u64;
+        staging.slices.end += 1;
+        self.keep_open(shards, rows, (shard, staging), &[])
     }
 
     /// Takes in the outcome of a large transaction, unless the shard knows it.
     pub(super) fn decide_staging(
         &mut self,
         shards: &Shards,
-        (keys, feeds): (&mut Keys, &mut Feeds),
         rows: &mut Rows,
         (shard, id): (ShardId, TxnId),
         fate: Fate,
@@ -153,17 +184,43 @@ impl Transactions {
         }) else {
             return Ok(());
         };
-        let held = self.tables[&shard]
-            .locks
-            .get(&id)
-            .map_or(0, |(_, keys)| keys.len());
-        let is_little = staging.slices.len() <= 1
-            && staging.bytes as usize <= Threshold::SliceBytes.get() / AT_ONCE
-            && held <= Threshold::SliceKeys.get() / AT_ONCE;
-        self.with_table(shards, shard, |table| table.put_staging(rows, staging, &[]))?;
-        if !is_little || !self.proceed(shards, (keys, feeds), rows, (shard, id))? {
-            self.wakeup.has_chores();
+        self.with_table(shards, shard, |table| {
+            table.put_staging(rows, staging, &[]).map(drop)
+        })
+    }
+
+    /// Does the rest of a decided one if the entry has so many slices `left`, and else tells the
+    /// leader. So one that is only just large frees its keys as soon as a small one does. A quarter
+    /// of a slice does not count.
+    pub(super) fn hasten(
+        &mut self,
+        shards: &Shards,
+        (keys, feeds): (&mut Keys, &mut Feeds),
+        rows: &mut Rows,
+        (shard, id): (ShardId, TxnId),
+        left: &mut usize,
+    ) -> Result<(), StoreError> {
+        let Some(Staging { slices, bytes, .. }) = self.staging(shard, id) else {
+            return Ok(());
+        };
+        let quarters = (4 * *bytes as usize)
+            .div_ceil(Threshold::SliceBytes.get())
+            .max((4 * self.tables[&shard].held(id).len()).div_ceil(Threshold::SliceKeys.get()));
+        let steps = slices.len().max(quarters.div_ceil(4)).max(1);
+        let cost = if slices.len() <= 1 && quarters <= 1 {
+            0
+        } else {
+            steps
+        };
+        if let Some(rest) = left.checked_sub(cost) {
+            *left = rest;
+            for _ in 0..steps {
+                if self.proceed(shards, (keys, feeds), rows, (shard, id))? {
+                    return Ok(());
+                }
+            }
         }
+        self.wakeup.has_chores();
         Ok(())
     }
 
@@ -189,7 +246,13 @@ impl Transactions {
             } else if let Some(target) = self.target_of(shards, shard, id) {
                 world::mark!("staged: a slice is applied");
                 let Slice { part, is_cut } = Slice::from_row(&encoded)?;
-                let holds = |key: &Bytes| table.keys.get(key) == Some(&id);
+                // Mostly it is the one behind the last.
+                let (held, next) = (table.held(id), Cell::new(0));
+                let holds = |key: &Bytes| {
+                    let guessed = Some(next.get()).filter(|at| held.get(*at) == Some(key));
+                    let found = guessed.or_else(|| held.binary_search(key).ok());
+                    found.map(|at| next.set(at + 1)).is_some()
+                };
                 store_part(keys, feeds, rows, target, (id.into(), &part, is_cut), holds)?;
                 // The last key may have further changes.
                 let last = part.subjects().max().cloned().unwrap_or_default();
@@ -197,16 +260,15 @@ impl Transactions {
             }
         }
         let (freed, is_over) = self.with_table(shards, shard, |table| {
-            let freed =
-                table.unlock_first(rows, id, 2 * Threshold::SliceKeys.get(), below.as_ref())?;
-            staging.freed += freed.len() as u32;
+            let freed = table.unlist(id, 2 * Threshold::SliceKeys.get(), below.as_ref());
+            staging.freed += freed as u32;
             let is_over = match staging.slices.is_empty() && !table.locks.contains_key(&id) {
                 true => table.remove_staging(rows, staging)?,
-                false => table.put_staging(rows, staging, &[]).map(|()| false)?,
+                false => table.put_staging(rows, staging, &[]).map(|_| false)?,
             };
             Ok::<_, StoreError>((freed, is_over))
         })?;
-        self.wakeup.line().unlock(freed.iter());
+        self.wakeup.line().unlist((shard, id), freed);
         Ok(is_over)
     }
 }

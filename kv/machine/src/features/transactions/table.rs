@@ -1,6 +1,7 @@
 //! The locks and records of one shard, in memory and in their rows.
 
 use crate::formats::keys::{self, COPY_LEN, TRANSACTIONS};
+use crate::formats::locked::Holders;
 use crate::formats::row::{Row, scan};
 use crate::formats::txn::{LOCK, Lock, RECORD, Record, STAGING, Stage, Staging};
 use bytes::Bytes;
@@ -12,16 +13,21 @@ use raft::store::{Rows, StoreError};
 use std::collections::{BTreeMap, VecDeque};
 
 /// What a locked key counts besides its bytes.
-pub(super) const LOCK_BYTES: usize = 96;
+const LOCK_BYTES: usize = 96;
 /// Lists of keys that one entry deletes.
 const LISTS_AT_ONCE: u32 = 16;
+
+/// What locked keys count against the limit of the group.
+pub(super) fn weight<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> usize {
+    keys.into_iter().map(|key| key.len() + LOCK_BYTES).sum()
+}
 
 /// The transactions of one copy of a shard.
 #[derive(Debug)]
 pub(super) struct Table {
     copy: [u8; COPY_LEN],
-    pub(super) keys: BTreeMap<Bytes, TxnId>,
-    /// The keys of each transaction, in their order.
+    pub(super) keys: Holders<TxnId>,
+    /// Each transaction that holds keys, with those of a small one. See [`Table::held`].
     pub(super) locks: BTreeMap<TxnId, (Lock, VecDeque<Bytes>)>,
     pub(super) stagings: BTreeMap<TxnId, Staging>,
     pub(super) records: BTreeMap<TxnId, Record>,
@@ -35,7 +41,7 @@ impl Table {
     pub(super) fn new(shard: ShardId, incarnation: ConfigNum) -> Table {
         Table {
             copy: keys::copy(shard, incarnation),
-            keys: BTreeMap::new(),
+            keys: Holders::default(),
             locks: BTreeMap::new(),
             records: BTreeMap::new(),
             stagings: BTreeMap::new(),
@@ -55,7 +61,7 @@ impl Table {
                 self.stage(staging.lock.id).keys(rows, &staging)?,
             );
             self.stagings.insert(lock.id, staging);
-            keys.into_iter().for_each(|key| self.note(key, lock));
+            self.list(lock, &keys);
         }
         for (row, lock) in locks {
             self.note(
@@ -92,19 +98,27 @@ impl Table {
         [&self.record_row(id)[..], &(number as u32).to_be_bytes()].concat()
     }
 
-    /// What the locks of a transaction count towards.
-    fn account(&mut self, id: TxnId) -> &mut usize {
-        match self.stagings.contains_key(&id) {
-            true => &mut self.staged_bytes,
-            false => &mut self.bytes,
+    fn note(&mut self, key: Bytes, lock: Lock) {
+        self.bytes += weight([&key]);
+        self.keys.single.insert(key.clone(), lock.id);
+        let (_, keys) = self.locks.entry(lock.id).or_insert((lock, VecDeque::new()));
+        keys.push_back(key);
+    }
+
+    /// The same for a large transaction. All its keys get this lock.
+    fn list(&mut self, lock: Lock, keys: &[Bytes]) {
+        self.staged_bytes += weight(keys);
+        self.keys.list(lock.id, keys);
+        if self.keys.lists().contains_key(&lock.id) {
+            self.locks.insert(lock.id, (lock, VecDeque::new()));
         }
     }
 
-    fn note(&mut self, key: Bytes, lock: Lock) {
-        *self.account(lock.id) += key.len() + LOCK_BYTES;
-        self.keys.insert(key.clone(), lock.id);
-        let (_, keys) = self.locks.entry(lock.id).or_insert((lock, VecDeque::new()));
-        keys.push_back(key);
+    /// The keys of a transaction, in their order.
+    pub(super) fn held(&self, id: TxnId) -> &VecDeque<Bytes> {
+        static NONE: VecDeque<Bytes> = VecDeque::new();
+        let small = || self.locks.get(&id).map(|(_, keys)| keys);
+        self.keys.lists().get(&id).or_else(small).unwrap_or(&NONE)
     }
 
     /// Locks a key that is free.
@@ -114,41 +128,33 @@ impl Table {
         self.note(key.clone(), lock);
     }
 
-    /// Frees the keys of a transaction, and returns them.
+    /// Frees the keys of a small transaction, and returns them.
     pub(super) fn unlock(&mut self, rows: &mut Rows, id: TxnId) -> Result<Vec<Bytes>, StoreError> {
-        self.unlock_first(rows, id, usize::MAX, None)
+        let keys = Vec::from(self.locks.remove(&id).map(|of| of.1).unwrap_or_default());
+        for key in &keys {
+            rows.delete(&self.row(LOCK, key))?;
+            self.keys.single.remove(key);
+        }
+        self.bytes -= weight(&keys);
+        Ok(keys)
     }
 
-    /// The same for at most `count` of them, which are below a key.
-    pub(super) fn unlock_first(
-        &mut self,
-        rows: &mut Rows,
-        id: TxnId,
-        count: usize,
-        below: Option<&Bytes>,
-    ) -> Result<Vec<Bytes>, StoreError> {
-        let Some((_, held)) = self.locks.get_mut(&id) else {
-            return Ok(Vec::new());
-        };
+    /// Frees at most `count` keys of a large one, which are below a key. Returns their number.
+    pub(super) fn unlist(&mut self, id: TxnId, count: usize, below: Option<&Bytes>) -> usize {
+        let held = self.held(id);
         let end = below.map_or(held.len(), |below| held.partition_point(|key| key < below));
-        let keys = Vec::from_iter(held.drain(..end.min(count)));
-        if held.is_empty() {
+        if end.min(count) == held.len() {
             self.locks.remove(&id);
         }
-        let is_listed = self.stagings.contains_key(&id);
-        for key in &keys {
-            if !is_listed {
-                rows.delete(&self.row(LOCK, key))?;
-            }
-            self.keys.remove(key);
-            *self.account(id) -= key.len() + LOCK_BYTES;
-        }
-        Ok(keys)
+        let keys = self.keys.unlist(id, end.min(count));
+        self.staged_bytes -= weight(&keys);
+        keys.len()
     }
 
     /// Keys that are free only when all of the present locks are gone, or those in one database.
     pub(super) fn last_keys(&self, only: Option<u8>) -> impl Iterator<Item = &Bytes> {
-        let keys = self.locks.iter().flat_map(move |(id, (_, keys))| {
+        let keys = self.locks.keys().flat_map(move |id| {
+            let keys = self.held(*id);
             if !self.stagings.contains_key(id) {
                 return keys.range(..).chain(keys.range(..0));
             }
@@ -166,13 +172,13 @@ impl Table {
     }
 
     /// Stores the staging of a transaction, and locks further keys that are free. The keys that it
-    /// has held before its first staging move into its lists.
+    /// has held before its first staging move into its lists, and are returned.
     pub(super) fn put_staging(
         &mut self,
         rows: &mut Rows,
         mut staging: Staging,
         further: &[Bytes],
-    ) -> Result<(), StoreError> {
+    ) -> Result<Vec<Bytes>, StoreError> {
         let (id, lock) = (staging.lock.id, staging.lock);
         let earlier = match self.stagings.contains_key(&id) {
             true => Vec::new(),
@@ -180,21 +186,11 @@ impl Table {
         };
         for keys in [&earlier, further] {
             self.stage(id).put_keys(rows, &mut staging.lists, keys);
+            self.list(lock, keys);
         }
         rows.put(&self.stage(id).row(), &staging.to_row())?;
         self.stagings.insert(id, staging);
-        let last = self.locks.get(&id).and_then(|(_, keys)| keys.back());
-        let is_in_order = further.is_empty() || further.first() > last.or(earlier.last());
-        for key in earlier.iter().chain(further) {
-            self.note(key.clone(), lock);
-        }
-        if let Some((own, keys)) = self.locks.get_mut(&id) {
-            *own = lock;
-            if !is_in_order {
-                keys.make_contiguous().sort();
-            }
-        }
-        Ok(())
+        Ok(earlier)
     }
 
     /// Deletes some of the rows of one that has neither locks nor slices. Returns whether that is
@@ -210,7 +206,7 @@ impl Table {
             rows.delete(&stage.list_row(staging.lists))?;
         }
         if staging.lists > 0 {
-            return self.put_staging(rows, staging, &[]).map(|()| false);
+            return self.put_staging(rows, staging, &[]).map(|_| false);
         }
         self.stagings.remove(&staging.lock.id);
         rows.delete(&stage.row()).map(|_| true)

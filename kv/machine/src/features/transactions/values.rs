@@ -6,10 +6,13 @@ use crate::features::feeds::report::Hearers;
 use crate::features::keys::Keys;
 use crate::features::keys::budget::Failure;
 use crate::features::keys::changes::Changes;
+use crate::features::keys::plain::set_plainly;
 use crate::features::keys::view::View;
 use crate::features::shards::Shards;
 use crate::formats::query::Answer;
+use crate::formats::sets::PlainSet;
 use crate::formats::target::Target;
+use crate::formats::value::PIECE_BYTES;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{MAX_FOUND_BYTES, MAX_VALUE, Response};
@@ -155,10 +158,18 @@ pub(super) fn store_part(
     holds: impl Fn(&Bytes) -> bool,
 ) -> Result<(), StoreError> {
     keys.changing(feeds, rows, target, |rows, counters, report| {
-        let mut expires = false;
+        let (mut expires, mut row) = (false, Vec::new());
         report.transaction = Some(id);
         let held = (1..).zip(&part.changes).filter(|(_, (key, _))| holds(key));
         for (count, (key, change)) in held {
+            if let Change::Set(value, None) = change
+                && value.len() <= PIECE_BYTES
+                && !report.is_heard()
+                && set_plainly(rows, &target, (counters, &mut row), PlainSet { key, value })?
+                    .is_some()
+            {
+                continue;
+            }
             report.is_cut = is_cut && count == part.changes.len();
             let mut changes = Changes::new(rows, target);
             let deadline = change.expires().map(|left| left.after(target.now));

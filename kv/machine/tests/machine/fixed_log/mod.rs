@@ -66,7 +66,7 @@ fn later_commands() -> Vec<Command> {
         Step::LockMore(id, Default::default()),
         Step::Stage {
             id,
-            slice: Default::default(),
+            slices: Vec::new(),
             adds,
         },
         Step::Commit(id, [(home, overwrite.into())].into()),

@@ -1,0 +1,109 @@
+//! Locked keys in memory. Those of a large transaction stay in one sorted list, since an index
+//! would cost more than changing them does.
+
+use bytes::Bytes;
+use kv_client::txn::TxnId;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Keys, each with its holder.
+#[derive(Debug)]
+pub(crate) struct Holders<T> {
+    /// Those of small transactions.
+    pub(crate) single: BTreeMap<Bytes, T>,
+    lists: BTreeMap<T, VecDeque<Bytes>>,
+}
+
+impl<T> Default for Holders<T> {
+    fn default() -> Self {
+        let (single, lists) = Default::default();
+        Holders { single, lists }
+    }
+}
+
+impl<T: Copy + Ord> Holders<T> {
+    pub(crate) fn len(&self) -> usize {
+        self.single.len() + self.lists.values().map(VecDeque::len).sum::<usize>()
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<T> {
+        let has = |list: &VecDeque<Bytes>| {
+            list.back().is_some_and(|last| **last >= *key)
+                && *list[0] <= *key
+                && list.binary_search_by(|own| own[..].cmp(key)).is_ok()
+        };
+        let listed = || Some(self.lists.iter().find(|(_, list)| has(list))?.0);
+        self.single.get(key).or_else(listed).copied()
+    }
+
+    pub(crate) fn lists(&self) -> &BTreeMap<T, VecDeque<Bytes>> {
+        &self.lists
+    }
+
+    /// Adds keys, which are in their order, to the list of their holder.
+    pub(crate) fn list<'a>(&mut self, holder: T, keys: impl IntoIterator<Item = &'a Bytes>) {
+        let mut keys = keys.into_iter().peekable();
+        let Some(first) = keys.peek() else {
+            return;
+        };
+        let list = self.lists.entry(holder).or_default();
+        let place = list.partition_point(|own| own < *first);
+        if place == list.len() {
+            return list.extend(keys.cloned());
+        }
+        let mut merged = Vec::from_iter(list.drain(place..).chain(keys.cloned()));
+        merged.sort();
+        list.extend(merged);
+    }
+
+    /// Takes the lowest keys of a list.
+    pub(crate) fn unlist(&mut self, holder: T, count: usize) -> Vec<Bytes> {
+        match self.lists.get_mut(&holder) {
+            Some(list) if count < list.len() => list.drain(..count).collect(),
+            _ => self.lists.remove(&holder).unwrap_or_default().into(),
+        }
+    }
+}
+
+/// The locked keys of one shard.
+#[derive(Clone, Copy)]
+pub(crate) struct Locked<'a>(pub(crate) Option<&'a Holders<TxnId>>);
+
+impl Locked<'_> {
+    pub(crate) fn count(self) -> usize {
+        self.0.map_or(0, Holders::len)
+    }
+
+    pub(crate) fn has(self, key: &[u8]) -> bool {
+        self.0.is_some_and(|locked| locked.get(key).is_some())
+    }
+
+    /// Whether one of these keys is locked.
+    pub(crate) fn has_any<'k>(self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
+        self.0.is_some() && keys.any(|key| self.has(key))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_found_and_freed_in_their_order_however_they_were_listed() {
+        let (mut holders, all) = (
+            Holders::default(),
+            ["a", "b", "c", "d", "e"].map(Bytes::from),
+        );
+        holders.single.insert("bb".into(), 1);
+        holders.list(2, [&all[1], &all[4]]);
+        holders.list(3, [&all[2]]);
+        holders.list(2, [&all[0], &all[3]]);
+        let found = ["", "a", "bb", "c", "cc", "d", "f"].map(|key| holders.get(key.as_bytes()));
+        assert_eq!(
+            found,
+            [None, Some(2), Some(1), Some(3), None, Some(2), None]
+        );
+        assert_eq!(holders.unlist(2, 3), ["a", "b", "d"]);
+        assert_eq!((holders.get(b"d"), holders.len()), (None, 3));
+        assert_eq!(holders.unlist(2, 9), ["e"]);
+    }
+}
