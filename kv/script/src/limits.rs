@@ -6,8 +6,8 @@
 
 use mlua::{Error, HookTriggers, Lua, Result, VmState};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use world::clock::{Duration, Instant, now};
 
 const INSTRUCTIONS: u32 = 100_000_000;
@@ -21,6 +21,10 @@ const LIGHT_MOVES: f64 = 128.0;
 const STRIDE_BYTES: usize = 256 << 20;
 /// With so many further bytes of memory it gets its instructions and its time once more.
 const MORE: usize = 16 << 20;
+/// The same for so many bytes that its commands have added.
+const GROWTH: usize = 1 << 20;
+/// It gets them at most so many times.
+const TIMES: usize = 25;
 /// The most bytes that a script gets, unless its input is large.
 pub const MAX_MEMORY: usize = 64 << 20;
 /// Deepest nesting of a reply, of JSON and of MessagePack.
@@ -39,6 +43,7 @@ pub struct Limits {
     /// It ends after a few milliseconds.
     pub is_light: bool,
     lacks_memory: Arc<AtomicBool>,
+    growth: Arc<AtomicUsize>,
 }
 
 impl Default for Limits {
@@ -55,6 +60,7 @@ impl Limits {
             killed,
             is_light: false,
             lacks_memory: Arc::default(),
+            growth: Arc::default(),
         }
     }
 
@@ -79,8 +85,18 @@ impl Limits {
         format!("the script needs more than {mib} MiB, which is the limit")
     }
 
+    /// Takes in by how many bytes its commands have made the data grow. That gives it more time.
+    pub fn has_grown(&self, bytes: usize) {
+        self.growth.store(bytes, Relaxed);
+    }
+
+    /// How many times it gets its instructions and its time, for its memory and this growth.
+    fn times(&self, growth: usize) -> usize {
+        (1 + self.memory.saturating_sub(MAX_MEMORY) / MORE + growth / GROWTH).min(TIMES)
+    }
+
     fn stride(&self) -> u32 {
-        (STRIDE_BYTES / self.memory.max(1)).clamp(4, 500) as u32
+        (STRIDE_BYTES / (self.memory / self.times(0)).max(1)).clamp(4, 500) as u32
     }
 }
 
@@ -122,8 +138,7 @@ pub(crate) fn spend(lua: &Lua, instructions: u32) -> Result<()> {
         let (most, time) = match used.limits.is_light {
             true => LIGHT,
             false => {
-                let times =
-                    (1 + used.limits.memory.saturating_sub(MAX_MEMORY) / MORE).min(25) as u32;
+                let times = used.limits.times(used.limits.growth.load(Relaxed)) as u32;
                 (times * INSTRUCTIONS, times * TIME)
             }
         };

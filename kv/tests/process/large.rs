@@ -46,3 +46,18 @@ fn little_memory_takes_what_it_can_and_refuses_the_rest_on_an_open_connection() 
         assert!(peaks.iter().all(|peak| *peak < 256), "{peaks:?} MiB");
     }
 }
+
+#[test]
+fn a_script_may_store_more_than_its_own_memory() {
+    let _turn = turn();
+    let up = Up::start_with(1, 1, 1, &["--memory=2G"]);
+    let mut redis = Redis::connect(proxy(&up, 1, 1));
+    let mut eval = |code: &str| ask(&mut redis, &["eval", code, "0"].map(String::from));
+    let store = "for i = 1, 70 do redis.call('rpush', 'l', string.rep('x', 2^20)) end";
+    assert_eq!(
+        eval(&format!("{store} return redis.call('llen', 'l')")),
+        "70"
+    );
+    let refusal = eval(&store.replace("'rpush', 'l'", "'hset', 'h', 'f'"));
+    assert!(refusal.contains("more than 64 MiB"), "{refusal}");
+}

@@ -12,10 +12,13 @@ use kv_client::txn::scratch::Scratch;
 use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, AllKeys, Command, Local, Parser, Remote};
-use kv_redis::{Op, Protocol, Reply, database};
+use kv_redis::{Keyspace, Op, Protocol, Reply, database};
 use kv_script::Limits;
 use std::sync::OnceLock;
 use world::rng::Rng;
+
+/// Growth from which a script is heavy, bytes.
+const MUCH: usize = 8 << 20;
 
 pub(super) struct Host<'a, 'source> {
     pub(super) keys: &'a mut Scratch<'source>,
@@ -77,6 +80,21 @@ impl Host<'_, '_> {
             Err(error) => return Ok(error),
         };
         Ok(Reply::Array(vec![Reply::bulk("0"), found]))
+    }
+
+    /// A script that builds much goes on as a heavy computation. Those are few, so what it has
+    /// built counts against the limits of a transaction, and not against its own memory and time.
+    fn judge_size(&mut self) -> Result<(), String> {
+        let growth = self.keys.growth();
+        if self.keys.is_heavy && !self.keys.is_whole {
+            self.limits.has_grown(growth);
+            return self
+                .limits
+                .check(self.keys.spent.saturating_sub(2 * growth));
+        } else if growth > MUCH && !self.keys.is_heavy {
+            return self.keys.spend(u64::MAX);
+        }
+        self.limits.check(self.keys.spent)
     }
 
     /// The operation of a request, or else its reply.
@@ -146,7 +164,7 @@ impl kv_script::Host for Host<'_, '_> {
         };
         // What it stores is outside of the interpreter's memory.
         self.keys.count(op.bytes() + 64)?;
-        self.limits.check(self.keys.spent)?;
+        self.judge_size()?;
         self.keys.allow_for(&op);
         self.keys.adds |= op.grows() && !op.only_moves();
         Ok(op.execute(self.keys)?.at(self.unix_us / 1000))

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use kv_client::api::Sieve;
 use kv_client::txn::scratch::{Scratch, values_above};
 use kv_redis::{Reply, database, glob};
-use std::collections::BTreeSet;
 use std::sync::Mutex;
 use world::sync::lock;
 
@@ -25,11 +24,7 @@ pub(super) struct Listings {
 impl Listings {
     /// The names that match. Keys that the script has used count as it sees them. The error ends
     /// the run.
-    pub(super) fn names(
-        &self,
-        keys: &mut Scratch,
-        asked: Pattern,
-    ) -> Result<BTreeSet<Bytes>, String> {
+    pub(super) fn names(&self, keys: &mut Scratch, asked: Pattern) -> Result<Vec<Bytes>, String> {
         let known = lock(&self.known);
         let Some(((sieve, pattern), listed)) = known.iter().find(|(pattern, _)| *pattern == asked)
         else {
@@ -41,7 +36,7 @@ impl Listings {
             ));
         };
         keys.count(weight(listed))?;
-        let mut names = BTreeSet::from_iter(listed.iter().cloned());
+        let (mut names, mut gone) = (listed.clone(), Vec::new());
         for (key, found) in keys
             .found()
             .filter(|(key, _)| database::of(key) == sieve.database)
@@ -49,10 +44,14 @@ impl Listings {
             let name = key.slice_ref(database::name(key));
             let is_of_kind = found.exists() && sieve.kind.is_none_or(|kind| kind == found.kind);
             match is_of_kind && glob::matches(pattern, &name, false) {
-                true => names.insert(name),
-                false => names.remove(&name),
-            };
+                true => names.push(name),
+                false => gone.push(name),
+            }
         }
+        gone.sort();
+        names.sort();
+        names.dedup();
+        names.retain(|name| gone.binary_search(name).is_err());
         Ok(names)
     }
 
@@ -61,7 +60,12 @@ impl Listings {
         let Some((sieve, pattern)) = lock(&self.wanted).take() else {
             return Ok(false);
         };
-        let listed = Box::pin(all_keys::keys(store, sieve, &pattern)).await?;
+        let mut listed = Box::pin(all_keys::keys(store, sieve, &pattern)).await?;
+        let sorted = move || {
+            listed.sort_unstable();
+            listed
+        };
+        let listed = world::sync::aside(sorted).await;
         let mut known = lock(&self.known);
         known.push(((sieve, pattern), listed));
         match known.iter().map(|(_, listed)| weight(listed)).sum() {
