@@ -125,6 +125,56 @@ pub async fn apart<T: Send + 'static>(
     }
 }
 
+/// Like [`apart`], for a future that is long only now and then. `is_long` is read before each poll.
+#[cfg(not(madsim))]
+pub async fn apart_while<T: Send + 'static>(
+    mut future: Boxed<'static, T>,
+    is_long: &AtomicBool,
+) -> T {
+    /// A waker from before it was long may fire unnoticed while a thread polls it.
+    const AGAIN: std::time::Duration = std::time::Duration::from_millis(100);
+    struct Woken(AtomicBool, Waker);
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Release);
+            self.1.wake_by_ref();
+        }
+    }
+    loop {
+        let short = poll_fn(|cx| {
+            if !is_long.load(Ordering::Relaxed) {
+                return future.as_mut().poll(cx).map(Ok);
+            }
+            Poll::Ready(Err(Arc::new(Woken(false.into(), cx.waker().clone()))))
+        });
+        let woken = match short.await {
+            Ok(done) => return done,
+            Err(woken) => woken,
+        };
+        let waker = Waker::from(woken.clone());
+        let poll = move || match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(done) => Ok(done),
+            Poll::Pending => Err(future),
+        };
+        future = match Box::pin(aside(poll)).await {
+            Ok(done) => return done,
+            Err(rest) => rest,
+        };
+        let mut has_waited = woken.0.load(Ordering::Acquire) || !is_long.load(Ordering::Relaxed);
+        let wait = poll_fn(|_| match std::mem::replace(&mut has_waited, true) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        });
+        let _ = Box::pin(crate::clock::timeout(AGAIN, wait)).await;
+    }
+}
+
+/// See [`apart`].
+#[cfg(madsim)]
+pub async fn apart_while<T: Send + 'static>(future: Boxed<'static, T>, _: &AtomicBool) -> T {
+    future.await
+}
+
 /// The simulation has one thread, and computing takes none of its time.
 #[cfg(madsim)]
 pub async fn apart<T: Send + 'static>(future: Boxed<'static, T>, _: impl Fn() -> bool) -> T {

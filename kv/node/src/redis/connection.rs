@@ -37,20 +37,35 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use tokio::sync::OwnedSemaphorePermit;
 use watch::{Verdict, Watch};
 use world::clock::{Instant, now};
 use world::net::{BoxFuture, Connection, FLOOR, Incoming, Memory, Stream};
-use world::sync::{seldom, uninterrupted};
+use world::sync::{apart_while, seldom, uninterrupted};
 
 /// Bytes counted for a command under way besides its arguments and its reply.
 const COMMAND_BYTES: usize = 1 << 10;
 /// Commands for which an idle connection keeps room in its queues.
 const IDLE_ROOM: usize = 4;
+/// Bytes of requests from which a connection is served on other threads. Parsing a million words,
+/// or freeing them, takes longer than other connections may wait.
+const LARGE_BYTES: usize = 4 << 20;
 
 /// Serves one connection to its end.
 pub(super) async fn serve(port: Arc<Port>, incoming: Incoming, running: Running) {
+    let is_large = Arc::new(AtomicBool::new(false));
+    let served = accept_and_serve(port, incoming, running, is_large.clone());
+    apart_while(Box::pin(served), &is_large).await;
+}
+
+async fn accept_and_serve(
+    port: Arc<Port>,
+    incoming: Incoming,
+    running: Running,
+    is_large: Arc<AtomicBool>,
+) {
     let accepted = tokio::select! {
         biased;
         accepted = Box::pin(incoming.accept()) => accepted,
@@ -68,7 +83,7 @@ pub(super) async fn serve(port: Arc<Port>, incoming: Incoming, running: Running)
             biased;
             () = seldom(killed.notified()) => {}
             // Whatever ended it, the client sees that it is closed.
-            _ = uninterrupted(served.run(&running)) => {}
+            _ = uninterrupted(served.run(&running, &is_large)) => {}
         }
     }
     connection.close().await;
@@ -154,7 +169,7 @@ impl<'a> Served<'a> {
         }
     }
 
-    async fn run(&mut self, running: &Running) -> io::Result<()> {
+    async fn run(&mut self, running: &Running, is_large: &AtomicBool) -> io::Result<()> {
         let mut stops = pin!(seldom(running.stops()));
         loop {
             let poll = |cx: &mut Context<'_>| {
@@ -162,7 +177,11 @@ impl<'a> Served<'a> {
                     self.watch.stops = Some(now());
                     self.session.hang_up();
                 }
-                self.poll(cx)
+                let polled = self.poll(cx);
+                let bytes = self.inbox.held() + self.pending_bytes + self.session.held();
+                let goes_on = is_large.load(Relaxed) && !self.is_answered();
+                is_large.store(bytes >= LARGE_BYTES || goes_on, Relaxed);
+                polled
             };
             match poll_fn(poll).await? {
                 // In a box, so that an idle connection is small.
