@@ -8,6 +8,8 @@ use kv_thresholds::Threshold;
 pub const MAX_KEYS: usize = 16 << 10;
 /// Most shards of a transaction that takes locks, or of a read at one moment.
 pub const MAX_SHARDS: usize = 256;
+/// A transaction with more keys waits until its client runs only a few like it.
+pub const UNADMITTED_KEYS: usize = 256;
 /// The memory for one request with which a coordinator has the full limits.
 const AMPLE: usize = 512 << 20;
 /// The work of a heavy computation, with the least memory and with that: some seconds.

@@ -3,6 +3,7 @@
 //! Reads are sent from the caller's own task. Writes go through [`Writers`].
 
 mod across;
+mod admission;
 mod commands;
 mod compute;
 mod coordinator;
@@ -204,6 +205,7 @@ struct Inner {
     heavy: Arc<Semaphore>,
     /// Keys that large transactions may have together.
     keys: Arc<Semaphore>,
+    admission: admission::Admission,
     capacity: Capacity,
     threads: Arc<Semaphore>,
     watches: Arc<Semaphore>,
@@ -233,6 +235,7 @@ impl Client {
                 threads: Semaphore::new(compute::THREADS).into(),
                 heavy: Semaphore::new(compute::HEAVY_AT_ONCE).into(),
                 keys: Semaphore::new(capacity.keys).into(),
+                admission: Default::default(),
                 capacity,
                 watches: Arc::new(Semaphore::new(watch::MAX_WATCHES)),
                 router,

@@ -61,3 +61,23 @@ fn a_script_may_store_more_than_its_own_memory() {
     let refusal = eval(&store.replace("'rpush', 'l'", "'hset', 'h', 'f'"));
     assert!(refusal.contains("more than 64 MiB"), "{refusal}");
 }
+
+#[test]
+fn a_crowd_with_more_work_than_fits_into_the_timeout_takes_turns() {
+    let _turn = turn();
+    let up = Up::start_with(2, 1, 1, &["--redis-timeout=500ms"]);
+    // Its first write waits for the leaders.
+    let mut first = Redis::connect(proxy(&up, 1, 1));
+    assert!((0..20).any(|_| ask(&mut first, &mset(100)) == "OK"));
+    std::thread::scope(|scope| {
+        for client in 0..100 {
+            let mut redis = Redis::connect(proxy(&up, 1, 1));
+            let mut words = mset(1000);
+            // Half of them write the same keys.
+            let own = format!(":{}", client % 2 * client);
+            words[1..].iter_mut().for_each(|word| *word += &own);
+            scope.spawn(move || assert_eq!(ask(&mut redis, &words), "OK"));
+        }
+    });
+    assert_eq!(first.ask("dbsize"), "51100");
+}

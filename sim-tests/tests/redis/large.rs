@@ -177,6 +177,32 @@ async fn a_command_that_makes_progress_outlasts_the_timeout_and_the_age_of_a_loc
 }
 
 #[madsim::test]
+async fn large_writes_fail_soon_while_one_of_their_groups_is_down() {
+    on(2, |cluster| async move {
+        let config = cluster.config().await;
+        let (up, last) = (config.shards[0], config.shards[config.shards.len() - 1]);
+        let (up, down) = (up.expect("an owner"), last.expect("an owner"));
+        assert_ne!(up, down);
+        (1..=3).for_each(|node| cluster.nodes.kill(cluster.key(down, node)));
+        let write = |client: usize| async move {
+            let count = if client == 0 { 5000 } else { 2000 };
+            let line = format!("mset{}", words(count, |n| format!("k{client}:{n} v")));
+            let (mut redis, patience) = (proxy(up).await, Duration::from_secs(20));
+            redis.exchange(&commands(&line), patience).await.remove(0)
+        };
+        for client in Vec::from_iter((0..20).map(|client| tokio::spawn(write(client)))) {
+            let answer = client.await.expect("a client panicked");
+            assert!(
+                matches!(&answer, Ok(Reply::Error(why)) if why.starts_with("UNAVAILABLE")),
+                "{answer:?}"
+            );
+        }
+        (1..=3).for_each(|node| cluster.nodes.start(cluster.key(down, node)));
+    })
+    .await;
+}
+
+#[madsim::test]
 async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
     tiny_slices();
     on(1, |cluster| async move {

@@ -34,6 +34,8 @@ const RENEW: Duration = Duration::from_millis(500);
 const SILENCE: Duration = Duration::from_secs(2);
 /// Pause before the next attempt, when a group is crowded or silent.
 const PAUSE: Duration = Duration::from_millis(20);
+/// Attempts that fail so, after which a large transaction gives up if they have taken its timeout.
+const FAILURES: u32 = 3;
 /// How long it waits for a shard while it holds a higher one. The wait may be part of a deadlock.
 const OUT_OF_ORDER: Duration = Duration::from_millis(50);
 /// One that has waited for this long sends one step at a time, and so does not risk its locks.
@@ -59,6 +61,8 @@ pub(super) struct Coordinator<'a> {
     way: Way,
     /// It needs whole values from the start.
     pub(super) is_eager: bool,
+    /// Its [turn](super::admission), which it keeps through all attempts.
+    turn: Option<OwnedSemaphorePermit>,
     /// The memory for many keys.
     memory: Option<OwnedSemaphorePermit>,
     pulse: OnceLock<Pulse>,
@@ -78,6 +82,7 @@ impl<'a> Coordinator<'a> {
             patience,
             way: Way::Usual,
             is_eager: false,
+            turn: None,
             memory: None,
             pulse: OnceLock::new(),
             secret: world::random::random_u64(),
@@ -96,10 +101,11 @@ impl<'a> Coordinator<'a> {
             if self.claims.is_empty() {
                 return Ok((self.client.scratch(Fetching::Blocks), None));
             }
+            let (mut failures, mut first_failure) = (0, None);
             loop {
                 self.choose_way().await?;
                 if self.memory.is_none() {
-                    if !self.reserve(true).await {
+                    if !self.be_admitted().await || !self.reserve(true).await {
                         let why = "other large transactions took all the time";
                         return Err(WriteError::Unavailable(why.into()));
                     }
@@ -115,7 +121,11 @@ impl<'a> Coordinator<'a> {
                     None => {}
                     Some(WriteError::Unavailable(reason) | WriteError::Unknown(reason)) => {
                         sleep(PAUSE).await;
-                        if now() >= self.patience.deadline() {
+                        // What the other groups grant is no progress while one is down.
+                        let failing = first_failure.get_or_insert_with(now).elapsed();
+                        failures += 1;
+                        let is_down = failures >= FAILURES && failing >= self.patience.step();
+                        if now() >= self.patience.deadline() || is_down {
                             return Err(WriteError::Unavailable(reason));
                         }
                     }

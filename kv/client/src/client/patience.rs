@@ -63,11 +63,16 @@ impl Patience {
         }
     }
 
+    /// The time of each step of a large one.
+    pub(super) fn step(&self) -> Duration {
+        self.timeout.max(STEP)
+    }
+
     /// A step has ended well.
     pub(super) fn progress(&self) {
         if self.may_go_on() {
             let mut deadline = lock(&self.deadline);
-            *deadline = (*deadline).max(now() + self.timeout.max(STEP));
+            *deadline = (*deadline).max(now() + self.step());
         }
     }
 }

@@ -312,4 +312,16 @@ pub const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/kv_scenarios::backups::a_backup_of_release_0_3"],
     },
+    Mutant {
+        id: "I26",
+        star: false,
+        what: "locks in the healthy groups count as progress while one is down",
+        seen: "a large write hangs for ten minutes, and holds those locks",
+        edits: &[edit(
+            "kv-client::acquire",
+            "|| is_down {",
+            "|| false && is_down {",
+        )],
+        tests: &["sim-tests/redis::large::large_writes_fail_soon"],
+    },
 ];

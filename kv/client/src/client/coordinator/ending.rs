@@ -62,6 +62,9 @@ impl Coordinator<'_> {
             let result = match answer {
                 Ok(Stepped::Done) => {
                     self.pulse.take();
+                    if self.turn.is_some() {
+                        self.client.inner.admission.note_commit();
+                    }
                     if self.patience.is_long() && (is_staged || self.way == Way::Sliced) {
                         Box::pin(self.until_applied()).await;
                     }

@@ -2,7 +2,8 @@
 //! `kv/docs/internals.md` has the rules.
 
 use super::{Coordinator, RENEW, Way, refusal, tell};
-use crate::capacity::are_many;
+use crate::capacity::{UNADMITTED_KEYS, are_many};
+use crate::client::patience::LONG_RUN;
 use crate::error::WriteError;
 use crate::route::Stop;
 use crate::router::Novelty;
@@ -61,6 +62,27 @@ impl Coordinator<'_> {
             checked.map_err(WriteError::Invalid)?;
         }
         Ok(())
+    }
+
+    /// Waits for its turn, if it has many keys and none yet. It holds no locks.
+    pub(super) async fn be_admitted(&mut self) -> bool {
+        let keys = self.count_keys();
+        if keys <= UNADMITTED_KEYS || self.turn.is_some() {
+            return true;
+        }
+        self.patience.lengthen().await;
+        let period = match self.way {
+            Way::Sliced => LONG_RUN,
+            Way::Usual | Way::Whole => self.patience.step(),
+        };
+        self.turn = (self
+            .client
+            .inner
+            .admission
+            .turn(keys, period, &self.patience))
+        .await;
+        self.patience.progress();
+        self.turn.is_some()
     }
 
     /// Takes the memory for its keys. Only one that `waits` for it may hold no locks.

@@ -7,6 +7,7 @@ use super::{Entries, Job, PATIENT, Queries};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::Outcome;
+use kv_client::capacity::UNADMITTED_KEYS;
 use kv_client::txn::Claim;
 use kv_client::{Client, WriteError, slot};
 use std::collections::BTreeSet;
@@ -87,8 +88,16 @@ impl Batches {
         }
         let (ticket, (done, mut ran)) = (self.tickets.fetch_add(1, Relaxed), oneshot::channel());
         let waiting = self.prepare(job, shards, time, done);
-        let begun = lock(&self.forming).arrive(ticket, waiting);
         let stops = |_| Err((WriteError::Unknown("the server stops".into()), 0));
+        // It waits for its turn in the client. Forming batches would go through all its keys anew.
+        if waiting.keys.len() > UNADMITTED_KEYS {
+            let batches = self.clone();
+            spawn(Box::pin(async move {
+                drop(batches.run(vec![(ticket, waiting)]).await)
+            }));
+            return ran.await.unwrap_or_else(stops);
+        }
+        let begun = lock(&self.forming).arrive(ticket, waiting);
         match begun {
             Some(batch) => drop(spawn(self.clone().work_off(batch))),
             None => match timeout(time, &mut ran).await {
