@@ -193,7 +193,7 @@ async fn large_writes_fail_soon_while_one_of_their_groups_is_down() {
         for client in Vec::from_iter((0..20).map(|client| tokio::spawn(write(client)))) {
             let answer = client.await.expect("a client panicked");
             assert!(
-                matches!(&answer, Ok(Reply::Error(why)) if why.starts_with("UNAVAILABLE")),
+                matches!(&answer, Err(Failure::Refused(why)) if why.starts_with("UNAVAILABLE")),
                 "{answer:?}"
             );
         }
