@@ -4,6 +4,8 @@ use super::counts::{cost, on};
 use super::sharing::lock;
 use super::*;
 use kv_admin::backup::{BackupOptions, RestoreOptions};
+use kv_client::step::Stepped;
+use kv_client::txn::{Call, Notice};
 use kv_client::{Event, Op};
 use kv_thresholds::Threshold;
 use sim_tests::sim::backups::Shelf;
@@ -208,28 +210,41 @@ async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
     on(1, |cluster| async move {
         let key = |n: usize| format!("{{t}}{n:02}");
         let shard = kv_client::slot::shard(b"{t}", KvOptions::default().shards);
-        let held = lock(&cluster, shard, &key(19)).await;
-        let large = format!("mset{}", words(20, |n| format!("{} large", key(n))));
-        let small = format!(
-            "eval redis.call('time')return(redis.call('get',KEYS[2])) 2 {} {}",
-            key(0),
-            key(18)
+        let (early, late) = (
+            lock(&cluster, shard, &key(9)).await,
+            lock(&cluster, shard, &key(19)).await,
         );
-        let send =
-            |line: String| tokio::spawn(async move { ask(&mut proxy(1).await, &line).await });
-        let large = send(large);
+        let client = cluster.client();
+        let abort = |id| client.call(shard, Call::Tell(id, Notice::Abort));
+        let wait = |keys: &[usize], ticket| {
+            let (keys, locks) = (keys.iter().map(|n| key(*n).into()).collect(), true);
+            Call::Wait {
+                keys,
+                ticket,
+                locks,
+            }
+        };
+        // The small one has waited before, and so has the better rank.
+        client.call(shard, wait(&[99], 8)).await.expect("its turn");
+        let large = format!("mset{}", words(20, |n| format!("{} large", key(n))));
+        let large = tokio::spawn(async move { ask(&mut proxy(1).await, &large).await });
         sleep(Duration::from_millis(200)).await;
-        let small = send(small);
-        sleep(Duration::from_millis(200)).await;
-        let abort = kv_client::txn::Call::Tell(held, kv_client::txn::Notice::Abort);
-        cluster
-            .client()
-            .call(held.home, abort)
-            .await
-            .expect("an abort");
+        let (own, small) = (cluster.client(), wait(&[0, 18], 8));
+        let small = tokio::spawn(async move {
+            while own.call(shard, small.clone()).await != Ok(Stepped::Done) {}
+        });
+        // A third has its turn at a free key, so the large one may not overtake.
+        for round in 0..10 {
+            client.call(shard, wait(&[17], 9)).await.expect("its turn");
+            if round == 3 {
+                abort(early).await.expect("an abort");
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        abort(late).await.expect("an abort");
         let freed = now();
         assert_eq!(large.await.expect("it panicked"), Reply::ok());
-        assert_eq!(small.await.expect("it panicked"), Reply::bulk("large"));
+        small.await.expect("it panicked");
         assert!(freed.elapsed() < Duration::from_millis(500));
     })
     .await;

@@ -77,6 +77,7 @@ fn any_other_is_listed_in_steps_while_it_changes_and_again_after_a_move() {
                 },
             );
             put(&mut cluster, 0, first + 5..first + 6);
+            assert_eq!(scan(&mut cluster, 0).0, 5);
             first += 1;
         }
         assert_eq!(scan(&mut cluster, 0), (5, 1));

@@ -89,8 +89,8 @@ fn a_key_is_freed_only_after_its_last_slice_and_no_late_notice_undoes_a_commit()
     for expected in locked.chain([[one.clone(), None], [one, two]]) {
         tell(group, id, Notice::Release);
         assert_eq!(stage(group, id, &set("b", "late")), Stepped::Over);
-        group.restart(0);
         tell(group, id, Notice::Proceed);
+        group.restart(0);
         assert_eq!([get(group, "a"), get(group, "b")], expected);
     }
 }
