@@ -5,6 +5,7 @@
 
 use Trouble::*;
 use bytes::Bytes;
+use kv_client::WriteError;
 use kv_client::api::{Request, Response};
 use sim_tests::history::Call;
 use sim_tests::sim::faults::{between, reliable, unreliable};
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 use world::disk::SimDiskOptions;
+use world::net::inject::{Verdict, set_judge};
 
 /// What makes a trial harder.
 #[derive(Clone, Copy, PartialEq)]
@@ -414,5 +416,38 @@ async fn followers_carry_the_writes_of_a_client_that_is_cut_off_from_the_leader(
     assert!(took < Duration::from_secs(20), "{took:?}");
     assert_eq!(cluster.leader(1).await, leader, "nobody else had to lead");
     recorder.judge();
+    cluster.nodes.finish().await;
+}
+
+/// The network repeats each request three seconds later, when the group has a leader again.
+#[madsim::test]
+async fn a_copy_of_a_refused_write_has_no_effect() {
+    let cluster = KvCluster::with_groups(KvOptions::default(), &[1]).await;
+    let c = cluster.clone();
+    let test = async move {
+        let client = c.client();
+        client.put(b"key", b"old").await.expect("it has a leader");
+        let members = c.group(1);
+        (c.nodes).partition(&[&members[..1], &members[1..2], &members[2..]]);
+        sleep(Duration::from_secs(3)).await;
+        set_judge(Some(Box::new(|frame| match frame.channel {
+            kv_client::api::CHANNEL => Verdict::Echo(Duration::from_secs(3)),
+            _ => Verdict::Pass,
+        })));
+        let hasty = client.with_timeout(Duration::from_millis(500));
+        let refused = hasty.put(b"key", b"new").await;
+        c.nodes.heal();
+        for _ in 0..50 {
+            let value = client.get(b"key").await.expect("it has a leader again");
+            match &refused {
+                Err(WriteError::Unavailable(_)) => assert_eq!(value, Some("old".into())),
+                // The time has ended during an attempt.
+                Err(WriteError::Unknown(_)) => {}
+                other => panic!("without a leader: {other:?}"),
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// | 1 | hello, mail, calls |
 /// | 2 | a length for each message of a mail, so that a receiver can skip unknown ones |
 /// | 3 | members of a group can change: entries, snapshots and calls that say so |
-/// | 4 | mail from a server to the link |
+/// | 4 | mail from a server to the link; the ids of a link's requests rise |
 pub const PROTOCOL: (u16, u16) = (1, 4);
 
 /// Longest body of a hello or a refusal, in bytes. An unknown peer cannot make this end buffer

@@ -188,4 +188,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit("world::is_clear", "self.0.try_lock().is_ok()", "true")],
         tests: &["raft/lib::replica::handle::tests::a_new_command"],
     },
+    Mutant {
+        id: "N15",
+        star: false,
+        what: "a copy of a request that was refused is served",
+        seen: "a write takes effect after its client was told that it was not carried out",
+        edits: &[edit(
+            "world::admits",
+            "Fate::Open(u8::MAX) | Fate::Refused => return false,",
+            "Fate::Open(u8::MAX) => return false,\n            Fate::Refused => {}",
+        )],
+        tests: &["sim-tests/kv_scenarios::one_group::a_copy_of_a_refused"],
+    },
 ];
