@@ -42,16 +42,18 @@ impl Family {
     }
 
     /// Every change of a row compares families, and numbers compare faster than bytes.
-    fn number(&self) -> u128 {
-        let mut bytes = [0; 16];
-        bytes[..FAMILY_LEN].copy_from_slice(&self.0);
-        u128::from_be_bytes(bytes)
+    /// The two halves overlap.
+    #[inline]
+    fn numbers(&self) -> (u64, u64) {
+        let number = |half: Option<&[u8; 8]>| u64::from_be_bytes(*half.expect("it has 14 bytes"));
+        (number(self.0.first_chunk()), number(self.0.last_chunk()))
     }
 }
 
 impl Ord for Family {
+    #[inline]
     fn cmp(&self, other: &Family) -> std::cmp::Ordering {
-        self.number().cmp(&other.number())
+        self.numbers().cmp(&other.numbers())
     }
 }
 

@@ -20,7 +20,8 @@ pub struct StoreOptions {
     pub first_share: f32,
     /// Hard limit in bytes of overlay and frozen overlay together.
     pub overlay_limit: usize,
-    /// Flushed overlays stay in memory while they have fewer bytes than this.
+    /// Flushed overlays stay in memory while they have fewer bytes than this. As many bytes of
+    /// decompressed blocks do.
     pub cache_bytes: usize,
     /// Bytes of rows in a usual part; more in a large state, and fewer on a small disk.
     pub part_bytes: u64,

@@ -1,5 +1,6 @@
 //! The names of runs, and the descriptors that are open for them.
 
+use super::unpacked::Unpacked;
 use crate::space::Ledger;
 use crate::store::{StoreError, StoreOptions};
 use lru::LruCache;
@@ -33,6 +34,7 @@ pub(in crate::store) struct Directory {
     /// Whether new blocks are compressed.
     pub(super) compress: bool,
     open: Arc<Mutex<LruCache<u64, File>>>,
+    pub(super) unpacked: Arc<Mutex<Unpacked>>,
     /// Bytes of the indexes and filters of all runs that exist, and their limit.
     pub(super) memory: Arc<AtomicUsize>,
     max_memory: usize,
@@ -46,6 +48,7 @@ impl Directory {
             ledger: disk.into(),
             compress: options.compress,
             open: Arc::new(Mutex::new(LruCache::new(most))),
+            unpacked: Arc::new(Mutex::new(Unpacked::new(options.cache_bytes))),
             memory: Arc::default(),
             max_memory: options.index_bytes,
         }

@@ -14,6 +14,7 @@ mod cursor;
 mod directory;
 mod index;
 mod run;
+mod unpacked;
 mod writer;
 
 pub(super) use cursor::{Merged, Row, Source, Span};

@@ -19,7 +19,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use world::sync::lock;
 
-/// The longest block that [`Run::recent_block`] keeps, bytes.
+/// The longest block that stays in memory, bytes.
 const MAX_RECENT: usize = 8 << 10;
 /// Most bytes of several blocks that are read at once.
 const BULK: u64 = 32 << 10;
@@ -134,11 +134,22 @@ impl Run {
                 }
             });
         }
+        let (unpacked, name) = (&self.directory.unpacked, (self.entry.id, number));
+        let kept = lock(unpacked).get(name);
+        if let Some(contents) = kept {
+            return self.find(&contents, key.bytes, Bytes::copy_from_slice);
+        }
         SCRATCH.with_borrow_mut(|scratch| {
             let sealed = &mut scratch[..(end - start) as usize];
             self.fill(sealed, number, reach)?;
             let contents = verified(&self.directory, self.entry.id, start, sealed)?;
-            self.find(&contents, key.bytes, Bytes::copy_from_slice)
+            let found = self.find(&contents, key.bytes, Bytes::copy_from_slice);
+            if let Cow::Owned(contents) = contents
+                && contents.len() <= MAX_RECENT
+            {
+                lock(unpacked).add(name, contents.into());
+            }
+            found
         })
     }
 
