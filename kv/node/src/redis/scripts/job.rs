@@ -4,6 +4,7 @@ use super::light;
 use super::program::{Program, Step};
 use crate::redis::routing::{Done, Job};
 use bytes::Bytes;
+use ctrler_client::users::Right;
 use kv_client::api::{MAX_BATCH_BYTES, Outcome};
 use kv_client::capacity::are_many;
 use kv_client::execute::failed;
@@ -11,7 +12,9 @@ use kv_client::route::Kind;
 use kv_client::slot;
 use kv_client::txn::scratch::Scratch;
 use kv_client::txn::{Claim, Claims};
+use kv_redis::database;
 use kv_script::Limits;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use world::clock::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -42,15 +45,18 @@ impl Job for Program {
     }
 
     fn claims(&self, shards: u32, unknown: &Claim) -> Claims {
-        let mut claims = Claims::new();
-        for key in self.keys() {
-            let claim = claims.entry(slot::shard(&key, shards));
-            claim
-                .or_insert_with(|| unknown.clone())
-                .keys
-                .insert(key, true);
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        let may_read = |key: &Bytes| self.rights.may(Right::Read, database::name(key));
+        let expected = self.listings.expected().into_iter().filter(may_read);
+        for key in self.keys().chain(expected) {
+            let own = all.entry(slot::shard(&key, shards)).or_default();
+            own.push((key, true));
         }
-        claims
+        let claim = |(shard, keys)| {
+            let keys = BTreeMap::from_iter(keys);
+            (shard, Claim { keys, ..*unknown })
+        };
+        all.into_iter().map(claim).collect()
     }
 
     fn may_store(&self) -> bool {

@@ -7,11 +7,15 @@ use bytes::Bytes;
 use kv_client::api::Sieve;
 use kv_client::txn::scratch::{Scratch, values_above};
 use kv_redis::{Reply, database, glob};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use world::sync::lock;
 
 /// Most patterns of one program.
 const MAX_PATTERNS: usize = 64;
+/// Names of each pattern that a trial gets.
+const SAMPLE: usize = 32;
 
 type Pattern = (Sieve, Bytes);
 
@@ -19,6 +23,10 @@ type Pattern = (Sieve, Bytes);
 pub(super) struct Listings {
     known: Mutex<Vec<(Pattern, Vec<Bytes>)>>,
     wanted: Mutex<Option<Pattern>>,
+    /// During [`Listings::try_out`].
+    is_trial: AtomicBool,
+    /// The script seems to use the keys that were listed last.
+    are_used: AtomicBool,
 }
 
 impl Listings {
@@ -35,8 +43,12 @@ impl Listings {
                 "a script may list the keys of {MAX_PATTERNS} patterns"
             ));
         };
+        let listed = match self.is_trial.load(Relaxed) {
+            true => &listed[..listed.len().min(SAMPLE)],
+            false => listed,
+        };
         keys.count(weight(listed))?;
-        let (mut names, mut gone) = (listed.clone(), Vec::new());
+        let (mut names, mut gone) = (listed.to_vec(), Vec::new());
         for (key, found) in keys
             .found()
             .filter(|(key, _)| database::of(key) == sieve.database)
@@ -76,6 +88,35 @@ impl Listings {
                 kv_machine::command::LEVEL,
             ))),
         }
+    }
+
+    /// Finds out whether the script goes on to use the keys that were listed last. `trial` runs it
+    /// without data, and returns the keys that it has asked for. It sees only a few of the names.
+    pub(super) fn try_out(&self, trial: impl FnOnce() -> BTreeSet<Bytes>) {
+        self.is_trial.store(true, Relaxed);
+        let asked = trial();
+        self.is_trial.store(false, Relaxed);
+        // It may have made up a pattern of what it did not find.
+        lock(&self.wanted).take();
+        let sample = self.last_keys(SAMPLE);
+        let are_used = sample.iter().all(|key| asked.contains(key));
+        self.are_used.store(are_used, Relaxed);
+    }
+
+    /// The keys that it will probably use. Locking them at once saves a run that only finds them.
+    pub(super) fn expected(&self) -> Vec<Bytes> {
+        match self.are_used.load(Relaxed) {
+            true => self.last_keys(usize::MAX),
+            false => Vec::new(),
+        }
+    }
+
+    fn last_keys(&self, most: usize) -> Vec<Bytes> {
+        let known = lock(&self.known);
+        let keys = known.last().into_iter().flat_map(|((sieve, _), names)| {
+            (names.iter()).map(|name| database::key(sieve.database, name))
+        });
+        keys.take(most).collect()
     }
 
     /// Number of the keys that were listed.

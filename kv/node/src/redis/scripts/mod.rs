@@ -24,7 +24,7 @@ use ctrler::access::{Rights, audit};
 use ctrler_client::users::Right;
 use futures_util::future::join;
 use kv_client::api::{Op, Outcome};
-use kv_client::capacity::are_many;
+use kv_client::capacity::{MAX_KEYS, are_many};
 use kv_redis::table::{Killed, Library, Script};
 use kv_redis::{Reply, number};
 use kv_script::{Code, Invocation};
@@ -198,6 +198,12 @@ impl Scripts {
             }
             // Listing many keys may have taken all its time.
             if are_many(program.listings.count()) {
+                // Its other keys need room too.
+                if program.level >= 4
+                    && program.listings.count() + MAX_KEYS <= store.capacity().keys
+                {
+                    program.try_listed_keys();
+                }
                 later = Some(store.anew(Duration::ZERO));
             }
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ctrler::access::Rights;
 use kv_client::api::{MAX_BATCH, Op, Outcome};
 use kv_client::execute::{self, failed};
-use kv_client::txn::scratch::Scratch;
+use kv_client::txn::scratch::{Lack, Scratch};
 use kv_redis::table::{Killed, Library};
 use kv_redis::{Reply, Words, database};
 use kv_script::{Code, Invocation, Limits};
@@ -94,6 +94,18 @@ impl Program {
                 self.fate.first_key.get_or_init(|| key);
             }
         }
+    }
+
+    /// See [`Listings::try_out`].
+    pub(super) fn try_listed_keys(&self) {
+        self.listings.try_out(|| {
+            let mut nothing = Scratch::new(self.level);
+            self.run_lightly(&mut nothing, 1000 * unix_ms());
+            match nothing.lack() {
+                Some(Lack::Keys(keys)) => keys,
+                _ => Default::default(),
+            }
+        });
     }
 
     /// The keys that it names.
