@@ -100,6 +100,8 @@ pub enum Habit {
     Listeners,
     /// One more client lists, counts and flushes a database of its own.
     Census,
+    /// Lists and streams lose their oldest elements.
+    Trims,
 }
 
 impl Crowd {

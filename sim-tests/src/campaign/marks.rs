@@ -64,6 +64,7 @@ pub const EXPECTED: &[&str] = &[
     "ctrler: the last group leaves",
     "disk: other tasks run in the middle of a job",
     "expiry: pages of a deleted collection are deleted",
+    "expiry: pages that were cut off are freed",
     "expiry: rows of keys that have expired are deleted",
     "feed: a pull that waits is woken",
     "feed: a subscription begins",
@@ -168,6 +169,7 @@ pub const EXPECTED: &[&str] = &[
     "staged: a slice is kept",
     "staged: a slice of keys is locked",
     "staged: a slice of keys waits for a lock",
+    "staged: it starts over, and locks its keys in order",
     "staged: its coordinator hears that a slice is kept",
     "start: an old state file is removed",
     "step: a shared one has no room for its last shares",
@@ -224,10 +226,6 @@ pub const EXPECTED: &[&str] = &[
 /// thousands (it has few clients), messages that only a faulty server or a corrupt disk causes,
 /// races of a few milliseconds, and guards of the state machine that correct leaders never trigger.
 pub const ELSEWHERE: &[(&str, &str)] = &[
-    (
-        "expiry: pages that were cut off are freed",
-        "sim-tests/tests/redis/large.rs::a_trim_cuts_pages_off_which_go_while_leaders_die_and_shards_move",
-    ),
     (
         "string: it gets pages",
         "sim-tests/tests/redis/large.rs::a_long_string_is_changed_in_part_moved_and_restored",
@@ -395,6 +393,7 @@ pub const RARE: &[&str] = &[
     "ctrler: a group joins again",
     "ctrler: a report older than the record",
     "ctrler: the last group leaves",
+    "expiry: pages that were cut off are freed",
     "feed: a subscription is read from its rows",
     "feed: the longest queue loses its oldest events",
     "flush: a shard is emptied",
@@ -460,6 +459,7 @@ pub const RARE: &[&str] = &[
     "staged: a slice is kept",
     "staged: a slice of keys is locked",
     "staged: a slice of keys waits for a lock",
+    "staged: it starts over, and locks its keys in order",
     "staged: its coordinator hears that a slice is kept",
     "start: an old state file is removed",
     "step: a shared one has no room for its last shares",

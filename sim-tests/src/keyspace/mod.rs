@@ -83,6 +83,8 @@ pub enum Step {
     Persist(Key),
     /// Takes the first token of the first of these keys that has one.
     Pop(Vec<Key>),
+    /// Keeps so many of the last tokens, at least one. A stream returns the number of the others.
+    Trim(Key, usize),
     /// Pops from the first key, and adds to the second.
     Move(Key, Key),
     /// Replaces the second key by the first: 0 or 1.
@@ -106,7 +108,7 @@ impl Step {
         match *self {
             Read(key) | Len(key) | Exists(key) | Ttl(key) | Take(key) | Delete(key) => vec![key],
             Add(key, _) | Put(key, ..) | Expire(key, _) | Persist(key) => vec![key],
-            Publish(key, _) | Watch(key, _) | Guard(key, _) => vec![key],
+            Trim(key, _) | Publish(key, _) | Watch(key, _) | Guard(key, _) => vec![key],
             Move(from, to) | Rename(from, to) | Copy(from, to) => vec![from, to],
             Pop(ref keys) | Time(ref keys) => keys.clone(),
         }

@@ -172,6 +172,15 @@ impl Run<'_> {
                 number(is_limited)
             }
             Step::Pop(ref keys) => Seen::Popped(keys.iter().find_map(|key| self.pop(*key))),
+            Step::Trim(key, kept) => {
+                let Value { tokens, life, .. } = self.keys[key].clone();
+                let removed = tokens.len().saturating_sub(kept);
+                // As in Redis, a list counts as changed even if it loses nothing.
+                if removed > 0 || self.exists(key) && self.history.kinds[key] == Kind::List {
+                    self.set(key, tokens[removed..].to_vec(), life);
+                }
+                Seen::Number(removed as i64)
+            }
             Step::Move(from, to) => {
                 let popped = self.pop(from);
                 popped.inspect(|(_, token)| self.add(to, *token));

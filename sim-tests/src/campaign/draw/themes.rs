@@ -116,6 +116,13 @@ pub(super) const THEMES: &[Theme] = &[
         ..PLAIN
     },
     Theme {
+        favourites: &[Trims, Bursts],
+        likely: &[Transactions, Scripts, Renames, Watchers, Guards],
+        kinds: &[Kind::List, Kind::Stream],
+        thresholds: &[BulkItems, HeadBytes, PageBytes, ReapedPages],
+        ..PLAIN
+    },
+    Theme {
         favourites: &[FlushAll],
         likely: &[Watchers, Scripts, Transactions, Blocking, Databases, Guards],
         ..PLAIN

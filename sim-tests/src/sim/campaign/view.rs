@@ -42,6 +42,7 @@ pub fn install(nodes: Nodes) {
     trace::check(|site, event| VIEW.with(|v| v.borrow_mut().event(site, event)));
     AIMED.take();
     world::observe::sink::at_marks(Some(Box::new(move |mark| {
+        tracing::trace!(target: "marks", "{mark}");
         AIMED.with_borrow(|aimed| {
             for (_, notify) in aimed.iter().filter(|(wanted, _)| wanted(mark)) {
                 // A closed channel means that the fault no longer waits.

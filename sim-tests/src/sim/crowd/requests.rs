@@ -287,6 +287,8 @@ impl Drawing<'_> {
             .filter(|_| self.is_free && self.may(Habit::Messages, 5))
         {
             Step::Publish(channel, token())
+        } else if matches!(kind, Kind::List | Kind::Stream) && self.may(Habit::Trims, 24) {
+            Step::Trim(key, up_to(3) as usize)
         } else if is_queue && self.may(Habit::Pops, 3) {
             self.pop(key)
         } else if let Some(life) = self

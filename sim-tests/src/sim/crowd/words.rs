@@ -182,6 +182,10 @@ impl Names {
                 (_, 1) => format!("ZPOPMIN {key}"),
                 (_, count) => format!("ZMPOP {count} {all} MIN"),
             },
+            Step::Trim(_, kept) => match self.kinds[keys[0]] {
+                Kind::List => format!("LTRIM {key} -{kept} -1"),
+                _ => format!("XTRIM {key} MAXLEN {kept}"),
+            },
             Step::Move(..) => format!("LMOVE {all} LEFT RIGHT"),
             Step::Rename(..) => format!("RENAME {all}"),
             Step::Copy(..) => format!("COPY {all} REPLACE"),
@@ -227,7 +231,7 @@ impl Names {
                 Seen::Number(0)
             }
             (Step::Rename(..), Reply::Simple(_)) => Seen::Number(1),
-            (Step::Put(..), Reply::Simple(_)) => Seen::Anything,
+            (Step::Put(..) | Step::Trim(..), Reply::Simple(_)) => Seen::Anything,
             (Step::Add(..), Reply::Bulk(_)) if kind == Kind::Stream => Seen::Anything,
             (Step::Add(..), Reply::Integer(1)) if kind.is_sorted() => Seen::Anything,
             (Step::Add(..) | Step::Len(_), Reply::Integer(len)) if len % width == 0 => {
