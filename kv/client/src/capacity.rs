@@ -121,7 +121,7 @@ impl Size {
         if keys > MAX_KEYS || bytes > MAX_BATCH_BYTES || ops.len() > MAX_BATCH {
             return Size::Large;
         }
-        match are_many(keys.max(arguments / 4)) {
+        match are_many(keys.max(arguments / 2)) {
             true => Size::Slow,
             false => Size::Small,
         }

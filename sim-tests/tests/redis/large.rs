@@ -165,14 +165,14 @@ async fn a_command_that_makes_progress_outlasts_the_timeout_and_the_age_of_a_loc
     let test = async {
         let (mut redis, began) = (proxy(1).await, now());
         let answers = redis
-            .exchange(&commands(&mset(1000, 1)), Duration::from_secs(300))
+            .exchange(&commands(&mset(1400, 1)), Duration::from_secs(300))
             .await;
         assert!(
             matches!(&answers[0], Ok(reply) if *reply == Reply::ok()),
             "{answers:?}"
         );
         assert!(began.elapsed().as_secs() > 40, "{:?}", began.elapsed());
-        assert_eq!(ask(&mut redis, "dbsize").await, Reply::Integer(1000));
+        assert_eq!(ask(&mut redis, "dbsize").await, Reply::Integer(1400));
     };
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
@@ -210,12 +210,7 @@ async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
     on(1, |cluster| async move {
         let key = |n: usize| format!("{{t}}{n:02}");
         let shard = kv_client::slot::shard(b"{t}", KvOptions::default().shards);
-        let (early, late) = (
-            lock(&cluster, shard, &key(9)).await,
-            lock(&cluster, shard, &key(19)).await,
-        );
-        let client = cluster.client();
-        let abort = |id| client.call(shard, Call::Tell(id, Notice::Abort));
+        let (holder, client) = (lock(&cluster, shard, &key(19)).await, cluster.client());
         let wait = |keys: &[usize], ticket| {
             let (keys, locks) = (keys.iter().map(|n| key(*n).into()).collect(), true);
             Call::Wait {
@@ -228,20 +223,18 @@ async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
         client.call(shard, wait(&[99], 8)).await.expect("its turn");
         let large = format!("mset{}", words(20, |n| format!("{} large", key(n))));
         let large = tokio::spawn(async move { ask(&mut proxy(1).await, &large).await });
-        sleep(Duration::from_millis(200)).await;
+        // A third has its turn at a free key, so the large one may not overtake.
+        for _ in 0..20 {
+            client.call(shard, wait(&[17], 9)).await.expect("its turn");
+            sleep(Duration::from_millis(10)).await;
+        }
         let (own, small) = (cluster.client(), wait(&[0, 18], 8));
         let small = tokio::spawn(async move {
             while own.call(shard, small.clone()).await != Ok(Stepped::Done) {}
         });
-        // A third has its turn at a free key, so the large one may not overtake.
-        for round in 0..10 {
-            client.call(shard, wait(&[17], 9)).await.expect("its turn");
-            if round == 3 {
-                abort(early).await.expect("an abort");
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
-        abort(late).await.expect("an abort");
+        sleep(Duration::from_millis(20)).await;
+        let abort = Call::Tell(holder, Notice::Abort);
+        client.call(shard, abort).await.expect("an abort");
         let freed = now();
         assert_eq!(large.await.expect("it panicked"), Reply::ok());
         small.await.expect("it panicked");

@@ -75,6 +75,11 @@ impl Client {
         patience: &Patience,
     ) -> Result<Computed<T>, ReadError> {
         let (mut fetched, mut heavy) = (0, None);
+        // A heavy write of short strings lacks nothing, so it needs no second copy of its keys.
+        let runs_once = !blocks && are_many(clean.found().count()) && !clean.has_pages();
+        if runs_once {
+            (clean.is_heavy, clean.work) = (true, clean.capacity.work());
+        }
         loop {
             if heavy.is_none() && clean.is_heavy {
                 patience.lengthen().await;
@@ -85,7 +90,11 @@ impl Client {
                 })?);
             }
             clean.is_long = patience.is_long();
-            let (mut scratch, job) = (clean.clone(), job.clone());
+            let mut scratch = match runs_once {
+                true => clean.hand_over(),
+                false => clean.clone(),
+            };
+            let job = job.clone();
             let run = move || (job(&mut scratch), scratch);
             let (result, scratch) = match blocks || heavy.is_some() {
                 true => self.on_a_thread(run, patience.long_deadline()).await?,

@@ -1,9 +1,11 @@
 //! Drives one transaction: sends what [`Locking`] says, and keeps the record alive.
 
 mod ending;
+mod many_keys;
 mod staging;
 
 use super::Client;
+use super::admission::Turn;
 use super::looks::{Fetching, Loaded, Looks, unexpected};
 use super::moments::Moments;
 use super::patience::Patience;
@@ -13,11 +15,12 @@ use crate::route::Stop;
 use crate::router::Novelty;
 use crate::step::{Locker, Obstacle, Step, Stepped};
 use crate::txn::locking::{Locking, Next};
-use crate::txn::{Addressed, Call, Claim, Claims, Notice, TxnId};
+use crate::txn::{Addressed, Call, Claim, Claims, Look, Notice, TxnId};
 use bytes::Bytes;
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::{Either, join_all, select};
 use kv_thresholds::Threshold;
+use many_keys::Further;
 use staging::Pulse;
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -57,12 +60,19 @@ pub(super) struct Coordinator<'a> {
     client: &'a Client,
     claims: Claims,
     began: Instant,
+    /// The time that it has waited for locks.
+    waited: Duration,
+    /// The time that its last request for locks has taken.
+    round_trip: Duration,
     patience: Arc<Patience>,
     way: Way,
+    /// It locks one key of each shard first, and then the slices of all groups side by side. Once
+    /// it has met others, it locks all keys in their order.
+    is_hasty: bool,
     /// It needs whole values from the start.
     pub(super) is_eager: bool,
-    /// Its [turn](super::admission), which it keeps through all attempts.
-    turn: Option<OwnedSemaphorePermit>,
+    /// It keeps that through all attempts.
+    turn: Option<Turn>,
     /// The memory for many keys.
     memory: Option<OwnedSemaphorePermit>,
     pulse: OnceLock<Pulse>,
@@ -79,8 +89,11 @@ impl<'a> Coordinator<'a> {
         Coordinator {
             client,
             began: now(),
+            waited: Duration::ZERO,
+            round_trip: Duration::ZERO,
             patience,
             way: Way::Usual,
+            is_hasty: true,
             is_eager: false,
             turn: None,
             memory: None,
@@ -114,12 +127,12 @@ impl<'a> Coordinator<'a> {
                 let error = match self.attempt().await {
                     Ok(Some(loaded)) => return Ok(loaded),
                     Ok(None) => None,
-                    Err(error) => Some(error),
+                    Err(error) => Some(before_the_commit(error)),
                 };
                 self.abandon().await;
                 match error {
                     None => {}
-                    Some(WriteError::Unavailable(reason) | WriteError::Unknown(reason)) => {
+                    Some(WriteError::Unavailable(reason)) => {
                         sleep(PAUSE).await;
                         // What the other groups grant is no progress while one is down.
                         let failing = first_failure.get_or_insert_with(now).elapsed();
@@ -175,7 +188,16 @@ impl<'a> Coordinator<'a> {
                         }
                     }
                 }
-                Next::Compute(id) => return Ok(self.load(id).await?),
+                Next::Compute(id) => {
+                    if self.way == Way::Sliced && self.is_hasty {
+                        self.is_hasty = Box::pin(self.lock_more(Further::All)).await?;
+                        if !self.is_hasty {
+                            world::mark!("staged: it starts over, and locks its keys in order");
+                            return Ok(None);
+                        }
+                    }
+                    return Ok(self.load(id).await?);
+                }
             }
         }
     }
@@ -183,12 +205,10 @@ impl<'a> Coordinator<'a> {
     /// Asks for shards. False: the attempt must end.
     async fn lock_shards(&mut self, shards: &[ShardId], by: Locker) -> Result<bool, WriteError> {
         let (steps, first) = (self.steps_from(shards), shards[0]);
-        if !self.lock_all(steps, by).await? || self.way != Way::Sliced {
+        if !self.lock_all(steps, by).await? || self.way != Way::Sliced || self.is_hasty {
             return Ok(true);
         }
-        let mut rest = self.claims[&first].clone();
-        rest.keys.pop_first();
-        Ok(rest.keys.is_empty() || Box::pin(self.lock_more(first, &rest, true)).await?)
+        Box::pin(self.lock_more(Further::Of(first))).await
     }
 
     /// What the first step in a shard asks for.
@@ -207,8 +227,14 @@ impl<'a> Coordinator<'a> {
     async fn await_turn(&mut self, client: &Client, shard: ShardId) -> Result<(), ReadError> {
         let keys = self.first_claim(shard).keys.into_keys().collect();
         let turn = client.await_turn(shard, keys, self.secret, true);
-        self.alive(turn).await?;
+        let since = now();
+        let turn = self.alive(turn).await;
+        self.waited += since.elapsed();
+        turn?;
         self.locking.waited();
+        if self.way == Way::Sliced && self.locking.id().is_none() {
+            self.slow_down();
+        }
         if self.began.elapsed() > LATE {
             self.locking.be_careful();
         }
@@ -233,7 +259,7 @@ impl<'a> Coordinator<'a> {
     async fn load(&mut self, id: TxnId) -> Result<Option<Loaded>, ReadError> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (shard, claim) in &self.claims {
-            if !self.looks.contains_key(shard) {
+            if (self.looks.get(shard)).is_none_or(|look| look.found.is_empty()) {
                 groups
                     .entry(self.client.group_of(*shard))
                     .or_default()
@@ -256,7 +282,15 @@ impl<'a> Coordinator<'a> {
             _ if self.is_eager => Fetching::Values,
             _ => Fetching::Blocks,
         };
-        let (claims, looks) = (&self.claims, self.looks.clone());
+        // A second copy of many keys costs more than another look at them, which few need.
+        let hand_over = |(shard, look): (&ShardId, &mut Look)| {
+            let found = match self.way {
+                Way::Sliced => std::mem::take(&mut look.found),
+                Way::Usual | Way::Whole => look.found.clone(),
+            };
+            (*shard, Look { found, ..*look })
+        };
+        let (claims, looks) = (&self.claims, self.looks.iter_mut().map(hand_over).collect());
         let loaded = self
             .client
             .load(Some(id), (claims, looks), fetching, &self.patience);
@@ -325,11 +359,7 @@ impl<'a> Coordinator<'a> {
             let steps = self.strides.steps(&wanted, all);
             return self.lock_all(steps, Locker::Widen(id)).await;
         }
-        let mut is_granted = self.reserve(false).await;
-        for (shard, claim) in &more {
-            is_granted = is_granted && Box::pin(self.lock_more(*shard, claim, false)).await?;
-        }
-        Ok(is_granted)
+        Ok(self.reserve(false).await && Box::pin(self.lock_more(Further::Unnamed(&more))).await?)
     }
 
     /// The home of the present attempt.
@@ -342,6 +372,7 @@ impl<'a> Coordinator<'a> {
         let sent = now();
         let locks = join_all(steps.iter().map(|shards| self.lock_step(shards, by)));
         let (answers, mut result, mut all) = (self.alive(locks).await, Ok(()), true);
+        self.round_trip = sent.elapsed();
         for answer in answers {
             all &= matches!(answer, Ok(Stepped::GrantedAll(..)));
             match answer {
@@ -443,6 +474,16 @@ impl<'a> Coordinator<'a> {
 /// Sends notices that may be lost: the servers then act by themselves, later.
 async fn tell(client: Client, notices: Vec<Addressed>) {
     client.with_timeout(SILENCE).tell_all(notices).await;
+}
+
+/// Without a commit no step has an effect, whatever has become of it.
+fn before_the_commit(error: WriteError) -> WriteError {
+    match error {
+        WriteError::Unknown(reason) => {
+            WriteError::Unavailable(format!("a step that only prepares it has failed: {reason}"))
+        }
+        error => error,
+    }
 }
 
 fn out_of_time() -> WriteError {

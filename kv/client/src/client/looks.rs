@@ -24,6 +24,9 @@ use world::clock::{Instant, now, timeout};
 /// The feature level whose behaviour a coordinator's commands have.
 pub(super) const LEVEL: u32 = 4;
 
+/// Bytes of values that come with the look at each of many keys, and save a second one.
+const ROOM_PER_KEY: u64 = 128;
+
 /// A look at each shard of a transaction.
 pub(super) type Looks = BTreeMap<ShardId, Look>;
 
@@ -102,7 +105,11 @@ impl Client {
         }
         let mut all = Look::default();
         let slices = Vec::from_iter(slices::of_claim(claim)).into_iter();
-        let each = Vec::from_iter(slices.map(|slice| self.look_once(shard, holder, slice, room)));
+        let look = |slice: Claim| {
+            let room = room.max(ROOM_PER_KEY.min(room) * slice.keys.len() as u64);
+            self.look_once(shard, holder, slice, room)
+        };
+        let each = Vec::from_iter(slices.map(look));
         let mut each = stream::iter(each).buffered(slices::IN_FLIGHT);
         while let Some(look) = each.next().await {
             let Some(mut look) = look? else {

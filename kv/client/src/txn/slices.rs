@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::mem::take;
 
 /// Slices of a transaction that a group reads or applies at a time. Its other keys wait for them.
-pub const IN_FLIGHT: usize = 3;
+pub const IN_FLIGHT: usize = 2;
 /// The weight of so many slices may be in one entry: that of a commit, or of a step that stages.
 pub const AT_ONCE: usize = 4;
 
@@ -195,11 +195,13 @@ pub fn of_part(mut part: Part, stored: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
     cutter.done
 }
 
-/// Divides the slices for a group into the steps that stage them.
+/// Divides the slices for a group into the steps that stage them. A member only keeps those, so
+/// they weigh what they bring, and not what they change.
 pub fn steps(slices: Vec<(ShardId, Slice)>) -> Vec<Vec<(ShardId, Slice)>> {
     let (mut all, mut sum) = (Vec::<Vec<_>>::new(), 0);
     for placed in slices {
-        let weight = weight_of(&placed.1.part, |_| 0);
+        let part = &placed.1.part;
+        let weight = part.bytes().max(part.subjects().map(key_weight).sum());
         sum += weight;
         match all.last_mut() {
             Some(step)
@@ -278,5 +280,16 @@ mod tests {
         };
         let slices = |stored| of_part(part.clone(), |_| stored).len();
         assert_eq!([0, MAX_VALUE, MAX_VALUE + 1].map(slices), [1, 64, 1]);
+    }
+
+    #[test]
+    fn a_step_stages_several_fragments_of_a_value() {
+        let value = Bytes::from(vec![7; 12 * Threshold::SliceBytes.get()]);
+        let part = Part {
+            changes: vec![("key".into(), Change::Set(value, None))],
+            ..Part::default()
+        };
+        let slices = Vec::from_iter(of_part(part, |_| 0).into_iter().map(|slice| (0, slice)));
+        assert_eq!((slices.len(), steps(slices).len()), (12, 4));
     }
 }

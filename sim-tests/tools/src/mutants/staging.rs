@@ -198,7 +198,7 @@ pub const MUTANTS: &[Mutant] = &[
         what: "a slice of keys waits in line without end",
         seen: "whoever is ahead waits for keys that it holds",
         edits: &[edit(
-            "kv-client::lock_more",
+            "kv-client::lock_slice",
             "with_timeout(BEHIND_OTHERS)",
             "with_timeout(BEHIND_OTHERS * 100)",
         )],

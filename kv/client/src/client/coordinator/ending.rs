@@ -6,9 +6,10 @@ use crate::op::MAX_VALUE;
 use crate::router::Novelty;
 use crate::step::{Step, Stepped};
 use crate::txn::scratch::Scratch;
-use crate::txn::{Notice, Parts, TxnId, check_recorded};
+use crate::txn::{Notice, Parts, TxnId, check_recorded, slices};
 use futures_util::future::join_all;
 use kv_redis::Keyspace;
+use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use tokio::sync::OwnedSemaphorePermit;
@@ -17,6 +18,10 @@ use world::clock::{Duration, now, sleep, timeout};
 
 /// How long a caller waits for the release of its locks. That goes on without it.
 const RELEASE: Duration = Duration::from_millis(100);
+/// The most time that waiting for locks and staging may take together, if there is a choice.
+const IN_LINE: Duration = Duration::from_millis(200);
+/// The least time that a slice is expected to take. One lock may have been lucky.
+const ROUND_TRIP: Duration = Duration::from_millis(4);
 
 impl Coordinator<'_> {
     /// Commits the changes of a copy. False: they have had no effect, and what was read may be
@@ -41,7 +46,8 @@ impl Coordinator<'_> {
             }
             let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
             let changes = parts.values().any(|part| part.subjects().next().is_some());
-            let is_staged = self.way != Way::Whole && !scratch.are_few(&parts);
+            let is_staged = self.way != Way::Whole
+                && (scratch.weight_in_one_entry(&parts)).is_none_or(|weight| self.stages(weight));
             heavy.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
             let left = match is_staged {
                 true => Box::pin(self.stage(id, scratch, parts)).await,
@@ -82,6 +88,14 @@ impl Coordinator<'_> {
             self.abandon().await;
             result
         })
+    }
+
+    /// Whether it stages changes that one entry could take. That spares the other keys a long
+    /// entry, but costs the next writers of its own keys about a round trip for each slice.
+    fn stages(&self, weight: usize) -> bool {
+        let slices = weight.div_ceil(Threshold::SliceBytes.get());
+        let staging = self.round_trip.max(ROUND_TRIP) * slices as u32;
+        slices > slices::AT_ONCE && self.waited + staging <= IN_LINE
     }
 
     /// Sends the commit. `adds`: it does more than move data or change deadlines.

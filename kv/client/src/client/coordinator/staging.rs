@@ -1,7 +1,7 @@
-//! What a coordinator does for a large transaction: it locks in slices, and stages its changes.
+//! What a coordinator does for a large transaction: it waits for room, and stages its changes.
 //! `kv/docs/internals.md` has the rules.
 
-use super::{Coordinator, RENEW, Way, refusal, tell};
+use super::{Coordinator, RENEW, Way, before_the_commit, refusal, tell};
 use crate::capacity::{UNADMITTED_KEYS, are_many};
 use crate::client::patience::LONG_RUN;
 use crate::error::WriteError;
@@ -16,10 +16,8 @@ use kv_redis::channels::Note;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
-use world::clock::{Duration, now, sleep, timeout};
+use world::clock::{now, sleep, timeout};
 
-/// The longest wait in a shard's line. Somebody ahead may wait for keys that are held already.
-const BEHIND_OTHERS: Duration = Duration::from_millis(50);
 /// Signs of life between two that prolong the transaction.
 const PROLONG: u32 = 20;
 
@@ -56,12 +54,20 @@ impl Coordinator<'_> {
         }
         if self.way == Way::Sliced {
             self.patience.lengthen().await;
-            self.locking.be_careful();
-            self.strides.shard_by_shard();
+            if !self.is_hasty {
+                self.slow_down();
+            }
             let checked = self.client.capacity().check_claims(&self.claims);
             checked.map_err(WriteError::Invalid)?;
         }
         Ok(())
+    }
+
+    /// From now on it locks all its keys in their order.
+    pub(super) fn slow_down(&mut self) {
+        self.is_hasty = false;
+        self.locking.be_careful();
+        self.strides.shard_by_shard();
     }
 
     /// Waits for its turn, if it has many keys and none yet. It holds no locks.
@@ -127,7 +133,11 @@ impl Coordinator<'_> {
     }
 
     /// Sends a step of level 4. `None`: its group is below that, and the next attempt goes without.
-    async fn novel(&self, shard: ShardId, step: Arc<Step>) -> Result<Option<Stepped>, WriteError> {
+    pub(super) async fn novel(
+        &self,
+        shard: ShardId,
+        step: Arc<Step>,
+    ) -> Result<Option<Stepped>, WriteError> {
         let client = self.client.until(self.patience.deadline());
         match client.step(shard, step).await {
             Err(error) if error.stop() == Some(Stop::TooNew) => {
@@ -135,59 +145,8 @@ impl Coordinator<'_> {
                 group.inspect(|group| client.inner.router.lacks(*group, Novelty::Level4));
                 Ok(None)
             }
-            // Without a commit it has no effect.
-            Err(WriteError::Unknown(reason)) => Err(WriteError::Unavailable(reason)),
-            answer => answer.map(Some),
+            answer => answer.map(Some).map_err(before_the_commit),
         }
-    }
-
-    /// Locks the keys of a claim beside those that it holds, in their order. It `waits` only if it
-    /// holds no higher ones. False: the attempt must end.
-    pub(super) async fn lock_more(
-        &mut self,
-        shard: ShardId,
-        claim: &Claim,
-        waits: bool,
-    ) -> Result<bool, WriteError> {
-        let id = self.locking.id().expect("it has begun");
-        self.keep_alive();
-        self.looks.remove(&shard);
-        for slice in slices::of_claim(claim) {
-            loop {
-                let sent = now();
-                match self
-                    .novel(shard, Step::LockMore(id, slice.clone()).into())
-                    .await?
-                {
-                    Some(Stepped::Done) => {
-                        world::mark!("staged: a slice of keys is locked");
-                        self.locking.granted(shard, id);
-                        self.moments.locked(shard, sent);
-                        self.patience.progress();
-                        break;
-                    }
-                    Some(Stepped::Stopped(Obstacle::Locked(_))) if waits => {}
-                    Some(Stepped::Stopped(Obstacle::Locked(_))) => return Ok(false),
-                    Some(Stepped::Nothing) => {
-                        let why = "a group has too little --memory to lock so many keys";
-                        return Err(WriteError::Invalid(why.into()));
-                    }
-                    Some(other) => return Err(refusal(other)),
-                    None => {
-                        self.way = Way::Whole;
-                        return Ok(false);
-                    }
-                }
-                world::mark!("staged: a slice of keys waits for a lock");
-                let keys = slice.keys.keys().cloned().collect();
-                let briefly = self.client.with_timeout(BEHIND_OTHERS);
-                let _ = briefly.await_keys(shard, keys, self.secret).await;
-                if now() >= self.patience.deadline() {
-                    return Err(super::out_of_time());
-                }
-            }
-        }
-        Ok(true)
     }
 
     /// Stages all changes. Returns what is left for the commit. `None`: the attempt must end.

@@ -1,6 +1,7 @@
 //! Makes the parts of a transaction of the changes of its copy.
 
 use super::{Key, Scratch};
+use crate::op::MAX_BATCH_BYTES;
 use crate::txn::effects::{Effects, Seen};
 use crate::txn::{Change, Part, Parts, check_recorded, slices};
 use bytes::Bytes;
@@ -112,16 +113,17 @@ impl Scratch<'_> {
         }
     }
 
-    /// Whether its changes are for one log entry, which the keys of others wait for.
-    pub fn are_few(&self, parts: &Parts) -> bool {
+    /// The weight of its changes, if one log entry can take them.
+    pub fn weight_in_one_entry(&self, parts: &Parts) -> Option<usize> {
         let stored = self.stored_lens();
         let weigh = |part: &Arc<Part>| slices::weight_of(part, stored);
         let weight = self.replaced / 2 + parts.values().map(weigh).sum::<usize>();
         // Only a group that takes slices frees what is cut off.
         let cuts = |(_, change): &(Bytes, Change)| matches!(change, Change::Patch(patch, _) if patch.pages.contains_key(&CUT_PAGE));
-        weight <= slices::AT_ONCE * Threshold::SliceBytes.get()
+        let fits = weight <= MAX_BATCH_BYTES
             && !parts.values().flat_map(|part| &part.changes).any(cuts)
-            && check_recorded(parts.values()).is_ok()
+            && check_recorded(parts.values()).is_ok();
+        fits.then_some(weight)
     }
 
     /// Its changes, if each shard was locked at most `age` milliseconds ago. A shard counts

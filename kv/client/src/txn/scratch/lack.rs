@@ -195,6 +195,20 @@ impl Scratch<'_> {
         }
     }
 
+    /// Whether a run may lack pages.
+    pub fn has_pages(&self) -> bool {
+        self.keys.values().any(|key| key.fetched.is_some())
+    }
+
+    /// Like a clone, but this one is left without keys.
+    pub fn hand_over(&mut self) -> Self {
+        let keys = std::mem::take(&mut self.keys);
+        Scratch {
+            keys,
+            ..self.clone()
+        }
+    }
+
     /// Frees the memory of a copy from which a later one is to inherit only the work.
     pub fn forget_keys(&mut self) {
         (self.keys, self.models, self.now) = Default::default();

@@ -82,6 +82,11 @@ impl Job for Plain {
     }
 
     fn run_on(&self, keys: &mut Scratch<'_>, _: i64, _: Instant) -> Done {
-        (keys.run_write_within(&self.ops, self.limit), Vec::new())
+        // A large one has the copy to itself, so its keys need no second one to be undone.
+        let outcomes = match self.limit == usize::MAX && self.is_large() {
+            true => keys.run(&self.ops),
+            false => keys.run_write_within(&self.ops, self.limit),
+        };
+        (outcomes, Vec::new())
     }
 }
