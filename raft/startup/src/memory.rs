@@ -8,7 +8,7 @@ use std::process::Command;
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
 
 /// With less memory than this, in bytes, what is freed goes back to the system at once.
-const TIGHT: u64 = 512 << 20;
+const TIGHT: u64 = 1 << 30;
 
 /// The memory in bytes that this server may use: `given` by `--memory`, or else the container's
 /// limit or the machine's memory. Where neither can be known, there is no limit.

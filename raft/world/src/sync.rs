@@ -90,6 +90,25 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
     work()
 }
 
+/// Like [`aside`], on one of a few threads. The allocator keeps memory for each thread, and a crowd
+/// of long requests would start hundreds.
+#[cfg(not(madsim))]
+async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(8);
+    // A task stands in line for it. The caller may be apart itself, and need a turn to be polled.
+    let (granted, ran) = tokio::sync::oneshot::channel();
+    spawn(async move {
+        let _turn = THREADS.acquire().await;
+        let caught = move || std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+        let _ = granted.send(aside(caught).await);
+    });
+    match ran.await {
+        Ok(done) => done.unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+        // The runtime is shutting down.
+        Err(_) => std::future::pending().await,
+    }
+}
+
 /// Runs a future that may compute for long between its waits. Once it `is_long`, it is polled on
 /// threads of the blocking pool, so other tasks do not wait for it.
 #[cfg(not(madsim))]
@@ -117,7 +136,7 @@ pub async fn apart<T: Send + 'static>(
             Poll::Ready(done) => Ok(done),
             Poll::Pending => Err(future),
         };
-        match aside(poll).await {
+        match in_turn(poll).await {
             Ok(done) => return done,
             Err(rest) => future = rest,
         }
@@ -156,7 +175,7 @@ pub async fn apart_while<T: Send + 'static>(
             Poll::Ready(done) => Ok(done),
             Poll::Pending => Err(future),
         };
-        future = match Box::pin(aside(poll)).await {
+        future = match Box::pin(in_turn(poll)).await {
             Ok(done) => return done,
             Err(rest) => rest,
         };

@@ -14,3 +14,4 @@ mod net_garbage;
 mod net_life;
 mod net_replies;
 mod net_slots;
+mod threads_real;
