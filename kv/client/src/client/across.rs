@@ -3,6 +3,7 @@
 use super::Client;
 use super::compute::Job;
 use super::looks::unexpected;
+use super::patience::Patience;
 use crate::api::{Op, Outcome};
 use crate::capacity::Size;
 use crate::error::{ReadError, WriteError};
@@ -117,7 +118,9 @@ impl Client {
         keys: Vec<Bytes>,
         ticket: u64,
     ) -> Result<(), ReadError> {
-        self.await_turn(shard, keys, ticket, false).await
+        let patience = Patience::new(self.timeout);
+        self.await_turn(shard, keys, (ticket, false), patience)
+            .await
     }
 
     pub(super) async fn locked<T: Send + 'static>(

@@ -175,13 +175,13 @@ impl<'a> Coordinator<'a> {
                 }
                 Next::Wait(shard) => {
                     world::mark!("txn: it waits for a lock");
-                    self.await_turn(&client, shard).await?;
+                    self.await_turn(shard, None).await?;
                 }
                 Next::Abort => {
-                    let briefly = client.with_timeout(client.timeout.min(OUT_OF_ORDER));
+                    let brief = Some(client.timeout.min(OUT_OF_ORDER));
                     let refused = self.locking.awaited().filter(|_| self.strides.are_groups());
                     match refused {
-                        Some(shard) if self.await_turn(&briefly, shard).await.is_ok() => {}
+                        Some(shard) if self.await_turn(shard, brief).await.is_ok() => {}
                         _ => {
                             self.strides.aborted();
                             return Ok(None);
@@ -224,9 +224,15 @@ impl<'a> Coordinator<'a> {
         }
     }
 
-    async fn await_turn(&mut self, client: &Client, shard: ShardId) -> Result<(), ReadError> {
+    /// Waits in the line of a shard, for at most `brief`.
+    async fn await_turn(
+        &mut self,
+        shard: ShardId,
+        brief: Option<Duration>,
+    ) -> Result<(), ReadError> {
         let keys = self.first_claim(shard).keys.into_keys().collect();
-        let turn = client.await_turn(shard, keys, self.secret, true);
+        let patience = brief.map_or_else(|| self.patience.clone(), Patience::new);
+        let turn = (self.client).await_turn(shard, keys, (self.secret, true), patience);
         let since = now();
         let turn = self.alive(turn).await;
         self.waited += since.elapsed();
@@ -507,20 +513,23 @@ impl Client {
         &self,
         shard: ShardId,
         keys: Vec<Bytes>,
-        ticket: u64,
-        locks: bool,
+        (ticket, locks): (u64, bool),
+        patience: Arc<Patience>,
     ) -> Boxed<'_, Result<(), ReadError>> {
         Box::pin(async move {
-            let deadline = now() + self.timeout;
             let wait = Call::Wait {
                 keys,
                 ticket,
                 locks,
             };
             loop {
-                match self.until(deadline).call(shard, wait.clone()).await {
-                    Ok(Stepped::Done) => return Ok(()),
-                    Ok(_) => {}
+                let client = self.until(patience.deadline());
+                match client.call(shard, wait.clone()).await {
+                    Ok(Stepped::Done) => {
+                        patience.stands_in_line();
+                        return Ok(());
+                    }
+                    Ok(_) => patience.stands_in_line(),
                     Err(ReadError::Unavailable(_)) => {
                         let reason = format!("a transaction has locked a key of shard {shard}");
                         return Err(ReadError::Unavailable(reason));

@@ -68,6 +68,13 @@ impl Patience {
         self.timeout.max(STEP)
     }
 
+    /// A shard has answered while it waits for locks. Each one ahead of it may take seconds.
+    pub(super) fn stands_in_line(&self) {
+        if self.elapsed() < LONG_RUN {
+            self.progress();
+        }
+    }
+
     /// A step has ended well.
     pub(super) fn progress(&self) {
         if self.may_go_on() {

@@ -324,4 +324,28 @@ pub const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/redis::large::large_writes_fail_soon"],
     },
+    Mutant {
+        id: "I27",
+        star: false,
+        what: "side by side, a slice waits again and again",
+        seen: "it holds higher keys than those that it waits for",
+        edits: &[edit(
+            "kv-client::lock_more",
+            ".collect(), 1),",
+            ".collect(), u32::MAX),",
+        )],
+        tests: &["sim-tests/redis::large::a_large_write_outwaits"],
+    },
+    Mutant {
+        id: "I28",
+        star: false,
+        what: "a large write runs out of time in the line for its keys",
+        seen: "178 of 200 large SADDs to one key are refused",
+        edits: &[edit(
+            "kv-client::stands_in_line",
+            "self.elapsed() < LONG_RUN",
+            "self.elapsed() > LONG_RUN",
+        )],
+        tests: &["sim-tests/redis::large::a_large_write_outwaits"],
+    },
 ];

@@ -132,6 +132,7 @@ impl Coordinator<'_> {
                     return Ok(());
                 }
                 Stepped::Stopped(Obstacle::Locked(_)) => {
+                    self.patience.stands_in_line();
                     waits = waits.checked_sub(1).ok_or(Halt::Refused)?;
                 }
                 Stepped::Nothing => {
