@@ -38,6 +38,15 @@ fn little_memory_takes_what_it_can_and_refuses_the_rest_on_an_open_connection() 
     );
     assert!(redis.ask("exec").starts_with("-EXECABORT"));
     assert_eq!(ask(&mut redis, &mset(70_000)), "OK");
+    let sets = String::from_iter((0..70_000).map(|n| format!("set key:{n} again\r\n")));
+    let (mut sender, all) = (
+        redis.0.get_ref().try_clone(),
+        format!("multi\r\n{sets}exec\r\n"),
+    );
+    let sending = std::thread::spawn(move || sender.as_mut().unwrap().write_all(all.as_bytes()));
+    let last = (0..70_002).map(|_| redis.reply()).last();
+    assert_eq!(last.expect("replies").matches("OK").count(), 70_000);
+    sending.join().unwrap().expect("the server reads");
     assert_eq!(ask(&mut redis, &set(20)), "OK");
     assert_eq!(redis.ask("dbsize"), "70001");
     assert!(redis.ask("get long") == set(20)[2]);

@@ -244,6 +244,60 @@ async fn a_large_write_passes_one_that_waits_in_line_for_its_first_key() {
 }
 
 #[madsim::test]
+async fn a_large_write_outwaits_a_lock_and_holds_no_higher_key_meanwhile() {
+    tiny_slices();
+    on(2, |cluster| async move {
+        let (shards, client) = (KvOptions::default().shards, cluster.client());
+        let of = |shard| {
+            let all = (1000..).map(|n| format!("k{n}"));
+            let own = all.filter(|key| kv_client::slot::shard(key.as_bytes(), shards) == shard);
+            Vec::from_iter(own.take(8))
+        };
+        let keys = [of(0), of(shards - 1)].concat();
+        let holder = lock(&cluster, 0, &keys[7]).await;
+        let line = format!("mset{}", words(16, |n| format!("{} large", keys[n])));
+        let large = tokio::spawn(async move {
+            let (mut redis, patience) = (proxy(1).await, Duration::from_secs(20));
+            redis.exchange(&commands(&line), patience).await.remove(0)
+        });
+        let tell = |notice| client.call(0, Call::Tell(holder, notice));
+        let (mut other, read) = (proxy(2).await, format!("get {}", keys[8]));
+        for _ in 0..20 {
+            sleep(Duration::from_millis(500)).await;
+            tell(Notice::Renew).await.expect("it lives");
+            let asked = now();
+            assert_eq!(ask(&mut other, &read).await, Reply::Null);
+            assert!(asked.elapsed() < Duration::from_millis(500));
+        }
+        tell(Notice::Abort).await.expect("an abort");
+        assert_eq!(large.await.expect("it panicked"), Ok(Reply::ok()));
+        assert_eq!(ask(&mut other, &read).await, Reply::bulk("large"));
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_script_scans_in_pages_that_lua_can_unpack_and_sees_its_own_keys() {
+    on(2, |_| async move {
+        let mut redis = proxy(1).await;
+        assert_eq!(ask(&mut redis, &mset(9000, 1)).await, Reply::ok());
+        let sweep = "redis.call('set', 'knew', 1) redis.call('del', 'k7')
+            local cursor, found = '0', 0
+            repeat
+                local page = redis.call('scan', cursor, 'match', 'k*')
+                cursor, found = page[1], found + #page[2]
+                if #page[2] > 0 then redis.call('del', unpack(page[2])) end
+            until cursor == '0'
+            return found";
+        let request = [command(&[b"eval", sweep.as_bytes(), b"0"])];
+        let answers = redis.exchange(&request, Duration::from_secs(60)).await;
+        assert_eq!(answers, [Ok(Reply::Integer(9000))]);
+        assert_eq!(ask(&mut redis, "dbsize").await, Reply::Integer(0));
+    })
+    .await;
+}
+
+#[madsim::test]
 async fn a_watch_gets_one_event_for_a_value_that_takes_many_entries() {
     tiny_slices();
     on(2, |cluster| async move {

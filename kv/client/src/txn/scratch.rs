@@ -223,6 +223,18 @@ impl Scratch<'_> {
         self.keys.iter().map(|(name, key)| (name, &key.found))
     }
 
+    /// One of them. That does not count as using it.
+    pub fn peek(&self, name: &Bytes) -> Option<&Found> {
+        self.keys.get(name).map(|key| &key.found)
+    }
+
+    /// Those that have changed since their look, and exist.
+    pub fn written(&self) -> impl Iterator<Item = (&Bytes, &Found)> {
+        let keys = self.keys.iter();
+        let changed = keys.filter(|(_, key)| key.found.exists() && key.found.version != key.seen);
+        changed.map(|(name, key)| (name, &key.found))
+    }
+
     /// About the memory that a script needs for all its keys and for what was fetched of them.
     pub fn input_bytes(&self) -> usize {
         let fetched = |key: &Key| match key.fetched.as_deref() {

@@ -140,7 +140,7 @@ impl<'a> Listed<'a> {
 
 /// The arguments of `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
 pub(super) struct Scan<'a> {
-    cursor: u64,
+    pub(super) cursor: u64,
     count: usize,
     pub(super) pattern: Option<&'a Bytes>,
     /// `None`: the type is unknown.
@@ -205,14 +205,22 @@ fn check_pattern(pattern: &Bytes) -> Result<&Bytes, Reply> {
     }
 }
 
-pub(super) async fn keys(
+async fn keys(store: &Store, sieve: Sieve, pattern: &Bytes) -> Result<Vec<Bytes>, Reply> {
+    let mut all = pages(store, (sieve, pattern), 0, (usize::MAX, 0)).await?;
+    Ok(all.remove(&0).unwrap_or_default().0)
+}
+
+/// The keys that match, from a cursor on, in pages of at least `page` keys, until they are `enough`.
+/// Each page stands under its cursor, with that of the next one, or 0.
+pub(super) async fn pages(
     store: &Store,
-    sieve: Sieve,
-    pattern: &Bytes,
-) -> Result<Vec<Bytes>, Reply> {
-    let pattern = check_pattern(pattern)?;
+    (sieve, pattern): (Sieve, &Bytes),
+    mut start: u64,
+    (page, mut enough): (usize, usize),
+) -> Result<BTreeMap<u64, (Vec<Bytes>, u64)>, Reply> {
+    let (pattern, mut pages) = (check_pattern(pattern)?, BTreeMap::new());
     let listed = Listed::of(store, sieve).await?;
-    let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(0));
+    let (mut found, mut bytes, mut cursor) = (Vec::new(), 0, Some(start));
     let (most, mut turn) = (FEW_KEYS_BYTES.max(store.capacity().bytes / 2), None);
     while let Some(from) = cursor {
         let (mut keys, next) = listed.step(from, STEP).await?;
@@ -233,9 +241,15 @@ pub(super) async fn keys(
         }
         found.extend(keys);
         cursor = next;
+        if found.len() >= page || next.is_none() {
+            enough = enough.saturating_sub(found.len());
+            let behind = next.unwrap_or(0);
+            pages.insert(start, (std::mem::take(&mut found), behind));
+            (start, cursor) = (behind, next.filter(|_| enough > 0));
+        }
         tokio::task::yield_now().await;
     }
-    Ok(found)
+    Ok(pages)
 }
 
 /// Some keys of a slot.

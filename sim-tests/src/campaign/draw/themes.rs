@@ -119,7 +119,7 @@ pub(super) const THEMES: &[Theme] = &[
         favourites: &[Trims, Bursts],
         likely: &[Transactions, Scripts, Renames, Watchers, Guards],
         kinds: &[Kind::List, Kind::Stream],
-        thresholds: &[BulkItems, HeadBytes, PageBytes, ReapedPages],
+        thresholds: &[BulkItems, HeadBytes, PageBytes, LightWork, ReapedPages],
         ..PLAIN
     },
     Theme {

@@ -1,8 +1,8 @@
 //! The commands of a script, on the copy of its keys and with the rights of its user.
 
-use super::listings::Listings;
+use super::listings::{Listings, Pattern};
 use crate::access;
-use crate::redis::all_keys::parse_scan;
+use crate::redis::all_keys::{Scan, parse_scan};
 use crate::redis::errors::noperm;
 use bytes::Bytes;
 use ctrler::access::Rights;
@@ -61,25 +61,34 @@ impl Host<'_, '_> {
         )
     }
 
-    fn list(&mut self, sieve: Sieve, pattern: Bytes) -> Result<Reply, String> {
-        let names = self
-            .listings
-            .names(self.keys, (sieve, pattern))?
-            .into_iter();
-        let readable = names.filter(|name| self.rights.may(Right::Read, name));
-        Ok(Reply::Array(readable.map(Reply::Bulk).collect()))
+    /// The names that the user may read, and the next cursor.
+    fn list(&mut self, pattern: Pattern, cursor: u64) -> Result<(Reply, u64), String> {
+        let (mut names, next) = self.listings.page(self.keys, pattern, cursor)?;
+        names.retain(|name| self.rights.may(Right::Read, name));
+        Ok((
+            Reply::Array(names.into_iter().map(Reply::Bulk).collect()),
+            next,
+        ))
     }
 
-    /// Its first step finds all.
     fn scan(&mut self, all: Sieve, args: &[Bytes]) -> Result<Reply, String> {
-        let found = match parse_scan(all, args).map(|scan| (scan.sieve, scan.pattern)) {
-            Ok((Some(sieve), pattern)) => {
-                self.list(sieve, pattern.cloned().unwrap_or("*".into()))?
+        let (found, next) = match parse_scan(all, args) {
+            Ok(
+                scan @ Scan {
+                    sieve: Some(sieve), ..
+                },
+            ) => {
+                let pattern = Pattern {
+                    sieve,
+                    glob: scan.pattern.cloned().unwrap_or("*".into()),
+                    in_pages: true,
+                };
+                self.list(pattern, scan.cursor)?
             }
-            Ok((None, _)) => Reply::Array(Vec::new()),
+            Ok(_) => (Reply::Array(Vec::new()), 0),
             Err(error) => return Ok(error),
         };
-        Ok(Reply::Array(vec![Reply::bulk("0"), found]))
+        Ok(Reply::Array(vec![Reply::bulk(next.to_string()), found]))
     }
 
     /// A script that builds much goes on as a heavy computation. Those are few, so what it has
@@ -144,7 +153,12 @@ impl kv_script::Host for Host<'_, '_> {
         );
         match row.as_ref().map(|row| row.action) {
             Ok(Action::Remote(Remote::AllKeys(AllKeys::Keys))) => {
-                return self.list(all, request[1].clone());
+                let pattern = Pattern {
+                    sieve: all,
+                    glob: request[1].clone(),
+                    in_pages: false,
+                };
+                return Ok(self.list(pattern, 0)?.0);
             }
             Ok(Action::Remote(Remote::AllKeys(AllKeys::Scan))) => {
                 return self.scan(all, &request[1..]);

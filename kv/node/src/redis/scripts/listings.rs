@@ -5,82 +5,123 @@ use crate::redis::all_keys;
 use crate::redis::store::Store;
 use bytes::Bytes;
 use kv_client::api::Sieve;
+use kv_client::txn::Found;
 use kv_client::txn::scratch::{Scratch, values_above};
 use kv_redis::{Reply, database, glob};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use world::sync::lock;
 
 /// Most patterns of one program.
 const MAX_PATTERNS: usize = 64;
-/// Names of each pattern that a trial gets.
+/// Names from which on a step of `SCAN` ends. Lua unpacks at most 8 000.
+const PAGE: usize = 1000;
+/// A script that scans on gets so many times the names that it has had, so it runs only a few times.
+const GROWTH: usize = 16;
+/// Names of each page that a trial gets.
 const SAMPLE: usize = 32;
 
-type Pattern = (Sieve, Bytes);
+/// What a script lists.
+#[derive(Clone, PartialEq)]
+pub(super) struct Pattern {
+    pub(super) sieve: Sieve,
+    pub(super) glob: Bytes,
+    /// `SCAN`, and not `KEYS`.
+    pub(super) in_pages: bool,
+}
+
+/// Names in their order, and the cursor behind them. 0 is the beginning and the end.
+pub(super) type Page = (Vec<Bytes>, u64);
 
 #[derive(Default)]
 pub(super) struct Listings {
-    known: Mutex<Vec<(Pattern, Vec<Bytes>)>>,
-    wanted: Mutex<Option<Pattern>>,
+    /// The pages of each pattern, by their cursors. The last pattern was supplied last.
+    known: Mutex<Vec<(Pattern, BTreeMap<u64, Page>)>>,
+    wanted: Mutex<Option<(Pattern, u64)>>,
     /// During [`Listings::try_out`].
     is_trial: AtomicBool,
     /// The script seems to use the keys that were listed last.
     are_used: AtomicBool,
 }
 
+impl Pattern {
+    fn takes(&self, key: &[u8], found: &Found) -> bool {
+        let Sieve { database, kind } = self.sieve;
+        database::of(key) == database
+            && found.exists()
+            && kind.is_none_or(|kind| kind == found.kind)
+            && glob::matches(&self.glob, database::name(key), false)
+    }
+
+    fn key(&self, name: &Bytes) -> Bytes {
+        database::key(self.sieve.database, name)
+    }
+}
+
 impl Listings {
-    /// The names that match. Keys that the script has used count as it sees them. The error ends
-    /// the run.
-    pub(super) fn names(&self, keys: &mut Scratch, asked: Pattern) -> Result<Vec<Bytes>, String> {
+    /// The names that match, from a cursor on. Keys that the script has used count as it sees them,
+    /// and those that it has written come last, or once more. The error ends the run.
+    pub(super) fn page(
+        &self,
+        keys: &mut Scratch,
+        asked: Pattern,
+        cursor: u64,
+    ) -> Result<Page, String> {
         let known = lock(&self.known);
-        let Some(((sieve, pattern), listed)) = known.iter().find(|(pattern, _)| *pattern == asked)
-        else {
-            if known.len() < MAX_PATTERNS {
-                lock(&self.wanted).get_or_insert(asked);
+        let pages = known.iter().find(|(pattern, _)| *pattern == asked);
+        let Some((listed, next)) = pages.and_then(|(_, pages)| pages.get(&cursor)) else {
+            if pages.is_some() || known.len() < MAX_PATTERNS {
+                lock(&self.wanted).get_or_insert((asked, cursor));
             }
             return Err(format!(
                 "a script may list the keys of {MAX_PATTERNS} patterns"
             ));
         };
-        let listed = match self.is_trial.load(Relaxed) {
-            true => &listed[..listed.len().min(SAMPLE)],
-            false => listed,
+        let (listed, next) = match self.is_trial.load(Relaxed) {
+            true => (&listed[..listed.len().min(SAMPLE)], 0),
+            false => (&listed[..], *next),
         };
         keys.count(weight(listed))?;
-        let (mut names, mut gone) = (listed.to_vec(), Vec::new());
-        for (key, found) in keys
-            .found()
-            .filter(|(key, _)| database::of(key) == sieve.database)
-        {
-            let name = key.slice_ref(database::name(key));
-            let is_of_kind = found.exists() && sieve.kind.is_none_or(|kind| kind == found.kind);
-            match is_of_kind && glob::matches(pattern, &name, false) {
-                true => names.push(name),
-                false => gone.push(name),
-            }
+        let stays = |name: &&Bytes| {
+            let key = asked.key(name);
+            keys.peek(&key).is_none_or(|found| asked.takes(&key, found))
+        };
+        let mut names = Vec::from_iter(listed.iter().filter(stays).cloned());
+        if next == 0 {
+            let own = keys.written().filter(|(key, of)| asked.takes(key, of));
+            names.extend(own.map(|(key, _)| key.slice_ref(database::name(key))));
+            names.sort();
+            names.dedup();
         }
-        gone.sort();
-        names.sort();
-        names.dedup();
-        names.retain(|name| gone.binary_search(name).is_err());
-        Ok(names)
+        Ok((names, next))
     }
 
     /// Lists what a run has lacked. False: nothing.
     pub(super) async fn supply(&self, store: &Store) -> Result<bool, Reply> {
-        let Some((sieve, pattern)) = lock(&self.wanted).take() else {
+        let Some((pattern, cursor)) = lock(&self.wanted).take() else {
             return Ok(false);
         };
-        let mut listed = Box::pin(all_keys::keys(store, sieve, &pattern)).await?;
-        let sorted = move || {
-            listed.sort_unstable();
-            listed
+        let earlier = {
+            let mut known = lock(&self.known);
+            known.extract_if(.., |(own, _)| *own == pattern).next()
         };
-        let listed = world::sync::aside(sorted).await;
+        let mut pages = earlier.map(|(_, pages)| pages).unwrap_or_default();
+        let steps = match pattern.in_pages {
+            true => (PAGE, GROWTH * count(&pages)),
+            false => (usize::MAX, 0),
+        };
+        let (sieve, glob) = (pattern.sieve, &pattern.glob);
+        let mut more = Box::pin(all_keys::pages(store, (sieve, glob), cursor, steps)).await?;
+        let sorted = move || {
+            more.values_mut().for_each(|page| page.0.sort_unstable());
+            more
+        };
+        pages.extend(world::sync::aside(sorted).await);
         let mut known = lock(&self.known);
-        known.push(((sieve, pattern), listed));
-        match known.iter().map(|(_, listed)| weight(listed)).sum() {
+        known.push((pattern, pages));
+        let all = known.iter().flat_map(|(_, pages)| pages.values());
+        match all.map(|(names, _)| weight(names)).sum() {
             bytes if bytes <= store.capacity().read => Ok(true),
             bytes => Err(Reply::error(values_above(
                 store.capacity().read,
@@ -91,14 +132,15 @@ impl Listings {
     }
 
     /// Finds out whether the script goes on to use the keys that were listed last. `trial` runs it
-    /// without data, and returns the keys that it has asked for. It sees only a few of the names.
-    pub(super) fn try_out(&self, trial: impl FnOnce() -> BTreeSet<Bytes>) {
+    /// without data, and with only a few of the names. It returns the keys that it has asked for,
+    /// and whether it has failed, as one does that computes with the first value.
+    pub(super) fn try_out(&self, trial: impl FnOnce() -> (BTreeSet<Bytes>, bool)) {
         self.is_trial.store(true, Relaxed);
-        let asked = trial();
+        let (asked, has_failed) = trial();
         self.is_trial.store(false, Relaxed);
         // It may have made up a pattern of what it did not find.
         lock(&self.wanted).take();
-        let sample = self.last_keys(SAMPLE);
+        let sample = self.last_keys(if has_failed { 1 } else { SAMPLE });
         let are_used = sample.iter().all(|key| asked.contains(key));
         self.are_used.store(are_used, Relaxed);
     }
@@ -113,19 +155,21 @@ impl Listings {
 
     fn last_keys(&self, most: usize) -> Vec<Bytes> {
         let known = lock(&self.known);
-        let keys = known.last().into_iter().flat_map(|((sieve, _), names)| {
-            (names.iter()).map(|name| database::key(sieve.database, name))
+        let keys = known.last().into_iter().flat_map(|(pattern, pages)| {
+            let names = pages.values().flat_map(|(names, _)| names);
+            names.map(|name| pattern.key(name))
         });
         keys.take(most).collect()
     }
 
     /// Number of the keys that were listed.
     pub(super) fn count(&self) -> usize {
-        lock(&self.known)
-            .iter()
-            .map(|(_, listed)| listed.len())
-            .sum()
+        lock(&self.known).iter().map(|(_, of)| count(of)).sum()
     }
+}
+
+fn count(pages: &BTreeMap<u64, Page>) -> usize {
+    pages.values().map(|(names, _)| names.len()).sum()
 }
 
 fn weight(names: &[Bytes]) -> usize {

@@ -17,6 +17,7 @@ mod sharing;
 pub(crate) use light::LightRuns;
 
 use super::errors::noperm;
+use super::routing::Plain;
 use super::store::{Kind, Outcomes, Store, are_spread, is_slotless};
 use bytes::Bytes;
 use cache::{Cache, STORED};
@@ -26,7 +27,7 @@ use futures_util::future::join;
 use kv_client::api::{Op, Outcome};
 use kv_client::capacity::{MAX_KEYS, are_many};
 use kv_redis::table::{Killed, Library, Script};
-use kv_redis::{Reply, number};
+use kv_redis::{Reply, Words, number};
 use kv_script::{Code, Invocation};
 use listings::Listings;
 use program::{Program, Step};
@@ -138,6 +139,16 @@ impl Scripts {
     pub(super) async fn perform(&self, caller: Caller, tasks: Vec<Task>) -> Outcomes {
         if caller.port == Kind::Cluster && are_spread(tasks.iter().flat_map(Task::named_keys)) {
             return Err(super::store::cross_slot());
+        }
+        // Without scripts it needs neither a second copy of its keys nor one to undo them.
+        let is_plain =
+            |task: &Task| matches!(task, Task::Op(op) if !op.words().is_some_and(Words::roams));
+        if are_many(tasks.len()) && caller.store.level() >= 4 && tasks.iter().all(is_plain) {
+            let ops = tasks.into_iter().filter_map(|task| match task {
+                Task::Op(op) => Some(op),
+                _ => None,
+            });
+            return caller.store.compute(Plain::new(ops.collect())).await;
         }
         let flushes = |task: &Task| matches!(task, Task::Library(Library::ScriptFlush, _));
         let flushes = tasks.iter().any(flushes);

@@ -100,9 +100,11 @@ impl Program {
     pub(super) fn try_listed_keys(&self) {
         self.listings.try_out(|| {
             let mut nothing = Scratch::new(self.level);
-            self.run_lightly(&mut nothing, 1000 * unix_ms());
+            let outcomes = self.run_lightly(&mut nothing, 1000 * unix_ms());
+            let is_error = |outcome: &Outcome| matches!(outcome, Outcome::Reply(Reply::Error(_)));
+            let has_failed = outcomes.iter().flatten().any(is_error);
             match nothing.lack() {
-                Some(Lack::Keys(keys)) => keys,
+                Some(Lack::Keys(keys)) => (keys, has_failed),
                 _ => Default::default(),
             }
         });
