@@ -210,7 +210,7 @@ async fn keys(store: &Store, sieve: Sieve, pattern: &Bytes) -> Result<Vec<Bytes>
     Ok(all.remove(&0).unwrap_or_default().0)
 }
 
-/// The keys that match, from a cursor on, in pages of at least `page` keys, until they are `enough`.
+/// The keys that match from a cursor on, in pages of at least `page` keys, until they are `enough`.
 /// Each page stands under its cursor, with that of the next one, or 0.
 pub(super) async fn pages(
     store: &Store,

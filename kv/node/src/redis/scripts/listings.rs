@@ -17,7 +17,7 @@ use world::sync::lock;
 const MAX_PATTERNS: usize = 64;
 /// Names from which on a step of `SCAN` ends. Lua unpacks at most 8 000.
 const PAGE: usize = 1000;
-/// A script that scans on gets so many times the names that it has had, so it runs only a few times.
+/// A script that scans on gets so many times the names that it has had, so it runs a few times.
 const GROWTH: usize = 16;
 /// Names of each page that a trial gets.
 const SAMPLE: usize = 32;
