@@ -12,7 +12,7 @@ use crate::redis::waits::{PAUSE, Place};
 use futures_util::future::try_join_all;
 use kv_client::api::MAX_FOUND_BYTES;
 use kv_redis::blocking::Blocking;
-use kv_redis::{Kind, Op, Reply, Write};
+use kv_redis::{Kind, Op, Read, Reply, Write};
 use raft::measure::Measures;
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,6 +24,8 @@ const TURN: Duration = Duration::from_millis(50);
 const LONGEST_READ: Duration = Duration::from_secs(60);
 /// Longest time for a pop. After it, the group may have forgotten the session that has its outcome.
 const LONGEST_POP: Duration = Duration::from_secs(3600);
+/// A wait of this length has heard of an element that moved while its keys were read one by one.
+const HEARD: Duration = Duration::from_secs(1);
 /// In the place of no timeout.
 const FOREVER: Duration = Duration::from_secs(1 << 30);
 
@@ -38,6 +40,18 @@ struct Blocked {
     read_only: bool,
     /// Time between its tries, which makes no command slow.
     waited: Duration,
+    emptiness: Emptiness,
+}
+
+/// What a command knows of a moment at which none of its keys had anything for it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Emptiness {
+    /// Each key was empty at a moment of its own.
+    Likely,
+    /// A try of the first keys has come too late, and the element may be in another by now.
+    Doubtful,
+    /// One operation on all its keys has found nothing.
+    Seen,
 }
 
 /// Counts a command as blocked while it exists.
@@ -67,6 +81,7 @@ impl Session {
             relay: self.relay(),
             read_only: self.read_only,
             waited: Duration::ZERO,
+            emptiness: Emptiness::Likely,
         };
         let command = async move {
             let (Ok(reply) | Err(reply)) = blocked.try_and_wait().await;
@@ -120,14 +135,19 @@ impl Blocked {
                 biased;
                 reply = interrupt.reply() => Err(reply),
                 turn = timeout(end.saturating_duration_since(since), place.next_turn()) => {
-                    turn.ok().filter(|_| since < end).ok_or(Reply::NullArray)
+                    Ok(turn.ok().filter(|_| since < end))
                 }
             };
             self.waited += since.elapsed();
-            let keys = turn?;
+            let Some(keys) = turn? else {
+                return Box::pin(self.time_out(&place, end)).await;
+            };
             world::mark!("blocked: a waiter is woken");
             match self.try_again(&place, keys, end).await? {
-                reply if Blocking::is_nothing(&reply) => place.found_nothing(),
+                reply if Blocking::is_nothing(&reply) => {
+                    place.found_nothing();
+                    self.emptiness = self.emptiness.max(self.emptiness_of(keys));
+                }
                 reply if is_unavailable(&reply) => {
                     place.let_pass();
                     sleep(PAUSE).await;
@@ -172,8 +192,37 @@ impl Blocked {
             if !Blocking::is_nothing(&reply) {
                 return Ok(Some(reply));
             }
+            self.emptiness = self.emptiness.max(self.emptiness_of(*keys));
         }
         Ok(None)
+    }
+
+    /// What it knows after a try of its first `keys` has found nothing.
+    fn emptiness_of(&self, keys: usize) -> Emptiness {
+        match keys >= self.command.keys.len() {
+            true => Emptiness::Seen,
+            false => Emptiness::Doubtful,
+        }
+    }
+
+    /// Its time is over. It may say so only if all its keys were empty at one moment.
+    async fn time_out(&self, place: &Place<'_>, end: Instant) -> Result<Reply, Reply> {
+        let keys = &self.command.keys;
+        let is_known = match self.emptiness {
+            _ if keys.len() == 1 || self.command.kind == Kind::Stream => true,
+            Emptiness::Likely => self.command.timeout >= Some(HEARD),
+            known => known == Emptiness::Seen,
+        };
+        let (store, exist) = (self.store.anew(Duration::ZERO), Read::Exists(keys.clone()));
+        if is_known
+            || !matches!(
+                self.perform(&store, Op::Read(exist)).await,
+                Reply::Integer(1..)
+            )
+        {
+            return Ok(Reply::NullArray);
+        }
+        self.try_again(place, keys.len(), end).await
     }
 
     /// Tries the first `keys`. Nothing ends a try that is under way: its element would be lost.
