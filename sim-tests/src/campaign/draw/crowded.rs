@@ -36,6 +36,7 @@ const HABITS: &[(Habit, u64)] = &[
     (Habit::Consumers, 40),
     (Habit::Listeners, 45),
     (Habit::Census, 40),
+    (Habit::Trims, 50),
 ];
 
 /// Each kind, and the percentage of the crowds that have it.

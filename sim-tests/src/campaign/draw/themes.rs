@@ -42,6 +42,15 @@ const QUEUES: Theme = Theme {
     ..PLAIN
 };
 
+/// Only a heavy trim of a collection that has some pages cuts them off.
+const TRIMS: Theme = Theme {
+    favourites: &[Trims, Bursts, Transactions],
+    likely: &[Scripts, Renames, Watchers, Guards],
+    kinds: &[Kind::List, Kind::Stream],
+    thresholds: &[BulkItems, HeadBytes, LightWork, ReapedPages],
+    ..PLAIN
+};
+
 pub(super) const THEMES: &[Theme] = &[
     STRINGS,
     QUEUES,
@@ -115,12 +124,10 @@ pub(super) const THEMES: &[Theme] = &[
         thresholds: &[SliceKeys, SliceBytes, StringBlock, HeadBytes, BulkItems],
         ..PLAIN
     },
+    TRIMS,
     Theme {
-        favourites: &[Trims, Bursts],
-        likely: &[Transactions, Scripts, Renames, Watchers, Guards],
-        kinds: &[Kind::List, Kind::Stream],
-        thresholds: &[BulkItems, HeadBytes, PageBytes, LightWork, ReapedPages],
-        ..PLAIN
+        favourites: &[Trims, Bursts, Transactions, Renames],
+        ..TRIMS
     },
     Theme {
         favourites: &[FlushAll],
