@@ -306,7 +306,7 @@ async fn a_watch_gets_one_event_for_a_value_that_takes_many_entries() {
             .watch(kv_client::Watched::key(far.as_bytes()))
             .await
             .expect("a watch");
-        let values = [vec![1; 9000], vec![2]].map(Bytes::from);
+        let values = [vec![1; 2500], vec![2]].map(Bytes::from);
         for value in values.clone() {
             let put = |key: &String| Op::Put {
                 key: key.clone().into(),
@@ -321,6 +321,7 @@ async fn a_watch_gets_one_event_for_a_value_that_takes_many_entries() {
             let event = watch.next().await.expect("an event");
             assert!(matches!(&event, Event::Put { value, .. } if *value == Some(expected)));
         }
+        assert!(sim_tests::sim::trace::marks().contains_key("staged: a slice is applied"));
     })
     .await;
 }
