@@ -1,7 +1,8 @@
 //! Sorted sets whose scores are [places](crate::geohash).
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, array, each, fail, float, float_or};
+use super::base::context::{Cx, Run, array, each, fail, float, float_or, is};
+use super::base::executor::{Function, Revision};
 use super::base::movable::Movable;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
@@ -38,10 +39,28 @@ pub(super) const COMMANDS: &[Command] = &[
     command("georadiusbymember_ro", -5, "readonly", (1, 1, 1), "read geo slow", "3.2.10", "geo", "GEORADIUSBYMEMBER that stores nothing")
         .using(&["RO access"]).executed(Level(3), |cx| search(cx, Form::Member)),
     command("geosearch", -7, "readonly", (1, 1, 1), "read geo slow", "6.2.0", "geo", "Find the members in a circle or a box")
-        .using(&["RO access"]).executed(Level(3), |cx| search(cx, Form::Search)),
+        .using(&["RO access"])
+        .revised(Level(3), |cx| search(cx, Form::Search), &[repeats(|cx| search_with(cx, Form::Search, true))]),
     command("geosearchstore", -8, "write denyoom", (1, 2, 1), "write geo slow", "6.2.0", "geo", "Store what GEOSEARCH finds")
-        .using(&["OW update", "RO access"]).executed(Level(3), |cx| search(cx, Form::Store)),
+        .using(&["OW update", "RO access"])
+        .revised(Level(3), |cx| search(cx, Form::Store), &[repeats(|cx| search_with(cx, Form::Store, true))]),
 ];
+
+/// A search may name its centre, or its shape, several times in the same way. The last one counts.
+const fn repeats(run: Function) -> Revision {
+    Revision {
+        level: Level(4),
+        needed_by: |args| {
+            let is_repeated =
+                |option: &&str| args.iter().filter(|word| is(word, option)).count() > 1;
+            ["frommember", "fromlonlat", "byradius", "bybox"]
+                .iter()
+                .any(is_repeated)
+        },
+        corrects: false,
+        run,
+    }
+}
 
 fn point(east: &[u8], north: &[u8]) -> Run<Point> {
     let (east, north) = (float(east)?, float(north)?);
@@ -160,13 +179,23 @@ fn rectangle(options: &mut Options<'_>) -> Run<(Shape, f64)> {
 }
 
 impl Search {
-    fn parse(cx: &Cx, form: Form, set: &Collection<'_>, rest: &[Bytes]) -> Run<Search> {
+    fn parse(
+        cx: &Cx,
+        (form, may_repeat): (Form, bool),
+        set: &Collection<'_>,
+        rest: &[Bytes],
+    ) -> Run<Search> {
+        let mut given = Vec::new();
         let (options, mut search) = (&mut Options { rest }, Search::default());
         if matches!(form, Form::Point | Form::Member) {
             search.centre = Some(centre(set, options, form == Form::Member)?);
             search.shape = Some(circle(options)?);
         }
         while let Some(option) = options.next() {
+            let is_repeated = may_repeat && given.contains(&option);
+            if !given.contains(&option) {
+                given.push(option.clone());
+            }
             match (&option[..], options.rest.len()) {
                 (b"withdist", _) => search.with[0] = true,
                 (b"withhash", _) => search.with[1] = true,
@@ -181,13 +210,13 @@ impl Search {
                 (b"store" | b"storedist", _) if cx.signature.movable.is_some() => {
                     search.stores_distance = options.value().map(|_| option == b"storedist")?;
                 }
-                (b"frommember" | b"fromlonlat", _) if search.centre.is_none() => {
+                (b"frommember" | b"fromlonlat", _) if search.centre.is_none() || is_repeated => {
                     search.centre = Some(centre(set, options, option == b"frommember")?);
                 }
-                (b"byradius", 2..) if search.shape.is_none() => {
+                (b"byradius", 2..) if search.shape.is_none() || is_repeated => {
                     search.shape = Some(circle(options)?)
                 }
-                (b"bybox", 3..) if search.shape.is_none() => {
+                (b"bybox", 3..) if search.shape.is_none() || is_repeated => {
                     search.shape = Some(rectangle(options)?)
                 }
                 _ => return syntax(),
@@ -247,6 +276,10 @@ impl Search {
 }
 
 fn search(cx: &Cx, form: Form) -> Run<Reply> {
+    search_with(cx, form, false)
+}
+
+fn search_with(cx: &Cx, form: Form, may_repeat: bool) -> Run<Reply> {
     let (target, args, name, event) = match form {
         Form::Store => (cx.args.first(), &cx.args[1..], "GEOSEARCHSTORE", cx.name()),
         _ => (
@@ -257,7 +290,7 @@ fn search(cx: &Cx, form: Form) -> Run<Reply> {
         ),
     };
     let set = Collection::open(cx.db, &args[0], SortedSet)?;
-    let search = Search::parse(cx, form, &set, &args[1..])?;
+    let search = Search::parse(cx, (form, may_repeat), &set, &args[1..])?;
     if target.is_some() && search.with.contains(&true) {
         return fail(format!(
             "{name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"

@@ -1,7 +1,7 @@
 //! Hashes.
 
 use super::base::arguments::{integer, wrong_number};
-use super::base::context::{Cx, Run, bulks, each, fail, int, integer_or, tally};
+use super::base::context::{Cx, Run, at_least, bulks, each, fail, int, integer_or, is, tally};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::members;
@@ -21,6 +21,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RO access"]).executed(Level(3), |cx| get(cx).map(Reply::value)),
     command("hgetall", 2, "readonly", (1, 1, 1), "read hash slow", "2.0.0", "hash", "Return all fields with their values")
         .using(&["RO access"]).tips("nondeterministic_output_order").executed(Level(3), get_all),
+    command("hgetdel", -5, "write fast", (1, 1, 1), "write hash fast", "8.0.0", "hash", "Remove fields, and return their values")
+        .using(&["RW access delete"]).returns_elements().executed(Level(4), get_and_delete),
     command("hincrby", 4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Add an integer to a field")
         .using(&["RW access update"]).executed(Level(3), increment),
     command("hincrbyfloat", 4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.6.0", "hash", "Add a decimal number to a field")
@@ -38,7 +40,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RO access"]).tips("nondeterministic_output").draws()
         .executed(Level(3), |cx| members::random(cx, Hash, Some("withvalues"))),
     command("hscan", -3, "readonly", (1, 1, 1), "read hash slow", "2.8.0", "hash", "Return the fields in steps")
-        .using(&["RO access"]).tips("nondeterministic_output").executed(Level(3), |cx| members::scan(cx, Hash)),
+        .using(&["RO access"]).tips("nondeterministic_output")
+        .revised(Level(3), |cx| members::scan(cx, Hash), &[members::only_names(|cx| members::scan_with(cx, Hash, true))]),
     command("hset", -4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Set fields")
         .using(&["RW update"]).executed(Level(3), set),
     command("hsetnx", 4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "Set a field that does not exist")
@@ -92,6 +95,25 @@ fn delete(cx: &Cx) -> Run<Reply> {
     hash.save_changed(removed, "hdel")
 }
 
+fn get_and_delete(cx: &Cx) -> Run<Reply> {
+    let (mut hash, fields) = (cx.open(Hash)?, &cx.args[3..]);
+    if !is(&cx.args[1], "fields") {
+        return fail("Mandatory argument FIELDS is missing or not at the right position");
+    }
+    let count = at_least(
+        1,
+        &cx.args[2],
+        "Number of fields must be a positive integer",
+    )?;
+    if count != fields.len() as u64 {
+        return fail("The `numfields` parameter must match the number of arguments");
+    }
+    let before = hash.len();
+    let values = each(fields, |field| hash.main.unset(field).map(Reply::value))?;
+    let removed = before - hash.len();
+    hash.save_changed(removed, "hdel").map(|_| values)
+}
+
 /// Replaces the number in a field. An absent one has 0.
 fn update<T: ToString>(cx: &Cx, change: impl FnOnce(&[u8]) -> Run<T>) -> Run<T> {
     let mut hash = cx.open(Hash)?;
@@ -127,4 +149,44 @@ fn increment_float(cx: &Cx) -> Run<Reply> {
             .ok_or_else(|| Reply::error("increment would produce NaN or Infinity"))
     };
     update(cx, add).map(Reply::bulk)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Reply;
+    use crate::memory::Memory;
+    use crate::testing::run;
+
+    #[test]
+    fn hgetdel_returns_each_value_once_and_deletes_an_empty_hash() {
+        let db = &mut Memory::default();
+        run(db, "hset h a 1 b 2");
+        assert!(matches!(run(db, "hgetdel h fields 2 a"), Reply::Error(_)));
+        let values = [Reply::bulk("1"), Reply::Null, Reply::bulk("2")];
+        assert_eq!(
+            run(db, "hgetdel h fields 3 a a b"),
+            Reply::Array(values.into())
+        );
+        assert_eq!(run(db, "exists h"), Reply::Integer(0));
+    }
+
+    #[test]
+    fn a_scan_leaves_the_values_out_wherever_it_is_told_to() {
+        let db = &mut Memory::default();
+        run(db, "hset h novalues 1");
+        let page = |words: &[&'static str]| {
+            let words = words.iter().map(|word| Reply::bulk(*word)).collect();
+            Reply::Array(vec![Reply::bulk("0"), Reply::Array(words)])
+        };
+        for options in ["novalues", "count 5 novalues", "novalues match n*"] {
+            assert_eq!(
+                run(db, &format!("hscan h 0 {options}")),
+                page(&["novalues"])
+            );
+        }
+        assert_eq!(
+            run(db, "hscan h 0 match novalues"),
+            page(&["novalues", "1"])
+        );
+    }
 }

@@ -2,6 +2,8 @@
 
 use super::base::arguments::{Options, integer, syntax};
 use super::base::context::{Cx, Run, array, bulks, fail, is, score, symmetric};
+use super::base::executor::{Function, Revision};
+use super::base::operation::Level;
 use crate::collection::Collection;
 use crate::collection::sorted::score_in;
 use crate::collection::table::{Pair, pair};
@@ -29,6 +31,24 @@ pub(super) fn arrange(kind: Kind, all: &mut [Pair]) {
 
 /// `HSCAN`, `SSCAN`, `ZSCAN`.
 pub(super) fn scan(cx: &Cx, kind: Kind) -> Run<Reply> {
+    scan_with(cx, kind, false)
+}
+
+/// `NOVALUES` of `HSCAN`, and `NOSCORES` of `ZSCAN`.
+pub(super) const fn only_names(run: Function) -> Revision {
+    Revision {
+        level: Level(4),
+        needed_by: |args| {
+            let mut options = args.iter().skip(2).step_by(2);
+            options.any(|word| is(word, "novalues") || is(word, "noscores"))
+        },
+        corrects: false,
+        run,
+    }
+}
+
+/// `is_new`: it knows the options of [`only_names`].
+pub(super) fn scan_with(cx: &Cx, kind: Kind, is_new: bool) -> Run<Reply> {
     let Some(cursor) = str::from_utf8(&cx.args[1])
         .ok()
         .and_then(|text| text.parse().ok())
@@ -43,8 +63,14 @@ pub(super) fn scan(cx: &Cx, kind: Kind) -> Run<Reply> {
         None,
         10,
     );
+    let mut shown = kind;
     while let Some(option) = options.next().filter(|_| found.exists()) {
         match &option[..] {
+            b"novalues" | b"noscores" if is_new => match (kind, option == b"novalues") {
+                (Kind::Hash, true) | (Kind::SortedSet, false) => shown = Kind::Set,
+                (_, true) => return fail("NOVALUES option can only be used in HSCAN"),
+                (_, false) => return fail("NOSCORES option can only be used in ZSCAN"),
+            },
             b"match" => pattern = Some(options.value()?),
             b"count" => count = integer(options.value()?)?.min(MAX_STEP),
             _ => return syntax(),
@@ -60,7 +86,7 @@ pub(super) fn scan(cx: &Cx, kind: Kind) -> Run<Reply> {
             .spend(pattern.map_or(0, |pattern| pattern.len() * name.len()) as u64)?;
         if pattern.is_none_or(|pattern| glob::matches(pattern, &name, false)) {
             words.push(name);
-            match kind {
+            match shown {
                 Kind::Hash => words.push(value),
                 Kind::SortedSet => words.push(double::text(score_in(&value)?).into()),
                 _ => {}

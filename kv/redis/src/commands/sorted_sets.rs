@@ -1,7 +1,8 @@
 //! Single members of sorted sets, and pops.
 
-use super::base::arguments::{Options, syntax};
-use super::base::context::{Cx, Run, array, each, fail, float, how_many, int, score, tally};
+use super::base::arguments::{Options, syntax, wrong_number};
+use super::base::context::{Cx, Run, array, each, fail, float, how_many, int, is, score, tally};
+use super::base::executor::{Function, Revision};
 use super::base::movable::Movable;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
@@ -44,15 +45,17 @@ pub(super) const COMMANDS: &[Command] = &[
     command("zrandmember", -2, "readonly", (1, 1, 1), "read sortedset slow", "6.2.0", "sorted-set", "Draw members")
         .using(&["RO access"]).tips("nondeterministic_output").draws()
         .executed(Level(3), |cx| members::random(cx, SortedSet, Some("withscores"))),
-    command("zrank", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members below one")
-        .using(&["RO access"]).executed(Level(3), |cx| rank(cx, false)),
+    command("zrank", -3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members below one")
+        .using(&["RO access"])
+        .revised(Level(3), |cx| rank(cx, false), &[with_score(|cx| rank_and_score(cx, false))]),
     command("zrem", -3, "write fast", (1, 1, 1), "write sortedset fast", "1.2.0", "sorted-set", "Remove members")
         .using(&["RW delete"]).executed(Level(3), remove),
-    command("zrevrank", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members above one")
-        .using(&["RO access"]).executed(Level(3), |cx| rank(cx, true)),
+    command("zrevrank", -3, "readonly fast", (1, 1, 1), "read sortedset fast", "2.0.0", "sorted-set", "Count the members above one")
+        .using(&["RO access"])
+        .revised(Level(3), |cx| rank(cx, true), &[with_score(|cx| rank_and_score(cx, true))]),
     command("zscan", -3, "readonly", (1, 1, 1), "read sortedset slow", "2.8.0", "sorted-set", "Return the members in steps")
         .using(&["RO access"]).tips("nondeterministic_output")
-        .executed(Level(3), |cx| members::scan(cx, SortedSet)),
+        .revised(Level(3), |cx| members::scan(cx, SortedSet), &[members::only_names(|cx| members::scan_with(cx, SortedSet, true))]),
     command("zscore", 3, "readonly fast", (1, 1, 1), "read sortedset fast", "1.2.0", "sorted-set", "Return the score of a member")
         .using(&["RO access"]).returns_a_number().executed(Level(3), |cx| score_of(&cx.open(SortedSet)?, &cx.args[1])),
 ];
@@ -176,6 +179,28 @@ fn rank(cx: &Cx, reverse: bool) -> Run<Reply> {
     } else {
         rank
     }))
+}
+
+/// The option of `ZRANK` and `ZREVRANK`.
+const fn with_score(run: Function) -> Revision {
+    Revision {
+        level: Level(4),
+        needed_by: |args| args.len() > 2,
+        corrects: false,
+        run,
+    }
+}
+
+fn rank_and_score(cx: &Cx, reverse: bool) -> Run<Reply> {
+    match &cx.args[2..] {
+        [option] if is(option, "withscore") => {}
+        [_] => return syntax(),
+        _ => return Err(wrong_number(cx.name())),
+    }
+    Ok(match cx.open(SortedSet)?.score(&cx.args[1])? {
+        Some(own) => array([rank(cx, reverse)?, score(own)]),
+        None => Reply::NullArray,
+    })
 }
 
 fn take(
