@@ -206,3 +206,30 @@ fn a_subcommand_without_arguments_is_answered_in_a_transaction() {
     redis.0.read_to_string(&mut heard).expect("replies");
     assert_eq!(heard, "+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n+OK\r\n");
 }
+
+#[test]
+fn tools_find_the_fields_that_they_need_and_may_set_what_holds() {
+    let _turn = crate::machine::turn();
+    let up = Up::start(1, 1, 3);
+    let [mut redis, mut other] = [1, 2].map(|member| Redis::connect(proxy(&up, 1, member)));
+    let run_id = |redis: &mut Redis| {
+        let info = redis.ask("info server");
+        let id = info.lines().find_map(|line| line.strip_prefix("run_id:"));
+        id.expect("it has one").to_owned()
+    };
+    let id = run_id(&mut redis);
+    assert!(id.len() == 40 && id == run_id(&mut redis) && id != run_id(&mut other));
+    for (line, reply) in [
+        (
+            "config set maxmemory-policy NOEVICTION appendonly yes",
+            "OK",
+        ),
+        ("config set maxmemory 0 slowlog-max-len 7", "OK"),
+        ("config get slowlog-max-len", "[slowlog-max-len 7]"),
+        ("waitaof 1 1 0", "[1 1]"),
+        ("module list", "[]"),
+    ] {
+        assert_eq!(redis.ask(line), reply, "{line}");
+    }
+    assert!(redis.ask("config set appendonly no").starts_with("-ERR"));
+}

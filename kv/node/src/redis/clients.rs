@@ -88,6 +88,12 @@ impl Clients {
         lock(&self.open).len()
     }
 
+    /// Number of those that have subscribed to something.
+    pub(super) fn subscribers(&self) -> usize {
+        let listens = |client: &&Arc<Client>| lock(&client.shown).filters != [0; 3];
+        lock(&self.open).values().filter(listens).count()
+    }
+
     /// Number of those that wait in a blocking command.
     pub(super) fn blocked(&self) -> usize {
         lock(&self.open)

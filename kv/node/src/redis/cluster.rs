@@ -127,7 +127,7 @@ async fn keys_of_slot(
 }
 
 /// The name of a member, 40 hex digits: the same wherever it is asked for. Node 0 is the group.
-fn id(group: u64, node: u64) -> String {
+pub(super) fn id(group: u64, node: u64) -> String {
     let name = [group.to_le_bytes(), node.to_le_bytes()].concat();
     let (one, two) = (xxh3_128_with_seed(&name, 1), xxh3_128_with_seed(&name, 2));
     format!("{one:032x}{:08x}", two as u32)

@@ -1,8 +1,8 @@
 //! What a server says of itself: INFO and CONFIG GET.
 
-use super::all_keys;
 use super::port::Port;
 use super::store::Kind;
+use super::{all_keys, cluster};
 use bytes::Bytes;
 use kv_redis::{Reply, glob};
 use std::sync::Arc;
@@ -27,18 +27,34 @@ const SETTINGS: &[(&str, &str)] = &[
     ("save", ""),
 ];
 
+/// The settings that CONFIG SET cannot change.
+fn fixed(port: &Port) -> impl Iterator<Item = (&'static str, String)> {
+    let longest = port.store.longest_string().to_string();
+    let all = SETTINGS
+        .iter()
+        .map(|(name, value)| (*name, value.to_string()));
+    all.chain([("proto-max-bulk-len", longest)])
+        .chain(port.settings())
+}
+
+/// The arguments of CONFIG SET, without those that set a fixed setting to the value that it has.
+pub(super) fn changes(port: &Port, args: &[Bytes]) -> Vec<Bytes> {
+    let holds = |pair: &[Bytes]| {
+        let is = |word: &Bytes, own: &str| word.eq_ignore_ascii_case(own.as_bytes());
+        matches!(pair, [name, value] if fixed(port).any(|own| is(name, own.0) && is(value, &own.1)))
+    };
+    args.chunks(2)
+        .filter(|pair| !holds(pair))
+        .flatten()
+        .cloned()
+        .collect()
+}
+
 /// CONFIG GET pattern …. `classes`: the setting of notifications, if it was read.
 pub(super) fn config(port: &Port, patterns: &[Bytes], classes: Option<String>) -> Reply {
-    let longest = port.store.longest_string().to_string();
-    let settings = SETTINGS.iter().copied();
-    let settings = settings.chain([("proto-max-bulk-len", &longest[..])]);
-    let limits: Vec<_> = port
-        .settings()
-        .into_iter()
+    let settings = fixed(port)
         .chain(port.instruments.settings())
-        .chain(classes.map(|letters| (super::pubsub::setting::NAME, letters)))
-        .collect();
-    let settings = settings.chain(limits.iter().map(|(name, value)| (*name, &value[..])));
+        .chain(classes.map(|letters| (super::pubsub::setting::NAME, letters)));
     let pairs = settings.filter_map(|(name, value)| {
         let mut patterns = patterns.iter();
         let asked = patterns.find(|pattern| glob::matches(pattern, name.as_bytes(), true))?;
@@ -82,17 +98,15 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
         }
     };
     let status = port.store.status();
-    let cluster = port.kind == Kind::Cluster;
-    let mode = if cluster { "cluster" } else { "standalone" };
+    let is_cluster = port.kind == Kind::Cluster;
+    let mode = if is_cluster { "cluster" } else { "standalone" };
     let leads = port.kind == Kind::Proxy || port.store.leads();
     let followers = if leads { port.topology.followers() } else { 0 };
     let stats = &port.instruments.stats;
     section("Server", &|| server(port, mode));
     section("Clients", &|| clients(port));
     section("Memory", &|| used_memory(port));
-    section("Persistence", &|| {
-        vec!["loading:0".into(), "aof_enabled:1".into()]
-    });
+    section("Persistence", &persistence);
     let evicted = || vec!["evicted_keys:0".into(), "evicted_clients:0".into()];
     section("Stats", &|| {
         [port.total_lines(), stats.lines(), evicted(), channels(port)].concat()
@@ -101,10 +115,13 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
         vec![
             format!("role:{}", if leads { "master" } else { "slave" }),
             format!("connected_slaves:{followers}"),
+            "master_failover_state:no-failover".into(),
+            format!("master_replid:{}", cluster::id(status.group, 0)),
             format!("master_repl_offset:{}", status.commit),
         ]
     });
     section("CPU", &cpu);
+    section("Modules", &Vec::new);
     section("Commandstats", &|| stats.command_lines());
     section("Errorstats", &|| stats.error_lines());
     section("Latencystats", &|| stats.latency_lines());
@@ -119,7 +136,7 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
         ]
     });
     section("Cluster", &|| {
-        vec![format!("cluster_enabled:{}", i32::from(cluster))]
+        vec![format!("cluster_enabled:{}", i32::from(is_cluster))]
     });
     section("Keyspace", &|| keyspace.clone());
     Reply::Text(text)
@@ -129,17 +146,39 @@ fn server(port: &Port, mode: &str) -> Vec<String> {
     let uptime = port.started.elapsed().as_secs();
     vec![
         format!("redis_version:{REDIS_VERSION}"),
+        "redis_git_sha1:00000000".into(),
+        "redis_git_dirty:0".into(),
         format!("redis_mode:{mode}"),
         "server_name:holdfast".into(),
         format!("holdfast_version:{}", env!("CARGO_PKG_VERSION")),
         format!("os:{}", std::env::consts::OS),
         format!("arch_bits:{}", usize::BITS),
         format!("process_id:{}", std::process::id()),
+        "process_supervised:no".into(),
+        format!("run_id:{}", port.run_id()),
         format!("tcp_port:{}", port.number),
         format!("server_time_usec:{}", unix_ms() * 1000),
         format!("uptime_in_seconds:{uptime}"),
         format!("uptime_in_days:{}", uptime / 86_400),
     ]
+}
+
+/// Each write is on disk before its reply, so nothing is ever being saved, or left to save.
+fn persistence() -> Vec<String> {
+    let lines = [
+        "loading:0",
+        "async_loading:0",
+        "rdb_changes_since_last_save:0",
+        "rdb_bgsave_in_progress:0",
+        &format!("rdb_last_save_time:{}", unix_ms() / 1000),
+        "rdb_last_bgsave_status:ok",
+        "aof_enabled:1",
+        "aof_rewrite_in_progress:0",
+        "aof_rewrite_scheduled:0",
+        "aof_last_bgrewrite_status:ok",
+        "aof_last_write_status:ok",
+    ];
+    lines.map(String::from).into()
 }
 
 fn channels(port: &Port) -> Vec<String> {
@@ -164,6 +203,7 @@ fn clients(port: &Port) -> Vec<String> {
     lines.extend([
         format!("blocked_clients:{}", port.clients.blocked()),
         "tracking_clients:0".into(),
+        format!("pubsub_clients:{}", port.clients.subscribers()),
     ]);
     lines
 }

@@ -14,11 +14,12 @@ use crate::server::service::KvService;
 use kv_client::Client;
 use kv_thresholds::Threshold;
 use raft::measure;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use world::clock::{Duration, Instant, now};
 use world::net::socket::KEEPALIVE_AFTER;
 use world::net::{FLOOR, Limited, Limits, Pressure, StreamPort};
+use world::random::random_u64;
 use world::sync::lock;
 
 /// What both ports of a server share.
@@ -73,6 +74,7 @@ pub(super) struct Port {
     /// How often the server's limits were met.
     pub(super) pressure: Pressure,
     pub(super) started: Instant,
+    run_id: OnceLock<String>,
     /// The number of the port.
     pub(super) number: u16,
     pub(super) instruments: Arc<Instruments>,
@@ -119,10 +121,16 @@ impl Port {
             idle_timeout: options.idle_timeout.filter(|time| !time.is_zero()),
             pressure: listener.pressure(),
             started: now(),
+            run_id: OnceLock::new(),
             number: listener.local_addr().port(),
             instruments,
             reset: Mutex::default(),
         })
+    }
+
+    /// Names this port until its server ends. Clients tell servers apart by it, and notice restarts.
+    pub(super) fn run_id(&self) -> &str {
+        (self.run_id).get_or_init(|| super::cluster::id(random_u64(), random_u64()))
     }
 
     /// The limits of connections, as CONFIG GET names them.

@@ -24,6 +24,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .container(LATENCY),
     command("lolwut", -1, "readonly fast", (0, 0, 0), "read fast", "5.0.0", "server", "Display some computer art and the Redis version")
         .answered(|_| Reply::Text(format!("Holdfast {}\n", env!("CARGO_PKG_VERSION")))),
+    command("module", -2, "", (0, 0, 0), "slow", "4.0.0", "server", "A container for module commands")
+        .container(MODULE),
     command("monitor", 1, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "Show each command that arrives at this port")
         .local(Local::Monitor).between_multi_and_exec(InTransaction::Refused),
     command("role", 1, "noscript loading stale fast", (0, 0, 0), "admin fast dangerous", "2.8.12", "server", "Say whether this server leads its group")
@@ -99,6 +101,15 @@ const LATENCY: &[Command] = &[
     command("latency|reset", -2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.13", "server", "Forget the spikes of some events, or of all")
         .tips("request_policy:all_nodes response_policy:all_succeeded")
         .local(Local::Instrument(Instrument::LatencyReset)),
+];
+
+#[rustfmt::skip]
+const MODULE: &[Command] = &[
+    command("module|help", 2, "loading stale", (0, 0, 0), "slow", "5.0.0", "server", "List the subcommands")
+        .local(Local::Help),
+    command("module|list", 2, "admin noscript", (0, 0, 0), "admin slow dangerous", "4.0.0", "server", "Always empty: there are no modules")
+        .tips("nondeterministic_output_order")
+        .answered(|_| Reply::Array(Vec::new())),
 ];
 
 #[rustfmt::skip]

@@ -42,6 +42,9 @@ impl Session {
             Local::Client(asked) => self.client_command(asked, &request[1..]),
             Local::Command(query) => commands::answer(query, args),
             Local::ConfigGet => info::config(&self.port, args, None),
+            Local::Instrument(set @ Instrument::ConfigSet) => {
+                (self.port.instruments).answer(set, &info::changes(&self.port, args))
+            }
             Local::Instrument(asked) => self.port.instruments.answer(asked, args),
             Local::Kill(killed) => self.port.shared.scripts.kill(killed, &self.rights),
             Local::Monitor => self.monitor(),
@@ -49,12 +52,22 @@ impl Session {
                 self.port.reset_stats();
                 Reply::ok()
             }
-            // What is acknowledged is on the disks of a majority, the leader's included.
-            Local::Wait => match (number::integer(&args[0]), number::integer(&args[1])) {
+            Local::Wait => match number::integer(&args[0]) {
+                Some(_) => self
+                    .synced_followers(&args[1])
+                    .unwrap_or_else(|error| error),
+                None => not_an_integer(),
+            },
+            Local::WaitAof => match (number::integer(&args[0]), number::integer(&args[1])) {
                 (None, _) => not_an_integer(),
-                (_, None) => Reply::error("timeout is not an integer or out of range"),
-                (_, Some(..0)) => Reply::error("timeout is negative"),
-                _ => Reply::count(self.port.topology.followers().div_ceil(2)),
+                (Some(..0 | 2..), _) => {
+                    Reply::error("value is out of range, value must between 0 and 1")
+                }
+                (_, None | Some(..0)) => Reply::error("value is out of range, must be positive"),
+                _ => self.synced_followers(&args[2]).map_or_else(
+                    |error| error,
+                    |followers| Reply::Array(vec![Reply::Integer(1), followers]),
+                ),
             },
             Local::Time => {
                 let now = unix_ms();
@@ -62,6 +75,15 @@ impl Session {
                 Reply::Array(parts.into_iter().map(Reply::bulk).collect())
             }
             Local::LastSave => Reply::Integer(unix_ms() / 1000),
+        }
+    }
+
+    /// What is acknowledged is on the disks of a majority, so no `timeout` is waited for.
+    fn synced_followers(&self, timeout: &Bytes) -> Result<Reply, Reply> {
+        match number::integer(timeout) {
+            None => Err(Reply::error("timeout is not an integer or out of range")),
+            Some(..0) => Err(Reply::error("timeout is negative")),
+            Some(_) => Ok(Reply::count(self.port.topology.followers().div_ceil(2))),
         }
     }
 
@@ -79,7 +101,9 @@ impl Session {
                 let own = |(classes, others): (_, Vec<_>)| {
                     (classes, self.port.instruments.answer(set, &others))
                 };
-                let (store, classes) = match setting::split(args)?.map(own) {
+                let (store, classes) = match setting::split(&info::changes(&self.port, args))?
+                    .map(own)
+                {
                     Err(error) | Ok((_, error @ Reply::Error(_))) => return Some(self.now(error)),
                     Ok((classes, _)) => (self.store(), classes),
                 };

@@ -168,6 +168,8 @@ pub enum Local {
     Unwatch,
     /// `WAIT`.
     Wait,
+    /// `WAITAOF`.
+    WaitAof,
 }
 
 /// What is asked of the instruments.
@@ -356,7 +358,7 @@ impl Action {
             | Action::Control(Reset) => true,
             Action::Local(
                 Acl(_) | Auth | Command(_) | ConfigGet | Help | LastSave | ReadOnly | ReadWrite
-                | Kill(_) | Select | Unwatch | Wait,
+                | Kill(_) | Select | Unwatch | Wait | WaitAof,
             )
             | Action::Control(Discard | Exec | Multi | Quit | Watch)
             | Action::Parse(_)
