@@ -8,6 +8,7 @@ mod counts;
 mod deadlines;
 mod feeds;
 mod flush;
+mod keyless;
 mod large;
 mod leader_runs;
 mod moments;

@@ -235,6 +235,13 @@ impl Scratch<'_> {
         changed.map(|(name, key)| (name, &key.found))
     }
 
+    /// By how many keys a database has grown since their looks.
+    pub fn added(&self, number: u8) -> i64 {
+        let own = (self.keys.iter()).filter(|(name, _)| kv_redis::database::of(name) == number);
+        let added = |key: &Key| i64::from(key.found.exists()) - i64::from(key.seen < ABSENT);
+        own.map(|(_, key)| added(key)).sum()
+    }
+
     /// About the memory that a script needs for all its keys and for what was fetched of them.
     pub fn input_bytes(&self) -> usize {
         let fetched = |key: &Key| match key.fetched.as_deref() {

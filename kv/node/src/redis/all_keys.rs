@@ -47,15 +47,23 @@ pub(super) async fn answer(store: &Store, database: u8, asked: AllKeys, args: &[
             .await
             .map(|all| Reply::Integer(all.get(&database).map_or(0, |(keys, _)| *keys as i64))),
         AllKeys::Random => random_key(store, sieve).await,
-        AllKeys::Flush | AllKeys::FlushDatabase => match args {
-            [] => flush(store, flushed).await,
-            [mode] if mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async") => {
-                flush(store, flushed).await
-            }
-            _ => Err(Reply::error("syntax error")),
+        AllKeys::Flush | AllKeys::FlushDatabase => match check_flush(args) {
+            Ok(()) => flush(store, flushed).await,
+            Err(error) => Err(error),
         },
     };
     result.unwrap_or_else(|error| error)
+}
+
+/// Judges the arguments of FLUSHALL and FLUSHDB.
+pub(super) fn check_flush(args: &[Bytes]) -> Result<(), Reply> {
+    match args {
+        [] => Ok(()),
+        [mode] if mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async") => {
+            Ok(())
+        }
+        _ => Err(Reply::error("syntax error")),
+    }
 }
 
 /// The shards whose keys a port lists. A cursor is a place in the order of all keys: hash slot,

@@ -26,6 +26,7 @@ mod listeners;
 mod options;
 mod port;
 mod pubsub;
+mod remote;
 mod routing;
 mod scripts;
 mod session;

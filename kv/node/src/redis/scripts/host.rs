@@ -1,13 +1,13 @@
 //! The commands of a script, on the copy of its keys and with the rights of its user.
 
-use super::listings::{Listings, Pattern};
+use super::inquiries::{Inquiries, Inquiry};
+use super::keyless::Keyless;
+use super::listings::Listings;
 use crate::access;
-use crate::redis::all_keys::{Scan, parse_scan};
 use crate::redis::errors::noperm;
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
-use kv_client::api::Sieve;
 use kv_client::txn::scratch::Scratch;
 use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
@@ -19,11 +19,13 @@ use world::rng::Rng;
 
 /// Growth from which a script is heavy, bytes.
 const MUCH: usize = 8 << 20;
+const NOT_AT_A_LEADER: &str = "a leader does not run such a script";
 
 pub(super) struct Host<'a, 'source> {
     pub(super) keys: &'a mut Scratch<'source>,
     pub(super) rights: &'a Rights,
     pub(super) listings: &'a Listings,
+    pub(super) inquiries: &'a Inquiries,
     pub(super) limits: &'a Limits,
     /// Gets the first reason for which a command is denied.
     pub(super) denied: &'a OnceLock<String>,
@@ -38,6 +40,10 @@ pub(super) struct Host<'a, 'source> {
 
 fn not_allowed() -> Reply {
     Reply::error("This Redis command is not allowed from script")
+}
+
+fn only_reads() -> Reply {
+    Reply::error("Write commands are not allowed from read-only scripts.")
 }
 
 fn row(request: &[Bytes]) -> Result<&'static Command, Reply> {
@@ -61,34 +67,36 @@ impl Host<'_, '_> {
         )
     }
 
-    /// The names that the user may read, and the next cursor.
-    fn list(&mut self, pattern: Pattern, cursor: u64) -> Result<(Reply, u64), String> {
-        let (mut names, next) = self.listings.page(self.keys, pattern, cursor)?;
-        names.retain(|name| self.rights.may(Right::Read, name));
-        Ok((
-            Reply::Array(names.into_iter().map(Reply::Bulk).collect()),
-            next,
-        ))
-    }
-
-    fn scan(&mut self, all: Sieve, args: &[Bytes]) -> Result<Reply, String> {
-        let (found, next) = match parse_scan(all, args) {
-            Ok(
-                scan @ Scan {
-                    sieve: Some(sieve), ..
-                },
-            ) => {
-                let pattern = Pattern {
-                    sieve,
-                    glob: scan.pattern.cloned().unwrap_or("*".into()),
-                    in_pages: true,
-                };
-                self.list(pattern, scan.cursor)?
-            }
-            Ok(_) => (Reply::Array(Vec::new()), 0),
-            Err(error) => return Ok(error),
+    fn keyless(
+        &mut self,
+        row: &Command,
+        remote: Remote,
+        request: &[Bytes],
+    ) -> Result<Reply, String> {
+        let needed = match remote {
+            _ if row.has("write") && !self.writes => return Ok(only_reads()),
+            _ if row.has("write") => Some(Right::Write),
+            Remote::AllKeys(AllKeys::Random) => Some(Right::Read),
+            _ => None,
         };
-        Ok(Reply::Array(vec![Reply::bulk(next.to_string()), found]))
+        if let Some(Err(why)) = needed.map(|right| self.rights.check(right, b"")) {
+            if self.limits.is_light {
+                return Err(NOT_AT_A_LEADER.into());
+            }
+            self.denied.get_or_init(|| why.clone());
+            return Ok(noperm(why));
+        }
+        let mut keyless = Keyless {
+            keys: self.keys,
+            rights: self.rights,
+            listings: self.listings,
+            inquiries: self.inquiries,
+        };
+        keyless.answer(&Inquiry {
+            remote,
+            database: self.database,
+            args: row.args(request).to_vec(),
+        })
     }
 
     /// A script that builds much goes on as a heavy computation. Those are few, so what it has
@@ -129,9 +137,7 @@ impl Host<'_, '_> {
             return Err(noperm(why));
         }
         if !self.writes && matches!(op, Op::Write(_)) {
-            return Err(Reply::error(
-                "Write commands are not allowed from read-only scripts.",
-            ));
+            return Err(only_reads());
         } else if Blocking::of(&op).is_some_and(|of| of.kind == kv_redis::Kind::Stream) {
             return Err(Reply::error(format!(
                 "{} command is not allowed with BLOCK option from scripts",
@@ -144,26 +150,12 @@ impl Host<'_, '_> {
 
 impl kv_script::Host for Host<'_, '_> {
     fn call(&mut self, request: &[Bytes], protocol: Protocol) -> Result<Reply, String> {
-        let (row, all) = (
-            row(request),
-            Sieve {
-                database: self.database,
-                kind: None,
-            },
-        );
-        match row.as_ref().map(|row| row.action) {
-            Ok(Action::Remote(Remote::AllKeys(AllKeys::Keys))) => {
-                let pattern = Pattern {
-                    sieve: all,
-                    glob: request[1].clone(),
-                    in_pages: false,
-                };
-                return Ok(self.list(pattern, 0)?.0);
-            }
-            Ok(Action::Remote(Remote::AllKeys(AllKeys::Scan))) => {
-                return self.scan(all, &request[1..]);
-            }
-            _ => {}
+        let row = row(request);
+        if let Ok(row) = row
+            && let Action::Remote(remote) = row.action
+            && !matches!(remote, Remote::Library(_))
+        {
+            return self.keyless(row, remote, request);
         }
         let op = match row.and_then(|row| self.admit_call(row, request)) {
             Ok(op) => op.for_client(protocol, || self.rng.next_u64()),
@@ -172,7 +164,7 @@ impl kv_script::Host for Host<'_, '_> {
                 if self.limits.is_light
                     && (self.keys.shows_time || self.denied.get().is_some()) =>
             {
-                return Err("a leader does not run such a script".into());
+                return Err(NOT_AT_A_LEADER.into());
             }
             Err(reply) => return Ok(reply),
         };

@@ -63,7 +63,7 @@ impl Job for Program {
         self.steps.iter().any(|step| match step {
             Step::Op(op) => op.stores(),
             Step::Script { writes, .. } => *writes,
-            Step::Library(..) | Step::Share(_) | Step::Reply(_) => false,
+            Step::Library(..) | Step::Keyless(_) | Step::Share(_) | Step::Reply(_) => false,
         })
     }
 
@@ -73,6 +73,7 @@ impl Job for Program {
             Step::Op(op) => op.bytes(),
             Step::Script { invocation, .. } => sum(&invocation.keys) + sum(&invocation.args),
             Step::Library(_, args) => sum(args),
+            Step::Keyless(asked) => sum(&asked.args),
             Step::Share(code) => code.source.len(),
             Step::Reply(_) => 0,
         };

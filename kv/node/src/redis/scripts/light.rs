@@ -65,7 +65,7 @@ pub(super) fn takes(step: &Step) -> bool {
         }
         Step::Op(op) => op.bytes() <= Threshold::HeavyBytes.get(),
         Step::Reply(_) => true,
-        Step::Library(..) | Step::Share(_) => false,
+        Step::Library(..) | Step::Keyless(_) | Step::Share(_) => false,
     }
 }
 
@@ -92,7 +92,7 @@ pub(super) fn ship(program: &Program, with_source: bool) -> Bytes {
                     writes,
                 }
             }
-            Step::Library(..) | Step::Share(_) => return None,
+            Step::Library(..) | Step::Keyless(_) | Step::Share(_) => return None,
         })
     });
     encode(&Shipped {
@@ -184,6 +184,7 @@ impl LightRuns {
             rights: grants.map_or_else(Rights::all, Rights::granted),
             level,
             listings: Default::default(),
+            inquiries: Default::default(),
             runs: self.runs.clone(),
             fate: Default::default(),
         })

@@ -6,7 +6,9 @@
 
 mod cache;
 mod host;
+mod inquiries;
 mod job;
+mod keyless;
 mod library;
 mod light;
 mod listings;
@@ -14,9 +16,11 @@ mod program;
 mod runs;
 mod sharing;
 
+pub(super) use inquiries::Inquiry;
 pub(crate) use light::LightRuns;
 
 use super::errors::noperm;
+use super::port::Port;
 use super::routing::Plain;
 use super::store::{Kind, Outcomes, Store, are_spread, is_slotless};
 use bytes::Bytes;
@@ -26,6 +30,7 @@ use ctrler_client::users::Right;
 use futures_util::future::join;
 use kv_client::api::{Op, Outcome};
 use kv_client::capacity::{MAX_KEYS, are_many};
+use kv_client::txn::scratch::Scratch;
 use kv_redis::table::{Killed, Library, Script};
 use kv_redis::{Reply, Words, number};
 use kv_script::{Code, Invocation};
@@ -49,7 +54,7 @@ pub(super) struct Caller {
     pub(super) store: Store,
     pub(super) rights: Rights,
     pub(super) from: IpAddr,
-    pub(super) port: Kind,
+    pub(super) port: Arc<Port>,
 }
 
 /// A command of a transaction that this server coordinates.
@@ -57,6 +62,7 @@ pub(super) enum Task {
     Op(Op),
     Script(Request),
     Library(Library, Vec<Bytes>),
+    Keyless(Inquiry),
 }
 
 /// `EVAL`, `EVALSHA` or `FCALL`.
@@ -137,7 +143,8 @@ impl Scripts {
 
     /// Carries out tasks as one transaction.
     pub(super) async fn perform(&self, caller: Caller, tasks: Vec<Task>) -> Outcomes {
-        if caller.port == Kind::Cluster && are_spread(tasks.iter().flat_map(Task::named_keys)) {
+        if caller.port.kind == Kind::Cluster && are_spread(tasks.iter().flat_map(Task::named_keys))
+        {
             return Err(super::store::cross_slot());
         }
         // Without scripts it needs neither a second copy of its keys nor one to undo them.
@@ -156,16 +163,17 @@ impl Scripts {
         for task in tasks {
             steps.push(match task {
                 Task::Op(op) => Step::Op(op),
+                Task::Keyless(asked) => Step::Keyless(asked),
                 Task::Script(request) => self.with_code(&caller, request, &mut unshared).await?,
                 Task::Library(asked, args) => self.about_code(&caller.store, asked, args).await?,
             });
         }
         let program = self.program(&caller, steps);
         let outcomes = if unshared.is_empty() || flushes {
-            self.run(&caller.store, &program).await
+            self.run(&caller, &program).await
         } else {
             let share = Box::pin(self.share(&caller, unshared));
-            join(self.run(&caller.store, &program), share).await.0
+            join(self.run(&caller, &program), share).await.0
         };
         if let Some(why) = program.fate.denied.get() {
             caller.log_denial(why);
@@ -183,12 +191,14 @@ impl Scripts {
             rights: caller.rights.clone(),
             level: caller.store.level(),
             listings: Listings::default(),
+            inquiries: Default::default(),
             runs: self.runs.clone(),
             fate: Default::default(),
         })
     }
 
-    async fn run(&self, store: &Store, program: &Arc<Program>) -> Outcomes {
+    async fn run(&self, caller: &Caller, program: &Arc<Program>) -> Outcomes {
+        let store = &caller.store;
         if let Some(ops) = program.as_write() {
             let outcomes = if ops.is_empty() {
                 Vec::new()
@@ -200,22 +210,23 @@ impl Scripts {
         if program.steps.iter().all(light::takes) {
             program.find_first_key();
         }
-        let mut later = None;
+        // What a transaction will ask is known, so it need not take its locks to find that out.
+        for step in &program.steps {
+            while let Step::Keyless(asked) = step
+                && (program.keyless(&mut Scratch::new(program.level), asked)).is_err()
+                && supply(caller, program).await?
+            {}
+        }
         loop {
-            let store = later.as_ref().unwrap_or(store);
-            let outcomes = store.compute(program.clone()).await?;
-            if !outcomes.iter().any(Outcome::fails) || !program.listings.supply(store).await? {
-                return Ok(outcomes);
-            }
             // Listing many keys may have taken all its time.
-            if are_many(program.listings.count()) {
-                // Its other keys need room too.
-                if program.level >= 4
-                    && program.listings.count() + MAX_KEYS <= store.capacity().keys
-                {
-                    program.try_listed_keys();
-                }
-                later = Some(store.anew(Duration::ZERO));
+            let later = are_many(program.listings.count()).then(|| store.anew(Duration::ZERO));
+            let outcomes = later
+                .as_ref()
+                .unwrap_or(store)
+                .compute(program.clone())
+                .await?;
+            if !outcomes.iter().any(Outcome::fails) || !supply(caller, program).await? {
+                return Ok(outcomes);
             }
         }
     }
@@ -327,4 +338,19 @@ impl Scripts {
         }
         Ok(Step::Library(asked, args))
     }
+}
+
+/// Fetches what a run has lacked besides keys and pages. False: nothing.
+async fn supply(caller: &Caller, program: &Program) -> Result<bool, Reply> {
+    let later = are_many(program.listings.count()).then(|| caller.store.anew(Duration::ZERO));
+    let store = later.as_ref().unwrap_or(&caller.store);
+    if !program.listings.supply(store).await? {
+        return Ok(program.inquiries.supply(caller).await);
+    }
+    // Its other keys need room too.
+    let count = program.listings.count();
+    if are_many(count) && program.level >= 4 && count + MAX_KEYS <= store.capacity().keys {
+        program.try_listed_keys();
+    }
+    Ok(true)
 }

@@ -1,6 +1,8 @@
 //! One script, or one transaction with scripts, as a function of its keys.
 
 use super::host::Host;
+use super::inquiries::{Inquiries, Inquiry};
+use super::keyless::Keyless;
 use super::library;
 use super::listings::Listings;
 use super::runs::Runs;
@@ -22,6 +24,7 @@ pub(super) struct Program {
     pub(super) steps: Vec<Step>,
     pub(super) rights: Rights,
     pub(super) listings: Listings,
+    pub(super) inquiries: Inquiries,
     /// The feature level of this server's group.
     pub(super) level: u32,
     pub(super) runs: Arc<Runs>,
@@ -48,6 +51,7 @@ pub(super) enum Step {
         writes: bool,
     },
     Library(Library, Vec<Bytes>),
+    Keyless(Inquiry),
     /// Lets other servers find a script that `EVAL` has brought.
     Share(Arc<Code>),
     Reply(Reply),
@@ -110,6 +114,17 @@ impl Program {
         });
     }
 
+    /// Answers one of its commands without keys. The error ends the run.
+    pub(super) fn keyless(&self, keys: &mut Scratch, asked: &Inquiry) -> Result<Reply, String> {
+        let mut keyless = Keyless {
+            keys,
+            rights: &self.rights,
+            listings: &self.listings,
+            inquiries: &self.inquiries,
+        };
+        keyless.answer(asked)
+    }
+
     /// The keys that it names.
     pub(super) fn keys(&self) -> impl Iterator<Item = Bytes> {
         let named = self.steps.iter().flat_map(|step| match step {
@@ -125,7 +140,7 @@ impl Program {
                 .collect(),
             Step::Library(asked, _) => vec![library::key_of(*asked)],
             Step::Share(_) => vec![library::key_of(Library::ScriptLoad)],
-            Step::Reply(_) => Vec::new(),
+            Step::Keyless(_) | Step::Reply(_) => Vec::new(),
         });
         named.chain(self.fate.first_key.get().cloned())
     }
@@ -213,6 +228,7 @@ impl Program {
                     keys,
                     rights,
                     listings: &self.listings,
+                    inquiries: &self.inquiries,
                     limits,
                     denied: &self.fate.denied,
                     level: self.level,
@@ -231,6 +247,7 @@ impl Program {
                     .map_err(|why| format!("{why}; it has changed nothing"))?
             }
             Step::Library(asked, ref args) => library::answer(keys, limits, asked, args),
+            Step::Keyless(ref asked) => self.keyless(keys, asked)?,
             Step::Share(ref code) => library::share(keys, limits, code),
             Step::Reply(ref reply) => reply.clone(),
         };

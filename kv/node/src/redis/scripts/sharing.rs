@@ -65,7 +65,7 @@ impl Scripts {
             return true;
         }
         let program = self.program(caller, codes.iter().cloned().map(Step::Share).collect());
-        let is_stored = self.run(&store, &program).await.is_ok();
+        let is_stored = store.compute(program).await.is_ok();
         for code in codes {
             self.cache.add(code, is_stored);
         }

@@ -26,14 +26,14 @@ use super::pubsub::Announced;
 use super::scripts::{Caller, Task};
 use super::store::{Doubts, Kind, Store, are_spread, is_slotless};
 use super::timeouts::Timeouts;
-use super::{all_keys, cluster, info, keys};
+use super::{keys, remote};
 use crate::access;
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
 use kv_client::capacity::are_many;
 use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
-use kv_redis::table::{self, Action, Command, Control, InTransaction, Remote};
+use kv_redis::table::{self, Action, Command, Control, InTransaction, Pubsub, Remote};
 use kv_redis::{Protocol, Reply, Words};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -42,7 +42,6 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use transaction::{Transaction, Watch};
 use user::Login;
 use world::clock::{Instant, now, unix_ms};
-use world::net::BoxFuture;
 use world::random::random_u64;
 use world::sync::lock;
 
@@ -325,7 +324,7 @@ impl Session {
                 store,
                 rights,
                 from,
-                port: port.kind,
+                port: port.clone(),
             };
             let outcomes = port.shared.scripts.perform(caller, tasks).await?;
             if outcomes
@@ -373,19 +372,14 @@ impl Session {
 
     fn ask_others(&mut self, remote: Remote, args: Vec<Bytes>) -> Begun {
         let (port, store, database) = (self.port.clone(), self.store(), self.database);
-        let reply: BoxFuture<Reply> = match remote {
-            Remote::AllKeys(asked) => {
-                Box::pin(async move { all_keys::answer(&store, database, asked, &args).await })
-            }
-            Remote::Cluster(asked) => {
-                Box::pin(async move { cluster::answer(&port, &store, asked, &args).await })
-            }
-            Remote::Info => Box::pin(async move { info::info(&port, &args).await }),
-            Remote::Library(asked) => return self.compute_one(Task::Library(asked, args)),
-            Remote::Pubsub(asked) => return self.pubsub(asked, args),
-            Remote::Role => Box::pin(async move { cluster::role(&port).await }),
-        };
-        self.later(Phase::Alone, reply)
+        match remote {
+            Remote::Library(asked) => self.compute_one(Task::Library(asked, args)),
+            Remote::Pubsub(Pubsub::Subscribe(kind)) => self.subscribe(kind, &args),
+            Remote::Pubsub(Pubsub::Unsubscribe(kind)) => self.unsubscribe(kind, args),
+            _ => self.later(Phase::Alone, async move {
+                remote::answer(&port, (&store, database), remote, &args).await
+            }),
+        }
     }
 
     fn now(&self, reply: Reply) -> Begun {

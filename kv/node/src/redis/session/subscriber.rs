@@ -3,7 +3,6 @@
 use super::change::Change;
 use super::{Begun, Done, Phase, Session, Shown};
 use crate::redis::errors::noperm;
-use crate::redis::pubsub::census::Census;
 use crate::redis::pubsub::{Announced, Hub, Mailbox};
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
@@ -15,7 +14,6 @@ use kv_redis::{Protocol, Reply};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::Context;
-use world::net::BoxFuture;
 use world::sync::lock;
 
 /// Longest pattern, bytes. Every member matches it against each message of its shards.
@@ -117,24 +115,6 @@ impl Session {
         Some((self.port.shared.hub).announce(allowed.map(|name| Filter { kind, name })))
     }
 
-    pub(super) fn pubsub(&mut self, asked: Pubsub, args: Vec<Bytes>) -> Begun {
-        let (port, store) = (self.port.clone(), self.store());
-        let reply: BoxFuture<Result<Reply, Reply>> = match asked {
-            Pubsub::Subscribe(kind) => return self.subscribe(kind, &args),
-            Pubsub::Unsubscribe(kind) => return self.unsubscribe(kind, args),
-            Pubsub::Channels(kind) => {
-                Box::pin(async move { Census(&port, &store).channels(kind, &args).await })
-            }
-            Pubsub::Subscribers(kind) => {
-                Box::pin(async move { Census(&port, &store).subscribers(kind, &args).await })
-            }
-            Pubsub::Patterns => Box::pin(async move { Census(&port, &store).patterns().await }),
-        };
-        self.later(Phase::Alone, async {
-            reply.await.unwrap_or_else(|error| error)
-        })
-    }
-
     fn subscriber(&mut self) -> &mut Subscriber {
         self.subscriber.get_or_insert_with(|| {
             Box::new(Subscriber {
@@ -146,7 +126,7 @@ impl Session {
         })
     }
 
-    fn subscribe(&mut self, kind: Kind, names: &[Bytes]) -> Begun {
+    pub(super) fn subscribe(&mut self, kind: Kind, names: &[Bytes]) -> Begun {
         if let Err(refusal) = names
             .iter()
             .try_for_each(|name| check_filter(&self.rights, kind, name))
@@ -207,7 +187,7 @@ impl Session {
         Begun::Later(Phase::Alone, Box::pin(command))
     }
 
-    fn unsubscribe(&mut self, kind: Kind, mut names: Vec<Bytes>) -> Begun {
+    pub(super) fn unsubscribe(&mut self, kind: Kind, mut names: Vec<Bytes>) -> Begun {
         let (store, own) = (self.store(), self.subscriber());
         if names.is_empty() {
             let all = own.filters.iter().filter(|filter| filter.kind == kind);

@@ -8,7 +8,7 @@ use crate::access;
 use crate::redis::errors::noperm;
 use crate::redis::instruments::Request;
 use crate::redis::keys;
-use crate::redis::scripts::Task;
+use crate::redis::scripts::{Inquiry, Task};
 use crate::redis::store::{Unread, are_spread};
 use bytes::Bytes;
 use ctrler_client::users::Right;
@@ -128,8 +128,15 @@ impl Session {
                         .map_or_else(Step::Reply, Step::Task),
                 )
             }
+            (InTransaction::Queued, Action::Remote(remote)) => {
+                Ok(Step::Task(Task::Keyless(Inquiry {
+                    remote,
+                    database: selected,
+                    args: command.args(&copies).to_vec(),
+                })))
+            }
             (InTransaction::Refused | InTransaction::AtOnce, _)
-            | (_, Action::Remote(_) | Action::Control(_) | Action::Container) => {
+            | (_, Action::Control(_) | Action::Container) => {
                 Err(Reply::error("Command not allowed inside a transaction"))
             }
             // Redis queues a command with wrong arguments, and fails it in EXEC.

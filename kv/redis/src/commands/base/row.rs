@@ -1,6 +1,6 @@
 //! A row of the table of commands, and how a family writes one.
 
-use super::action::{Action, Control, Form, InTransaction, Local, Parser, Remote, Script};
+use super::action::{Action, Control, Form, InTransaction, Local, Parser, Pubsub, Remote, Script};
 use super::arguments::{Call, Parsed};
 use super::executor::{Executor, Function, Revision};
 use super::movable::Movable;
@@ -299,8 +299,8 @@ impl Row {
     /// The server asks others.
     pub(crate) const fn remote(self, remote: Remote) -> Command {
         let in_transaction = match remote {
-            Remote::Library(_) => InTransaction::Queued,
-            _ => InTransaction::Refused,
+            Remote::Pubsub(Pubsub::Subscribe(_) | Pubsub::Unsubscribe(_)) => InTransaction::Refused,
+            _ => InTransaction::Queued,
         };
         self.finish(Action::Remote(remote), in_transaction)
     }

@@ -1,0 +1,60 @@
+//! What a program asks of other servers besides keys. It cannot wait, so a run that asks something
+//! new is undone, the reply is fetched, and it runs again.
+
+use super::Caller;
+use crate::redis::remote;
+use bytes::Bytes;
+use kv_redis::Reply;
+use kv_redis::table::Remote;
+use std::sync::Mutex;
+use world::sync::lock;
+
+/// Most different ones of a program.
+const MAX_INQUIRIES: usize = 64;
+
+/// A command without keys.
+#[derive(Clone, PartialEq)]
+pub(in crate::redis) struct Inquiry {
+    pub(in crate::redis) remote: Remote,
+    pub(in crate::redis) database: u8,
+    /// Those behind its name.
+    pub(in crate::redis) args: Vec<Bytes>,
+}
+
+#[derive(Default)]
+pub(super) struct Inquiries {
+    known: Mutex<Vec<(Inquiry, Reply)>>,
+    wanted: Mutex<Option<Inquiry>>,
+}
+
+impl Inquiries {
+    /// The reply of a moment before the run. The error ends the run.
+    pub(super) fn reply(&self, asked: &Inquiry) -> Result<Reply, String> {
+        let known = lock(&self.known);
+        if let Some((_, reply)) = known.iter().find(|(own, _)| own == asked) {
+            return Ok(reply.clone());
+        } else if known.len() < MAX_INQUIRIES {
+            lock(&self.wanted).get_or_insert_with(|| asked.clone());
+        }
+        Err(format!(
+            "a transaction or script may have {MAX_INQUIRIES} different commands without keys"
+        ))
+    }
+
+    /// Fetches what a run has lacked. False: nothing.
+    pub(super) async fn supply(&self, caller: &Caller) -> bool {
+        let Some(asked) = lock(&self.wanted).take() else {
+            return false;
+        };
+        let place = (&caller.store, asked.database);
+        let reply = Box::pin(remote::answer(
+            &caller.port,
+            place,
+            asked.remote,
+            &asked.args,
+        ))
+        .await;
+        lock(&self.known).push((asked, reply));
+        true
+    }
+}

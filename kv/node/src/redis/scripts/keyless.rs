@@ -1,0 +1,119 @@
+//! Commands without keys within a transaction or a script. They show the cluster as it was just
+//! before, with the program's own changes so far.
+
+use super::inquiries::{Inquiries, Inquiry};
+use super::listings::{Listings, Page, Pattern};
+use crate::redis::all_keys::{Scan, check_flush, parse_scan};
+use bytes::Bytes;
+use ctrler::access::Rights;
+use ctrler_client::users::Right;
+use kv_client::api::Sieve;
+use kv_client::txn::scratch::Scratch;
+use kv_redis::table::{AllKeys, Remote};
+use kv_redis::{KeyspaceMut, Reply, database};
+
+/// Each error ends the run.
+pub(super) struct Keyless<'a, 'source> {
+    pub(super) keys: &'a mut Scratch<'source>,
+    pub(super) rights: &'a Rights,
+    pub(super) listings: &'a Listings,
+    pub(super) inquiries: &'a Inquiries,
+}
+
+impl Keyless<'_, '_> {
+    /// Answers a command that the user may send.
+    pub(super) fn answer(&mut self, asked: &Inquiry) -> Result<Reply, String> {
+        let Remote::AllKeys(command) = asked.remote else {
+            return self.inquiries.reply(asked);
+        };
+        let (own, args) = (asked.database, &asked.args[..]);
+        match command {
+            AllKeys::Keys => Ok(bulks(self.list(sieve(own), &args[0], None)?.0)),
+            AllKeys::Scan => self.scan(own, args),
+            AllKeys::Size => Ok(match self.inquiries.reply(asked)? {
+                Reply::Integer(before) => Reply::Integer((before + self.keys.added(own)).max(0)),
+                error => error,
+            }),
+            AllKeys::Random => self.random_key(asked),
+            AllKeys::FlushDatabase => self.flush(own..own + 1, args),
+            AllKeys::Flush => self.flush(0..database::COUNT, args),
+        }
+    }
+
+    /// The names that the user may read: all, or a page from a cursor on.
+    fn list(&mut self, sieve: Sieve, glob: &Bytes, cursor: Option<u64>) -> Result<Page, String> {
+        let pattern = Pattern {
+            sieve,
+            glob: glob.clone(),
+            in_pages: cursor.is_some(),
+        };
+        let (mut names, next) = self
+            .listings
+            .page(self.keys, pattern, cursor.unwrap_or(0))?;
+        names.retain(|name| self.rights.may(Right::Read, name));
+        Ok((names, next))
+    }
+
+    fn scan(&mut self, database: u8, args: &[Bytes]) -> Result<Reply, String> {
+        let (names, next) = match parse_scan(sieve(database), args) {
+            Ok(
+                scan @ Scan {
+                    sieve: Some(sieve), ..
+                },
+            ) => self.list(sieve, scan.pattern.unwrap_or(&ALL), Some(scan.cursor))?,
+            Ok(_) => Page::default(),
+            Err(error) => return Ok(error),
+        };
+        Ok(Reply::Array(vec![
+            Reply::bulk(next.to_string()),
+            bulks(names),
+        ]))
+    }
+
+    /// The first key stands in for one that it has deleted itself.
+    fn random_key(&mut self, asked: &Inquiry) -> Result<Reply, String> {
+        let is_gone = |name: &Bytes| {
+            let found = self.keys.peek(&database::key(asked.database, name));
+            found.is_some_and(|found| !found.exists())
+        };
+        match self.inquiries.reply(asked)? {
+            Reply::Null => {}
+            Reply::Bulk(name) if is_gone(&name) => {}
+            reply => return Ok(reply),
+        }
+        let mut cursor = 0;
+        loop {
+            let (names, next) = self.list(sieve(asked.database), &ALL, Some(cursor))?;
+            if next == 0 || !names.is_empty() {
+                return Ok(Reply::value(names.into_iter().next()));
+            }
+            cursor = next;
+        }
+    }
+
+    /// Deletes the keys one by one, so that it is a part of the transaction like any other write.
+    fn flush(&mut self, databases: std::ops::Range<u8>, args: &[Bytes]) -> Result<Reply, String> {
+        if let Err(error) = check_flush(args) {
+            return Ok(error);
+        }
+        for number in databases {
+            for name in self.list(sieve(number), &ALL, None)?.0 {
+                self.keys.delete(&database::key(number, &name))?;
+            }
+        }
+        Ok(Reply::ok())
+    }
+}
+
+static ALL: Bytes = Bytes::from_static(b"*");
+
+fn sieve(database: u8) -> Sieve {
+    Sieve {
+        database,
+        kind: None,
+    }
+}
+
+fn bulks(names: Vec<Bytes>) -> Reply {
+    Reply::Array(names.into_iter().map(Reply::Bulk).collect())
+}
