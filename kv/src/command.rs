@@ -71,6 +71,13 @@ pub struct Args {
     /// Where clients reach --redis [default: the host in --peers, at the port of --redis]
     #[arg(long, env = "KV_REDIS_ANNOUNCE", value_name = "HOST:PORT", value_parser = startup::parse_address)]
     pub redis_announce: Option<String>,
+    /// Where clients reach --redis-proxy, as SENTINEL tells them [default: the host in
+    /// --redis-announce or --peers, at the port of --redis-proxy]
+    #[arg(long, env = "KV_REDIS_PROXY_ANNOUNCE", value_name = "HOST:PORT", value_parser = startup::parse_address)]
+    pub redis_proxy_announce: Option<String>,
+    /// The master's name for clients of Redis Sentinel [default: mymaster]
+    #[arg(long, env = "KV_SENTINEL_NAMES", value_name = "NAME,…", value_parser = parse_names)]
+    pub sentinel_names: Option<Names>,
     /// How long a command on a Redis port waits for other servers before it gets an error; keep it
     /// a fifth below the clients' own timeout [default: 4s]
     #[arg(long, env = "KV_REDIS_TIMEOUT", value_name = "TIME", value_parser = startup::parse_redis_timeout)]
@@ -155,6 +162,7 @@ async fn start(args: Args) -> Result<(), String> {
     startup::warn_of_wildcards(flag, peers.0.values());
     startup::warn_of_wildcards("--ctrlers", &args.ctrlers.0);
     startup::warn_of_wildcards("--redis-announce", &args.redis_announce);
+    startup::warn_of_wildcards("--redis-proxy-announce", &args.redis_proxy_announce);
     let listens = [&listen]
         .into_iter()
         .chain(&args.redis)
@@ -179,6 +187,8 @@ async fn start(args: Args) -> Result<(), String> {
             cluster: args.redis,
             proxy: args.redis_proxy,
             announce: args.redis_announce,
+            proxy_announce: args.redis_proxy_announce,
+            sentinel_names: args.sentinel_names.unwrap_or_default().0,
             timeout: args.redis_timeout,
             idle_timeout: args.idle_timeout,
             memory: Some(memory),
@@ -221,5 +231,19 @@ async fn ready(group: u64, page: &KvStatus, ctrlers: Vec<String>) -> Result<(), 
             page.config
         )),
         _ => Ok(()),
+    }
+}
+
+/// The value of `--sentinel-names`.
+#[derive(Clone, Debug, Default)]
+pub struct Names(Vec<String>);
+
+/// Events separate a name from the addresses by a space.
+fn parse_names(text: &str) -> Result<Names, String> {
+    let names = Vec::from_iter(text.split_terminator(',').map(str::to_owned));
+    let is_word = |name: &String| !name.is_empty() && name.bytes().all(|b| b.is_ascii_graphic());
+    match !names.is_empty() && names.iter().all(is_word) {
+        true => Ok(Names(names)),
+        false => Err("expected names without spaces, such as mymaster,cache".to_owned()),
     }
 }

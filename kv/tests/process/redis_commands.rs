@@ -233,3 +233,33 @@ fn tools_find_the_fields_that_they_need_and_may_set_what_holds() {
     }
     assert!(redis.ask("config set appendonly no").starts_with("-ERR"));
 }
+
+#[test]
+fn the_subscribers_of_a_sentinel_hear_where_to_go_when_a_server_is_silent() {
+    let _turn = crate::machine::turn();
+    let up = Up::start(1, 3, 1);
+    let (own, other) = (proxy(&up, 1, 1), proxy(&up, 1, 3));
+    let (mut redis, mut subscriber) = (Redis::connect(own), Redis::connect(own));
+    assert_eq!(
+        subscriber.ask("subscribe +switch-master"),
+        "[subscribe +switch-master 1]"
+    );
+    let named = redis.ask("sentinel get-master-addr-by-name mymaster");
+    assert_eq!(named, format!("[127.0.0.1 {own}]"));
+    // By then the subscriber's server has seen all three.
+    std::thread::sleep(Duration::from_secs(1));
+    let signal = |name: &str| {
+        let pid = up.pids()["kv-1-3"].to_string();
+        assert!(
+            std::process::Command::new("kill")
+                .args([name, &pid])
+                .status()
+                .is_ok()
+        );
+    };
+    signal("-STOP");
+    let event = subscriber.reply();
+    signal("-CONT");
+    let expected = format!("mymaster 127.0.0.1 {other} 127.0.0.1 {own}");
+    assert_eq!(event, format!("[message +switch-master {expected}]"));
+}

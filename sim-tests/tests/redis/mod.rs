@@ -17,6 +17,7 @@ mod outage;
 mod redirects;
 mod runs;
 mod scripts;
+mod sentinel;
 mod sharing;
 mod time_of_day;
 mod values;

@@ -135,7 +135,10 @@ pub(super) fn id(group: u64, node: u64) -> String {
 
 /// Host and port of a member.
 fn address(member: &Member) -> (String, i64) {
-    let address = member.redis.as_deref().unwrap_or_default();
+    host_and_port(member.redis.as_deref().unwrap_or_default())
+}
+
+pub(super) fn host_and_port(address: &str) -> (String, i64) {
     let (host, port) = address.rsplit_once(':').unwrap_or_default();
     let host = host.trim_start_matches('[').trim_end_matches(']');
     (host.to_owned(), port.parse().unwrap_or(0))

@@ -4,6 +4,7 @@ use super::connection::serve;
 use super::options::RedisOptions;
 use super::port::{Port, Shared};
 use super::pubsub::Hub;
+use super::sentinel::Sentinel;
 use super::stop::Running;
 use super::store::Kind;
 use super::topology::Topology;
@@ -60,7 +61,7 @@ impl RedisPorts {
                 (Some(announced), Some(_)) => Some(announced.clone()),
                 _ => at(&cluster),
             },
-            proxy: at(&proxy),
+            proxy: at(&proxy).map(|own| options.proxy_announce.clone().unwrap_or(own)),
         };
         Ok(RedisPorts {
             cluster,
@@ -109,7 +110,17 @@ impl RedisPorts {
             Hub::new(self.options.memory.unwrap_or(u64::MAX)),
         );
         let waits = Waits::new(waiting, client.clone());
-        let shared = Shared::new(hub.clone(), waits, (&service, &client), &self.options);
+        let sentinel = Sentinel::new(
+            &self.options,
+            (topology.clone(), proxy.clone()),
+            hub.clone(),
+        );
+        let shared = Shared::new(
+            (hub.clone(), sentinel),
+            waits,
+            (&service, &client),
+            &self.options,
+        );
         let mut reading = Box::pin(hub.run(client.clone()));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {

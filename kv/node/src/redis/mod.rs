@@ -29,6 +29,7 @@ mod pubsub;
 mod remote;
 mod routing;
 mod scripts;
+mod sentinel;
 mod session;
 mod stop;
 mod store;

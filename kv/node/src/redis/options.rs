@@ -11,6 +11,10 @@ pub struct RedisOptions {
     pub proxy: Option<String>,
     /// Where clients reach the cluster port, when that is not the server's own host and port.
     pub announce: Option<String>,
+    /// The same for the proxy port.
+    pub proxy_announce: Option<String>,
+    /// What clients call the cluster when they ask for its master; by default `mymaster`.
+    pub sentinel_names: Vec<String>,
     /// How long a command waits for other servers before it gets an error; by default 4 s.
     pub timeout: Option<Duration>,
     /// Time after which an idle connection is closed; by default, and with zero, it never is.

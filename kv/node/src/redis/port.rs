@@ -6,6 +6,7 @@ use super::options::RedisOptions;
 use super::pubsub::Hub;
 use super::routing::Routing;
 use super::scripts::Scripts;
+use super::sentinel::Sentinel;
 use super::store::{Kind, Store};
 use super::timeouts::TIMEOUT;
 use super::topology::Topology;
@@ -25,6 +26,7 @@ use world::sync::lock;
 /// What both ports of a server share.
 pub(super) struct Shared {
     pub(super) hub: Arc<Hub>,
+    pub(super) sentinel: Arc<Sentinel>,
     pub(super) waits: Arc<Waits>,
     pub(super) scripts: Scripts,
     routing: Arc<Routing>,
@@ -34,7 +36,7 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(
-        hub: Arc<Hub>,
+        (hub, sentinel): (Arc<Hub>, Arc<Sentinel>),
         waits: Arc<Waits>,
         (service, client): (&KvService, &Client),
         options: &RedisOptions,
@@ -42,6 +44,7 @@ impl Shared {
         let memory = options.memory.unwrap_or(u64::MAX).min(16 << 30);
         Arc::new(Shared {
             hub,
+            sentinel,
             waits,
             scripts: Scripts::new(memory),
             routing: Routing::new(service, client, options.timeout.unwrap_or(TIMEOUT)),
@@ -128,7 +131,7 @@ impl Port {
         })
     }
 
-    /// Names this port until its server ends. Clients tell servers apart by it, and notice restarts.
+    /// Names this port until its server ends. Clients tell servers and restarts apart by it.
     pub(super) fn run_id(&self) -> &str {
         (self.run_id).get_or_init(|| super::cluster::id(random_u64(), random_u64()))
     }

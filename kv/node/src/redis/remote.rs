@@ -25,6 +25,7 @@ pub(super) async fn answer(
         Remote::Pubsub(Pubsub::Subscribers(kind)) => census.subscribers(kind, args).await,
         Remote::Pubsub(Pubsub::Patterns) => census.patterns().await,
         Remote::Role => Ok(cluster::role(port).await),
+        Remote::Sentinel(asked) => Ok(port.shared.sentinel.answer(asked, args).await),
         Remote::Library(_) | Remote::Pubsub(Pubsub::Subscribe(_) | Pubsub::Unsubscribe(_)) => {
             Err(Reply::error("only a connection can carry out this command"))
         }

@@ -2,7 +2,10 @@
 //! members know the rest.
 
 mod moving;
+mod proxies;
 mod stranded;
+
+pub(super) use proxies::Proxy;
 
 use crate::server::service::{KvService, PortAddresses};
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
@@ -31,6 +34,8 @@ pub(super) struct Member {
     pub(super) node: NodeId,
     /// The address of the cluster port, if there is one.
     pub(super) redis: Option<String>,
+    /// The same for the proxy port.
+    proxy: Option<String>,
     /// It says so itself, and no member knows a leader of a later term.
     pub(super) leads: bool,
     /// It answered the last time.
@@ -143,6 +148,7 @@ impl View {
                 server,
                 node: said.node,
                 redis: said.ports.redis,
+                proxy: said.ports.proxy,
                 // Its followers still name a leader that has stepped down.
                 leads: said.leader == Some(said.node)
                     && leaders.get(&group).is_some_and(|l| l.0 == said.term),

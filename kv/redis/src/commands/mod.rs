@@ -27,6 +27,7 @@ mod hashes;
 mod lists;
 mod members;
 mod scripts;
+mod sentinel;
 mod set_algebra;
 mod sets;
 mod sort;
@@ -55,6 +56,7 @@ pub(crate) const FAMILIES: &[&[base::row::Command]] = &[
     objects::COMMANDS,
     pubsub::COMMANDS,
     scripts::COMMANDS,
+    sentinel::COMMANDS,
     server::COMMANDS,
     set_algebra::COMMANDS,
     sets::COMMANDS,

@@ -26,15 +26,18 @@ pub(super) struct Unsent(Arc<AtomicUsize>);
 /// A message, which its mailboxes share.
 pub(in crate::redis) struct Letter {
     pub(super) message: Message,
-    /// The key or channel that a subscriber must have the right to read.
-    pub(in crate::redis) subject: Bytes,
+    /// The key or channel that a subscriber must have the right to read, if any.
+    pub(in crate::redis) subject: Option<Bytes>,
     bytes: usize,
     unsent: Unsent,
 }
 
 impl Unsent {
-    pub(super) fn keep(&self, message: Message, subject: Bytes) -> Arc<Letter> {
-        let bytes = OVERHEAD + message.channel.len() + message.payload.len() + subject.len();
+    pub(super) fn keep(&self, message: Message, subject: Option<Bytes>) -> Arc<Letter> {
+        let bytes = OVERHEAD
+            + message.channel.len()
+            + message.payload.len()
+            + subject.as_ref().map_or(0, Bytes::len);
         self.0.fetch_add(bytes, Relaxed);
         Arc::new(Letter {
             message,

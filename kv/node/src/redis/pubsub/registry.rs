@@ -360,7 +360,7 @@ impl Registry {
     fn deliver(&self, shard: ShardId, message: Message, subject: Bytes) {
         let heard = self.heard.get(&shard).copied().unwrap_or(0);
         let (channel, sharded) = (message.channel.clone(), message.sharded);
-        let letter = self.messages.keep(message, subject);
+        let letter = self.messages.keep(message, Some(subject));
         for (filter, members) in matching(&self.filters, &channel, sharded) {
             for (mailbox, _) in members
                 .all
@@ -372,6 +372,33 @@ impl Registry {
                     letter: letter.clone(),
                 });
             }
+        }
+    }
+
+    fn listeners(&self, channel: &'static [u8]) -> Option<(&Filter, &Members)> {
+        let (kind, name) = (Kind::Channel, Bytes::from_static(channel));
+        self.filters.get_key_value(&Filter { kind, name })
+    }
+
+    /// Whether a connection has subscribed to a channel by its name.
+    pub(in crate::redis) fn has_listeners(&self, channel: &'static [u8]) -> bool {
+        self.listeners(channel).is_some_and(|(_, of)| of.count > 0)
+    }
+
+    /// Sends those a message of this server's own, which every user may read.
+    pub(in crate::redis) fn tell_listeners(&self, channel: &'static [u8], payload: Bytes) {
+        let Some((filter, members)) = self.listeners(channel) else {
+            return;
+        };
+        let message = Message {
+            channel: filter.name.clone(),
+            payload,
+            sharded: false,
+        };
+        let letter = self.messages.keep(message, None);
+        for (mailbox, _) in members.all.values() {
+            let (filter, letter) = (filter.clone(), letter.clone());
+            mailbox.put(Delivery { filter, letter });
         }
     }
 

@@ -4,6 +4,7 @@ use super::change::Change;
 use super::{Begun, Done, Phase, Session, Shown};
 use crate::redis::errors::noperm;
 use crate::redis::pubsub::{Announced, Hub, Mailbox};
+use crate::redis::sentinel::SWITCH;
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
 use ctrler_client::users::Right;
@@ -77,6 +78,7 @@ fn check_filter(rights: &Rights, kind: Kind, name: &[u8]) -> Result<(), Reply> {
             name.len()
         ))),
         _ if kind == Kind::Pattern || name.starts_with(KEYEVENT) => Ok(()),
+        Kind::Channel if name == SWITCH => Ok(()),
         _ => {
             let subject = subject(name);
             rights.check(Right::Read, subject).map_err(noperm)
@@ -133,6 +135,8 @@ impl Session {
         {
             return self.now(refusal);
         }
+        let is_told = kind == Kind::Channel && names.iter().any(|name| name == SWITCH);
+        let sentinel = is_told.then(|| self.port.shared.sentinel.clone());
         let (store, own) = (self.store(), self.subscriber());
         let (mut new, mut confirmations) = (Vec::new(), Vec::new());
         for name in names {
@@ -161,6 +165,7 @@ impl Session {
                 let shards = store.shards().await?;
                 let registered = hub.change(|all| all.join(&mailbox, new.clone(), shards));
                 drop(announced);
+                sentinel.inspect(|sentinel| sentinel.watch());
                 let (mut registered, mut later) = (registered.map_err(Reply::error)?, None);
                 // The timeout begins anew as long as the shards work off a backlog.
                 let outcome = loop {
@@ -275,7 +280,7 @@ impl Session {
             let Some(rights) = self.present_rights().ok().filter(may_listen) else {
                 return Some(Err(()));
             };
-            if rights.may(Right::Read, &delivery.letter.subject) {
+            if (delivery.letter.subject.iter()).all(|subject| rights.may(Right::Read, subject)) {
                 return Some(Ok(Shown::Pushes(vec![delivery.into_push()])));
             }
         }

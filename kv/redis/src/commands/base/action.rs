@@ -267,6 +267,27 @@ pub enum Remote {
     Pubsub(Pubsub),
     /// `ROLE`.
     Role,
+    /// `SENTINEL`.
+    Sentinel(Sentinel),
+}
+
+/// Subcommands of `SENTINEL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sentinel {
+    /// `GET-MASTER-ADDR-BY-NAME`.
+    Address,
+    /// `MASTER`.
+    Master,
+    /// `MASTERS`.
+    Masters,
+    /// `MYID`.
+    MyId,
+    /// `CKQUORUM`.
+    Quorum,
+    /// `REPLICAS`, `SLAVES`.
+    Replicas,
+    /// `SENTINELS`.
+    Sentinels,
 }
 
 /// Commands about subscribers.
