@@ -210,7 +210,7 @@ fn a_subcommand_without_arguments_is_answered_in_a_transaction() {
 #[test]
 fn tools_find_the_fields_that_they_need_and_may_set_what_holds() {
     let _turn = crate::machine::turn();
-    let up = Up::start(1, 1, 3);
+    let up = Up::start(1, 3, 1);
     let [mut redis, mut other] = [1, 2].map(|member| Redis::connect(proxy(&up, 1, member)));
     let run_id = |redis: &mut Redis| {
         let info = redis.ask("info server");

@@ -2,6 +2,7 @@
 
 use super::all_keys;
 use super::errors::not_an_integer;
+use super::names::{host_and_port, id};
 use super::port::Port;
 use super::store::{Kind, Store};
 use super::topology::{Member, View};
@@ -11,7 +12,6 @@ use kv_redis::table::Cluster;
 use kv_redis::{Reply, number};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// Answers a subcommand. `args`: those behind it.
 pub(super) async fn answer(
@@ -126,22 +126,9 @@ async fn keys_of_slot(
     }
 }
 
-/// The name of a member, 40 hex digits: the same wherever it is asked for. Node 0 is the group.
-pub(super) fn id(group: u64, node: u64) -> String {
-    let name = [group.to_le_bytes(), node.to_le_bytes()].concat();
-    let (one, two) = (xxh3_128_with_seed(&name, 1), xxh3_128_with_seed(&name, 2));
-    format!("{one:032x}{:08x}", two as u32)
-}
-
 /// Host and port of a member.
 fn address(member: &Member) -> (String, i64) {
     host_and_port(member.redis.as_deref().unwrap_or_default())
-}
-
-pub(super) fn host_and_port(address: &str) -> (String, i64) {
-    let (host, port) = address.rsplit_once(':').unwrap_or_default();
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    (host.to_owned(), port.parse().unwrap_or(0))
 }
 
 /// The servers that CLUSTER SLOTS names for a group, the master first. It has no way to mark one as

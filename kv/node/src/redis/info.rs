@@ -2,7 +2,7 @@
 
 use super::port::Port;
 use super::store::Kind;
-use super::{all_keys, cluster};
+use super::{all_keys, names};
 use bytes::Bytes;
 use kv_redis::{Reply, glob};
 use std::sync::Arc;
@@ -116,7 +116,7 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
             format!("role:{}", if leads { "master" } else { "slave" }),
             format!("connected_slaves:{followers}"),
             "master_failover_state:no-failover".into(),
-            format!("master_replid:{}", cluster::id(status.group, 0)),
+            format!("master_replid:{}", names::id(status.group, 0)),
             format!("master_repl_offset:{}", status.commit),
         ]
     });

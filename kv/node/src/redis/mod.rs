@@ -23,6 +23,7 @@ mod info;
 mod instruments;
 mod keys;
 mod listeners;
+mod names;
 mod options;
 mod port;
 mod pubsub;

@@ -133,7 +133,7 @@ impl Port {
 
     /// Names this port until its server ends. Clients tell servers and restarts apart by it.
     pub(super) fn run_id(&self) -> &str {
-        (self.run_id).get_or_init(|| super::cluster::id(random_u64(), random_u64()))
+        (self.run_id).get_or_init(|| super::names::id(random_u64(), random_u64()))
     }
 
     /// The limits of connections, as CONFIG GET names them.

@@ -3,7 +3,7 @@
 //! All proxy ports are masters, and nothing has to be agreed on. A server names its own, unless it
 //! is cut off from its group. When another one is gone, it tells its subscribers to come to it.
 
-use super::cluster::{host_and_port, id};
+use super::names::{host_and_port, id};
 use super::options::RedisOptions;
 use super::pubsub::Hub;
 use super::topology::{Proxy, Topology};

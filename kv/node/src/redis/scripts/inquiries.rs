@@ -1,12 +1,11 @@
 //! What a program asks of other servers besides keys. It cannot wait, so a run that asks something
 //! new is undone, the reply is fetched, and it runs again.
 
-use super::Caller;
-use crate::redis::remote;
 use bytes::Bytes;
 use kv_redis::Reply;
 use kv_redis::table::Remote;
 use std::sync::Mutex;
+use world::net::BoxFuture;
 use world::sync::lock;
 
 /// Most different ones of a program.
@@ -20,6 +19,9 @@ pub(in crate::redis) struct Inquiry {
     /// Those behind its name.
     pub(in crate::redis) args: Vec<Bytes>,
 }
+
+/// Carries one out, as the connection would.
+pub(in crate::redis) type Ask = Box<dyn Fn(Inquiry) -> BoxFuture<Reply> + Send + Sync>;
 
 #[derive(Default)]
 pub(super) struct Inquiries {
@@ -42,18 +44,11 @@ impl Inquiries {
     }
 
     /// Fetches what a run has lacked. False: nothing.
-    pub(super) async fn supply(&self, caller: &Caller) -> bool {
+    pub(super) async fn supply(&self, ask: &Ask) -> bool {
         let Some(asked) = lock(&self.wanted).take() else {
             return false;
         };
-        let place = (&caller.store, asked.database);
-        let reply = Box::pin(remote::answer(
-            &caller.port,
-            place,
-            asked.remote,
-            &asked.args,
-        ))
-        .await;
+        let reply = ask(asked.clone()).await;
         lock(&self.known).push((asked, reply));
         true
     }

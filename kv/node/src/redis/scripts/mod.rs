@@ -20,7 +20,6 @@ pub(super) use inquiries::Inquiry;
 pub(crate) use light::LightRuns;
 
 use super::errors::noperm;
-use super::port::Port;
 use super::routing::Plain;
 use super::store::{Kind, Outcomes, Store, are_spread, is_slotless};
 use bytes::Bytes;
@@ -28,6 +27,7 @@ use cache::{Cache, STORED};
 use ctrler::access::{Rights, audit};
 use ctrler_client::users::Right;
 use futures_util::future::join;
+use inquiries::Ask;
 use kv_client::api::{Op, Outcome};
 use kv_client::capacity::{MAX_KEYS, are_many};
 use kv_client::txn::scratch::Scratch;
@@ -54,7 +54,8 @@ pub(super) struct Caller {
     pub(super) store: Store,
     pub(super) rights: Rights,
     pub(super) from: IpAddr,
-    pub(super) port: Arc<Port>,
+    pub(super) port: Kind,
+    pub(super) ask: Ask,
 }
 
 /// A command of a transaction that this server coordinates.
@@ -143,8 +144,7 @@ impl Scripts {
 
     /// Carries out tasks as one transaction.
     pub(super) async fn perform(&self, caller: Caller, tasks: Vec<Task>) -> Outcomes {
-        if caller.port.kind == Kind::Cluster && are_spread(tasks.iter().flat_map(Task::named_keys))
-        {
+        if caller.port == Kind::Cluster && are_spread(tasks.iter().flat_map(Task::named_keys)) {
             return Err(super::store::cross_slot());
         }
         // Without scripts it needs neither a second copy of its keys nor one to undo them.
@@ -345,7 +345,7 @@ async fn supply(caller: &Caller, program: &Program) -> Result<bool, Reply> {
     let later = are_many(program.listings.count()).then(|| caller.store.anew(Duration::ZERO));
     let store = later.as_ref().unwrap_or(&caller.store);
     if !program.listings.supply(store).await? {
-        return Ok(program.inquiries.supply(caller).await);
+        return Ok(program.inquiries.supply(&caller.ask).await);
     }
     // Its other keys need room too.
     let count = program.listings.count();

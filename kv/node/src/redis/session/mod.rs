@@ -23,7 +23,7 @@ use super::errors::{noperm, wrong_number};
 use super::instruments::{Calls, Feed};
 use super::port::Port;
 use super::pubsub::Announced;
-use super::scripts::{Caller, Task};
+use super::scripts::{Caller, Inquiry, Task};
 use super::store::{Doubts, Kind, Store, are_spread, is_slotless};
 use super::timeouts::Timeouts;
 use super::{keys, remote};
@@ -42,6 +42,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use transaction::{Transaction, Watch};
 use user::Login;
 use world::clock::{Instant, now, unix_ms};
+use world::net::BoxFuture;
 use world::random::random_u64;
 use world::sync::lock;
 
@@ -320,11 +321,19 @@ impl Session {
         let (port, rights) = (self.port.clone(), self.rights.clone());
         let (store, from, is_long) = (self.relay(), self.from, are_many(tasks.len()));
         let computing = async move {
+            let (own, keys) = (port.clone(), store.apart());
+            let ask = move |asked: Inquiry| -> BoxFuture<Reply> {
+                let (port, store) = (own.clone(), keys.apart());
+                Box::pin(async move {
+                    remote::answer(&port, (&store, asked.database), asked.remote, &asked.args).await
+                })
+            };
             let caller = Caller {
                 store,
                 rights,
                 from,
-                port: port.clone(),
+                port: port.kind,
+                ask: Box::new(ask),
             };
             let outcomes = port.shared.scripts.perform(caller, tasks).await?;
             if outcomes
