@@ -48,7 +48,9 @@ impl Copies {
         }
         self.has_any |= self.fates[place] != Fate::Open(0);
         match &mut self.fates[place] {
-            Fate::Open(u8::MAX) | Fate::Refused => return false,
+            Fate::Refused => return false,
+            // Too many to count, so no refusal can be trusted.
+            fate @ Fate::Open(u8::MAX) => *fate = Fate::Served,
             Fate::Open(copies) => *copies += 1,
             Fate::Served => {}
         }

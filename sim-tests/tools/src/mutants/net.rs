@@ -195,8 +195,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a write takes effect after its client was told that it was not carried out",
         edits: &[edit(
             "world::admits",
-            "Fate::Open(u8::MAX) | Fate::Refused => return false,",
-            "Fate::Open(u8::MAX) => return false,\n            Fate::Refused => {}",
+            "Fate::Refused => return false,",
+            "Fate::Refused => {}",
         )],
         tests: &["sim-tests/kv_scenarios::one_group::a_copy_of_a_refused"],
     },
