@@ -15,6 +15,8 @@ pub struct Blocking {
     words: Words,
     /// How long. `None`: without an end.
     pub timeout: Option<Duration>,
+    /// It tries again after this long, because time alone may bring it something.
+    pub polls: Option<Duration>,
     /// The keys that it waits for.
     pub keys: Vec<Bytes>,
     /// What those must hold.
@@ -32,6 +34,7 @@ impl Blocking {
         let mut blocking = Blocking {
             words: words.clone(),
             timeout: None,
+            polls: None,
             keys: words.key_list().cloned().collect(),
             kind: match wait {
                 Wait::Pop(kind) | Wait::MultiPop(kind) => kind,
@@ -48,7 +51,10 @@ impl Blocking {
                 args.last()
             }
             Wait::Entries => {
-                let reading = Reading::parse(args, words.signature().writes).ok()?;
+                let reading = Reading::parse(args, words.signature().writes, true).ok()?;
+                blocking.polls = reading
+                    .claim
+                    .map(|idle| Duration::from_millis((idle / 4).clamp(20, 1000)));
                 blocking.timeout = Some(reading.block?).filter(|time| !time.is_zero());
                 blocking.rivals = reading.group.map(|of| of.0.clone());
                 return Some(blocking);
@@ -58,9 +64,19 @@ impl Blocking {
         Blocking::is_nothing(&words.without_keys()).then_some(blocking)
     }
 
+    /// Its [probe](Blocking::probe) at a time of day. That of an idle group stands still.
+    pub fn probe_at(&self, unix_ms: i64) -> Option<Read> {
+        let mut probe = self.probe()?;
+        if let (Read::Words(words), Some(_)) = (&mut probe, self.polls) {
+            words.set_time(unix_ms as u64);
+        }
+        Some(probe)
+    }
+
     /// A read that comes before the first try at streams. [`Blocking::probed`] takes its reply.
     pub fn probe(&self) -> Option<Read> {
-        let is_needed = self.rivals.is_some() || self.words.args().iter().any(|id| id == "$");
+        let is_needed =
+            self.rivals.is_some() || self.words.args().iter().any(|id| id == "$" || id == "+");
         (is_needed && self.kind == Kind::Stream)
             .then(|| Read::Words(self.words.in_attempt(Attempt::Probe)))
     }

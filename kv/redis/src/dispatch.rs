@@ -7,6 +7,7 @@ use crate::commands::{
     FamilyWrite, Held, all_keys, bitfields, bits, counters, expiry, hyperloglog, keys, objects,
     pubsub, strings, substrings, transactions,
 };
+use crate::op::BitOperation::{And, Not, Or, Xor};
 use crate::op::{Condition, Lifetime, Op, Read, SetReply, Write};
 use crate::{Keyspace, KeyspaceMut, Protocol, Reply, Words};
 use bytes::Bytes;
@@ -157,7 +158,7 @@ impl Write {
             Write::Words(words) => words.key_list().collect(),
             Write::Family(family) => match family.held() {
                 Held::Move(write) => smallvec![&write.from, &write.to],
-                Held::Restore(write) => smallvec![&write.key],
+                Held::Restore(write, _) => smallvec![&write.key],
                 Held::Message(message) => {
                     smallvec![&message.channel]
                 }
@@ -216,10 +217,15 @@ impl Write {
                 ..
             } => {
                 let compared = match condition {
-                    Condition::Equal(value) | Condition::Unequal(value) => value.len(),
+                    Condition::Equal(value)
+                    | Condition::Unequal(value)
+                    | Condition::Digest(value, _) => value.len(),
                     Condition::Always | Condition::Absent | Condition::Present => 0,
                 };
-                let set = living(lifetime, growing(value.len() + compared));
+                let mut set = living(lifetime, growing(value.len() + compared));
+                if matches!(condition, Condition::Digest(..)) {
+                    set.level = Level(4);
+                }
                 returning(*reply == SetReply::Before, set)
             }
             Write::SetAll(pairs) | Write::SetAllAbsent(pairs) => {
@@ -232,8 +238,9 @@ impl Write {
             | Write::Rename { .. }
             | Write::Copy { .. }
             | Write::SetBit(..)
-            | Write::BitOp(..)
+            | Write::BitOp(And | Or | Xor | Not, ..)
             | Write::PfMerge(..) => growing(0),
+            Write::BitOp(..) => of_level(4, true, 0),
             Write::BitField(_, operations) => growing(size_of_val(&operations[..])),
             Write::PfAdd(_, elements) => growing(elements.iter().map(Bytes::len).sum()),
             Write::Restore {
@@ -251,9 +258,9 @@ impl Write {
             Write::Words(words) => words.properties(),
             Write::Family(family) => match family.held() {
                 Held::Move(_) => of_level(3, true, 0),
-                Held::Restore(write) => Properties {
-                    names_time_of_day: write.lifetime.names_time_of_day(),
-                    ..of_level(3, true, write.payload.len())
+                Held::Restore(write, is_timed) => Properties {
+                    names_time_of_day: is_timed || write.lifetime.names_time_of_day(),
+                    ..of_level(3 + u32::from(is_timed), true, write.payload.len())
                 },
                 Held::Message(message) => of_level(3, true, message.payload.len()),
             },
@@ -309,7 +316,7 @@ impl Write {
             Write::Flush | Write::FlushDatabase(_) => all_keys::run_flush(db),
             Write::Family(family) => match family.held() {
                 Held::Move(write) => write.execute(db),
-                Held::Restore(write) => write.execute(db),
+                Held::Restore(write, is_timed) => write.execute(db, is_timed),
                 Held::Message(message) => Ok(Reply::Integer(db.publish(message) as i64)),
             },
         }

@@ -1,7 +1,7 @@
 //! Places on the earth as scores: 26 bits of each coordinate, interleaved. The functions of `libm`
 //! give every member the same bits, which those of the system do not.
 
-use libm::{asin, cos, sin};
+use libm::{asin, atan2, cos, hypot, sin};
 use std::ops::Range;
 
 const BITS: u32 = 26;
@@ -79,7 +79,34 @@ pub(crate) enum Shape {
     Box(f64, f64),
 }
 
+/// Whether a point lies within a polygon whose sides are straight in degrees.
+pub(crate) fn is_inside(corners: &[Point], [east, north]: Point) -> bool {
+    let sides = corners.iter().zip(corners.iter().cycle().skip(1));
+    let crossed = sides.filter(|([x, y], [to_x, to_y])| {
+        (*y > north) != (*to_y > north) && east < (to_x - x) * (north - y) / (to_y - y) + x
+    });
+    crossed.count() % 2 == 1
+}
+
 impl Shape {
+    /// The centre of a polygon, and a circle around that which has all of it.
+    pub(crate) fn around(corners: &[Point]) -> (Point, Shape) {
+        let add = |[x, y, z]: [f64; 3], corner: &Point| {
+            let [east, north] = corner.map(f64::to_radians);
+            [
+                x + cos(north) * cos(east),
+                y + cos(north) * sin(east),
+                z + sin(north),
+            ]
+        };
+        let [x, y, z] = corners.iter().fold([0.0; 3], add);
+        let centre = [atan2(y, x), atan2(z, hypot(x, y))].map(f64::to_degrees);
+        // No way is longer than that along the meridian and then along the equator.
+        let way = |corner: &Point| (corner[0] - centre[0]).abs() + (corner[1] - centre[1]).abs();
+        let degrees = corners.iter().map(way).fold(0.0, f64::max);
+        (centre, Shape::Circle(EARTH * degrees.to_radians()))
+    }
+
     /// The distance of a point that lies within it.
     pub(crate) fn reach(self, centre: Point, point: Point) -> Option<f64> {
         let (metres, corner) = (distance(centre, point), [centre[0], point[1]]);

@@ -178,6 +178,24 @@ impl Extended {
     }
 }
 
+impl Extended {
+    /// The same with the other sign.
+    pub fn negated(&self) -> Extended {
+        Extended {
+            mantissa: -&self.mantissa,
+            exponent: self.exponent,
+        }
+    }
+}
+
+impl PartialOrd for Extended {
+    fn partial_cmp(&self, other: &Extended) -> Option<std::cmp::Ordering> {
+        let exponent = self.exponent.min(other.exponent);
+        let shifted = |number: &Extended| &number.mantissa << (number.exponent - exponent) as u64;
+        Some(shifted(self).cmp(&shifted(other)))
+    }
+}
+
 /// As `%.17Lf`, without zeros at the end.
 impl std::fmt::Display for Extended {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -8,6 +8,7 @@ impl Op {
     pub fn older(&self, now_unix_ms: i64) -> Option<Op> {
         match self {
             _ if self.level() <= 2 => Some(self.clone()),
+            _ if self.level() > 3 => None,
             Op::Read(read) => read.older().map(Op::Read),
             Op::Write(write) => write.clone().older(now_unix_ms).map(Op::Write),
         }

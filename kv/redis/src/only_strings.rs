@@ -58,7 +58,7 @@ impl Write {
                 ..
             }
             | Set {
-                condition: Condition::Equal(_) | Condition::Unequal(_),
+                condition: Condition::Equal(_) | Condition::Unequal(_) | Condition::Digest(..),
                 ..
             }
             | Append(..)

@@ -22,7 +22,7 @@ use crate::{limits, slot};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::Note;
-use kv_redis::collection::MAX_PAGE;
+use kv_redis::collection::{Lifetimes, MAX_PAGE};
 use kv_redis::op::{Condition, SetReply};
 use kv_redis::{Kind, Patch, Read, Write};
 use kv_thresholds::Threshold;
@@ -106,6 +106,15 @@ impl Change {
             }
             Change::Write(write, _) => write.runs.iter().map(|(_, run)| 12 + run.len()).sum(),
         }
+    }
+
+    /// Whether it leaves a hash whose fields have deadlines.
+    fn is_timed(&self) -> bool {
+        matches!(self, Change::Patch(patch, _) if Lifetimes::of(patch.kind, &patch.head).is_some())
+    }
+
+    fn is_partial(&self) -> bool {
+        matches!(self, Change::Write(..))
     }
 
     fn stores(&self) -> bool {
@@ -196,14 +205,14 @@ impl Part {
     pub fn level(&self) -> u32 {
         3 + u32::from(
             self.each()
-                .any(|change| matches!(change, Change::Write(..))),
+                .any(|change| change.is_partial() || change.is_timed()),
         )
     }
 
-    /// Whether a key gets a time of day for its deadline.
+    /// Whether a key or a field gets a time of day for its deadline.
     pub fn is_dated(&self) -> bool {
         let mut deadlines = self.each().filter_map(Change::expires);
-        deadlines.any(|at| at.unix_ms.is_some())
+        deadlines.any(|at| at.unix_ms.is_some()) || self.each().any(Change::is_timed)
     }
 }
 
@@ -402,7 +411,10 @@ pub fn check_parts<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Result<
 pub fn check_recorded<'a>(
     parts: impl Iterator<Item = &'a Arc<Part>> + Clone,
 ) -> Result<(), String> {
-    match parts.clone().all(|part| part.level() == 3) {
+    match parts
+        .clone()
+        .all(|part| !part.each().any(Change::is_partial))
+    {
         true => check_parts(parts.map(|part| &**part)),
         false => Err("a change of parts of a string must be staged".to_owned()),
     }

@@ -46,7 +46,7 @@ impl Change {
 }
 
 pub(super) fn content(payload: &[u8]) -> Result<Content, String> {
-    let unreadable = |_| "expected what DUMP of Redis 4.0 to 7.2 returns".to_owned();
+    let unreadable = |_| "expected what DUMP of Redis 4.0 to 7.4 returns".to_owned();
     dump::read_collection(payload, MAX_CONTENT).map_err(unreadable)
 }
 

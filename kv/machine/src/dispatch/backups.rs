@@ -87,7 +87,7 @@ impl KvMachine {
             return Ok(Stepped::Invalid(reason));
         }
         let mut expiries = load.records.iter().filter_map(|record| record.expiry);
-        if expiries.any(|expiry| expiry.dated) {
+        if expiries.any(|expiry| expiry.dated) || load.records.iter().any(|one| one.is_timed()) {
             self.shards.advance(rows, load.unix_ms)?;
         }
         let here = &self.shards[shard];

@@ -119,7 +119,7 @@ pub(crate) fn is_beyond(
     level: u32,
 ) -> Result<bool, StoreError> {
     Ok(level < 4
-        && (ledger::Ledger(shard, here.incarnation).has_paged(rows)?
+        && (ledger::Ledger(shard, here.incarnation).has_newer(rows)?
             || !Pages(shard, here.generation())
                 .cut_keys(rows, 1)?
                 .is_empty()
@@ -189,8 +189,8 @@ pub(crate) fn check_row(
             if head.unix_ms.is_some() && level < 3 {
                 return Err("a time of day below level 3".to_owned());
             }
-            if head.value.is_paged_string() && level < 4 {
-                return Err("a string with pages below level 4".to_owned());
+            if head.value.is_of_level_4() && level < 4 {
+                return Err("a value of level 4 below that level".to_owned());
             }
             if head.change > changes {
                 return Err("a change that the shard has not seen".to_owned());
@@ -303,11 +303,7 @@ pub fn install(
                 head.deadline = Some(now_ms.saturating_add(left));
                 value = head.to_row();
             }
-            for index in head
-                .expires()
-                .into_iter()
-                .flat_map(|at| keys::indices(at, &key))
-            {
+            for index in keys::indices(head.due(), &key) {
                 rows.put(&index, &[])?;
             }
             counters.add(0, head.deadline.is_some());
@@ -330,9 +326,9 @@ pub(crate) fn replace(
     if let Some(before) = &before {
         counters.bytes -= counted(row, before);
         if row[0] == DATA {
-            let deadline = value::head(rows, before)?.expires();
-            counters.remove(0, deadline.is_some());
-            for index in deadline.into_iter().flat_map(|at| keys::indices(at, key)) {
+            let head = value::head(rows, before)?;
+            counters.remove(0, head.deadline.is_some());
+            for index in keys::indices(head.due(), key) {
                 rows.delete(&index)?;
             }
         }
@@ -345,9 +341,9 @@ pub(crate) fn replace(
     };
     counters.bytes += counted(row, &value);
     if row[0] == DATA {
-        let deadline = value::head(rows, &value)?.expires();
-        counters.add(0, deadline.is_some());
-        for index in deadline.into_iter().flat_map(|at| keys::indices(at, key)) {
+        let head = value::head(rows, &value)?;
+        counters.add(0, head.deadline.is_some());
+        for index in keys::indices(head.due(), key) {
             world::mark!("round: a key arrives with its deadline");
             rows.put(&index, &[])?;
         }

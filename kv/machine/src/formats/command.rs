@@ -287,7 +287,9 @@ impl Command {
             Command::FreezeOlder { .. } | Command::List { .. } => 4,
             Command::Notice { notice, .. } => notice.level(),
             Command::Dated { command, .. } => command.level().max(3),
-            Command::Backup(Step::Load(load)) if load.records.iter().any(Record::is_long) => 4,
+            Command::Backup(Step::Load(load)) if load.records.iter().any(Record::is_of_level_4) => {
+                4
+            }
             Command::Backup(_)
             | Command::Turn(_)
             | Command::Update { .. }

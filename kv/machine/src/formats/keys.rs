@@ -106,6 +106,7 @@
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::slot;
 use kv_redis::Deadline;
+use kv_redis::collection::Lifetimes;
 use raft::store::{FAMILY_LEN, FAMILY_TAG, Key};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -130,7 +131,8 @@ const COPY: u8 = FAMILY_TAG;
 pub const LISTED: u8 = b'b';
 /// First byte after the prefix of a copy: those lists.
 pub const LISTS: u8 = b'c';
-/// First byte after the prefix of a copy: the index of deadlines that are times of day.
+/// First byte after the prefix of a copy: the index of deadlines that are times of day. From level
+/// 4 on, that of a hash's first field counts too.
 pub const DATES: u8 = b'd';
 /// First byte after the prefix of a copy: the index of deadlines.
 pub const DEADLINES: u8 = b'e';
@@ -322,12 +324,29 @@ pub fn deadline(shard: ShardId, incarnation: ConfigNum, deadline_ms: u64, data: 
     indexed(&copy(shard, incarnation), DEADLINES, deadline_ms, data)
 }
 
-/// Keys of all rows that index a key with this deadline. `data` is the key of the key's own row.
-pub fn indices(deadline: Deadline, data: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    let times = [
-        (DEADLINES, Some(deadline.log_ms)),
-        (DATES, deadline.unix_ms),
-    ];
+/// When a key, or else a field of it, expires first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Due {
+    /// In log time.
+    pub log_ms: Option<u64>,
+    /// As a time of day.
+    pub unix_ms: Option<u64>,
+}
+
+impl Due {
+    /// For a key with this deadline, and these of its fields.
+    pub fn of(own: Option<Deadline>, fields: Option<Lifetimes>) -> Due {
+        let dates = [own.and_then(|at| at.unix_ms), fields.map(|of| of.first)];
+        Due {
+            log_ms: own.map(|at| at.log_ms),
+            unix_ms: dates.into_iter().flatten().min(),
+        }
+    }
+}
+
+/// Keys of all rows that index a key by these times. `data` is the key of the key's own row.
+pub fn indices(due: Due, data: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let times = [(DEADLINES, due.log_ms), (DATES, due.unix_ms)];
     let row = |(index, ms): (u8, Option<u64>)| Some(indexed(&data[..COPY_LEN], index, ms?, data));
     times.into_iter().filter_map(row)
 }

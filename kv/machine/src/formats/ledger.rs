@@ -1,5 +1,5 @@
 //! What a shard counts once it has collections or further databases. Line 0 has the last number
-//! that a collection was given, the last line the strings that have pages (level 4), and each
+//! that a collection was given, the last line the values that only level 4 has, and each
 //! other line the keys of that database.
 //!
 //! A shard that has any line cannot move to a group of level 2.
@@ -13,8 +13,8 @@ use raft::store::{Rows, StoreError};
 /// Keys, and those of them that have a deadline.
 pub(crate) type Count = (u64, u64);
 
-/// The line of the strings that have pages.
-const PAGED: u8 = u8::MAX;
+/// The line of the values of level 4: strings with pages, and hashes whose fields have deadlines.
+const NEWER: u8 = u8::MAX;
 
 /// The ledger of the copy with this shard and incarnation.
 #[derive(Clone, Copy)]
@@ -70,8 +70,8 @@ impl Ledger {
         }
     }
 
-    /// Counts the change of a key. Before and after it: whether it is a string with pages.
-    pub(crate) fn count_paged(
+    /// Counts the change of a key. Before and after it: whether its value is of level 4.
+    pub(crate) fn count_newer(
         self,
         rows: &mut Rows,
         [was, is]: [bool; 2],
@@ -80,15 +80,15 @@ impl Ledger {
             return Ok(());
         }
         self.open(rows)?;
-        let line = self.line(PAGED);
+        let line = self.line(NEWER);
         match (number(rows, &line)? + u64::from(is)).saturating_sub(was.into()) {
             0 => rows.delete(&line).map(drop),
             count => rows.put(&line, &count.to_row()),
         }
     }
 
-    pub(crate) fn has_paged(self, rows: &Rows) -> Result<bool, StoreError> {
-        Ok(rows.get(&self.line(PAGED))?.is_some())
+    pub(crate) fn has_newer(self, rows: &Rows) -> Result<bool, StoreError> {
+        Ok(rows.get(&self.line(NEWER))?.is_some())
     }
 
     /// The keys of a database other than 0.
@@ -114,8 +114,8 @@ impl Ledger {
 
     /// Notes that no database has keys.
     pub(crate) fn clear(self, rows: &mut Rows) -> Result<(), StoreError> {
-        if self.has_paged(rows)? {
-            rows.delete(&self.line(PAGED))?;
+        if self.has_newer(rows)? {
+            rows.delete(&self.line(NEWER))?;
         }
         let mut databases = self.databases(rows)?.into_iter();
         databases.try_for_each(|(database, _)| rows.delete(&self.line(database)).map(drop))
@@ -126,7 +126,7 @@ impl Ledger {
 pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
     match key {
         [_, 0] => u64::from_row(value).is_ok(),
-        [_, PAGED] => level >= 4 && u64::from_row(value).is_ok(),
+        [_, NEWER] => level >= 4 && u64::from_row(value).is_ok(),
         [_, 1..=database::STAGED] => Count::from_row(value).is_ok(),
         _ => false,
     }

@@ -5,6 +5,7 @@ use super::pages::Pages;
 use super::value::{self, Stored};
 use bytes::{Bytes, BytesMut};
 use ctrler_client::config::ShardId;
+use kv_redis::collection::Lifetimes;
 use kv_redis::{Kind, Now};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
@@ -86,6 +87,16 @@ impl Record {
     /// Whether it ends a string that has pages.
     pub fn is_long(&self) -> bool {
         matches!(self.value, Value::Long(_))
+    }
+
+    /// Whether it ends a hash whose fields have deadlines.
+    pub fn is_timed(&self) -> bool {
+        matches!(&self.value, Value::Head(kind, head) if Lifetimes::of(*kind, head).is_some())
+    }
+
+    /// Whether no group of level 3 can take it.
+    pub fn is_of_level_4(&self) -> bool {
+        self.is_long() || self.is_timed()
     }
 
     /// Its place.

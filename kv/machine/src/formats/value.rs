@@ -23,10 +23,11 @@
 //! again has a higher one. The deadline is in log time. All pieces but the last have PIECE_BYTES
 //! bytes, which is part of the format.
 
-use super::keys;
+use super::keys::{self, Due};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::api::{MAX_STRING, MAX_VALUE};
+use kv_redis::collection::Lifetimes;
 use kv_redis::{Deadline, Kind, Now};
 use raft::store::{Rows, StoreError};
 use std::ops::Range;
@@ -94,7 +95,20 @@ impl Stored {
         }
     }
 
-    /// Whether it is a string with pages, which no group of level 3 can read.
+    /// When the fields of a hash expire, if any do.
+    pub fn lifetimes(&self) -> Option<Lifetimes> {
+        match self {
+            Stored::Collection(kind, _, head) => Lifetimes::of(*kind, head),
+            _ => None,
+        }
+    }
+
+    /// Whether no group of level 3 can have it.
+    pub fn is_of_level_4(&self) -> bool {
+        self.is_paged_string() || self.lifetimes().is_some()
+    }
+
+    /// Whether it is a string with pages.
     pub fn is_paged_string(&self) -> bool {
         matches!(self, Stored::Paged(..))
     }
@@ -149,9 +163,26 @@ impl Head {
         self.deadline.map(|log_ms| Deadline { log_ms, unix_ms })
     }
 
-    /// Whether the key still exists.
+    /// Its places in the indices of deadlines.
+    pub fn due(&self) -> Due {
+        Due::of(self.expires(), self.value.lifetimes())
+    }
+
+    /// Whether the key's own deadline has come.
+    pub fn has_expired(&self, now: Now) -> bool {
+        self.expires().is_some_and(|at| at.remaining(now) == 0)
+    }
+
+    /// Whether the key still exists. A hash ends with its last field.
     pub fn lives(&self, now: Now) -> bool {
-        self.expires().is_none_or(|at| at.remaining(now) > 0)
+        !self.has_expired(now) && self.value.lifetimes().is_none_or(|of| of.end > now.unix_ms)
+    }
+
+    /// Whether it has fields that have expired, and are not removed yet.
+    pub fn has_expired_fields(&self, now: Now) -> bool {
+        self.value
+            .lifetimes()
+            .is_some_and(|of| of.first <= now.unix_ms)
     }
 
     /// Encodes the row.

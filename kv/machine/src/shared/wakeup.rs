@@ -25,6 +25,10 @@ pub struct Wakeup {
     shards: AtomicU32,
     /// Keys that were deleted because they had expired, for INFO.
     pub expired: raft::measure::Counter,
+    /// The same for fields of hashes.
+    pub expired_fields: raft::measure::Counter,
+    /// Keys that were evicted.
+    pub evicted: raft::measure::Counter,
     kept: Kept,
     door: Door,
     brake: Brake,

@@ -154,10 +154,11 @@ fn key_spec(
 
 fn movable_spec((flags, keys): (&str, Movable)) -> Reply {
     match keys {
-        Movable::Counted(at) => {
+        Movable::Counted(at) | Movable::Pairs(at) => {
+            let step = 1 + i64::from(keys == Movable::Pairs(at));
             let counted = search(
                 "keynum",
-                [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)],
+                [("keynumidx", 0), ("firstkey", 1), ("keystep", step)],
             );
             spec(flags, search("index", [("index", at as i64)]), counted)
         }

@@ -89,9 +89,10 @@ impl BackupService {
         if !self.replica.is_leader() || self.replica.is_catching_up() {
             return Response::NotNow;
         }
-        let is_long =
-            matches!(&step, Step::Load(load) if load.records.iter().any(|one| one.is_long()));
-        if self.wakeup.level() < Command::Backup(Step::Restoring(None)).level() + u32::from(is_long)
+        let is_newer =
+            matches!(&step, Step::Load(load) if load.records.iter().any(|one| one.is_of_level_4()));
+        if self.wakeup.level()
+            < Command::Backup(Step::Restoring(None)).level() + u32::from(is_newer)
         {
             return Response::Level(self.wakeup.level());
         }

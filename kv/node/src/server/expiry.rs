@@ -43,9 +43,10 @@ pub(super) async fn run(replica: Replica<KvMachine>, wakeup: Arc<Wakeup>, propos
         let (term, since, mut width) = (replica.leader().1, now(), 1);
         while replica.is_leader() && replica.leader().1 == term {
             let tick = (since.elapsed() / TICK_PART).clamp(TICK.0, TICK.1);
-            let before = wakeup.expired.get();
+            let count = || wakeup.expired.get() + wakeup.expired_fields.get();
+            let before = count();
             let (wait, is_late) = step(&replica, &proposer, tick, width).await;
-            let deleted = wakeup.expired.get().saturating_sub(before);
+            let deleted = count().saturating_sub(before);
             width = if is_late {
                 2 * width.min(deleted)
             } else {
@@ -84,16 +85,19 @@ async fn step(
     let Some(now) = replica.log_time() else {
         return (Duration::ZERO, false);
     };
-    let Some((shard, deadline)) = next(replica, Query::Deadline).await else {
+    // The milliseconds until the next key or field is due, and its shard.
+    let mut due = None;
+    for (query, now) in [
+        (Query::Deadline, Some(now)),
+        (Query::Date, replica.time_of_day()),
+    ] {
+        let found = next(replica, query).await.zip(now);
+        let left = found.map(|((shard, at), now)| (i128::from(at) - i128::from(now), shard));
+        due = due.into_iter().chain(left).min();
+    }
+    let Some(due) = due else {
         return (TICK.1, false);
     };
-    // The milliseconds until the next key is due, and its shard.
-    let mut due = (i128::from(deadline) - i128::from(now), shard);
-    if let Some((shard, date)) = next(replica, Query::Date).await
-        && let Some(unix_ms) = replica.time_of_day()
-    {
-        due = due.min((i128::from(date) - i128::from(unix_ms), shard));
-    }
     let idle = Duration::from_millis(now.saturating_sub(replica.applied_time()));
     let until_due = Duration::from_millis(due.0.max(0) as u64);
     if until_due.is_zero() || idle >= tick {

@@ -25,6 +25,8 @@ pub enum Content {
     SortedSet(Vec<Scored>),
     /// Entries and groups.
     Stream(History),
+    /// The same as a hash, and the deadlines of some fields, milliseconds since 1970. Level 4.
+    TimedHash(Vec<Pair>, Vec<(Bytes, u64)>),
 }
 
 /// The content of a stream.
@@ -51,7 +53,14 @@ impl Content {
     pub(crate) fn read(db: &dyn Db, key: &Bytes, kind: Kind) -> Run<Content> {
         let found = Collection::open(db, key, kind)?;
         Ok(match kind {
-            Kind::Hash => Content::Hash(found.main.pairs()?),
+            Kind::Hash => match found.timed_len() {
+                0 => Content::Hash(found.main.pairs()?),
+                timed => {
+                    let mut deadlines = found.deadlines(0..timed)?;
+                    deadlines.retain(|(_, at)| *at > db.now().unix_ms);
+                    Content::hash(found.fields()?, deadlines)
+                }
+            },
             Kind::List => Content::List(found.main.items(0..found.len(), false)?),
             Kind::Set => Content::Set(found.main.names()?),
             Kind::SortedSet => Content::SortedSet(found.ranked(0..found.len(), false)?),
@@ -59,10 +68,17 @@ impl Content {
         })
     }
 
+    pub(crate) fn hash(pairs: Vec<Pair>, deadlines: Vec<(Bytes, u64)>) -> Content {
+        match deadlines.is_empty() {
+            true => Content::Hash(pairs),
+            false => Content::TimedHash(pairs, deadlines),
+        }
+    }
+
     /// What holds it.
     pub fn kind(&self) -> Kind {
         match self {
-            Content::Hash(_) => Kind::Hash,
+            Content::Hash(_) | Content::TimedHash(..) => Kind::Hash,
             Content::List(_) => Kind::List,
             Content::Set(_) => Kind::Set,
             Content::SortedSet(_) => Kind::SortedSet,
@@ -73,7 +89,9 @@ impl Content {
     /// Whether commands could have made it.
     pub(crate) fn is_sound(&self) -> bool {
         match self {
-            Content::Hash(pairs) => are_distinct(pairs.iter().map(|pair| &pair.0)),
+            Content::Hash(pairs) | Content::TimedHash(pairs, _) => {
+                are_distinct(pairs.iter().map(|pair| &pair.0))
+            }
             Content::List(elements) => !elements.is_empty(),
             Content::Set(members) => are_distinct(members.iter()),
             Content::SortedSet(all) => {
@@ -93,6 +111,10 @@ impl Content {
         let mut new = Collection::new(db, key, self.kind());
         match self {
             Content::Hash(pairs) => new.main.set_all(pairs.iter().cloned())?,
+            Content::TimedHash(pairs, deadlines) => {
+                new.main.set_all(pairs.iter().cloned())?;
+                new.set_deadlines(deadlines)?;
+            }
             Content::List(elements) => new.main.splice(0..0, elements)?,
             Content::Set(members) => new
                 .main
@@ -116,6 +138,21 @@ impl Content {
             Content::Set(members) => ("SADD", 1, members),
             Content::SortedSet(all) => ("ZADD", 2, all.into_iter().flat_map(scored).collect()),
             Content::Stream(history) => return history.commands(key),
+            Content::TimedHash(pairs, deadlines) => {
+                let expire = |(field, at): (Bytes, u64)| {
+                    let at = at.to_string().into();
+                    vec![
+                        "HPEXPIREAT".into(),
+                        key.clone(),
+                        at,
+                        "FIELDS".into(),
+                        "1".into(),
+                        field,
+                    ]
+                };
+                let fields = Content::Hash(pairs).commands(key).into_iter();
+                return fields.chain(deadlines.into_iter().map(expire)).collect();
+            }
         };
         let (mut commands, mut bytes) = (Vec::<Vec<Bytes>>::new(), 0);
         for element in words.chunks(width) {

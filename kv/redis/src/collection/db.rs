@@ -2,7 +2,7 @@
 //! both at an error for the client and at a failure of the keyspace.
 
 use crate::channels::Classes;
-use crate::{Keyspace, KeyspaceMut, Now, Patch, Reply, Stat};
+use crate::{Deadline, Keyspace, KeyspaceMut, Now, Patch, Reply, Stat};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 
@@ -20,6 +20,14 @@ pub(crate) trait Db {
     fn is_copy(&self) -> bool;
     fn may_cut(&self) -> bool;
     fn patch(&self, key: &Bytes, patch: Patch) -> Run<()>;
+    /// Sets a string. `is_renewed`: see [`KeyspaceMut::renew`].
+    fn set(
+        &self,
+        key: &Bytes,
+        value: Bytes,
+        deadline: Option<Deadline>,
+        is_renewed: bool,
+    ) -> Run<()>;
     fn delete(&self, key: &Bytes) -> Run<bool>;
     fn notify(&self, class: Classes, event: &'static str, key: &Bytes);
 }
@@ -129,6 +137,23 @@ impl<K: Keyspace> Db for Erased<'_, K> {
     fn patch(&self, key: &Bytes, patch: Patch) -> Run<()> {
         let mutable = self.mutable()?;
         self.with(|keys| mutable(keys).patch(key, patch))
+    }
+
+    fn set(
+        &self,
+        key: &Bytes,
+        value: Bytes,
+        deadline: Option<Deadline>,
+        is_renewed: bool,
+    ) -> Run<()> {
+        let mutable = self.mutable()?;
+        self.with(|keys| {
+            mutable(keys).set(key, value, deadline)?;
+            if is_renewed {
+                mutable(keys).renew(key);
+            }
+            Ok(())
+        })
     }
 
     fn delete(&self, key: &Bytes) -> Run<bool> {

@@ -15,6 +15,7 @@ mod codec;
 mod content;
 mod cuts;
 pub(crate) mod db;
+mod fields;
 mod node;
 mod pages;
 pub(crate) mod sorted;
@@ -27,6 +28,7 @@ pub(crate) mod tree;
 pub(crate) use content::Readers;
 pub use content::{Content, History};
 pub use cuts::{CUT_PAGE, free_cut};
+pub use fields::{Lifetimes, expire_fields};
 pub use pages::ROW_WORK;
 
 use crate::channels::Classes;
@@ -68,7 +70,7 @@ pub(crate) struct Collection<'a> {
     fresh: bool,
     /// Its elements.
     pub(crate) main: Tree<'a>,
-    /// The order of a sorted set, or the groups of a stream.
+    /// The order of a sorted set, the groups of a stream, or the deadlines of a hash.
     pub(crate) index: Tree<'a>,
     rest: Bytes,
 }
@@ -157,9 +159,11 @@ impl<'a> Collection<'a> {
     }
 
     /// Stores it. Only a stream exists without elements.
-    pub(crate) fn save(self) -> Run<()> {
-        if self.len() == 0 && self.kind != Kind::Stream {
+    pub(crate) fn save(mut self) -> Run<()> {
+        if self.living_len()? == 0 && self.kind != Kind::Stream {
             return self.delete();
+        } else if self.kind == Kind::Hash {
+            self.rest = self.lifetimes()?;
         }
         let (paged, next, pages) = self.pages.finish();
         let trees = [self.main.parts(), self.index.parts()];
@@ -200,6 +204,7 @@ impl<'a> Collection<'a> {
         match (self.kind, self.main.is_small()) {
             (Kind::List, _) => "quicklist",
             (Kind::Stream, _) => "stream",
+            (Kind::Hash, true) if self.timed_len() > 0 => "listpackex",
             (Kind::Hash | Kind::SortedSet, true) => "listpack",
             (Kind::SortedSet, false) => "skiplist",
             _ => "hashtable",

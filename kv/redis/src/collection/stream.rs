@@ -206,6 +206,18 @@ impl<'a> Stream<'a> {
         self.stored.main.insert(self.len(), &item)
     }
 
+    /// Deletes an entry as `XDEL` does. Returns whether it existed.
+    pub(crate) fn remove(&mut self, id: Id) -> Run<bool> {
+        let found = self.positions(id..=id)?;
+        if !found.is_empty() {
+            self.totals.deleted = self.totals.deleted.max(id);
+        }
+        self.stored
+            .main
+            .remove(found.clone())
+            .map(|()| !found.is_empty())
+    }
+
     /// What follows a path in its item.
     fn lookup(&self, path: &[u8]) -> Run<Option<Bytes>> {
         let item = self

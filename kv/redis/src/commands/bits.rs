@@ -18,7 +18,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .parsed(Level(2), |call| bit_count(call).or_else(|error| Ok(if_present(call.args, Some(0), error)))),
     command("bitop", -4, "write denyoom", (2, -1, 1), "write bitmap slow", "2.6.0", "bitmap", "Perform bitwise operations between strings")
         .using(&["OW update", "RO access"])
-        .parsed(Level(2), bit_op),
+        .parsed(Level(4), bit_op),
     command("bitpos", -3, "readonly", (1, 1, 1), "read bitmap slow", "2.8.7", "bitmap", "Find first bit set or clear in a string")
         .using(&["RO access"])
         .parsed(Level(2), bit_position),
@@ -175,6 +175,16 @@ fn bit_op(Call { args, .. }: Call) -> Parsed<Op> {
             ));
         }
         b"not" => BitOperation::Not,
+        name @ (b"diff" | b"diff1" | b"andor") if args.len() < 4 => {
+            let name = String::from_utf8_lossy(name).to_uppercase();
+            return Err(Reply::error(format_args!(
+                "BITOP {name} must be called with at least two source keys."
+            )));
+        }
+        b"diff" => BitOperation::Diff,
+        b"diff1" => BitOperation::Diff1,
+        b"andor" => BitOperation::AndOr,
+        b"one" => BitOperation::One,
         _ => return syntax(),
     };
     Ok(Op::Write(Write::BitOp(
@@ -199,25 +209,41 @@ pub(crate) fn run_bit_op<K: KeyspaceMut>(
         super::expiry::delete(db, to)?;
         return Ok(Reply::Integer(0));
     }
-    let mut result: Option<Vec<u8>> = None;
-    for key in from {
+    let mut result = window(db, &from[0], 0, longest)?;
+    // Of the newer operations: the bits that any other operand has, or that two have.
+    let mut seen = Vec::new();
+    for key in &from[1..] {
         let operand = window(db, key, 0, longest)?;
-        result = Some(match result {
-            None if operation == BitOperation::Not => operand.iter().map(|byte| !byte).collect(),
-            None => operand,
-            Some(mut result) => {
-                for (byte, other) in result.iter_mut().zip(operand) {
-                    match operation {
-                        BitOperation::And => *byte &= other,
-                        BitOperation::Or => *byte |= other,
-                        BitOperation::Xor | BitOperation::Not => *byte ^= other,
-                    }
-                }
-                result
+        let pairs = result.iter_mut().zip(&operand);
+        match operation {
+            BitOperation::And => pairs.for_each(|(byte, other)| *byte &= other),
+            BitOperation::Or => pairs.for_each(|(byte, other)| *byte |= other),
+            BitOperation::Xor | BitOperation::Not => pairs.for_each(|(byte, other)| *byte ^= other),
+            BitOperation::One => {
+                seen.resize(longest, 0);
+                pairs.zip(&mut seen).for_each(|((byte, other), seen)| {
+                    (*seen, *byte) = (*seen | *byte & other, *byte | other)
+                });
             }
-        });
+            BitOperation::Diff | BitOperation::Diff1 | BitOperation::AndOr => {
+                seen.resize(longest, 0);
+                seen.iter_mut()
+                    .zip(&operand)
+                    .for_each(|(seen, other)| *seen |= other);
+            }
+        }
     }
-    db.set(to, result.unwrap_or_default().into(), None)?;
+    if operation == BitOperation::Not {
+        result.iter_mut().for_each(|byte| *byte = !*byte);
+    }
+    for (byte, seen) in result.iter_mut().zip(seen) {
+        *byte = match operation {
+            BitOperation::Diff1 => !*byte & seen,
+            BitOperation::AndOr => *byte & seen,
+            _ => *byte & !seen,
+        };
+    }
+    db.set(to, result.into(), None)?;
     db.notify(Classes::STRING, "set", to);
     Ok(Reply::count(longest))
 }

@@ -228,6 +228,11 @@ impl Unit {
         }
     }
 
+    /// The time of day that a number in this unit means; `None`: out of range.
+    pub(super) fn moment(self, given: i64, clock: Clock) -> Option<i64> {
+        Some(self.milliseconds(given, clock)? + if self.absolute { 0 } else { clock.unix_ms })
+    }
+
     /// Milliseconds from now on, or since 1970; `None`: out of range.
     fn milliseconds(self, given: i64, clock: Clock) -> Option<i64> {
         let ms = if self.seconds {

@@ -56,6 +56,7 @@ const fn repeats(run: Function) -> Revision {
             ["frommember", "fromlonlat", "byradius", "bybox"]
                 .iter()
                 .any(is_repeated)
+                || args.iter().any(|word| is(word, "bypolygon"))
         },
         corrects: false,
         run,
@@ -140,6 +141,8 @@ struct Search {
     centre: Option<Point>,
     /// With the metres of its unit.
     shape: Option<(Shape, f64)>,
+    /// Its corners. The shape is then a circle around them.
+    polygon: Vec<Point>,
     /// Distance, score, coordinates.
     with: [bool; 3],
     descending: Option<bool>,
@@ -216,6 +219,21 @@ impl Search {
                 (b"byradius", 2..) if search.shape.is_none() || is_repeated => {
                     search.shape = Some(circle(options)?)
                 }
+                (b"bypolygon", _)
+                    if may_repeat && search.centre.is_none() && search.shape.is_none() =>
+                {
+                    let count = integer(options.value()?)?;
+                    if count < 3 || count as usize > options.rest.len() / 2 {
+                        return fail("GEOSEARCH BYPOLYGON must have at least 3 vertices");
+                    }
+                    for _ in 0..count {
+                        search
+                            .polygon
+                            .push(point(options.value()?, options.value()?)?);
+                    }
+                    let (centre, circle) = Shape::around(&search.polygon);
+                    (search.centre, search.shape) = (Some(centre), Some((circle, 1.0)));
+                }
                 (b"bybox", 3..) if search.shape.is_none() || is_repeated => {
                     search.shape = Some(rectangle(options)?)
                 }
@@ -247,9 +265,14 @@ impl Search {
                     return Ok(false);
                 }
                 let (member, score) = scored(item)?;
-                let metres = shape.reach(centre, geohash::point(score));
+                let place = geohash::point(score);
+                let is_inside =
+                    |_: &f64| self.polygon.is_empty() || geohash::is_inside(&self.polygon, place);
+                let metres = shape.reach(centre, place).filter(is_inside);
                 found.extend(metres.map(|metres| (member, score, metres / unit)));
-                cx.db.spend(2 * ITEM_WORK).map(|()| true)
+                cx.db
+                    .spend(2 * ITEM_WORK + 16 * self.polygon.len() as u64)
+                    .map(|()| true)
             })?;
         }
         match self.descending {

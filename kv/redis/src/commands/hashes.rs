@@ -1,9 +1,10 @@
 //! Hashes.
 
 use super::base::arguments::{integer, wrong_number};
-use super::base::context::{Cx, Run, at_least, bulks, each, fail, int, integer_or, is, tally};
+use super::base::context::{Cx, Run, bulks, each, fail, int, integer_or, tally};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
+use super::hash_lifetimes::only_fields;
 use super::members;
 use crate::Kind::Hash;
 use crate::Reply;
@@ -29,9 +30,9 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RW access update"]).executed(Level(3), increment_float),
     command("hkeys", 2, "readonly", (1, 1, 1), "read hash slow", "2.0.0", "hash", "Return all fields")
         .using(&["RO access"]).tips("nondeterministic_output_order")
-        .executed(Level(3), |cx| cx.open(Hash)?.main.names().map(bulks)),
+        .executed(Level(3), |cx| Ok(bulks(cx.open(Hash)?.fields()?.into_iter().map(|pair| pair.0)))),
     command("hlen", 2, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Count the fields")
-        .using(&["RO"]).returns_a_number().executed(Level(3), |cx| Ok(int(cx.open(Hash)?.len()))),
+        .using(&["RO"]).returns_a_number().executed(Level(3), |cx| cx.open(Hash)?.living_len().map(int)),
     command("hmget", -3, "readonly fast", (1, 1, 1), "read hash fast", "2.0.0", "hash", "Return the values of some fields")
         .using(&["RO access"]).executed(Level(3), get_some),
     command("hmset", -4, "write denyoom fast", (1, 1, 1), "write hash fast", "2.0.0", "hash", "HSET that answers OK")
@@ -50,22 +51,20 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RO"]).executed(Level(3), |cx| Ok(Reply::count(get(cx)?.map_or(0, |value| value.len())))),
     command("hvals", 2, "readonly", (1, 1, 1), "read hash slow", "2.0.0", "hash", "Return all values")
         .using(&["RO access"]).tips("nondeterministic_output_order")
-        .executed(Level(3), |cx| Ok(bulks(cx.open(Hash)?.main.pairs()?.into_iter().map(|pair| pair.1)))),
+        .executed(Level(3), |cx| Ok(bulks(cx.open(Hash)?.fields()?.into_iter().map(|pair| pair.1)))),
 ];
 
 fn get(cx: &Cx) -> Run<Option<Bytes>> {
-    cx.open(Hash)?.main.value(&cx.args[1])
+    cx.open(Hash)?.field(&cx.args[1])
 }
 
 fn get_some(cx: &Cx) -> Run<Reply> {
     let hash = cx.open(Hash)?;
-    each(&cx.args[1..], |field| {
-        hash.main.value(field).map(Reply::value)
-    })
+    each(&cx.args[1..], |field| hash.field(field).map(Reply::value))
 }
 
 fn get_all(cx: &Cx) -> Run<Reply> {
-    let pairs = cx.open(Hash)?.main.pairs()?.into_iter();
+    let pairs = cx.open(Hash)?.fields()?.into_iter();
     Ok(Reply::Map(
         pairs
             .map(|(field, value)| (Reply::Bulk(field), Reply::Bulk(value)))
@@ -77,13 +76,22 @@ fn set(cx: &Cx) -> Run<Reply> {
     let (pairs, []) = cx.args[1..].as_chunks() else {
         return Err(wrong_number(cx.name()));
     };
-    let pairs = pairs.iter().map(|[field, value]| (field, value));
-    let (hash, added) = cx.open(Hash)?.set_each(pairs)?;
+    let mut hash = cx.open(Hash)?;
+    if hash.timed_len() > 0 {
+        let added = tally(pairs, |[field, value]| {
+            hash.vacate(field)?;
+            hash.set_deadline(field, None)?;
+            hash.main.set(field, value)
+        })?;
+        return hash.save_as("hset").map(|()| int(added));
+    }
+    let (hash, added) = hash.set_each(pairs.iter().map(|[field, value]| (field, value)))?;
     hash.save_as("hset").map(|()| int(added))
 }
 
 fn set_absent(cx: &Cx) -> Run<Reply> {
     let mut hash = cx.open(Hash)?;
+    hash.vacate(&cx.args[1])?;
     let slot = hash.main.slot(&cx.args[1])?;
     let added = slot.value.is_none() && hash.main.fill(slot, &cx.args[1], &cx.args[2])?;
     hash.save_changed(added.into(), "hset")
@@ -91,32 +99,27 @@ fn set_absent(cx: &Cx) -> Run<Reply> {
 
 fn delete(cx: &Cx) -> Run<Reply> {
     let mut hash = cx.open(Hash)?;
-    let removed = tally(&cx.args[1..], |field| Ok(hash.main.unset(field)?.is_some()))?;
+    let removed = tally(&cx.args[1..], |field| {
+        Ok(hash.remove_field(field)?.is_some())
+    })?;
     hash.save_changed(removed, "hdel")
 }
 
 fn get_and_delete(cx: &Cx) -> Run<Reply> {
-    let (mut hash, fields) = (cx.open(Hash)?, &cx.args[3..]);
-    if !is(&cx.args[1], "fields") {
-        return fail("Mandatory argument FIELDS is missing or not at the right position");
-    }
-    let count = at_least(
-        1,
-        &cx.args[2],
-        "Number of fields must be a positive integer",
-    )?;
-    if count != fields.len() as u64 {
-        return fail("The `numfields` parameter must match the number of arguments");
-    }
-    let before = hash.len();
-    let values = each(fields, |field| hash.main.unset(field).map(Reply::value))?;
-    let removed = before - hash.len();
+    let (mut hash, fields) = (cx.open(Hash)?, only_fields(cx)?);
+    let mut removed = 0;
+    let values = each(fields, |field| {
+        let value = hash.remove_field(field)?;
+        removed += u64::from(value.is_some());
+        Ok(Reply::value(value))
+    })?;
     hash.save_changed(removed, "hdel").map(|_| values)
 }
 
 /// Replaces the number in a field. An absent one has 0.
 fn update<T: ToString>(cx: &Cx, change: impl FnOnce(&[u8]) -> Run<T>) -> Run<T> {
     let mut hash = cx.open(Hash)?;
+    hash.vacate(&cx.args[1])?;
     let slot = hash.main.slot(&cx.args[1])?;
     let number = change(slot.value.as_deref().unwrap_or(b"0"))?;
     hash.main

@@ -42,10 +42,10 @@ pub(super) const COMMANDS: &[Command] = &[
         .parsed(Level(2), |call| write(Write::Rename { from: call.key(), to: call.args[1].clone(), absent: true })),
     command("restore", -4, "write denyoom", (1, 1, 1), "keyspace write slow dangerous", "2.6.0", "generic", "Create a key using the provided serialized value, previously obtained using DUMP")
         .using(&["OW update"])
-        .parsed(Level(3), restore),
+        .parsed(Level(4), restore),
     command("restore-asking", -4, "write denyoom asking", (1, 1, 1), "keyspace write slow dangerous", "3.0.0", "server", "RESTORE, as a node of Redis Cluster sends it for MIGRATE")
         .using(&["OW update"])
-        .parsed(Level(3), restore),
+        .parsed(Level(4), restore),
     command("touch", -2, "readonly fast", (1, -1, 1), "keyspace read fast", "3.2.1", "generic", "Alters the last access time of a key(s). Returns the number of existing keys specified")
         .using(&["RO"]).tips("request_policy:multi_shard response_policy:agg_sum")
         .parsed(Level(2), |call| read(Read::Exists(call.args.to_vec()))),
@@ -64,6 +64,8 @@ pub enum Writes {
     Move(Move),
     /// See [`RestoreCollection`].
     RestoreCollection(RestoreCollection),
+    /// The same for a hash whose fields have deadlines. Level 4.
+    RestoreTimed(RestoreCollection),
 }
 
 impl From<Move> for Op {
@@ -74,7 +76,10 @@ impl From<Move> for Op {
 
 impl From<RestoreCollection> for Op {
     fn from(write: RestoreCollection) -> Op {
-        let write = Writes::RestoreCollection(write);
+        let write = match crate::dump::has_deadlines(&write.payload) {
+            true => Writes::RestoreTimed(write),
+            false => Writes::RestoreCollection(write),
+        };
         Op::Write(Write::Family(FamilyWrite::Keys(write)))
     }
 }
@@ -161,6 +166,32 @@ fn transfer<K: KeyspaceMut>(
         db.delete(from)?;
     }
     Ok(None)
+}
+
+/// Exchanges what two keys hold, with their deadlines.
+///
+/// # Errors
+/// Those of the keyspace.
+pub fn swap<K: KeyspaceMut>(db: &mut K, keys: [&Bytes; 2]) -> Result<(), K::Error> {
+    let mut held = Vec::new();
+    for key in keys {
+        held.push(match db.stat(key)? {
+            Some(stat) => Some((run_dump(db, key)?, stat.deadline)),
+            None => None,
+        });
+    }
+    for (key, held) in keys.into_iter().zip(held.into_iter().rev()) {
+        db.delete(key)?;
+        let Some((payload, deadline)) = held else {
+            continue;
+        };
+        if let Reply::Error(why) = payloads::store_payload(db, key, &payload)? {
+            db.give_up(&why)?;
+        }
+        db.renew(key);
+        db.set_deadline(key, deadline)?;
+    }
+    Ok(())
 }
 
 /// The key with the same name in the database that an argument selects.

@@ -84,7 +84,9 @@ pub(super) fn scan_with(cx: &Cx, kind: Kind, is_new: bool) -> Run<Reply> {
     for (name, value) in pairs {
         cx.db
             .spend(pattern.map_or(0, |pattern| pattern.len() * name.len()) as u64)?;
-        if pattern.is_none_or(|pattern| glob::matches(pattern, &name, false)) {
+        if pattern.is_none_or(|pattern| glob::matches(pattern, &name, false))
+            && !found.has_expired(&name)?
+        {
             words.push(name);
             match shown {
                 Kind::Hash => words.push(value),
@@ -116,12 +118,14 @@ pub(super) fn draw_distinct(cx: &Cx, from: &Collection<'_>, count: u64) -> Run<V
 
 /// `HRANDFIELD`, `SRANDMEMBER`, `ZRANDMEMBER`. `with` is the option that asks for the values.
 pub(super) fn random(cx: &Cx, kind: Kind, with: Option<&str>) -> Run<Reply> {
+    let open = || -> Run<_> {
+        let mut all = cx.open(kind)?;
+        all.remove_expired(u64::MAX).map(|_| all)
+    };
     let (count, options) = match &cx.args[1..] {
         [] => {
             return Ok(Reply::value(
-                draw_distinct(cx, &cx.open(kind)?, 1)?
-                    .pop()
-                    .map(|one| one.0),
+                draw_distinct(cx, &open()?, 1)?.pop().map(|one| one.0),
             ));
         }
         [_, _, ..] if with.is_none() => return syntax(),
@@ -136,8 +140,8 @@ pub(super) fn random(cx: &Cx, kind: Kind, with: Option<&str>) -> Run<Reply> {
         }
         _ => return syntax(),
     }
-    let from = cx.open(kind)?;
-    let drawn = if count < 0 && from.exists() {
+    let from = open()?;
+    let drawn = if count < 0 && from.len() > 0 {
         cx.db.spend(count.unsigned_abs().saturating_mul(1024))?;
         (count..0)
             .map(|_| pair(from.main.get(cx.draw(from.len()))?))

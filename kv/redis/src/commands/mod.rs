@@ -22,7 +22,9 @@ pub mod strings;
 pub mod substrings;
 pub mod transactions;
 
+mod conditional;
 mod geo;
+mod hash_lifetimes;
 mod hashes;
 mod lists;
 mod members;
@@ -34,6 +36,7 @@ mod sort;
 mod sorted_ranges;
 mod sorted_sets;
 mod stream_claims;
+mod stream_deletes;
 mod stream_groups;
 pub(crate) mod stream_reads;
 mod streams;
@@ -45,10 +48,12 @@ pub(crate) const FAMILIES: &[&[base::row::Command]] = &[
     bitfields::COMMANDS,
     bits::COMMANDS,
     cluster::COMMANDS,
+    conditional::COMMANDS,
     connection::COMMANDS,
     counters::COMMANDS,
     expiry::COMMANDS,
     geo::COMMANDS,
+    hash_lifetimes::COMMANDS,
     hashes::COMMANDS,
     hyperloglog::COMMANDS,
     keys::COMMANDS,
@@ -64,6 +69,7 @@ pub(crate) const FAMILIES: &[&[base::row::Command]] = &[
     sorted_ranges::COMMANDS,
     sorted_sets::COMMANDS,
     stream_claims::COMMANDS,
+    stream_deletes::COMMANDS,
     stream_groups::COMMANDS,
     stream_reads::COMMANDS,
     streams::COMMANDS,
@@ -79,7 +85,7 @@ pub enum Vacant {}
 /// No read has ever travelled in `Read::Family`.
 pub type FamilyRead = Vacant;
 
-/// Three writes of level 3. Logs have the places of these variants, and the list is closed.
+/// Some typed writes. Logs have the places of these variants, and the list is closed.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[allow(missing_docs, reason = "each is named after its module")]
 pub enum FamilyWrite {
@@ -104,7 +110,8 @@ pub enum FamilyWrite {
 /// What a [`FamilyWrite`] holds.
 pub(crate) enum Held<'a> {
     Move(&'a keys::Move),
-    Restore(&'a keys::RestoreCollection),
+    /// True: its fields may have deadlines.
+    Restore(&'a keys::RestoreCollection, bool),
     Message(&'a crate::channels::Message),
 }
 
@@ -113,7 +120,8 @@ impl FamilyWrite {
         use FamilyWrite as Of;
         match self {
             Of::Keys(keys::Writes::Move(write)) => Held::Move(write),
-            Of::Keys(keys::Writes::RestoreCollection(write)) => Held::Restore(write),
+            Of::Keys(keys::Writes::RestoreCollection(write)) => Held::Restore(write, false),
+            Of::Keys(keys::Writes::RestoreTimed(write)) => Held::Restore(write, true),
             Of::Pubsub(pubsub::Writes::Message(message)) => Held::Message(message),
             Of::Strings(vacant)
             | Of::Substrings(vacant)

@@ -1,7 +1,8 @@
 //! Unions, intersections and differences of sets and of sorted sets. A set's scores are 1.
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, at_least, fail, float_or};
+use super::base::context::{Cx, Run, at_least, fail, float_or, is};
+use super::base::executor::Revision;
 use super::base::movable::Movable;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
@@ -45,20 +46,25 @@ pub(super) const COMMANDS: &[Command] = &[
         .executed(Level(3), |cx| of_sorted(cx, Difference, Store)),
     command("zinter", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SINTER with scores")
         .movable("RO access", Movable::Counted(1)).returns_elements()
-        .executed(Level(3), |cx| of_sorted(cx, Intersection, Return)),
+        .revised(Level(3), |cx| of_sorted(cx, Intersection, Return), &[Revision::of_options(counts, |cx| of_sorted(cx, Intersection, Return))]),
     command("zintercard", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "7.0.0", "sorted-set", "Count what ZINTER returns")
         .movable("RO access", Movable::Counted(1)).returns_elements()
         .executed(Level(3), |cx| of_sorted(cx, Intersection, Count)),
     command("zinterstore", -4, "write denyoom movablekeys", (1, 1, 1), "write sortedset slow", "2.0.0", "sorted-set", "Store what ZINTER returns")
         .using(&["OW update"]).movable("RO access", Movable::Counted(2)).returns_elements()
-        .executed(Level(3), |cx| of_sorted(cx, Intersection, Store)),
+        .revised(Level(3), |cx| of_sorted(cx, Intersection, Store), &[Revision::of_options(counts, |cx| of_sorted(cx, Intersection, Store))]),
     command("zunion", -3, "readonly movablekeys", (0, 0, 0), "read sortedset slow", "6.2.0", "sorted-set", "SUNION with scores")
         .movable("RO access", Movable::Counted(1)).returns_elements()
-        .executed(Level(3), |cx| of_sorted(cx, Union, Return)),
+        .revised(Level(3), |cx| of_sorted(cx, Union, Return), &[Revision::of_options(counts, |cx| of_sorted(cx, Union, Return))]),
     command("zunionstore", -4, "write denyoom movablekeys", (1, 1, 1), "write sortedset slow", "2.0.0", "sorted-set", "Store what ZUNION returns")
         .using(&["OW update"]).movable("RO access", Movable::Counted(2)).returns_elements()
-        .executed(Level(3), |cx| of_sorted(cx, Union, Store)),
+        .revised(Level(3), |cx| of_sorted(cx, Union, Store), &[Revision::of_options(counts, |cx| of_sorted(cx, Union, Store))]),
 ];
+
+fn counts(args: &[Bytes]) -> bool {
+    args.windows(2)
+        .any(|pair| is(&pair[0], "aggregate") && is(&pair[1], "count"))
+}
 
 #[derive(Clone, Copy, PartialEq)]
 enum Operator {
@@ -81,12 +87,14 @@ const LOOKUP: u64 = 8;
 struct Operand<'a> {
     set: Collection<'a>,
     weight: f64,
+    /// Each member has the score 1.
+    is_counted: bool,
 }
 
 impl Operand<'_> {
     fn weighted(&self, value: &[u8]) -> Run<f64> {
         Ok(self.weight
-            * if self.set.kind == Kind::Set {
+            * if self.set.kind == Kind::Set || self.is_counted {
                 1.0
             } else {
                 score_in(value)?
@@ -126,12 +134,19 @@ impl<'a> Formula<'a> {
             self.operands.push(Operand {
                 set: Collection::open(cx.db, key, kind)?,
                 weight: 1.0,
+                is_counted: false,
             });
         }
         Ok(self)
     }
 
-    fn options(mut self, rest: &[Bytes], operator: Operator, used: Use) -> Run<Formula<'a>> {
+    fn options(
+        mut self,
+        cx: &Cx,
+        rest: &[Bytes],
+        operator: Operator,
+        used: Use,
+    ) -> Run<Formula<'a>> {
         let (mut options, has_scores) = (Options { rest }, operator != Difference && used != Count);
         while let Some(option) = options.next() {
             match &option[..] {
@@ -141,7 +156,13 @@ impl<'a> Formula<'a> {
                     }
                 }
                 b"aggregate" if has_scores => {
-                    self.aggregate = match options.next().as_deref() {
+                    let name = options.next();
+                    let is_counted = cx.has_level(4) && name.as_deref() == Some(b"count");
+                    self.operands
+                        .iter_mut()
+                        .for_each(|one| one.is_counted = is_counted);
+                    self.aggregate = match name.as_deref() {
+                        _ if is_counted => Formula::new().aggregate,
                         Some(b"sum") => Formula::new().aggregate,
                         Some(b"min") => f64::min,
                         Some(b"max") => f64::max,
@@ -254,7 +275,7 @@ fn count_common(cx: &Cx) -> Run<Reply> {
     let keys @ [_, ..] = cx.movable_keys() else {
         return fail("Number of keys can't be greater than number of args");
     };
-    let formula = Formula::new().options(&cx.args[1 + keys.len()..], Intersection, Count)?;
+    let formula = Formula::new().options(cx, &cx.args[1 + keys.len()..], Intersection, Count)?;
     Ok(Reply::count(
         formula
             .open(cx, keys, Kind::Set)?
@@ -275,7 +296,7 @@ fn of_sorted(cx: &Cx, operator: Operator, used: Use) -> Run<Reply> {
         return syntax();
     };
     let formula = Formula::new().open(cx, keys, Kind::SortedSet)?;
-    let mut formula = formula.options(&args[1 + keys.len()..], operator, used)?;
+    let mut formula = formula.options(cx, &args[1 + keys.len()..], operator, used)?;
     let mut members = formula.evaluate(cx, operator)?;
     match used {
         Count => Ok(Reply::count(members.len())),

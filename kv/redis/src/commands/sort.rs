@@ -102,9 +102,7 @@ fn look_up(cx: &Cx, pattern: &[u8], element: &Bytes) -> Run<Option<Bytes>> {
     match (cx.db.stat(&key)?, arrow) {
         (Some(stat), None) if stat.kind == Kind::String => cx.db.read(&key, stat.len).map(Some),
         (Some(stat), Some(at)) if stat.kind == Kind::Hash => {
-            Collection::open(cx.db, &key, Kind::Hash)?
-                .main
-                .value(&rest[at + 2..])
+            Collection::open(cx.db, &key, Kind::Hash)?.field(&rest[at + 2..])
         }
         _ => Ok(None),
     }

@@ -1,7 +1,8 @@
 //! `XREAD` and `XREADGROUP`, as one try: see [`crate::blocking`].
 
 use super::base::arguments::{Options, integer, syntax};
-use super::base::context::{Cx, Run, array, fail, int, integer_or, tally};
+use super::base::context::{Cx, Run, array, bulks, fail, int, integer_or, tally};
+use super::base::executor::Revision;
 use super::base::movable::Movable;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
@@ -9,7 +10,7 @@ use super::base::sent::Attempt;
 use super::base::signature::Wait;
 use super::stream_groups::{no_key_or_group, see_consumer};
 use super::streams::{all_shown, parse_id, shown, shown_id};
-use crate::collection::stream::{Entry, Group, Id, Pending, Stream};
+use crate::collection::stream::{ALL, Entry, Group, Id, Pending, Stream};
 use crate::{Kind, Reply, database};
 use bytes::Bytes;
 use std::time::Duration;
@@ -19,11 +20,17 @@ use std::time::Duration;
 pub(super) const COMMANDS: &[Command] = &[
     command("xread", -4, "readonly blocking movablekeys", (0, 0, 0), "read stream slow blocking", "5.0.0", "stream", "Return the entries behind an id of each stream, or wait for one")
         .movable("RO access", Movable::Streams(1)).dated().returns_elements().waits(Wait::Entries)
-        .executed(Level(3), read),
+        .revised(Level(3), read, &[Revision::of_options(is_new, read)]),
     command("xreadgroup", -7, "write blocking movablekeys", (0, 0, 0), "write stream slow blocking", "5.0.0", "stream", "XREAD for a consumer of a group")
         .movable("RO access", Movable::Streams(4)).dated().returns_elements().waits(Wait::Entries)
-        .executed(Level(3), read),
+        .revised(Level(3), read, &[Revision::of_options(is_new, read)]),
 ];
+
+/// Whether a request has `CLAIM`, or the id `+`.
+fn is_new(args: &[Bytes]) -> bool {
+    let parsed = Reading::parse(args, true, true).or_else(|_| Reading::parse(args, false, true));
+    parsed.is_ok_and(|reading| reading.claim.is_some() || reading.ids.iter().any(|id| id == "+"))
+}
 
 /// The arguments of both.
 #[derive(Default)]
@@ -31,14 +38,16 @@ pub(crate) struct Reading<'a> {
     pub(crate) block: Option<Duration>,
     /// With the consumer.
     pub(crate) group: Option<(&'a Bytes, &'a Bytes)>,
+    /// Pending entries that have been idle for so long are delivered again, milliseconds.
+    pub(crate) claim: Option<u64>,
     count: u64,
     without_acks: bool,
     ids: &'a [Bytes],
 }
 
 impl Reading<'_> {
-    /// `in_group`: they are the arguments of `XREADGROUP`.
-    pub(crate) fn parse(args: &[Bytes], in_group: bool) -> Run<Reading<'_>> {
+    /// `in_group`: they are the arguments of `XREADGROUP`. `is_new`: it knows `CLAIM`.
+    pub(crate) fn parse(args: &[Bytes], in_group: bool, is_new: bool) -> Run<Reading<'_>> {
         let mut options = Options { rest: args };
         let mut reading = Reading {
             count: u64::MAX,
@@ -66,6 +75,13 @@ impl Reading<'_> {
                 }
                 (b"group", 2..) => reading.group = Some((options.value()?, options.value()?)),
                 (b"noack", _) => reading.without_acks = true,
+                (b"claim", _) if in_group && is_new => match integer_or(
+                    options.value()?,
+                    "min-idle-time is not an integer or out of range",
+                )? {
+                    ms @ 0.. => reading.claim = Some(ms as u64),
+                    _ => return fail("min-idle-time must be a positive integer"),
+                },
                 (b"streams", 1..) => break,
                 _ => return syntax(),
             }
@@ -96,6 +112,12 @@ impl Reading<'_> {
                 _ => no_key_or_group(key, group, " in XREADGROUP with GROUP option"),
             }),
             (None, b"$") => Ok(Some(stream.totals.last)),
+            (None, b"+") if cx.has_level(4) => {
+                Ok(Some(match stream.entries(ALL, 1, true)?.pop() {
+                    Some((last, _)) => last.saturating_sub(1),
+                    None => stream.totals.last,
+                }))
+            }
             (Some(_), b">") => Ok(None),
             (Some(_), b"$") => fail(
                 "The $ ID is meaningless in the context of XREADGROUP: you want to read the \
@@ -126,6 +148,9 @@ impl Reading<'_> {
         };
         let mut stream = Stream::open(cx.db, key)?;
         let reply = match (start, stream.group(name)?) {
+            (None, Some(group)) if self.claim.is_some() => {
+                self.claim_and_deliver(cx, &mut stream, group, consumer)?
+            }
             (None, Some(group)) => any(self.deliver(cx, &mut stream, group, consumer)?),
             _ => Some(self.redeliver(cx, &mut stream, (name, consumer), start.unwrap_or(0))?),
         };
@@ -135,6 +160,73 @@ impl Reading<'_> {
             stream.save()?;
         }
         Ok(reply)
+    }
+
+    /// Up to `count` pending entries that `CLAIM` takes, those that have been idle for longest first.
+    fn idle(
+        &self,
+        cx: &Cx,
+        stream: &Stream<'_>,
+        group: &Bytes,
+        count: u64,
+    ) -> Run<Vec<(Pending, Entry)>> {
+        let (Some(least), mut all, mut failure) = (self.claim, Vec::new(), Ok(())) else {
+            return Ok(Vec::new());
+        };
+        stream.each_pending((group, None), ALL, false, &mut |one| {
+            if cx.unix_ms().saturating_sub(one.delivered_ms) >= least {
+                failure = stream
+                    .entry(one.id)
+                    .map(|entry| all.extend(entry.map(|entry| (one, entry))));
+            }
+            failure.is_ok() && (all.len() as u64) < count
+        })?;
+        all.sort_by_key(|(one, _)| one.delivered_ms);
+        failure.map(|()| all)
+    }
+
+    /// Each entry comes with its idle time, and the number of its earlier deliveries.
+    fn claim_and_deliver(
+        &self,
+        cx: &Cx,
+        stream: &mut Stream<'_>,
+        group: Group,
+        consumer: &Bytes,
+    ) -> Run<Option<Reply>> {
+        let shown = |(id, words): Entry, idle: u64, count: u64| {
+            array([shown_id(id), bulks(words), int(idle), int(count)])
+        };
+        let (mut replies, now) = (Vec::new(), cx.unix_ms());
+        for (old, entry) in self.idle(cx, stream, &group.name, self.count)? {
+            replies.push(shown(
+                entry,
+                now.saturating_sub(old.delivered_ms),
+                old.deliveries,
+            ));
+            let (deliveries, consumer) = (
+                old.deliveries.saturating_add(1).min(i64::MAX as u64),
+                consumer.clone(),
+            );
+            stream.put_pending(
+                &group.name,
+                &Pending {
+                    id: old.id,
+                    delivered_ms: now,
+                    deliveries,
+                    consumer,
+                },
+            )?;
+        }
+        let rest = Reading {
+            count: self.count - replies.len() as u64,
+            ..*self
+        };
+        replies.extend(
+            rest.deliver(cx, stream, group, consumer)?
+                .into_iter()
+                .map(|entry| shown(entry, 0, 0)),
+        );
+        Ok((!replies.is_empty()).then_some(Reply::Array(replies)))
     }
 
     fn deliver(
@@ -191,7 +283,7 @@ impl Reading<'_> {
 }
 
 fn read(cx: &Cx) -> Run<Reply> {
-    let reading = Reading::parse(cx.args, cx.signature.writes)?;
+    let reading = Reading::parse(cx.args, cx.signature.writes, cx.has_level(4))?;
     let keys = cx.movable_keys();
     let starts = keys
         .iter()
@@ -205,7 +297,9 @@ fn read(cx: &Cx) -> Run<Reply> {
         let has_any = |(key, start): (_, Option<Id>)| {
             let stream = Stream::open(cx.db, key)?;
             let last = stream.group(group)?.map_or(0, |group| group.last);
-            Ok(start.is_some() || stream.positions(last..=last)?.end < stream.len())
+            Ok(start.is_some()
+                || stream.positions(last..=last)?.end < stream.len()
+                || !reading.idle(cx, &stream, group, 1)?.is_empty())
         };
         return tally(keys.iter().zip(starts), has_any).map(int);
     }

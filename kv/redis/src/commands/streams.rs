@@ -2,10 +2,11 @@
 
 use super::base::arguments::{Options, integer, syntax, wrong_number};
 use super::base::context::{Cx, Run, array, bulks, fail, int, tally};
+use super::base::executor::Revision;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use crate::Reply;
-use crate::collection::stream::{ALL, Entry, Id, Stream, id, id_text};
+use crate::collection::stream::{ALL, Entry, Group, Id, Stream, id, id_text};
 use bytes::Bytes;
 use std::ops::RangeInclusive;
 
@@ -13,7 +14,8 @@ use std::ops::RangeInclusive;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
     command("xadd", -5, "write denyoom fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Append an entry")
-        .using(&["RW update"]).tips("nondeterministic_output").dated().executed(Level(3), add),
+        .using(&["RW update"]).tips("nondeterministic_output").dated()
+        .revised(Level(3), add, &[Revision::of_options(names_references, add)]),
     command("xdel", -3, "write fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Remove entries")
         .using(&["RW delete"]).dated().executed(Level(3), delete),
     command("xlen", 2, "readonly fast", (1, 1, 1), "read stream fast", "5.0.0", "stream", "Count the entries")
@@ -25,7 +27,8 @@ pub(super) const COMMANDS: &[Command] = &[
     command("xsetid", -3, "write denyoom fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Set the last id of a stream")
         .using(&["RW update"]).dated().executed(Level(3), set_id),
     command("xtrim", -4, "write", (1, 1, 1), "write stream slow", "5.0.0", "stream", "Remove the oldest entries")
-        .using(&["RW delete"]).tips("nondeterministic_output").dated().executed(Level(3), trim),
+        .using(&["RW delete"]).tips("nondeterministic_output").dated()
+        .revised(Level(3), trim, &[Revision::of_options(names_references, trim)]),
 ];
 
 /// Trimming with `~` removes a multiple of this, as Redis does with nodes of its default size.
@@ -99,6 +102,46 @@ enum Keep {
     From(Id),
 }
 
+/// What becomes of an entry that groups have yet to read or to acknowledge.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum References {
+    /// It goes, and stays pending.
+    Keep,
+    /// It goes, and is pending no more.
+    Delete,
+    /// It stays.
+    Await,
+}
+
+impl References {
+    pub(super) fn named(option: &[u8]) -> Option<References> {
+        match option {
+            b"keepref" => Some(References::Keep),
+            b"delref" => Some(References::Delete),
+            b"acked" => Some(References::Await),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the entry may go.
+    pub(super) fn release(self, stream: &mut Stream<'_>, groups: &[Group], id: Id) -> Run<bool> {
+        for Group { name, last, .. } in groups {
+            match self {
+                References::Await if *last < id || stream.pending(name, id)?.is_some() => {
+                    return Ok(false);
+                }
+                References::Delete => drop(stream.acknowledge(name, id)?),
+                References::Keep | References::Await => {}
+            }
+        }
+        Ok(true)
+    }
+}
+
+fn names_references(args: &[Bytes]) -> bool {
+    Trimming::parse(&args[1..], true).is_ok_and(|(trimming, _)| trimming.references.is_some())
+}
+
 /// The options of `XADD` and `XTRIM`.
 #[derive(Default)]
 struct Trimming {
@@ -106,11 +149,12 @@ struct Trimming {
     roughly: bool,
     limit: Option<u64>,
     only_existing: bool,
+    references: Option<References>,
 }
 
 impl Trimming {
-    /// Returns the arguments behind them too.
-    fn parse(rest: &[Bytes]) -> Run<(Trimming, &[Bytes])> {
+    /// Returns the arguments behind them too. `is_new`: it knows [`References`].
+    fn parse(rest: &[Bytes], is_new: bool) -> Run<(Trimming, &[Bytes])> {
         let (mut options, mut trimming) = (Options { rest }, Trimming::default());
         loop {
             let rest = options.rest;
@@ -139,6 +183,13 @@ impl Trimming {
                         )?),
                     });
                 }
+                (Some(option), _)
+                    if is_new
+                        && trimming.references.is_none()
+                        && References::named(option).is_some() =>
+                {
+                    trimming.references = References::named(option);
+                }
                 _ => return Ok((trimming, rest)),
             }
         }
@@ -154,6 +205,41 @@ impl Trimming {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Removes about `count` entries, as far as their groups allow.
+    fn apply_to_each(
+        &self,
+        stream: &mut Stream<'_>,
+        references: References,
+        count: u64,
+    ) -> Run<u64> {
+        let groups = stream.groups()?;
+        // An entry that some group has yet to read stays in any case.
+        let read = groups
+            .iter()
+            .map(|group| group.last)
+            .min()
+            .filter(|_| references == References::Await);
+        let last = match self.keep {
+            Some(Keep::From(id)) => id.saturating_sub(1),
+            _ => Id::MAX,
+        };
+        let (mut next, last, mut removed) = (Some(0), last.min(read.unwrap_or(Id::MAX)), 0);
+        while removed < count
+            && let Some(first) = next
+            && let Some((id, _)) = stream.entries(first..=last, 1, false)?.pop()
+        {
+            if references.release(stream, &groups, id)? {
+                stream.stored.main.remove(stream.positions(id..=id)?)?;
+                removed += 1;
+            }
+            next = id.checked_add(1);
+        }
+        if removed > 0 {
+            stream.stored.notify("xtrim");
+        }
+        Ok(removed)
     }
 
     /// Returns the number of entries that it removes.
@@ -174,6 +260,9 @@ impl Trimming {
                 count = count.min(stream.stored.items_within(ROUGH_BYTES));
             }
         }
+        if let Some(references @ (References::Delete | References::Await)) = self.references {
+            return self.apply_to_each(stream, references, count);
+        }
         if count > 0 {
             stream.stored.notify("xtrim");
         }
@@ -182,7 +271,7 @@ impl Trimming {
 }
 
 fn add(cx: &Cx) -> Run<Reply> {
-    let (trimming, [wanted, words @ ..]) = Trimming::parse(&cx.args[1..])? else {
+    let (trimming, [wanted, words @ ..]) = Trimming::parse(&cx.args[1..], cx.has_level(4))? else {
         return Err(wrong_number("xadd"));
     };
     let allowed = match wanted.strip_suffix(b"-*") {
@@ -223,7 +312,7 @@ fn trim(cx: &Cx) -> Run<Reply> {
             ..
         },
         [],
-    ) = Trimming::parse(&cx.args[1..])?
+    ) = Trimming::parse(&cx.args[1..], cx.has_level(4))?
     else {
         return syntax();
     };
@@ -243,18 +332,7 @@ fn delete(cx: &Cx) -> Run<Reply> {
     } else {
         &[]
     };
-    let deleted = tally(ids, |text| {
-        let id = parse_id(text)?;
-        let found = stream.positions(id..=id)?;
-        if !found.is_empty() {
-            stream.totals.deleted = stream.totals.deleted.max(id);
-        }
-        stream
-            .stored
-            .main
-            .remove(found.clone())
-            .map(|()| !found.is_empty())
-    })?;
+    let deleted = tally(ids, |text| stream.remove(parse_id(text)?))?;
     if deleted > 0 {
         stream.save_as("xdel")?;
     }

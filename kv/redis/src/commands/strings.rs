@@ -4,6 +4,7 @@ use super::base::arguments::{Call, Options, Parsed, syntax, wrong_number};
 use super::base::op::{Condition, Lifetime, Op, Read, SetReply, Write, if_present, read, write};
 use super::base::operation::Level;
 use super::base::row::{Command, command};
+use super::conditional::has_digest;
 use super::expiry::{Over, Unit, deadline, delete, set_deadline, store};
 use crate::channels::Classes;
 use crate::{Keyspace, KeyspaceMut, Reply, Stat};
@@ -45,7 +46,7 @@ pub(super) const COMMANDS: &[Command] = &[
     command("set", -3, "write denyoom", (1, 1, 1), "write string slow", "1.0.0", "string", "Set the string value of a key")
         .using(&["RW access update variable_flags"])
         .without(3, &["get"], "OW update")
-        .parsed(Level(3), set),
+        .parsed(Level(4), set),
     command("setex", 4, "write denyoom", (1, 1, 1), "write string slow", "2.0.0", "string", "Set the value and expiration of a key")
         .using(&["OW update"])
         .parsed(Level(2), |call| set_with_lifetime(call, Unit::EX)),
@@ -93,6 +94,9 @@ fn set(Call { args, clock, .. }: Call) -> Parsed<Op> {
             b"xx" if free || condition == Condition::Present => condition = Condition::Present,
             b"ifeq" if free => condition = Condition::Equal(options.value()?.clone()),
             b"ifne" if free => condition = Condition::Unequal(options.value()?.clone()),
+            b"ifdeq" | b"ifdne" if free => {
+                condition = Condition::Digest(options.value()?.clone(), option == b"ifdeq")
+            }
             b"get" => reply = SetReply::Before,
             b"keepttl" if lifetime.is_none() => keep = true,
             option => match Unit::of(option) {
@@ -154,6 +158,12 @@ pub(crate) fn run_set<K: KeyspaceMut>(
         Condition::Present => stat.is_some(),
         Condition::Equal(expected) => equals(db, key, stat, expected)?,
         Condition::Unequal(unexpected) => !equals(db, key, stat, unexpected)?,
+        Condition::Digest(given, is_wanted) => {
+            match db.get(key)?.map(|own| has_digest(&own, given)) {
+                Some(Err(error)) => return Ok(error),
+                found => (found == Some(Ok(true))) == *is_wanted,
+            }
+        }
     };
     let before = match (reply, stat) {
         (SetReply::Before, Some(stat)) => Some(db.read(key, 0..stat.len)?),

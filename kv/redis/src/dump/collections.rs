@@ -1,10 +1,12 @@
-//! Collections in payloads. The plain types are written, and those of Redis 4.0 to 7.2 are read.
+//! Collections in payloads. The plain types are written. Those of Redis 4.0 to 7.4, and Valkey's
+//! hashes with deadlines, are read.
 
 use super::rdb::{Input, put_length, put_string};
 use super::streams;
 use crate::collection::Content;
-use crate::double;
+use crate::{double, number};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 
 const LIST: u8 = 1;
 const SET: u8 = 2;
@@ -21,6 +23,75 @@ const LIST_LISTPACKS: u8 = 18;
 const STREAM_2: u8 = 19;
 const SET_LISTPACK: u8 = 20;
 const STREAM_3: u8 = 21;
+const TIMED_HASH_OF_VALKEY: u8 = 22;
+const TIMED_HASH: u8 = 24;
+const TIMED_HASH_LISTPACK: u8 = 25;
+
+/// Whether it is the type of a hash whose fields have deadlines.
+pub(super) fn is_timed(kind: u8) -> bool {
+    matches!(
+        kind,
+        TIMED_HASH_OF_VALKEY | TIMED_HASH | TIMED_HASH_LISTPACK
+    )
+}
+
+/// Each deadline is written as its distance from the earliest, plus one.
+fn write_timed(pairs: &[(Bytes, Bytes)], deadlines: &[(Bytes, u64)]) -> Vec<u8> {
+    let deadlines = BTreeMap::from_iter(deadlines.iter().cloned());
+    let first = deadlines.values().min().copied().unwrap_or(0);
+    let mut out = [&[TIMED_HASH][..], &first.to_le_bytes()].concat();
+    put_length(&mut out, pairs.len() as u64);
+    for (field, value) in pairs {
+        put_length(
+            &mut out,
+            deadlines.get(field).map_or(0, |at| at - first + 1),
+        );
+        put_string(&mut out, field);
+        put_string(&mut out, value);
+    }
+    out
+}
+
+fn read_timed(kind: u8, input: &mut Input<'_>) -> Option<Content> {
+    let first = match kind {
+        TIMED_HASH_OF_VALKEY => 0,
+        _ => i64::from_le_bytes(input.array()?),
+    };
+    // Without a deadline the third is 0 or less.
+    let all: Vec<(Bytes, Bytes, i64)> = match kind {
+        TIMED_HASH => input.list(|input| {
+            let at = match i64::try_from(input.length()?).ok()? {
+                0 => 0,
+                behind => first.checked_add(behind - 1)?,
+            };
+            Some((input.string()?, input.string()?, at))
+        })?,
+        TIMED_HASH_LISTPACK => {
+            let triple = |words: &[Bytes]| match words {
+                [field, value, at] => Some((field.clone(), value.clone(), number::integer(at)?)),
+                _ => None,
+            };
+            input
+                .listpack()?
+                .chunks(3)
+                .map(triple)
+                .collect::<Option<_>>()?
+        }
+        _ => input.list(|input| {
+            Some((
+                input.string()?,
+                input.string()?,
+                i64::from_le_bytes(input.array()?),
+            ))
+        })?,
+    };
+    let timed = all.iter().filter(|one| one.2 > 0);
+    let deadlines = timed
+        .map(|(field, _, at)| (field.clone(), *at as u64))
+        .collect();
+    let pairs = all.into_iter().map(|(field, value, _)| (field, value));
+    Some(Content::hash(pairs.collect(), deadlines))
+}
 
 /// The type and the value.
 pub(super) fn write(content: &Content) -> Vec<u8> {
@@ -42,6 +113,7 @@ pub(super) fn write(content: &Content) -> Vec<u8> {
             out.extend(score.to_le_bytes());
         }),
         Content::Stream(history) => streams::write(vec![STREAM_2], history),
+        Content::TimedHash(pairs, deadlines) => write_timed(pairs, deadlines),
     }
 }
 
@@ -76,6 +148,7 @@ pub(super) fn read(kind: u8, input: &mut Input<'_>) -> Option<Content> {
         STREAM_1 => Content::Stream(streams::read(input, 1)?),
         STREAM_2 => Content::Stream(streams::read(input, 2)?),
         STREAM_3 => Content::Stream(streams::read(input, 3)?),
+        _ if is_timed(kind) => read_timed(kind, input)?,
         _ => return None,
     })
 }

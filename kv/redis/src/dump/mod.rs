@@ -19,6 +19,8 @@ use rdb::{Input, put_string};
 /// The version that is written, that of Redis 7.0. Any version is read: Redis and Valkey raise it
 /// for new types, and each type is the same in all of them.
 const VERSION: u16 = 10;
+/// That of Redis 7.4, for a hash whose fields have deadlines.
+const TIMED_VERSION: u16 = 12;
 /// The type of a string.
 const STRING: u8 = 0;
 /// What stands before a library of functions.
@@ -61,7 +63,12 @@ pub fn read_libraries(payload: &[u8], limit: usize) -> Result<Vec<Bytes>, Payloa
 }
 
 fn sealed(mut out: Vec<u8>) -> Bytes {
-    out.extend_from_slice(&VERSION.to_le_bytes());
+    let version = if has_deadlines(&out) {
+        TIMED_VERSION
+    } else {
+        VERSION
+    };
+    out.extend_from_slice(&version.to_le_bytes());
     let sum = checksum(&out);
     out.extend_from_slice(&sum.to_le_bytes());
     out.into()
@@ -91,6 +98,13 @@ pub fn read(payload: &[u8], limit: usize) -> Result<Vec<u8>, PayloadError> {
 /// Whether a payload claims to have anything but a string.
 pub fn is_collection(payload: &[u8]) -> bool {
     payload.first().is_some_and(|kind| *kind != STRING)
+}
+
+/// Whether a payload claims to have a hash whose fields have deadlines.
+pub fn has_deadlines(payload: &[u8]) -> bool {
+    payload
+        .first()
+        .is_some_and(|kind| collections::is_timed(*kind))
 }
 
 /// The collection in a payload.

@@ -137,9 +137,8 @@ impl Belonging {
                 let (_, sum) = self.sizes.entry(counters(*shard).into()).or_default();
                 let bytes = name.len() + head.value.counted();
                 sum.add(bytes as u64, head.deadline.is_some());
-                if let Some(deadline) = head.expires()
-                    && !indices(deadline, key).all(|row| self.deadlines.remove(&row))
-                {
+                let deadline = head.due();
+                if !indices(deadline, key).all(|row| self.deadlines.remove(&row)) {
                     return Err(format!("a key whose {deadline:?} is not in the index"));
                 }
             }

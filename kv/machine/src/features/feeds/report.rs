@@ -2,11 +2,13 @@
 
 use super::queue::Grown;
 use super::table::Feed;
+use crate::formats::keys::Due;
+use crate::formats::value::Head;
 use bytes::Bytes;
 use kv_client::feed::{Entry, Event, TransactionId};
 use kv_client::txn::Audience;
-use kv_redis::Deadline;
 use kv_redis::channels::{Classes, Message, Note};
+use kv_redis::{Kind, Now};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -66,9 +68,9 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// A key gets this deadline.
-    pub(crate) fn expires(&mut self, at: Deadline) {
-        for (earliest, own) in self.earliest.iter_mut().zip([Some(at.log_ms), at.unix_ms]) {
+    /// A key, or a field of it, gets a deadline.
+    pub(crate) fn expires(&mut self, at: Due) {
+        for (earliest, own) in self.earliest.iter_mut().zip([at.log_ms, at.unix_ms]) {
             *earliest = own.into_iter().chain(*earliest).min();
         }
     }
@@ -107,10 +109,16 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// A key with this version has expired.
-    pub(crate) fn expired(&mut self, key: &[u8], version: u64) {
+    /// A key with this row has expired, or its last field has.
+    pub(crate) fn ended(&mut self, key: &[u8], head: &Head, now: Now) {
+        let version = head.change;
         self.changed(key, |key| Event::Expire { key, version });
-        self.happened(Classes::EXPIRED, "expired", key);
+        if head.has_expired(now) || head.value.lifetimes().is_none() {
+            self.happened(Classes::EXPIRED, "expired", key);
+        } else {
+            self.happened(Classes::of(Kind::Hash), "hexpired", key);
+            self.happened(Classes::GENERIC, "del", key);
+        }
     }
 
     pub(crate) fn flushed(&mut self, slots: RangeInclusive<u32>, version: u64) {

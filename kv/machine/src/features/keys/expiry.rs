@@ -1,26 +1,33 @@
-//! Deletes the rows of expired keys in bounded steps. For reads and writes a key does not exist
+//! Deletes expired keys and fields in bounded steps. For reads and writes a key does not exist
 //! from its deadline on, whether its rows are deleted or not.
 
+use super::changes::Changes;
 use super::{Keys, cuts};
 use crate::features::feeds::Feeds;
 use crate::features::feeds::report::Report;
 use crate::features::shards::Shards;
 use crate::formats::command::Ack;
 use crate::formats::keys::{self, DATES, DEADLINES};
+use crate::formats::ledger::Ledger;
 use crate::formats::locked::Locked;
 use crate::formats::pages::Pages;
 use crate::formats::query::Deadline;
 use crate::formats::row::Row;
 use crate::formats::state::Counters;
 use crate::formats::target::Target;
+use crate::formats::value::{Head, Stored};
 use crate::formats::{absence, value};
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use kv_redis::collection;
 use kv_thresholds::Threshold;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
 /// A command that has deleted this many pieces of long values deletes no further key.
 const EXPIRE_PIECES: u32 = 64;
+/// The removal of this many fields of a hash counts as one piece.
+const PIECE_FIELDS: u32 = 4;
 /// Most locked keys that a search for deadlines passes. The keys behind them wait for the locks.
 const PASSED_LOCKS: usize = 2048;
 
@@ -77,9 +84,22 @@ impl Keys {
             let Some((_, key)) = keys::deadline_in(&row) else {
                 return Err(rows.damaged("the row of a deadline is too short"));
             };
+            let most = (EXPIRE_PIECES - dropped) * PIECE_FIELDS;
+            if let fields @ 1.. = trim(rows, target, (key, most), &mut counters, &mut report)? {
+                world::mark!("expiry: fields that have expired are removed");
+                dropped += fields.div_ceil(PIECE_FIELDS);
+                self.wakeup.expired_fields.add(fields.into());
+                continue;
+            }
             world::mark!("expiry: rows of keys that have expired are deleted");
-            dropped += delete(rows, &target, key, &mut counters, &mut report)?;
-            self.wakeup.expired.add(1);
+            let head = delete(rows, &target, key, &mut counters, &mut report)?;
+            dropped += head.value.pieces();
+            match &head.value {
+                Stored::Collection(.., own) if !head.has_expired(target.now) => {
+                    self.wakeup.expired_fields.add(collection::len(own))
+                }
+                _ => self.wakeup.expired.add(1),
+            }
         }
         self.stock(shard).admit_graves(&report);
         feeds.announce(rows, (shard, at.time_ms), report.entries)?;
@@ -121,11 +141,12 @@ impl Keys {
             let front = stock.front(index);
             let locks = (locked(*shard), PASSED_LOCKS);
             let first = front.free_deadlines(rows, locks, (&from, &to), 1)?.pop();
-            // Every key that expires is in this index.
+            // Every key that expires is in this index, except hashes of which only fields do.
             if index == DEADLINES {
+                let may_be_dated = || Ledger(*shard, here.incarnation).has_newer(rows);
                 stock
                     .may_expire
-                    .set(first.is_some() || locked(*shard).count() > 0);
+                    .set(first.is_some() || locked(*shard).count() > 0 || may_be_dated()?);
             }
             let first = first.as_ref().and_then(|(row, _)| keys::deadline_in(row));
             front
@@ -144,14 +165,38 @@ impl Keys {
     }
 }
 
-/// Deletes all rows of an expired key. Returns the number of its pieces.
+/// Removes up to so many expired fields of a hash that goes on living, and returns their number.
+fn trim(
+    rows: &mut Rows,
+    target: Target,
+    (key, most): (&[u8], u32),
+    counters: &mut Counters,
+    report: &mut Report<'_>,
+) -> Result<u32, StoreError> {
+    if target.level < 4 {
+        return Ok(0);
+    }
+    let head = target.pages().head(rows, key)?;
+    if !head.is_some_and(|head| head.lives(target.now) && head.has_expired_fields(target.now)) {
+        return Ok(0);
+    }
+    let mut changes = Changes::new(rows, target)
+        .heard_by(report.hearers)
+        .without_limit_of_work();
+    match collection::expire_fields(&mut changes, &Bytes::copy_from_slice(key), most.into()) {
+        Ok(count) => changes.store(counters, report).map(|_| count as u32),
+        Err(failure) => failure.limit().map(|_| 0),
+    }
+}
+
+/// Deletes all rows of an expired key, and returns its own.
 fn delete(
     rows: &mut Rows,
     target: &Target,
     key: &[u8],
     counters: &mut Counters,
     report: &mut Report<'_>,
-) -> Result<u32, StoreError> {
+) -> Result<Head, StoreError> {
     let data = keys::data(target.shard, target.generation, key);
     let Some(row) = rows.take(&data)? else {
         return Err(rows.damaged("a deadline of a key that does not exist"));
@@ -160,23 +205,24 @@ fn delete(
     for number in 0..head.value.pieces() {
         rows.delete(&keys::piece(target.shard, target.generation, key, number))?;
     }
-    let Some(deadline) = head.expires() else {
+    let (due, expires) = (head.due(), head.deadline.is_some());
+    if due == keys::Due::default() {
         return Err(rows.damaged("a deadline of a key that has none"));
-    };
-    for row in keys::indices(deadline, &data) {
+    }
+    for row in keys::indices(due, &data) {
         rows.delete(&row)?;
     }
-    counters.remove((key.len() + head.value.counted()) as u64, true);
+    counters.remove((key.len() + head.value.counted()) as u64, expires);
     if target.level >= 3 {
         let copy = (target.shard, target.incarnation);
         absence::deleted(rows, copy, absence::bucket(key), head.change)?;
-        target.count(rows, (key, counters.keys), [Some(true), None])?;
-        (target.ledger()).count_paged(rows, [head.value.is_paged_string(), false])?;
+        target.count(rows, (key, counters.keys), [Some(expires), None])?;
+        (target.ledger()).count_newer(rows, [head.value.is_of_level_4(), false])?;
     }
     if let Some(collection) = head.value.paged() {
         report.dug(collection);
         target.pages().dig(rows, collection, 0)?;
     }
-    report.expired(key, head.change);
-    Ok(head.value.pieces())
+    report.ended(key, &head, target.now);
+    Ok(head)
 }

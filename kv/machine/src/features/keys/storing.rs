@@ -3,12 +3,13 @@
 use super::changes::Changes;
 use super::touched::{Touched, Value, client_key};
 use crate::features::feeds::report::Report;
+use crate::formats::keys::Due;
 use crate::formats::state::Counters;
 use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces};
 use crate::formats::{absence, keys};
 use bytes::Bytes;
+use kv_redis::Kind;
 use kv_redis::collection::CUT_PAGE;
-use kv_redis::{Deadline, Kind};
 use raft::store::StoreError;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -41,10 +42,11 @@ impl Changes<'_> {
                 {
                     new.log_ms = new.log_ms.saturating_add(BEHIND_THE_DATE_MS);
                 }
-                let now = touched.now.as_ref().and_then(|now| now.deadline);
-                let left = |of: Option<Deadline>| of.map_or(u64::MAX, |at| at.log_ms);
-                expires |= left(now) < left(before);
-                if let Some(new) = now.filter(|_| now != before) {
+                let (old, new) = touched.dues();
+                let left = |of: Option<u64>| of.unwrap_or(u64::MAX);
+                expires |=
+                    left(new.log_ms) < left(old.log_ms) || left(new.unix_ms) < left(old.unix_ms);
+                if new != old {
                     report.expires(new);
                 }
                 if self.target.level >= 3 {
@@ -93,9 +95,10 @@ impl Changes<'_> {
         ];
         self.target
             .count(self.rows, (key, counters.keys), deadlines)?;
-        let was_paged = before.is_some_and(|before| before.value.is_paged_string());
+        let was_newer = before.is_some_and(|before| before.value.is_of_level_4());
         let is_paged = touched.now.as_ref().is_some_and(|now| now.is_paged);
-        ledger.count_paged(self.rows, [was_paged, is_paged])?;
+        let is_timed = touched.now.as_ref().and_then(Value::lifetimes).is_some();
+        ledger.count_newer(self.rows, [was_newer, is_paged || is_timed])?;
         let was_one = before.is_some_and(|before| before.value.kind() != Kind::String);
         if was_one || (touched.now.as_ref()).is_some_and(|now| now.kind != Kind::String) {
             report.collections.push(Bytes::copy_from_slice(key));
@@ -142,6 +145,7 @@ impl Changes<'_> {
     }
 
     fn store_key(&mut self, touched: Touched) -> Result<(), StoreError> {
+        self.store_deadline(&touched.data, touched.dues())?;
         let Touched {
             data,
             row,
@@ -151,7 +155,7 @@ impl Changes<'_> {
         } = touched;
         let key = client_key(&data);
         let deadline = now.as_ref().and_then(|now| now.deadline);
-        self.store_deadline(&data, before.as_ref().and_then(Head::expires), deadline)?;
+
         let old = before.as_ref().map_or(0, |before| before.value.pieces());
         let head = self.rows.known(&data, row);
         let Some(mut now) = now else {
@@ -192,21 +196,16 @@ impl Changes<'_> {
     }
 
     /// Replaces the rows in the indices of deadlines.
-    fn store_deadline(
-        &mut self,
-        data: &[u8],
-        before: Option<Deadline>,
-        now: Option<Deadline>,
-    ) -> Result<(), StoreError> {
+    fn store_deadline(&mut self, data: &[u8], (before, now): (Due, Due)) -> Result<(), StoreError> {
         if before == now {
             return Ok(());
         }
-        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {
+        for row in keys::indices(before, data) {
             if !self.rows.delete(&row)? {
                 return Err(self.rows.damaged("the row of a key's deadline is missing"));
             }
         }
-        for row in now.into_iter().flat_map(|at| keys::indices(at, data)) {
+        for row in keys::indices(now, data) {
             self.rows.known(&row, None).set(Bytes::new());
         }
         Ok(())

@@ -1,12 +1,13 @@
 //! One key during a write: its row before, and its value so far.
 
 use crate::features::feeds::report::Report;
-use crate::formats::keys;
+use crate::formats::keys::{self, Due};
 use crate::formats::target::Target;
 use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces, span};
 use bytes::Bytes;
 use kv_client::feed::Event;
 use kv_redis::channels::Classes;
+use kv_redis::collection::Lifetimes;
 use kv_redis::{Deadline, Kind};
 use kv_thresholds::Threshold;
 use raft::store::Key;
@@ -72,6 +73,15 @@ impl Value {
         }
     }
 
+    /// When the fields of a hash expire, if any do.
+    pub(super) fn lifetimes(&self) -> Option<Lifetimes> {
+        Lifetimes::of(self.kind, &self.pieces.first()?.1)
+    }
+
+    pub(super) fn due(&self) -> Due {
+        Due::of(self.deadline, self.lifetimes())
+    }
+
     /// Where a piece is in `pieces`, or where it belongs.
     pub(super) fn changed(&self, number: u32) -> Result<usize, usize> {
         self.pieces.binary_search_by_key(&number, |(n, _)| *n)
@@ -94,6 +104,14 @@ pub(super) struct Touched {
 }
 
 impl Touched {
+    /// Its places in the indices of deadlines, before the write and now.
+    pub(super) fn dues(&self) -> (Due, Due) {
+        (
+            self.before.as_ref().map(Head::due).unwrap_or_default(),
+            self.now.as_ref().map(Value::due).unwrap_or_default(),
+        )
+    }
+
     /// Whether it is a string of some length that begins with its former value.
     fn has_grown(&self, now: &Value) -> bool {
         match (
@@ -116,7 +134,7 @@ impl Touched {
             .as_ref()
             .is_some_and(|head| head.lives(target.now));
         if let Some(expired) = self.before.as_ref().filter(|_| !existed) {
-            report.expired(key, expired.change);
+            report.ended(key, expired, target.now);
         }
         if self.created {
             report.happened(Classes::NEW, "new", key);

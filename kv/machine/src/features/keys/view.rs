@@ -106,7 +106,16 @@ impl<'a> View<'a> {
                 None => None,
             };
             let living = head.as_ref().filter(|head| head.lives(self.target.now));
-            if let Some(own) = living.and_then(Head::expires) {
+            let fields = living
+                .and_then(|head| head.value.lifetimes())
+                .map(|of| of.first);
+            let field = fields
+                .filter(|at| *at > self.target.now.unix_ms)
+                .map(|at| Deadline {
+                    log_ms: u64::MAX,
+                    unix_ms: Some(at),
+                });
+            for own in living.and_then(Head::expires).into_iter().chain(field) {
                 let all = self.deadline.get_or_insert(own);
                 all.log_ms = all.log_ms.min(own.log_ms);
                 all.unix_ms = [all.unix_ms, own.unix_ms].into_iter().flatten().min();
@@ -125,6 +134,15 @@ impl<'a> View<'a> {
         };
         self.flushed = Some(flushed);
         Ok(flushed.max(absence::last_unflushed(rows, &target, key, self.row(key)?)?))
+    }
+
+    /// Whether a key has fields that have expired, and are not removed yet. Until they are, its version
+    /// does not tell what it holds.
+    pub(crate) fn has_expired_fields(&mut self, key: &Bytes) -> Result<bool, Failure> {
+        let now = self.target.now;
+        Ok(self
+            .head(key)?
+            .is_some_and(|head| head.has_expired_fields(now)))
     }
 
     /// Whether a key had not expired yet at an earlier time.

@@ -46,7 +46,7 @@ pub(crate) fn salvage(
                 changes = changes.max(head.change.saturating_add(LOST_CHANGES));
                 if head.value.pieces() == 0
                     && head.value.paged().is_none()
-                    && !head.value.is_paged_string()
+                    && !head.value.is_of_level_4()
                 {
                     if head.value.kind() != kv_redis::Kind::String {
                         ledger.open(rows)?;

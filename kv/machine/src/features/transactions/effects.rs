@@ -86,8 +86,12 @@ impl Transactions {
                 return Ok(Err(obstacle));
             }
             let (hearers, target) = (feeds.report(shard).hearers, shards.target_at(shard, at));
-            let found = match look_at_key(&mut View::of(rows, target), hearers, &seen.key, None) {
-                Ok(found) => found,
+            let mut view = View::of(rows, target);
+            let looked = look_at_key(&mut view, hearers, &seen.key, None)
+                .and_then(|found| Ok((found, view.has_expired_fields(&seen.key)?)));
+            let found = match looked {
+                Ok((_, true)) => return Ok(Err(Obstacle::Changed)),
+                Ok((found, false)) => found,
                 Err(failure) => return failure.limit().map(|_| Err(Obstacle::Crowded)),
             };
             if found.version != seen.version

@@ -65,7 +65,7 @@ impl Here<'_> {
         let found = look_at_key(&mut view, hearers, key, Some(room as u64))?;
         let here = &self.shards[shard];
         let state = self.shards.target(shard, here, here.time(self.state_ms), 0);
-        if !found.exists() && view.lives_at(key, state.now)? {
+        if !found.exists() && view.lives_at(key, state.now)? || view.has_expired_fields(key)? {
             world::mark!("script: a key has expired since the last command");
             lock(&self.trouble).is_ahead = true;
         }

@@ -16,7 +16,7 @@ use kv_redis::{Kind, Op, Read, Reply, Write};
 use raft::measure::Measures;
 use std::pin::pin;
 use std::sync::Arc;
-use world::clock::{Duration, Instant, now, sleep, timeout};
+use world::clock::{Duration, Instant, now, sleep, timeout, unix_ms};
 
 /// The next waiter tries when a try has taken this long.
 const TURN: Duration = Duration::from_millis(50);
@@ -109,6 +109,7 @@ impl Blocked {
     async fn try_and_wait(&mut self) -> Result<Reply, Reply> {
         let op = kv_client::Op::Redis(self.command.op(false));
         self.store.check_slots(&[op])?;
+
         let ticket = self.port.shared.waits.ticket();
         let end = now()
             + self
@@ -131,17 +132,21 @@ impl Blocked {
         interrupt.set_blocked(true);
         loop {
             let since = now();
+            let until = self.command.polls.map_or(end, |time| end.min(since + time));
             let turn = tokio::select! {
                 biased;
                 reply = interrupt.reply() => Err(reply),
-                turn = timeout(end.saturating_duration_since(since), place.next_turn()) => {
+                turn = timeout(until.saturating_duration_since(since), place.next_turn()) => {
                     Ok(turn.ok().filter(|_| since < end))
                 }
             };
             self.waited += since.elapsed();
-            let Some(keys) = turn? else {
-                return Box::pin(self.time_out(&place, end)).await;
+            let keys = match turn? {
+                Some(keys) => keys,
+                None if until < end => self.command.keys.len(),
+                None => return Box::pin(self.time_out(&place, end)).await,
             };
+
             world::mark!("blocked: a waiter is woken");
             match self.try_again(&place, keys, end).await? {
                 reply if Blocking::is_nothing(&reply) => {
@@ -175,7 +180,7 @@ impl Blocked {
                     .zip(found)
                     .filter_map(|(keys, exists)| exists.then_some(keys)),
             );
-        } else if let Some(probe) = self.command.probe() {
+        } else if let Some(probe) = self.command.probe_at(unix_ms()) {
             let reply = self.perform(&self.store, Op::Read(probe)).await;
             tries.extend(self.command.probed(reply)?.then_some(usize::MAX));
         } else {
@@ -244,7 +249,7 @@ impl Blocked {
             .anew(end.saturating_duration_since(now()).min(LONGEST_READ));
         // Most changes of a stream bring a group nothing.
         if self.command.kind == Kind::Stream
-            && let Some(probe) = self.command.probe()
+            && let Some(probe) = self.command.probe_at(unix_ms())
             && self.perform(&store, Op::Read(probe)).await == Reply::Integer(0)
         {
             return Ok(Reply::NullArray);

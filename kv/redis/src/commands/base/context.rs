@@ -1,6 +1,6 @@
 //! What the function of a command on collections is given, and what these functions share.
 
-use super::arguments::{syntax, timeout};
+use super::arguments::{Clock, syntax, timeout};
 use super::sent::{Attempt, Sent};
 use super::signature::Signature;
 use crate::collection::Collection;
@@ -71,6 +71,11 @@ impl<'a> Cx<'a> {
         Ok(self.db.stat(key)?.map(|stat| stat.kind))
     }
 
+    /// Whether the request has come at the level of a revision, and so may have its options.
+    pub(crate) fn has_level(&self, level: u32) -> bool {
+        self.sent.stamp.level.0 >= level
+    }
+
     pub(crate) fn attempt(&self) -> Attempt {
         self.sent.stamp.attempt
     }
@@ -83,6 +88,12 @@ impl<'a> Cx<'a> {
     pub(crate) fn unix_ms(&self) -> u64 {
         debug_assert!(self.signature.dated, "the row must say `dated`");
         self.db.now().unix_ms.max(self.sent.unix_ms)
+    }
+
+    pub(crate) fn clock(&self) -> Clock {
+        Clock {
+            unix_ms: self.unix_ms() as i64,
+        }
     }
 
     /// A number below `end` that follows from the seed in the operation.

@@ -35,6 +35,18 @@ pub(crate) struct Revision {
     pub(crate) run: Function,
 }
 
+impl Revision {
+    /// New options of level 4.
+    pub(crate) const fn of_options(needed_by: Predicate, run: Function) -> Revision {
+        Revision {
+            level: Level(4),
+            needed_by,
+            corrects: false,
+            run,
+        }
+    }
+}
+
 impl Executor {
     /// The level of a request with these arguments, in a cluster that has `reached` a level.
     pub(crate) fn level_of(&self, args: &[Bytes], reached: Level) -> Level {

@@ -1,6 +1,7 @@
 //! Keys whose places depend on the other arguments.
 
 use crate::number;
+use std::iter::StepBy;
 use std::ops::Range;
 
 /// How such keys are found. Each variant has a place among the arguments, the name included.
@@ -12,10 +13,18 @@ pub enum Movable {
     Streams(usize),
     /// Options begin there. The key follows the last `STORE` or `STOREDIST`.
     Stored(usize),
+    /// Their number stands there, and they follow it, each with a value behind it.
+    Pairs(usize),
 }
 
 impl Movable {
     /// Their places. A request that is wrong may have none.
+    pub(crate) fn each(self, request: &[impl AsRef<[u8]>]) -> StepBy<Range<usize>> {
+        self.places(request)
+            .step_by(1 + usize::from(matches!(self, Movable::Pairs(_))))
+    }
+
+    /// The same, with the values between them.
     pub(crate) fn places(self, request: &[impl AsRef<[u8]>]) -> Range<usize> {
         let is = |at: usize, words: &[&str]| {
             words
@@ -32,11 +41,12 @@ impl Movable {
             std::iter::successors((from < request.len()).then_some(from), next)
         };
         let found = match self {
-            Movable::Counted(at) => {
+            Movable::Counted(at) | Movable::Pairs(at) => {
+                let width = 1 + usize::from(self == Movable::Pairs(at));
                 let count = request
                     .get(at)
                     .and_then(|count| number::integer(count.as_ref()));
-                count.map(|count| (at + 1, count as usize))
+                count.map(|count| (at + 1, (count as usize).saturating_mul(width)))
             }
             Movable::Streams(_) => options(1)
                 .find(|at| is(*at, &["streams"]))

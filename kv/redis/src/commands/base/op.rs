@@ -23,6 +23,8 @@ pub enum Condition {
     Equal(Bytes),
     /// `IFNE`: it has another value, or does not exist.
     Unequal(Bytes),
+    /// `IFDEQ`: its value has this digest. False, `IFDNE`: it has not, or does not exist. Level 4.
+    Digest(Bytes, bool),
 }
 
 /// How long a key lives from now on.
@@ -73,6 +75,14 @@ pub enum BitOperation {
     Xor,
     /// The opposite of the only one.
     Not,
+    /// The first and no other. This and the following are of level 4.
+    Diff,
+    /// Another, and not the first.
+    Diff1,
+    /// The first and another.
+    AndOr,
+    /// Exactly one.
+    One,
 }
 
 /// What `BITFIELD` does when a number does not fit.

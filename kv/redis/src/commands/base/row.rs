@@ -425,11 +425,7 @@ impl Command {
             keys.extend(places.filter_map(|place| Some((request.get(place as usize)?, flags))));
         }
         if let Some((flags, movable)) = self.movable {
-            keys.extend(
-                request[movable.places(request)]
-                    .iter()
-                    .map(|key| (key, flags)),
-            );
+            keys.extend(movable.each(request).map(|place| (&request[place], flags)));
         }
         keys
     }

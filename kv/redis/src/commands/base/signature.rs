@@ -75,5 +75,5 @@ pub(super) fn places(
         last
     };
     let fixed = (first.max(1) as usize..=last as usize).step_by(step.max(1) as usize);
-    fixed.chain(movable.map_or(0..0, |keys| keys.places(request)))
+    fixed.chain(movable.map_or((0..0).step_by(1), |keys| keys.each(request)))
 }

@@ -118,6 +118,10 @@ impl Words {
         (sent.protocol, sent.seed) = (protocol, seed);
     }
 
+    pub(crate) fn set_time(&mut self, unix_ms: u64) {
+        Arc::make_mut(&mut self.0).sent.unix_ms = unix_ms;
+    }
+
     pub(crate) fn in_attempt(&self, attempt: Attempt) -> Words {
         let mut words = self.clone();
         Arc::make_mut(&mut words.0).sent.stamp.attempt = attempt;

@@ -31,7 +31,7 @@ pub(super) fn restore(Call { args, .. }: Call) -> Parsed<Op> {
         match &option[..] {
             b"replace" => replace = true,
             b"absttl" => absolute = true,
-            // Neither is kept: keys are never evicted.
+            // Neither is kept: the key counts as just used.
             b"idletime" if !options.rest.is_empty() => {
                 if integer(options.value()?)? < 0 {
                     return Err(Reply::error("Invalid IDLETIME value, must be >= 0"));
@@ -95,18 +95,30 @@ pub struct RestoreCollection {
 }
 
 impl RestoreCollection {
-    pub(crate) fn execute<K: KeyspaceMut>(&self, db: &mut K) -> Result<Reply, K::Error> {
+    /// `is_timed`: it has come as [`Writes::RestoreTimed`](super::Writes::RestoreTimed).
+    pub(crate) fn execute<K: KeyspaceMut>(
+        &self,
+        db: &mut K,
+        is_timed: bool,
+    ) -> Result<Reply, K::Error> {
         let room = (8 * MAX_VALUE).max(3 * db.capacity());
         let key = &self.key;
         if db.stat(key)?.is_some() && !self.replace {
             return Ok(busy_key());
         }
         db.spend(256 * self.payload.len() as u64)?;
-        let mut content = dump::read_collection(&self.payload, (64 * self.payload.len()).min(room));
+        let read = |room| match dump::read_collection(&self.payload, room) {
+            // As in the release, which does not know these types.
+            Ok(_) if dump::has_deadlines(&self.payload) && !is_timed => {
+                Err(dump::PayloadError::Value)
+            }
+            content => content,
+        };
+        let mut content = read((64 * self.payload.len()).min(room));
         if matches!(content, Err(dump::PayloadError::Value)) {
             // It may be compressed very well.
             db.spend(4 * room as u64)?;
-            content = dump::read_collection(&self.payload, room);
+            content = read(room);
         }
         let content = match content {
             Ok(content) => content,
@@ -138,4 +150,22 @@ pub(crate) fn run_restore<K: KeyspaceMut>(
         db.notify(Classes::GENERIC, "restore", key);
     }
     Ok(Reply::ok())
+}
+
+/// Stores the reply of [`run_dump`] under a key that does not exist.
+pub(super) fn store_payload<K: KeyspaceMut>(
+    db: &mut K,
+    key: &Bytes,
+    dumped: &Reply,
+) -> Result<Reply, K::Error> {
+    let Reply::Bulk(payload) = dumped else {
+        return Ok(dumped.clone());
+    };
+    if let Ok(value) = dump::read(payload, MAX_STRING) {
+        return db.set(key, value.into(), None).map(|()| Reply::ok());
+    }
+    writing(db, |db| {
+        let content = dump::read_collection(payload, usize::MAX).map_err(unreadable)?;
+        content.store(db, key).map(|()| Reply::ok())
+    })
 }
