@@ -75,6 +75,14 @@ pub struct Args {
     /// --redis-announce or --peers, at the port of --redis-proxy]
     #[arg(long, env = "KV_REDIS_PROXY_ANNOUNCE", value_name = "HOST:PORT", value_parser = startup::parse_address)]
     pub redis_proxy_announce: Option<String>,
+    /// A unix socket at which the proxy port takes connections too, without TLS
+    #[arg(
+        long,
+        env = "KV_REDIS_SOCKET",
+        value_name = "PATH",
+        requires = "redis_proxy"
+    )]
+    pub redis_socket: Option<std::path::PathBuf>,
     /// The master's name for clients of Redis Sentinel [default: mymaster]
     #[arg(long, env = "KV_SENTINEL_NAMES", value_name = "NAME,…", value_parser = parse_names)]
     pub sentinel_names: Option<Names>,
@@ -186,6 +194,7 @@ async fn start(args: Args) -> Result<(), String> {
         redis: RedisOptions {
             cluster: args.redis,
             proxy: args.redis_proxy,
+            socket: args.redis_socket,
             announce: args.redis_announce,
             proxy_announce: args.redis_proxy_announce,
             sentinel_names: args.sentinel_names.unwrap_or_default().0,

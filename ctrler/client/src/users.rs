@@ -9,6 +9,8 @@
 //! wire, of the controllers' state, and of backups.
 
 #[doc(hidden)]
+pub mod rules;
+#[doc(hidden)]
 pub mod wire;
 
 use bytes::Bytes;
@@ -86,8 +88,20 @@ impl User {
 
     /// Whether the user has this right on `key`. The empty key stands for all keys.
     pub fn may(&self, right: Right, key: &[u8]) -> bool {
-        let mut grants = self.grants.iter();
-        grants.any(|grant| grant.right >= right && key.starts_with(&grant.prefix))
+        match self.rules() {
+            Some(rules) if right == Right::Admin => rules.make_admin(),
+            rules => {
+                self.is_granted(right, key)
+                    || rules.is_some_and(|rules| rules.own().gives(right, key))
+            }
+        }
+    }
+
+    /// The same without its rules.
+    #[doc(hidden)]
+    pub fn is_granted(&self, right: Right, key: &[u8]) -> bool {
+        self.plain_grants()
+            .any(|grant| grant.right >= right && key.starts_with(&grant.prefix))
     }
 
     /// The grants in words, separated by spaces.
@@ -167,6 +181,9 @@ impl fmt::Display for Right {
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(rules) = rules::Rules::of(self) {
+            return write!(f, "acl({rules})");
+        }
         let prefix = String::from_utf8_lossy(&self.prefix);
         match self.prefix.is_empty() {
             true => write!(f, "{}", self.right),

@@ -127,10 +127,10 @@ pub(crate) fn changes(before: &Users, after: &Users) -> Vec<String> {
             lines.push(format!("user {name}: added with [{}]", user.rights()));
             continue;
         };
-        if old.hash != user.hash {
+        if !super::password::all_of(old).eq(super::password::all_of(user)) {
             lines.push(format!("user {name}: another password"));
         }
-        if old.grants != user.grants {
+        if old.rights() != user.rights() {
             let (old, new) = (old.rights(), user.rights());
             lines.push(format!(
                 "user {name}: rights changed from [{old}] to [{new}]"

@@ -11,6 +11,7 @@ use super::rights::{Denied, ticket};
 use ctrler_client::users::{User, Users};
 use ring::hmac;
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -38,12 +39,22 @@ type Queue = Arc<tokio::sync::Mutex<Turns>>;
 struct Turns {
     /// When the next attempt may begin.
     next: Instant,
-    /// Digests of the latest wrong passwords, each with the ticket of the one that was right then.
+    /// Digests of the latest wrong passwords, each with the [`passwords`] of its time.
     wrong: VecDeque<(Option<u128>, hmac::Tag)>,
 }
 
-/// By user: the ticket of a password that was right, and its digest.
-type Verified = Arc<Mutex<BTreeMap<String, (u128, hmac::Tag)>>>;
+/// By user and by hash: the digest of the password that was right.
+type Verified = Arc<Mutex<BTreeMap<String, BTreeMap<String, hmac::Tag>>>>;
+
+/// Changes with anything that decides which passwords are right.
+fn passwords(user: &User) -> u128 {
+    let mut state = DefaultHasher::new();
+    user.rules()
+        .map(|rules| (rules.has("on"), rules.has("nopass")))
+        .hash(&mut state);
+    password::all_of(user).for_each(|hash| hash.hash(&mut state));
+    state.finish().into()
+}
 
 pub(super) struct Logins {
     /// Runs the blocking work.
@@ -100,7 +111,7 @@ impl Logins {
         let queue = self.queue(from, name).ok_or(Denied::Throttled)?;
         let turn = timeout(PATIENCE, queue.lock()).await;
         let mut turns = turn.map_err(|_| Denied::Throttled)?;
-        let present = user.map(ticket);
+        let present = user.map(passwords);
         let is_this = |(of, digest): &(Option<u128>, hmac::Tag)| {
             *of == present && hmac::verify(&self.key, password, digest.as_ref()).is_ok()
         };
@@ -141,12 +152,42 @@ impl Logins {
     }
 
     async fn verify(&self, name: &str, user: &User, password: &[u8]) -> bool {
-        let Some(hash) = user.hash.clone() else {
-            return true;
-        };
+        match user.rules() {
+            Some(rules) if !rules.has("on") => return false,
+            rules if user.hash.is_none() || rules.is_some_and(|rules| rules.has("nopass")) => {
+                return true;
+            }
+            _ => {}
+        }
+        let (own, digest) = (user.hash.as_deref(), password::digest(password));
+        let all = password::all_of(user).filter(|hash| !password::is_unusable(hash));
+        let mut all = Vec::from_iter(all.map(|hash| {
+            (
+                hash,
+                if Some(hash) == own {
+                    password
+                } else {
+                    digest.as_bytes()
+                },
+            )
+        }));
+        if let Some(known) = lock(&self.verified).get_mut(name) {
+            known.retain(|hash, _| all.iter().any(|(own, _)| own == hash));
+            // Those that need no hashing first.
+            all.sort_by_key(|(hash, _)| !known.contains_key(*hash));
+        }
+        for (hash, password) in all {
+            if self.verify_one(name, hash, password).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn verify_one(&self, name: &str, hash: &str, password: &[u8]) -> bool {
         let remembered = || {
             let verified = lock(&self.verified);
-            let (_, digest) = verified.get(name).filter(|(of, _)| *of == ticket(user))?;
+            let digest = verified.get(name)?.get(hash)?;
             Some(hmac::verify(&self.key, password, digest.as_ref()).is_ok())
         };
         if let Some(is_right) = remembered() {
@@ -156,7 +197,7 @@ impl Logins {
         if let Some(is_right) = remembered() {
             return is_right;
         }
-        let record = (ticket(user), hmac::sign(&self.key, password));
+        let (hash, digest) = (hash.to_owned(), hmac::sign(&self.key, password));
         let (verified, name, password) =
             (self.verified.clone(), name.to_owned(), password.to_vec());
         // The job ends even if the caller has given up, and its next attempt is fast.
@@ -164,11 +205,22 @@ impl Logins {
             let _permit = permit;
             let is_right = password::verify(&hash, &password);
             if is_right {
-                lock(&verified).insert(name, record);
+                lock(&verified)
+                    .entry(name)
+                    .or_default()
+                    .insert(hash, digest);
             }
             is_right
         };
         self.disk.job(check).await
+    }
+
+    pub(super) async fn hashing<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let permit = self.hashing.clone().acquire_owned().await;
+        self.disk.job(move || (work(), permit).0).await
     }
 
     fn log(&self, from: Option<IpAddr>, name: &str, why: Denied) {

@@ -13,7 +13,7 @@ mod rights;
 pub mod sessions;
 
 pub use native::Refusal;
-pub use rights::{Caller, Denied, Rights};
+pub use rights::{Caller, Denied, Rights, ticket};
 
 use ctrler_client::users::Users;
 use file::UsersFile;
@@ -144,6 +144,19 @@ impl Guard {
                 }
             }
         })
+    }
+
+    /// Runs work that hashes passwords, one at a time.
+    pub async fn hashing<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        self.0.logins.hashing(work).await
+    }
+
+    /// Waits until this server has other users than those of a change, but at most `limit`.
+    pub async fn passed(&self, change: u128, limit: Duration) {
+        let until = now() + limit;
+        while self.users().is_some_and(|users| users.change == change) && now() < until {
+            sleep(LOOK / 10).await;
+        }
     }
 
     /// What a caller may do now.

@@ -1,10 +1,13 @@
 //! Passwords as Argon2id hashes. Both directions take about 19 MiB and some 20 ms.
 
 use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier};
+use ctrler_client::users::User;
+use ctrler_client::users::rules::Rules;
 use ring::rand::{SecureRandom, SystemRandom};
 
 /// Most KiB and passes of a hash that is taken: every server must be able to check it.
 const MOST: (u32, u32) = (64 << 10, 8);
+const UNUSABLE: &str = "$argon2id$v=19$m=8,t=1,p=1$bm8gcGFzc3dvcmQh$";
 
 /// Bytes from the system's generator for secrets.
 pub fn random<const N: usize>() -> Result<[u8; N], String> {
@@ -20,8 +23,47 @@ pub fn hash(password: &[u8]) -> Result<String, String> {
     Ok(hash.map_err(|error| error.to_string())?.to_string())
 }
 
+/// The same with the salt of another hash, so that equal passwords have equal hashes. Blocking.
+pub fn hash_like(other: &str, password: &[u8]) -> Result<String, String> {
+    let salt = PasswordHash::new(other)
+        .ok()
+        .and_then(|other| other.salt)
+        .ok_or("a hash has no salt")?;
+    let hash = Argon2::default().hash_password_with_salt(password, &salt);
+    Ok(hash.map_err(|error| error.to_string())?.to_string())
+}
+
+/// What Redis keeps of a password, and what is hashed for a user's rules: its SHA-256 in hexadecimal.
+pub fn digest(password: &[u8]) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, password);
+    digest
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
+}
+
+/// The own hash of a user whose passwords are all in its rules. No password has it, and logins last
+/// as long as it does.
+pub fn unusable(user: &User) -> String {
+    format!("{UNUSABLE}{:032x}", user.secret)
+}
+
+/// Whether a hash is such a one.
+pub fn is_unusable(hash: &str) -> bool {
+    hash.starts_with(UNUSABLE)
+}
+
+/// The hashes of a user: its own, and those of its rules.
+pub(crate) fn all_of(user: &User) -> impl Iterator<Item = &str> {
+    user.hash
+        .as_deref()
+        .into_iter()
+        .chain(user.rules().into_iter().flat_map(Rules::hashes))
+}
+
 /// Whether `hash` is that of `password`. Blocking.
-pub(super) fn verify(hash: &str, password: &[u8]) -> bool {
+pub fn verify(hash: &str, password: &[u8]) -> bool {
     let hash = PasswordHash::new(hash);
     hash.is_ok_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
 }

@@ -1,5 +1,6 @@
 //! From a caller and the table of users to what the caller may do. Pure.
 
+use ctrler_client::users::rules::Rules;
 use ctrler_client::users::{DEFAULT, Grant, Right, User, Users};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,7 +60,7 @@ pub enum Denied {
 pub struct Rights(Option<(Arc<Users>, Arc<str>)>);
 
 /// Stands for a user's present password: the end of its salted hash.
-pub(super) fn ticket(user: &User) -> u128 {
+pub fn ticket(user: &User) -> u128 {
     let end = user
         .hash
         .iter()
@@ -94,7 +95,7 @@ impl Rights {
     /// What [`Rights::granted`] makes the same rights of. `None`: they allow all commands on keys.
     pub fn grants(&self) -> Option<BTreeSet<Grant>> {
         let own = || self.user().map(|(_, user)| user.grants.clone());
-        (!self.may(Right::Write, b"")).then(|| own().unwrap_or_default())
+        (!self.may(Right::Write, b"") || self.rules().is_some()).then(|| own().unwrap_or_default())
     }
 
     pub(super) fn of(users: Arc<Users>, caller: Caller<'_>) -> Result<Rights, Denied> {
@@ -106,6 +107,12 @@ impl Rights {
             Caller::User(name, Some(shown)) => (name, shown, Denied::LoggedOut),
         };
         match users.by_name.get(name) {
+            Some(user)
+                if caller == Caller::Anonymous
+                    && user.rules().is_some_and(|rules| !rules.has("on")) =>
+            {
+                Err(denied)
+            }
             Some(user) if ticket(user) == shown => Ok(Rights(Some((users, name.into())))),
             _ => Err(denied),
         }
@@ -115,6 +122,16 @@ impl Rights {
     pub fn user(&self) -> Option<(&str, &User)> {
         let (users, name) = self.0.as_ref()?;
         Some((name, users.by_name.get(&**name)?))
+    }
+
+    /// The user's rules, if it has any.
+    pub fn rules(&self) -> Option<Rules<'_>> {
+        self.user()?.1.rules()
+    }
+
+    /// Those of a user of a table, whether or not it can log in.
+    pub fn of_user(users: Arc<Users>, name: &str) -> Rights {
+        Rights(Some((users, name.into())))
     }
 
     /// Whether the caller has this right on `key`. The empty key stands for all keys.

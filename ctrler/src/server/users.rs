@@ -70,8 +70,8 @@ async fn replace(
     users: Users,
     deadline: Duration,
 ) -> Response {
-    let mut hashes = users.by_name.values().filter_map(|u| u.hash.as_deref());
-    if let Err(why) = users.check().and(hashes.try_for_each(password::check)) {
+    let hashes = || users.by_name.values().flat_map(password::all_of);
+    if let Err(why) = users.check().and(hashes().try_for_each(password::check)) {
         return Response::Invalid(why);
     }
     if !replica.is_leader() {
@@ -81,11 +81,13 @@ async fn replace(
         return Response::Busy;
     };
     // An older controller could not read the command, and would stop.
+    let has_rules = users.by_name.values().any(|user| user.rules().is_some());
+    let needed = USERS_LEVEL + u32::from(has_rules);
     match level::applied(replica).await {
         None => return Response::Busy,
-        Some(level @ ..USERS_LEVEL) => {
+        Some(level) if level < needed => {
             return Response::Invalid(format!(
-                "users need feature level {USERS_LEVEL}, and the cluster has {level}: upgrade all \
+                "users need feature level {needed}, and the cluster has {level}: upgrade all \
                  servers, then run `kvctl upgrade finish`"
             ));
         }

@@ -8,6 +8,8 @@ use crate::slot;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::{Classes, Filter, KEYEVENT, Kind, Message, subject};
+use kv_redis::database;
+use kv_redis::eviction::Limit;
 use serde::{Deserialize, Serialize};
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
@@ -24,6 +26,8 @@ pub enum Topic {
     Prefix(Bytes),
     /// The messages for the subscribers of one server, which has drawn this number.
     Messages(u64),
+    /// The names of all keys that change, in any database, for servers whose clients cache. Level 4.
+    Names,
 }
 
 impl Topic {
@@ -31,7 +35,7 @@ impl Topic {
     pub fn name(&self) -> &[u8] {
         match self {
             Topic::Key(name) | Topic::Prefix(name) => name,
-            Topic::Messages(_) => &[],
+            Topic::Messages(_) | Topic::Names => &[],
         }
     }
 
@@ -48,7 +52,7 @@ impl Topic {
     /// How long its entries are kept, and the subscription after its last renewal.
     pub fn lifetime(&self) -> Duration {
         match self {
-            Topic::Messages(_) => Duration::from_secs(30),
+            Topic::Messages(_) | Topic::Names => Duration::from_secs(30),
             _ => Duration::from_secs(3600),
         }
     }
@@ -56,7 +60,7 @@ impl Topic {
     /// The time after which a reader renews it.
     pub fn renewal(&self) -> Duration {
         match self {
-            Topic::Messages(_) => HOLD,
+            Topic::Messages(_) | Topic::Names => HOLD,
             _ => Duration::from_secs(120),
         }
     }
@@ -87,6 +91,8 @@ pub enum Entry {
     Published(Message, Bytes),
     /// From here on, the [`Call::Listen`] of this number holds.
     Listening(u64),
+    /// For [`Topic::Names`]: a key with this name has changed. `None`: any may have.
+    Touched(Option<Bytes>),
 }
 
 /// A change that a [`Watch`](crate::Watch) yields.
@@ -182,6 +188,12 @@ pub enum Call {
     Setting,
     /// Raises the setting.
     Set(Setting),
+    /// Returns the position behind the last entry.
+    End(Topic),
+    /// Returns the limit of a database, and its size.
+    Limit(u8),
+    /// Raises the limit of a database. Level 4.
+    SetLimit(u8, Limit),
 }
 
 impl Errand {
@@ -195,8 +207,16 @@ impl Errand {
     pub fn changes(&self) -> bool {
         matches!(
             self.call,
-            Call::Join(_) | Call::Listen { .. } | Call::Set(_)
+            Call::Join(_) | Call::Listen { .. } | Call::Set(_) | Call::SetLimit(..)
         )
+    }
+
+    /// The lowest feature level whose log may have it.
+    pub fn level(&self) -> u32 {
+        3 + u32::from(matches!(
+            self.call,
+            Call::Join(Topic::Names) | Call::SetLimit(..)
+        ))
     }
 
     /// Its limits, whatever the state is.
@@ -208,11 +228,16 @@ impl Errand {
             return Err(format!("expected 1 to {} shards", slot::SLOTS));
         }
         match &self.call {
-            Call::Join(topic) | Call::Pull(topic) => check_key(topic.name()),
+            Call::Join(topic) | Call::Pull(topic) | Call::End(topic) => check_key(topic.name()),
+            Call::SetLimit(database::COUNT.., _) => Err("no such database".to_owned()),
             Call::Listen { counts, .. } => {
                 counts.iter().try_for_each(|(of, _)| check_key(&of.name))
             }
-            Call::Count(..) | Call::Setting | Call::Set(_) => Ok(()),
+            Call::Count(..)
+            | Call::Setting
+            | Call::Set(_)
+            | Call::Limit(_)
+            | Call::SetLimit(..) => Ok(()),
         }
     }
 }
@@ -229,10 +254,14 @@ pub enum Told {
     Entries(Vec<(Bytes, u64)>),
     /// The subscription has lapsed, or the position is below its floor.
     Compacted,
-    /// To Listen and Set.
+    /// To Listen, Set and SetLimit.
     Done,
     /// To Count: names with the subscribers of one server each.
     Counts(Vec<(Bytes, u64)>),
     /// To Setting.
     Setting(Setting),
+    /// To End.
+    End(ShardId, Position),
+    /// To Limit: with the bytes that the database has in the shard, if it evicts.
+    Limit(Limit, u64),
 }

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use ctrler::access::password::{hash, random};
-use ctrler_client::users::{DEFAULT, Grant, User, Users};
+use ctrler_client::users::{DEFAULT, Grant, Right, User, Users};
 use ctrler_client::{Client, ClientError};
 use serde_json::{Value, json};
 use std::io::IsTerminal;
@@ -62,7 +62,11 @@ pub(super) async fn run(
         None => io.done(format_args!("{name} is removed")),
     }
     let is_pattern = |grant: &&Grant| grant.prefix.ends_with(b"*");
-    for grant in user.iter().flat_map(|user| &user.grants).filter(is_pattern) {
+    for grant in user
+        .iter()
+        .flat_map(|user| user.plain_grants())
+        .filter(is_pattern)
+    {
         io.note(format_args!(
             "warning: {grant} is a prefix and no pattern: the keys must have the * too"
         ));
@@ -89,6 +93,7 @@ fn change(
     hash: Option<String>,
 ) -> Result<(), String> {
     let is_last = users.by_name.len() == 1;
+    let has_admin = |grants: &[Grant]| grants.iter().any(|grant| grant.right == Right::Admin);
     match (command, users.by_name.get_mut(name)) {
         (UserCommand::List(_), _) => {}
         (UserCommand::Add(with), Some(_)) if with.own.if_absent => {}
@@ -102,8 +107,13 @@ fn change(
             users.by_name.insert(name.to_owned(), user);
         }
         (_, None) => return Err(format!("there is no user {name}")),
-        (UserCommand::Passwd(_), Some(user)) => user.hash = hash,
-        (UserCommand::Grant(with), Some(user)) => user.grants.extend(with.own.grants.clone()),
+        (UserCommand::Passwd(_), Some(user)) => user.set_password(hash),
+        (UserCommand::Grant(with), Some(user)) => {
+            user.grants.extend(with.own.grants.clone());
+            if has_admin(&with.own.grants) {
+                user.set_admin(true);
+            }
+        }
         (UserCommand::Revoke(with), Some(user)) => {
             let grants = &with.own.grants;
             if let Some(grant) = grants.iter().find(|grant| !user.grants.contains(grant)) {
@@ -113,6 +123,9 @@ fn change(
                 ));
             }
             user.grants.retain(|grant| !grants.contains(grant));
+            if has_admin(grants) {
+                user.set_admin(false);
+            }
         }
         (UserCommand::Remove(with), Some(_)) if is_last && !with.own.open => {
             return Err(format!(
@@ -182,8 +195,14 @@ fn to_json(name: &str, user: Option<&User>) -> Value {
         let prefix = String::from_utf8_lossy(&grant.prefix);
         json!({ "right": grant.right.to_string(), "prefix": prefix })
     };
-    let grants: Vec<Value> = user.grants.iter().map(grant).collect();
-    json!({ "name": name, "has_password": user.hash.is_some(), "grants": grants })
+    let grants: Vec<Value> = user.plain_grants().map(grant).collect();
+    let has_password =
+        user.hash.is_some() && !user.rules().is_some_and(|rules| rules.has("nopass"));
+    let mut shown = json!({ "name": name, "has_password": has_password, "grants": grants });
+    if let Some(rules) = user.rules() {
+        shown["acl"] = rules.to_string().into();
+    }
+    shown
 }
 
 fn list(users: &Users, json: bool, io: &mut Io<'_>) -> Result<(), Failure> {

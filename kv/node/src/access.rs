@@ -1,6 +1,7 @@
 //! The rights that an operation on keys needs. The server's own port and both Redis ports ask here.
 //! A right on a key holds in all databases.
 
+use crate::redis::acl;
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
@@ -13,10 +14,16 @@ use kv_client::txn::{Call, Fetch, Notice, Part};
 use kv_redis::database::name;
 use kv_redis::{KeyList, Read, Words};
 
-/// Checks an operation of a write.
+/// Checks an operation of a write, on the server's own port.
 pub(crate) fn check(rights: &Rights, op: &Op) -> Result<(), String> {
+    if !matches!(op, Op::Expect { .. } | Op::Redis(kv_redis::Op::Read(_))) {
+        acl::check_native(rights, "write", op.is_flush())?;
+    }
     match op {
-        Op::Redis(op) => check_redis(rights, op),
+        Op::Redis(op) if op.message().is_some() && rights.rules().is_some() => {
+            rights.check(Right::Admin, b"")
+        }
+        Op::Redis(op) => check_granted(rights, op),
         Op::Expect { key, .. } => rights.check(Right::Read, name(key)),
         op => check_keys(rights, Right::Write, op.key_list()),
     }
@@ -30,7 +37,10 @@ pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
     claimed
         .chain(seen.flat_map(Effects::keys))
         .try_for_each(read)?;
-    let mut changed = step.parts().flat_map(Part::subjects);
+    let mut changed = step.parts().flat_map(Part::subjects).peekable();
+    if changed.peek().is_some() {
+        acl::check_native(rights, "write", false)?;
+    }
     changed.try_for_each(|key| rights.check(Right::Write, name(key)))?;
     step.ops().try_for_each(|op| check(rights, op))
 }
@@ -53,7 +63,9 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
                 check_keys(rights, Right::Read, claim.keys.keys().collect())
             }
             // Servers send the others, and the next two calls, for their connections.
-            _ => rights.check(Right::Write, b""),
+            _ => rights
+                .check(Right::Write, b"")
+                .and_then(|()| acl::check_native(rights, "write", true)),
         }),
         Call::Interest(_) | Call::Poll(_) => rights.check(Right::Write, b""),
     }
@@ -61,7 +73,9 @@ pub(crate) fn check_call(rights: &Rights, call: &Call) -> Result<(), String> {
 
 fn check_notice(rights: &Rights, notice: &Notice) -> Result<(), String> {
     match notice {
-        Notice::Finish(_) | Notice::Forget => rights.check(Right::Write, b""),
+        Notice::Finish(_) | Notice::Forget => rights
+            .check(Right::Write, b"")
+            .and_then(|()| acl::check_native(rights, "write", false)),
         Notice::Renew | Notice::Abort | Notice::Release => Ok(()),
         Notice::Proceed | Notice::Prolong => Ok(()),
     }
@@ -71,15 +85,43 @@ fn check_notice(rights: &Rights, notice: &Notice) -> Result<(), String> {
 pub(crate) fn check_feed(rights: &Rights, call: &feed::Call) -> Result<(), String> {
     use feed::Call::{Join, Pull};
     match call {
-        Join(topic) | Pull(topic) if !matches!(topic, Topic::Messages(_)) => {
-            rights.check(Right::Read, topic.name())
+        Join(topic @ (Topic::Key(key) | Topic::Prefix(key)))
+        | Pull(topic @ (Topic::Key(key) | Topic::Prefix(key))) => {
+            acl::check_native(rights, "read", false)?;
+            // A pattern that matches a prefix need not match the keys behind it.
+            let is_partial = matches!(topic, Topic::Prefix(_))
+                && rights.user().is_some_and(|(_, user)| {
+                    user.rules().is_some_and(|rules| {
+                        !rules.own().has_prefix(key) && !user.is_granted(Right::Read, key)
+                    })
+                });
+            rights.check(Right::Read, if is_partial { b"" } else { key })
         }
         _ => rights.check(Right::Admin, b""),
     }
 }
 
-/// Checks a command of Redis. One that writes needs that right on all its keys.
+/// Checks a command on a Redis port. A user's rules have [judged](acl::check) the keys that it names.
 pub(crate) fn check_redis(rights: &Rights, op: &kv_redis::Op) -> Result<(), String> {
+    match rights.rules() {
+        Some(_) if op.words().is_some_and(Words::roams) => rights.check(Right::Read, b""),
+        Some(_) => Ok(()),
+        None => check_granted(rights, op),
+    }
+}
+
+/// The same for the keys of `WATCH` or of a script.
+pub(crate) fn check_named(rights: &Rights, keys: &[Bytes]) -> Result<(), String> {
+    match rights.rules() {
+        Some(_) => Ok(()),
+        None => keys
+            .iter()
+            .try_for_each(|key| rights.check(Right::Read, key)),
+    }
+}
+
+/// A command that writes needs that right on all its keys.
+fn check_granted(rights: &Rights, op: &kv_redis::Op) -> Result<(), String> {
     match op {
         // Without making a list of its keys.
         _ if rights.may(Right::Write, b"") => Ok(()),
@@ -87,7 +129,10 @@ pub(crate) fn check_redis(rights: &Rights, op: &kv_redis::Op) -> Result<(), Stri
             rights.check(Right::Read, b"")
         }
         kv_redis::Op::Read(read) => check_read(rights, read),
-        op => check_keys(rights, Right::Write, op.key_list()),
+        op => match op.message() {
+            Some(message) => rights.check(Right::Write, name(&message.name())),
+            None => check_keys(rights, Right::Write, op.key_list()),
+        },
     }
 }
 

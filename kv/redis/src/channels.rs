@@ -14,6 +14,24 @@ pub const KEYSPACE: &[u8] = b"__keyspace@";
 /// The same with an event: the channel that tells to which keys that happens.
 pub const KEYEVENT: &[u8] = b"__keyevent@";
 
+/// What stands before a channel that is [`ordered`]: a hash tag of 96 random bits.
+const ORDERED: &[u8; 14] = b"{\xf7\x92\x0c\xe1\xb8\x85\xd3\x1e\xa6\xcf\x99\x04}";
+/// Longest name of a channel, as of a key.
+const MAX_NAME: usize = 64 << 10;
+
+/// The name under which `PUBLISH` sends to a channel, from feature level 4 on. All such names are of
+/// one shard, so their messages have one order. `None`: the channel keeps its own shard.
+pub fn ordered(channel: &[u8]) -> Option<Bytes> {
+    let is_of_keys = channel.starts_with(KEYSPACE) || channel.starts_with(KEYEVENT);
+    (!is_of_keys && channel.len() + ORDERED.len() <= MAX_NAME)
+        .then(|| [ORDERED, channel].concat().into())
+}
+
+/// What clients call a channel that may be [`ordered`].
+pub fn plain(channel: &[u8]) -> &[u8] {
+    channel.strip_prefix(ORDERED).unwrap_or(channel)
+}
+
 /// The key that a channel tells about, or else the channel itself.
 pub fn subject(channel: &[u8]) -> &[u8] {
     match channel.strip_prefix(KEYSPACE) {
@@ -33,6 +51,16 @@ pub struct Message {
     pub payload: Bytes,
     /// It is of `SPUBLISH`, whose channels are apart from the others.
     pub sharded: bool,
+}
+
+impl Message {
+    /// Its channel, as clients call it.
+    pub fn name(&self) -> Bytes {
+        match self.sharded {
+            true => self.channel.clone(),
+            false => self.channel.slice_ref(plain(&self.channel)),
+        }
+    }
 }
 
 /// The three ways to subscribe.
@@ -66,7 +94,8 @@ pub struct Filter {
     pub name: Bytes,
 }
 
-/// The entries whose filters take a channel: the channel itself first, then patterns.
+/// The entries whose filters take a channel: the channel itself first, then patterns. Those see
+/// its [`plain`] name.
 pub fn matching<'a, T>(
     filters: &'a BTreeMap<Filter, T>,
     channel: &'a Bytes,
@@ -81,7 +110,7 @@ pub fn matching<'a, T>(
         kind,
         name: channel.clone(),
     });
-    let mut rest = filters.range(..);
+    let (mut rest, channel) = (filters.range(..), plain(channel));
     let next_pattern = move || loop {
         let found = rest
             .next()
@@ -128,6 +157,8 @@ impl Classes {
     pub const STRING: Classes = Classes(1 << 1);
     /// `x`: a key has expired.
     pub const EXPIRED: Classes = Classes(1 << 6);
+    /// `e`: a key was evicted.
+    pub const EVICTED: Classes = Classes(1 << 7);
     /// `n`: a key is new.
     pub const NEW: Classes = Classes(1 << 10);
     const KEYSPACE: Classes = Classes(1 << 11);

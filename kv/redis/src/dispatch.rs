@@ -64,6 +64,13 @@ impl Op {
     pub fn corrected(mut self, reached: u32) -> Op {
         if let Op::Read(Read::Words(words)) | Op::Write(Write::Words(words)) = &mut self {
             words.correct(Level(reached));
+        } else if let Op::Write(Write::Family(FamilyWrite::Pubsub(pubsub::Writes::Message(sent)))) =
+            &mut self
+            && reached >= 4
+            && !sent.sharded
+            && let Some(channel) = crate::channels::ordered(&sent.channel)
+        {
+            sent.channel = channel;
         }
         self
     }

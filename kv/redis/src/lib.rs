@@ -8,8 +8,9 @@ pub mod database;
 mod dispatch;
 pub mod double;
 pub mod dump;
+pub mod eviction;
 mod geohash;
-pub mod glob;
+
 pub mod hyperloglog;
 pub mod keyspace;
 mod kind;
@@ -39,6 +40,7 @@ pub use kind::Kind;
 pub use limits::size_seen;
 pub use op::{Op, Read, Write};
 pub use reply::{Protocol, Reply};
+pub use world::glob;
 
 /// Longest value in one log entry or one answer, and below feature level 4 of a key, bytes.
 pub const MAX_VALUE: usize = 8 << 20;

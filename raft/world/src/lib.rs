@@ -122,6 +122,7 @@ pub mod codec;
 pub mod disk;
 pub mod fair_gate;
 pub mod files;
+pub mod glob;
 #[cfg(madsim)]
 mod interleave;
 pub mod log_backoff;

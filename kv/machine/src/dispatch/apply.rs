@@ -106,6 +106,9 @@ impl KvMachine {
             Command::FreezeOlder { shard, num, turn } => {
                 self.freeze_older(rows, at, (shard, num), turn)?
             }
+            Command::Evict(victims) => {
+                self.journaling(rows, |machine, rows| machine.evict(rows, at, &victims))?
+            }
             Command::List { shard } => self.keys.list(&self.shards, rows, shard)?,
             Command::Install {
                 shard,

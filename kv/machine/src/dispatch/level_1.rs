@@ -106,6 +106,8 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Size { .. }
         | Query::Backups
         | Query::Unlisted
+        | Query::Weigh
+        | Query::Victims(_)
         | Query::Arrivals
         | Query::Usage
         | Query::Chores(_)

@@ -51,6 +51,7 @@ impl KvMachine {
                 }
                 Question::Look(_, claim, _) if check_keys(claim.keys.keys()).is_err() => Ok(open()),
                 Question::Look(shard, claim, room) => {
+                    self.keys.note_reads(claim.keys.keys());
                     let (shards, feeds, place) = (&self.shards, &self.feeds, (*shard, now_ms));
                     let look = self
                         .txns
@@ -60,9 +61,14 @@ impl KvMachine {
                 Question::Programs(_) => match (programs.next(), asked.now) {
                     (Some(Some(programs)), Some(now)) => {
                         let (shards, feeds) = (&self.shards, &self.feeds);
-                        let ran =
-                            self.txns
-                                .run_programs(shards, feeds, rows, (now_ms, now), programs);
+                        let ran = self.txns.run_programs(
+                            shards,
+                            &self.keys,
+                            feeds,
+                            rows,
+                            (now_ms, now),
+                            programs,
+                        );
                         ran.map(|answered| (None, answered))
                     }
                     (Some(None), _) => Ok((None, Answered::NoSource)),

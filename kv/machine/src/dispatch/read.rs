@@ -67,6 +67,12 @@ impl KvMachine {
             Query::Blocks(shard, ref asked) => {
                 Answer::Response(reading::fetch_blocks(&self.shards, rows, shard, asked)?)
             }
+            Query::Weigh => Answer::Size(self.keys.weigh(&self.shards, &self.feeds, rows)?.into()),
+            Query::Victims(ref chosen) => Answer::Chosen(
+                self.keys
+                    .choose(&self.shards, &self.feeds, rows, now_ms, chosen)?
+                    .into(),
+            ),
             Query::Unlisted => Answer::Shards(self.keys.with_unlisted(&self.shards, rows)?),
             Query::Presence(shard, ref key) => {
                 Answer::Response(reading::presence(&self.shards, rows, shard, key)?)
@@ -137,21 +143,25 @@ impl KvMachine {
                 holder,
                 ref claim,
                 room,
-            } => self.txns.look_at(
-                &self.shards,
-                &self.feeds,
-                rows,
-                (shard, now_ms),
-                holder,
-                (claim, room),
-            )?,
+            } => {
+                self.keys.note_reads(claim.keys.keys());
+                self.txns.look_at(
+                    &self.shards,
+                    &self.feeds,
+                    rows,
+                    (shard, now_ms),
+                    holder,
+                    (claim, room),
+                )?
+            }
             Query::Record(id) => Answer::Response(self.txns.has_record(&self.shards, id)),
             Query::Chores(log_ms) => Answer::Chores(self.txns.chores(&self.shards, log_ms)),
             Query::Backlog(log_ms) => {
                 Answer::Backlog(self.txns.backlog(&self.shards, log_ms.unwrap_or(now_ms)))
             }
             Query::Feed(ref errand) => {
-                Answer::Response(self.feeds.read_feeds(&self.shards, rows, errand)?)
+                let size = |shard, database| self.keys.weight(shard, database);
+                Answer::Response(self.feeds.read_feeds(&self.shards, rows, errand, size)?)
             }
             Query::Feeds(log_ms) => {
                 Answer::Feeds(self.feeds.summary(&self.shards, &self.space, log_ms))

@@ -4,7 +4,8 @@
 use super::machine::KvMachine;
 use crate::features::keys::write::{self, Allowance};
 use crate::features::level_1::replay;
-use crate::formats::command::Command;
+use crate::formats::command::{Ack, Command};
+use crate::formats::query::Victim;
 use crate::formats::reply::Reply;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, Response, ShardState, check_write};
@@ -111,6 +112,23 @@ impl KvMachine {
             .target(shard, here, at.time_ms, here.change(at.index));
         self.keys
             .write(&mut self.feeds, rows, target, ops, allowance)
+    }
+
+    /// Evicts those of these keys that are served here, and free.
+    pub(super) fn evict(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        victims: &[Victim],
+    ) -> Result<Ack, StoreError> {
+        for victim @ (key, _) in victims {
+            let shard = kv_client::slot::shard(key, self.shards.total().max(1));
+            if self.shards.serves(shard) && !self.txns.locked(shard).has(key) {
+                let target = self.shards.target_at(shard, at);
+                self.keys.evict(&mut self.feeds, rows, target, victim)?;
+            }
+        }
+        Ok(Ack::Done)
     }
 
     fn check(&self, shard: ShardId, ops: &[Op]) -> Result<(), String> {

@@ -8,6 +8,7 @@
 
 use super::backup::Step;
 use super::chunk::Chunk;
+use super::query::Victim;
 use super::record::Record;
 use super::rounds::{Delta, Turn};
 use super::state::{Cursor, Run, to_runs};
@@ -212,6 +213,8 @@ pub enum Command {
         /// The shard.
         shard: ShardId,
     },
+    /// Deletes keys of databases that evict, unless they have changed or are locked. Level 4.
+    Evict(Vec<Victim>),
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -284,7 +287,8 @@ impl Command {
             | Command::Expire { .. } => LEAST_LEVEL,
             Command::Step { step, .. } => step.ops().map(op_level).fold(step.level(), u32::max),
             Command::FreezePlain { .. } | Command::Notices(_) => 4,
-            Command::FreezeOlder { .. } | Command::List { .. } => 4,
+            Command::FreezeOlder { .. } | Command::List { .. } | Command::Evict(_) => 4,
+            Command::Feed(errand) => errand.level(),
             Command::Notice { notice, .. } => notice.level(),
             Command::Dated { command, .. } => command.level().max(3),
             Command::Backup(Step::Load(load)) if load.records.iter().any(Record::is_of_level_4) => {
@@ -295,7 +299,6 @@ impl Command {
             | Command::Update { .. }
             | Command::Salvage { .. }
             | Command::Quota { .. }
-            | Command::Feed(_)
             | Command::Trim
             | Command::EndFeeds
             | Command::Reserve { .. } => 3,
@@ -337,6 +340,7 @@ impl Command {
             // These may change several, and keep their journals themselves.
             | Command::Step { .. }
             | Command::Notices(_)
+            | Command::Evict(_)
             | Command::Feed(_)
             | Command::Trim
             | Command::EndFeeds => None,
@@ -364,6 +368,7 @@ impl Command {
         let mut keys: Vec<_> = self.ops().flat_map(Op::key_list).collect();
         match self {
             Command::Dated { command, .. } => return command.keys(),
+            Command::Evict(victims) => keys.extend(victims.iter().map(|(key, _)| key)),
             Command::Step { step, .. } => {
                 keys.extend(step.claims().flat_map(|claim| claim.keys.keys()));
                 let effects = step.shares().iter().filter_map(|share| share.effects());

@@ -8,9 +8,11 @@
 //!   copy │ 77 │ 04 │ since u64 │ ordinal u64    a Piece of an entry
 //!   copy │ 77 │ 05 │ since u64 │ ordinal u64    a Shared value, by its first event
 //!   copy │ 77 │ 06 │ since u64 │ hash u64       that ordinal, for the latest one of a key
+//!   copy │ 77 │ 07 │ database u64               its Limit
+//!   copy │ 77 │ 08 │ since u64                  the Lease of the names of keys
 //! ```
 //!
-//! The last two exist from level 4 on.
+//! The last four exist from level 4 on.
 
 use super::keys::{self, COPY_LEN, FEED};
 use super::row::{Row, row};
@@ -18,6 +20,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::feed::{Entry, Setting, Topic};
 use kv_redis::channels::Filter;
+use kv_redis::eviction::Limit;
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 use serde::{Deserialize, Serialize};
@@ -30,6 +33,8 @@ pub(crate) const FILTER: u8 = 3;
 pub(crate) const PIECE: u8 = 4;
 pub(crate) const SHARED: u8 = 5;
 pub(crate) const LATEST: u8 = 6;
+pub(crate) const LIMIT: u8 = 7;
+pub(crate) const NAMES: u8 = 8;
 
 /// The prefix of a copy, and the version at which a subscription began there.
 #[derive(Clone, Copy)]
@@ -51,7 +56,20 @@ pub(crate) struct Lease {
 }
 
 row!(Lease, "a subscription");
+
+impl Lease {
+    /// The kind of its row.
+    pub(crate) fn kind(&self) -> u8 {
+        if self.topic == Topic::Names {
+            NAMES
+        } else {
+            LEASE
+        }
+    }
+}
+
 row!(Setting, "the setting of notifications");
+row!(Limit, "the limit of a database");
 
 /// Which rows a queue has.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -115,6 +133,7 @@ pub(crate) fn shared(row: &[u8]) -> Option<Shared<&[u8]>> {
 
 pub(crate) enum Parsed {
     Setting(Setting),
+    Limit(u8, Limit),
     Lease(u64, Lease),
     Extent(u64, Extent),
     Filter(u64, Filter, u64),
@@ -130,7 +149,15 @@ pub(crate) fn parse(key: &[u8], value: &[u8]) -> Option<Parsed> {
     let (since, rest) = key.get(2..)?.split_first_chunk()?;
     let since = u64::from_be_bytes(*since);
     Some(match (key[1], rest.len()) {
-        (LEASE, 0) => Parsed::Lease(since, Lease::from_row(value).ok()?),
+        (LEASE | NAMES, 0) => Parsed::Lease(
+            since,
+            Lease::from_row(value)
+                .ok()
+                .filter(|lease| lease.kind() == key[1])?,
+        ),
+        (LIMIT, 0) if since < kv_redis::database::COUNT.into() => {
+            Parsed::Limit(since as u8, Limit::from_row(value).ok()?)
+        }
         (EXTENT, 0) => Parsed::Extent(since, Extent::from_row(value).ok()?),
         (FILTER, _) => Parsed::Filter(since, decode(rest)?, u64::from_row(value).ok()?),
         (PIECE, 8) => match piece(value)?.next {
@@ -147,6 +174,7 @@ pub(crate) fn parse(key: &[u8], value: &[u8]) -> Option<Parsed> {
 /// of the copy.
 pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
     parse(key, value).is_some_and(|row| !matches!(row, Parsed::Queued(from) if from > level))
+        && (level >= 4 || key[1] < LIMIT)
 }
 
 /// Whether the feed of a copy has rows that a group of this level cannot read.
@@ -156,7 +184,7 @@ pub(crate) fn is_beyond(
     level: u32,
 ) -> Result<bool, StoreError> {
     let key = |kind| [&keys::copy(shard, incarnation)[..], &[FEED, kind]].concat();
-    Ok(level < 4 && !rows.range(&key(SHARED), &key(LATEST), 1, 1)?.is_empty())
+    Ok(level < 4 && !rows.range(&key(SHARED), &key(NAMES + 1), 1, 1)?.is_empty())
 }
 
 /// Deletes the feed of a copy that is not served, unread.

@@ -159,9 +159,27 @@ pub enum Query {
     Blocks(ShardId, Box<kv_client::txn::Fetch>),
     /// The shards that have a small database without a list. Answered with a list of them.
     Unlisted,
+    /// Weighs some keys of databases that evict. Answered with a `u64`: 0 when all are weighed.
+    Weigh,
+    /// Which keys are to be evicted, besides those that were. Answered with a [`Chosen`].
+    Victims(Box<Chosen>),
     /// Questions of a leader. Answered with [`Answer::Each`].
     #[serde(skip)]
     Each(Arc<Asked>),
+}
+
+/// A key to evict, with its version.
+pub type Victim = (Bytes, u64);
+
+/// What a leader has chosen to evict.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Chosen {
+    /// The keys of the last query.
+    pub victims: Vec<Victim>,
+    /// For each database: the bytes of all keys that are chosen, and not deleted yet.
+    pub bytes: [u64; kv_redis::database::COUNT as usize],
+    /// For each: the shard that was sampled last.
+    pub shards: [ShardId; kv_redis::database::COUNT as usize],
 }
 
 /// [`Questions`], as the machine needs them.
@@ -239,6 +257,8 @@ pub enum Answer {
     Feeds(Summary),
     /// To `Stocks`.
     Stocks(Vec<Stock>),
+    /// To `Victims`.
+    Chosen(Box<Chosen>),
 }
 
 fn answers<S: Serializer>(
@@ -290,7 +310,8 @@ contents!(
     Backlog(Backlog),
     Parts(Option<Parts>),
     Feeds(Summary),
-    Stocks(Vec<Stock>)
+    Stocks(Vec<Stock>),
+    Chosen(Box<Chosen>)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.

@@ -27,7 +27,7 @@ use super::keys::{self, Due};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::api::{MAX_STRING, MAX_VALUE};
-use kv_redis::collection::Lifetimes;
+use kv_redis::collection::{Lifetimes, paged};
 use kv_redis::{Deadline, Kind, Now};
 use raft::store::{Rows, StoreError};
 use std::ops::Range;
@@ -161,6 +161,15 @@ impl Head {
     pub fn expires(&self) -> Option<Deadline> {
         let unix_ms = self.unix_ms;
         self.deadline.map(|log_ms| Deadline { log_ms, unix_ms })
+    }
+
+    /// The size of its key, for eviction.
+    pub fn size(&self, key: &[u8]) -> u64 {
+        let pages = match &self.value {
+            Stored::Collection(.., head) => paged(head),
+            _ => 0,
+        };
+        kv_redis::eviction::size(key, self.value.len() as u64 + pages)
     }
 
     /// Its places in the indices of deadlines.

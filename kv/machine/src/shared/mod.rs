@@ -6,5 +6,6 @@ pub mod bells;
 pub mod brake;
 pub mod door;
 pub mod kept;
+pub mod limits;
 pub mod line;
 pub mod wakeup;

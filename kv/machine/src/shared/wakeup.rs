@@ -7,6 +7,7 @@ use super::bells::Bells;
 use super::brake::Brake;
 use super::door::Door;
 use super::kept::Kept;
+use super::limits::Limits;
 use super::line::Line;
 use bytes::Bytes;
 use kv_client::feed::Topic;
@@ -32,6 +33,7 @@ pub struct Wakeup {
     kept: Kept,
     door: Door,
     brake: Brake,
+    limits: Limits,
     line: Line,
     bells: Bells,
     waits: Bells,
@@ -58,6 +60,11 @@ impl Wakeup {
     /// Where requests wait for locked keys.
     pub fn line(&self) -> &Line {
         &self.line
+    }
+
+    /// The limits of databases.
+    pub fn limits(&self) -> &Limits {
+        &self.limits
     }
 
     /// Where pulls wait for entries.

@@ -47,6 +47,9 @@ pub(super) async fn answer(store: &Store, database: u8, asked: AllKeys, args: &[
             .await
             .map(|all| Reply::Integer(all.get(&database).map_or(0, |(keys, _)| *keys as i64))),
         AllKeys::Random => random_key(store, sieve).await,
+        AllKeys::Swap => Err(Reply::error(
+            "only a transaction can carry out this command",
+        )),
         AllKeys::Flush | AllKeys::FlushDatabase => match check_flush(args) {
             Ok(()) => flush(store, flushed).await,
             Err(error) => Err(error),

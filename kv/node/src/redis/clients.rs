@@ -1,6 +1,7 @@
 //! The connections of a port, as CLIENT LIST and CLIENT KILL know them.
 
 use super::errors::not_an_integer;
+use super::tracking::Inbox;
 use super::waits::Interrupt;
 use bytes::Bytes;
 use ctrler::access::Guard;
@@ -24,6 +25,7 @@ pub(super) struct Client {
     pub(super) shown: Mutex<Shown>,
     killed: Arc<Notify>,
     pub(super) interrupt: Interrupt,
+    pub(super) invalidations: Arc<Inbox>,
 }
 
 #[derive(Clone, Default)]
@@ -39,6 +41,8 @@ pub(super) struct Shown {
     pub(super) read_only: bool,
     pub(super) database: u8,
     pub(super) monitors: bool,
+    /// While it tracks: the connection that it redirects to, and whether it is in broadcast mode.
+    pub(super) tracks: Option<(Option<u64>, bool)>,
     /// Its patterns, channels and shard channels.
     pub(super) filters: [usize; 3],
     /// Commands since MULTI, and their bytes.
@@ -46,31 +50,63 @@ pub(super) struct Shown {
 }
 
 impl Shown {
+    /// What `CLIENT GETREDIR` returns.
+    pub(super) fn redirect(&self) -> i64 {
+        self.tracks.map_or(-1, |(id, _)| id.unwrap_or(0) as i64)
+    }
+
     fn user(&self) -> &str {
         self.user.as_deref().unwrap_or(DEFAULT)
     }
 }
 
 /// The connections of a port.
-#[derive(Default)]
 pub(super) struct Clients {
+    /// The ids of its connections follow this one.
+    base: u64,
     accepted: AtomicU64,
     open: Mutex<BTreeMap<u64, Arc<Client>>>,
 }
 
 impl Clients {
+    /// Each port of a cluster has ids of its own, below 2^53. Behind a load balancer, `REDIRECT` or
+    /// `CLIENT KILL` would otherwise hit a stranger.
+    pub(super) fn new(group: u64, node: u64, is_cluster: bool) -> Clients {
+        let port = (group.wrapping_sub(1) % 1024) << 7
+            | (node.wrapping_sub(1) % 64) << 1
+            | u64::from(is_cluster);
+        Clients {
+            base: port << 36,
+            accepted: AtomicU64::new(0),
+            open: Mutex::default(),
+        }
+    }
+
+    pub(super) fn get(&self, id: u64) -> Option<Arc<Client>> {
+        lock(&self.open).get(&id).cloned()
+    }
+
+    /// Number of those that have `CLIENT TRACKING` on.
+    pub(super) fn tracking(&self) -> usize {
+        lock(&self.open)
+            .values()
+            .filter(|client| lock(&client.shown).tracks.is_some())
+            .count()
+    }
+
     /// A new connection between these addresses.
     pub(super) fn add(&self, peer: SocketAddr, local: Option<SocketAddr>) -> Arc<Client> {
         // A port that listens on IPv6 and IPv4 sees addresses of the latter in the former's form.
         let text = |at: SocketAddr| SocketAddr::new(at.ip().to_canonical(), at.port()).to_string();
         let client = Arc::new(Client {
-            id: self.accepted.fetch_add(1, Ordering::Relaxed) + 1,
+            id: self.base + self.accepted.fetch_add(1, Ordering::Relaxed) + 1,
             peer: text(peer),
             local: local.map(text).unwrap_or_default(),
             since: now(),
             shown: Mutex::default(),
             killed: Arc::default(),
             interrupt: Interrupt::default(),
+            invalidations: Arc::default(),
         });
         lock(&self.open).insert(client.id, client.clone());
         client
@@ -112,7 +148,7 @@ impl Clients {
         let Some(id) = number::integer(&args[0]) else {
             return not_an_integer();
         };
-        let found = lock(&self.open).get(&(id as u64)).cloned();
+        let found = self.get(id as u64);
         Reply::Integer(
             found
                 .is_some_and(|client| client.interrupt.unblock(reply))
@@ -231,6 +267,11 @@ impl Client {
         }
     }
 
+    /// The name of its user.
+    pub(super) fn user(&self) -> String {
+        lock(&self.shown).user().to_owned()
+    }
+
     /// Its address.
     pub(super) fn peer(&self) -> &str {
         &self.peer
@@ -252,6 +293,11 @@ impl Client {
             (self.kind() == Type::Pubsub, 'P'),
             (shown.queued.is_some(), 'x'),
             (self.interrupt.is_blocked(), 'b'),
+            (shown.tracks.is_some(), 't'),
+            (
+                shown.tracks.is_some_and(|(_, is_broadcast)| is_broadcast),
+                'B',
+            ),
             (shown.read_only, 'r'),
         ];
         let flags: String = flags
@@ -270,7 +316,7 @@ impl Client {
              db={database} sub={sub} psub={psub} ssub={ssub} \
              multi={multi} qbuf={received} qbuf-free=0 argv-mem={arguments} \
              multi-mem={queued} rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem={} events=r cmd={} \
-             user={} redir=-1 resp={resp} lib-name={} lib-ver={}\n",
+             user={} redir={} resp={resp} lib-name={} lib-ver={}\n",
             self.id,
             self.peer,
             self.local,
@@ -278,6 +324,7 @@ impl Client {
             received + arguments + queued,
             shown.last_command.unwrap_or("NULL"),
             shown.user(),
+            shown.redirect(),
             text(&shown.library),
             text(&shown.library_version),
         )

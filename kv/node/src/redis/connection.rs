@@ -260,7 +260,9 @@ impl<'a> Served<'a> {
 
     /// Whether only the client's next request can give it something to do.
     fn is_at_rest(&self) -> bool {
-        let listens = self.session.is_subscriber() || self.session.feed().is_some();
+        let listens = self.session.has_invalidations()
+            || self.session.is_subscriber()
+            || self.session.feed().is_some();
         self.is_drained && self.is_idle() && self.inbox.is_dry() && !listens
     }
 

@@ -18,3 +18,10 @@ pub(super) fn noperm(why: String) -> Reply {
     let why = why.strip_prefix(DENIED).unwrap_or(&why);
     Reply::Error(format!("NOPERM {why}"))
 }
+
+/// The reply to a `CONFIG SET` with a wrong value.
+pub(super) fn set_failed(name: &str, why: impl std::fmt::Display) -> Reply {
+    Reply::error(format_args!(
+        "CONFIG SET failed (possibly related to argument '{name}') - {why}"
+    ))
+}

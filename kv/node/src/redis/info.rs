@@ -1,17 +1,24 @@
 //! What a server says of itself: INFO and CONFIG GET.
 
-use super::port::Port;
-use super::store::Kind;
-use super::{all_keys, names};
+use super::port::{Port, Shared};
+use super::store::{Kind, Store};
+use super::{all_keys, eviction, names};
 use bytes::Bytes;
+use kv_redis::eviction::Limit;
 use kv_redis::{Reply, glob};
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{timeout, unix_ms};
 use world::{memory, process};
 
-/// The version of Redis whose replies are given.
-pub(super) const REDIS_VERSION: &str = "7.0.15";
+/// The newest version of Redis whose commands are all here. Those from 8.0 on have modules.
+pub(super) fn redis_version(port: &Port) -> &'static str {
+    if port.store.level() < 4 {
+        "7.0.15"
+    } else {
+        "7.4.0"
+    }
+}
 
 /// How long INFO waits for the groups to count their keys.
 const KEYSPACE_WAIT: Duration = Duration::from_secs(1);
@@ -22,9 +29,17 @@ const SETTINGS: &[(&str, &str)] = &[
     ("appendonly", "yes"),
     ("databases", "16"),
     ("latency-tracking", "yes"),
-    ("maxmemory", "0"),
-    ("maxmemory-policy", "noeviction"),
     ("save", ""),
+];
+
+/// Counts of what never happens here.
+const NEVER: [&str; 6] = [
+    "evicted_clients",
+    "sync_full",
+    "sync_partial_ok",
+    "sync_partial_err",
+    "latest_fork_usec",
+    "total_forks",
 ];
 
 /// The settings that CONFIG SET cannot change.
@@ -37,11 +52,16 @@ fn fixed(port: &Port) -> impl Iterator<Item = (&'static str, String)> {
         .chain(port.settings())
 }
 
-/// The arguments of CONFIG SET, without those that set a fixed setting to the value that it has.
-pub(super) fn changes(port: &Port, args: &[Bytes]) -> Vec<Bytes> {
+/// The arguments of CONFIG SET, without those that set a fixed setting, or one of `others`, to the
+/// value that it has.
+pub(super) fn changes(
+    port: &Port,
+    args: &[Bytes],
+    others: &[(&'static str, String)],
+) -> Vec<Bytes> {
     let holds = |pair: &[Bytes]| {
         let is = |word: &Bytes, own: &str| word.eq_ignore_ascii_case(own.as_bytes());
-        matches!(pair, [name, value] if fixed(port).any(|own| is(name, own.0) && is(value, &own.1)))
+        matches!(pair, [name, value] if fixed(port).chain(others.iter().cloned()).any(|own| is(name, own.0) && is(value, &own.1)))
     };
     args.chunks(2)
         .filter(|pair| !holds(pair))
@@ -51,9 +71,15 @@ pub(super) fn changes(port: &Port, args: &[Bytes]) -> Vec<Bytes> {
 }
 
 /// CONFIG GET pattern …. `classes`: the setting of notifications, if it was read.
-pub(super) fn config(port: &Port, patterns: &[Bytes], classes: Option<String>) -> Reply {
+pub(super) fn config(
+    port: &Port,
+    patterns: &[Bytes],
+    limit: Limit,
+    classes: Option<String>,
+) -> Reply {
     let settings = fixed(port)
         .chain(port.instruments.settings())
+        .chain(eviction::shown(limit))
         .chain(classes.map(|letters| (super::pubsub::setting::NAME, letters)));
     let pairs = settings.filter_map(|(name, value)| {
         let mut patterns = patterns.iter();
@@ -69,7 +95,11 @@ pub(super) fn config(port: &Port, patterns: &[Bytes], classes: Option<String>) -
 }
 
 /// INFO [section …].
-pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
+pub(super) async fn info(
+    port: &Arc<Port>,
+    (store, database): (&Store, u8),
+    args: &[Bytes],
+) -> Reply {
     let wanted: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_ascii_lowercase()).collect();
     let wants = |section: &str| {
         let is_default = !matches!(section, "commandstats" | "latencystats");
@@ -83,6 +113,10 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
     let keyspace = match wants("keyspace") {
         true => keyspace(port).await,
         false => Vec::new(),
+    };
+    let size = match wants("memory") {
+        true => eviction::size(&store.apart(), database).await,
+        false => None,
     };
     let mut text = String::new();
     let mut section = |name: &str, lines: &dyn Fn() -> Vec<String>| {
@@ -105,11 +139,20 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
     let stats = &port.instruments.stats;
     section("Server", &|| server(port, mode));
     section("Clients", &|| clients(port));
-    section("Memory", &|| used_memory(port));
+    section("Memory", &|| used_memory(port, store.limit(database), size));
     section("Persistence", &persistence);
-    let evicted = || vec!["evicted_keys:0".into(), "evicted_clients:0".into()];
+
     section("Stats", &|| {
-        [port.total_lines(), stats.lines(), evicted(), channels(port)].concat()
+        let Shared { tracking, acl, .. } = &*port.shared;
+        [
+            port.total_lines(),
+            stats.lines(),
+            channels(port),
+            tracking.lines(),
+            acl.lines(),
+            NEVER.map(|name| format!("{name}:0")).into(),
+        ]
+        .concat()
     });
     section("Replication", &|| {
         vec![
@@ -118,6 +161,8 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
             "master_failover_state:no-failover".into(),
             format!("master_replid:{}", names::id(status.group, 0)),
             format!("master_repl_offset:{}", status.commit),
+            "second_repl_offset:-1".into(),
+            "repl_backlog_active:0".into(),
         ]
     });
     section("CPU", &cpu);
@@ -145,7 +190,7 @@ pub(super) async fn info(port: &Arc<Port>, args: &[Bytes]) -> Reply {
 fn server(port: &Port, mode: &str) -> Vec<String> {
     let uptime = port.started.elapsed().as_secs();
     vec![
-        format!("redis_version:{REDIS_VERSION}"),
+        format!("redis_version:{}", redis_version(port)),
         "redis_git_sha1:00000000".into(),
         "redis_git_dirty:0".into(),
         format!("redis_mode:{mode}"),
@@ -202,14 +247,15 @@ fn clients(port: &Port) -> Vec<String> {
     lines.extend(port.instruments.stats.buffer_lines());
     lines.extend([
         format!("blocked_clients:{}", port.clients.blocked()),
-        "tracking_clients:0".into(),
+        format!("tracking_clients:{}", port.clients.tracking()),
         format!("pubsub_clients:{}", port.clients.subscribers()),
     ]);
     lines
 }
 
 /// The memory of the whole process. The keys are on disk, so it does not grow with them.
-fn used_memory(port: &Port) -> Vec<String> {
+/// The `limit` is that of the connection's database, and so is the `size` if that evicts.
+fn used_memory(port: &Port, limit: Limit, size: Option<u64>) -> Vec<String> {
     let used = memory::resident().unwrap_or(0);
     let sizes = [
         ("used_memory", used),
@@ -219,7 +265,7 @@ fn used_memory(port: &Port) -> Vec<String> {
             process::peak_memory().unwrap_or(0).max(used),
         ),
         ("total_system_memory", memory::available().unwrap_or(0)),
-        ("maxmemory", 0),
+        ("maxmemory", limit.bytes),
     ];
     let both = |(name, bytes)| {
         [
@@ -230,9 +276,11 @@ fn used_memory(port: &Port) -> Vec<String> {
     let lines = sizes.into_iter().flat_map(both);
     lines
         .chain([
-            "maxmemory_policy:noeviction".into(),
+            format!("maxmemory_policy:{}", limit.policy),
+            "mem_fragmentation_ratio:1.00".into(),
             format!("number_of_cached_scripts:{}", port.shared.scripts.cached()),
         ])
+        .chain(size.map(|bytes| format!("used_memory_dataset:{bytes}")))
         .collect()
 }
 
@@ -250,6 +298,8 @@ fn cpu() -> Vec<String> {
         vec![
             format!("used_cpu_sys:{:.6}", system.as_secs_f64()),
             format!("used_cpu_user:{:.6}", user.as_secs_f64()),
+            "used_cpu_sys_children:0.000000".into(),
+            "used_cpu_user_children:0.000000".into(),
         ]
     })
 }

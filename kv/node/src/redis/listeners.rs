@@ -1,5 +1,6 @@
 //! The ports of a server, from its flags to their end.
 
+use super::acl::Acl;
 use super::connection::serve;
 use super::options::RedisOptions;
 use super::port::{Port, Shared};
@@ -8,9 +9,11 @@ use super::sentinel::Sentinel;
 use super::stop::Running;
 use super::store::Kind;
 use super::topology::Topology;
+use super::tracking::Tracking;
 use super::waits::Waits;
 use crate::server::local::Local;
 use crate::server::service::{KvService, PortAddresses};
+use futures_util::future::join;
 use kv_client::Client;
 use std::future::pending;
 use std::sync::Arc;
@@ -49,7 +52,11 @@ impl RedisPorts {
                 .map_err(|e| e.to_string()),
             None => Ok(None),
         };
-        let (cluster, proxy) = (bind(&options.cluster).await?, bind(&options.proxy).await?);
+        let (cluster, mut proxy) = (bind(&options.cluster).await?, bind(&options.proxy).await?);
+        if let (Some(port), Some(path)) = (&mut proxy, &options.socket) {
+            port.listen_at(path)
+                .map_err(|error| format!("cannot listen on {}: {error}", path.display()))?;
+        }
         let reached = options.announce.as_deref().unwrap_or(own);
         let host = reached.rsplit_once(':').map_or(reached, |(host, _)| host);
         let at = |port: &Option<StreamPort>| {
@@ -104,6 +111,8 @@ impl RedisPorts {
             return;
         };
         let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::server));
+        let acl = Acl::new(asking.clone());
+        let tracking = Tracking::new(client.clone(), self.options.memory.unwrap_or(u64::MAX));
         let topology = Topology::new(service.clone(), asking, limits);
         let (running, hub) = (
             self.running,
@@ -117,11 +126,11 @@ impl RedisPorts {
         );
         let shared = Shared::new(
             (hub.clone(), sentinel),
-            waits,
+            (waits, tracking.clone(), acl),
             (&service, &client),
             &self.options,
         );
-        let mut reading = Box::pin(hub.run(client.clone()));
+        let mut reading = Box::pin(async { join(hub.run(client.clone()), tracking.run()).await.0 });
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {
                 let port = Port::new(

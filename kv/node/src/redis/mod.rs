@@ -12,13 +12,14 @@
 //! its outcome is known or its time is over (`timeouts`). If this server leads that group, the
 //! client calls it without the network.
 
-mod acl;
+pub(crate) mod acl;
 mod all_keys;
 mod clients;
 mod cluster;
 mod commands;
 mod connection;
 mod errors;
+mod eviction;
 mod info;
 mod instruments;
 mod keys;
@@ -36,6 +37,7 @@ mod stop;
 mod store;
 mod timeouts;
 mod topology;
+mod tracking;
 mod waits;
 
 pub(crate) use listeners::RedisPorts;

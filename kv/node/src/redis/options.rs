@@ -9,6 +9,8 @@ pub struct RedisOptions {
     pub cluster: Option<String>,
     /// Address to listen on for any client.
     pub proxy: Option<String>,
+    /// A unix socket at which the proxy port takes connections too.
+    pub socket: Option<std::path::PathBuf>,
     /// Where clients reach the cluster port, when that is not the server's own host and port.
     pub announce: Option<String>,
     /// The same for the proxy port.

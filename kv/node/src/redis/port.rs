@@ -1,5 +1,6 @@
 //! What the connections of a port share.
 
+use super::acl::Acl;
 use super::clients::Clients;
 use super::instruments::Instruments;
 use super::options::RedisOptions;
@@ -10,6 +11,7 @@ use super::sentinel::Sentinel;
 use super::store::{Kind, Store};
 use super::timeouts::TIMEOUT;
 use super::topology::Topology;
+use super::tracking::Tracking;
 use super::waits::Waits;
 use crate::server::service::KvService;
 use kv_client::Client;
@@ -28,6 +30,8 @@ pub(super) struct Shared {
     pub(super) hub: Arc<Hub>,
     pub(super) sentinel: Arc<Sentinel>,
     pub(super) waits: Arc<Waits>,
+    pub(super) tracking: Arc<Tracking>,
+    pub(super) acl: Acl,
     pub(super) scripts: Scripts,
     routing: Arc<Routing>,
     /// Bytes for long transactions that are being carried out.
@@ -37,7 +41,7 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(
         (hub, sentinel): (Arc<Hub>, Arc<Sentinel>),
-        waits: Arc<Waits>,
+        (waits, tracking, acl): (Arc<Waits>, Arc<Tracking>, Acl),
         (service, client): (&KvService, &Client),
         options: &RedisOptions,
     ) -> Arc<Shared> {
@@ -46,6 +50,8 @@ impl Shared {
             hub,
             sentinel,
             waits,
+            tracking,
+            acl,
             scripts: Scripts::new(memory),
             routing: Routing::new(service, client, options.timeout.unwrap_or(TIMEOUT)),
             executing: Arc::new(Semaphore::new((memory / 8) as usize)),
@@ -82,7 +88,7 @@ pub(super) struct Port {
     pub(super) number: u16,
     pub(super) instruments: Arc<Instruments>,
     /// What [`Port::totals`] were at the last CONFIG RESETSTAT.
-    reset: Mutex<[u64; 9]>,
+    reset: Mutex<[u64; 12]>,
 }
 
 impl Port {
@@ -118,7 +124,11 @@ impl Port {
             relay: store(Kind::Proxy),
             shared,
             topology,
-            clients: Clients::default(),
+            clients: Clients::new(
+                service.group,
+                service.replica.identity().node,
+                kind == Kind::Cluster,
+            ),
             values: Arc::new(Semaphore::new(Threshold::LongWrites.get())),
             limits: listener.limits().clone(),
             idle_timeout: options.idle_timeout.filter(|time| !time.is_zero()),
@@ -156,11 +166,15 @@ impl Port {
 
     /// The counts of INFO that others keep, and that cannot be cleared. The limits are those of all
     /// ports of the server.
-    fn totals(&self) -> [(&'static str, u64); 9] {
+    fn totals(&self) -> [(&'static str, u64); 12] {
+        let [keys, fields, evicted] = self.store.deleted();
         let met = |limited| self.pressure.count(limited);
         [
             ("total_connections_received", self.clients.accepted()),
-            ("expired_keys", self.store.expired_keys()),
+            ("expired_keys", keys),
+            ("expired_subkeys", fields),
+            ("expired_fields", fields),
+            ("evicted_keys", evicted),
             ("rejected_connections", met(Limited::Rejected)),
             ("memory_waits", met(Limited::Memory)),
             ("pipeline_waits", met(Limited::Pipeline)),

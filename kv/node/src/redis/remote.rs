@@ -20,7 +20,7 @@ pub(super) async fn answer(
     let result = match remote {
         Remote::AllKeys(asked) => Ok(all_keys::answer(store, database, asked, args).await),
         Remote::Cluster(asked) => Ok(cluster::answer(port, store, asked, args).await),
-        Remote::Info => Ok(info::info(port, args).await),
+        Remote::Info => Ok(info::info(port, (store, database), args).await),
         Remote::Pubsub(Pubsub::Channels(kind)) => census.channels(kind, args).await,
         Remote::Pubsub(Pubsub::Subscribers(kind)) => census.subscribers(kind, args).await,
         Remote::Pubsub(Pubsub::Patterns) => census.patterns().await,

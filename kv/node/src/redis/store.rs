@@ -283,8 +283,8 @@ impl Store {
         self.told(self.any_group().errand(errand).await)
     }
 
-    pub(super) fn may_read(&self, key: &[u8]) -> bool {
-        self.rights.may(Right::Read, key)
+    pub(super) fn may_hear(&self, channel: &[u8]) -> bool {
+        super::acl::may_hear(&self.rights, channel, channel)
     }
 
     /// The rule of the cluster port: the keys of a write are in one slot.
@@ -320,9 +320,15 @@ impl Store {
         self.port.service.replica.status()
     }
 
-    /// Keys of this server's group that it has deleted because they had expired.
-    pub(super) fn expired_keys(&self) -> u64 {
-        self.port.service.wakeup.expired.get()
+    /// What this member has deleted by itself: keys and fields that had expired, and evicted keys.
+    pub(super) fn deleted(&self) -> [u64; 3] {
+        let own = &self.port.service.wakeup;
+        [&own.expired, &own.expired_fields, &own.evicted].map(|count| count.get())
+    }
+
+    /// The newest limit of a database that this member has seen.
+    pub(super) fn limit(&self, database: u8) -> kv_redis::eviction::Limit {
+        self.port.service.wakeup.limits().of(database)
     }
 
     pub(super) fn leads(&self) -> bool {

@@ -125,7 +125,8 @@ impl Guarded {
         pass: impl Fn(Bytes) -> BoxFuture<Bytes>,
     ) -> Result<BoxFuture<Bytes>, Refusal> {
         let rights = self.guard.rights(Caller::of(peer));
-        let may_all = (rights.as_ref()).is_ok_and(|rights| rights.may(Right::Write, b""));
+        let may_all = (rights.as_ref())
+            .is_ok_and(|rights| rights.may(Right::Write, b"") && rights.rules().is_none());
         // Most requests are of this kind, and are not decoded twice.
         if may_all && body.first().is_some_and(|b| self.about_keys.contains(b)) {
             return Ok(pass(body));
@@ -171,6 +172,7 @@ fn limited(
     mut request: Request,
     pass: impl Fn(Bytes) -> BoxFuture<Bytes>,
 ) -> Result<BoxFuture<Bytes>, String> {
+    crate::redis::acl::check_native(&rights, "read", false)?;
     let reveal = |id| rights.user().map_or(id, |(_, u)| sessions::reveal(u, id));
     match &mut request {
         Request::Get { key, .. } => rights.check(Right::Read, key)?,

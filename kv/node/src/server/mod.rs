@@ -2,6 +2,7 @@
 
 mod arrivals;
 mod backup;
+mod eviction;
 mod expiry;
 mod forwarder;
 mod guarded;
@@ -249,6 +250,7 @@ impl Member {
             self.limits.clone(),
         ));
         let mut trimming = Box::pin(service.clone().trim_feeds());
+        let mut evicting = Box::pin(eviction::run(self.replica.clone(), self.wakeup.clone()));
         let mut listing = Box::pin(lists::run(self.replica.clone()));
         let mut keeping = Box::pin(self.wakeup.kept().run(self.disk.clone()));
         let mut sampling = Box::pin(self.reporter.sample());
@@ -276,6 +278,7 @@ impl Member {
                 () = &mut tidying => return "the finishing of transactions ended".to_owned(),
                 () = &mut trimming => return "the trimming of feeds ended".to_owned(),
                 () = &mut listing => return "the listing of databases ended".to_owned(),
+                () = &mut evicting => return "the eviction of keys ended".to_owned(),
                 () = &mut keeping => return "the keeping of states for backups ended".to_owned(),
                 never = &mut sampling => match never {},
             }

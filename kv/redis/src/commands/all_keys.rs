@@ -25,6 +25,8 @@ pub(super) const COMMANDS: &[Command] = &[
     command("scan", -2, "readonly", (0, 0, 0), "keyspace read slow", "2.8.0", "generic", "Incrementally iterate the keys space")
         .tips("nondeterministic_output request_policy:special")
         .remote(Remote::AllKeys(AllKeys::Scan)),
+    command("swapdb", 3, "write fast", (0, 0, 0), "keyspace write fast dangerous", "4.0.0", "server", "Exchange the keys of two databases")
+        .remote(Remote::AllKeys(AllKeys::Swap)),
 ];
 
 /// The store carries out such a command itself.

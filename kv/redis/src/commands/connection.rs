@@ -36,10 +36,14 @@ pub(super) const COMMANDS: &[Command] = &[
 
 #[rustfmt::skip]
 const CLIENT: &[Command] = &[
+    command("client|caching", 3, "noscript loading stale", (0, 0, 0), "slow connection", "6.0.0", "connection", "Say whether the next command is tracked")
+        .local(Local::Client(Client::Caching)),
+    command("client|capa", -3, "noscript loading stale", (0, 0, 0), "slow connection", "", "connection", "Accepted, without effect")
+        .answered(|_| Reply::ok()),
     command("client|getname", 2, "noscript loading stale", (0, 0, 0), "slow connection", "2.6.9", "connection", "Get the connection's name")
         .local(Local::Client(Client::GetName)),
-    command("client|getredir", 2, "noscript loading stale", (0, 0, 0), "slow connection", "6.0.0", "connection", "Always -1: reads are not tracked")
-        .answered(|_| Reply::Integer(-1)),
+    command("client|getredir", 2, "noscript loading stale", (0, 0, 0), "slow connection", "6.0.0", "connection", "Name the connection that gets the invalidations")
+        .local(Local::Client(Client::GetRedir)),
     command("client|help", 2, "loading stale", (0, 0, 0), "slow connection", "5.0.0", "connection", "List the subcommands")
         .local(Local::Help),
     command("client|id", 2, "noscript loading stale", (0, 0, 0), "slow connection", "5.0.0", "connection", "Get the connection's number")
@@ -62,8 +66,10 @@ const CLIENT: &[Command] = &[
         .local(Local::Client(Client::SetInfo)),
     command("client|setname", 3, "noscript loading stale", (0, 0, 0), "slow connection", "2.6.9", "connection", "Name the connection")
         .local(Local::Client(Client::SetName)),
-    command("client|tracking", -3, "noscript loading stale", (0, 0, 0), "slow connection", "6.0.0", "connection", "Only OFF is accepted")
-        .answered(tracking),
+    command("client|tracking", -3, "noscript loading stale", (0, 0, 0), "slow connection", "6.0.0", "connection", "Ask for invalidations of the keys that the client caches")
+        .local(Local::Client(Client::Tracking)),
+    command("client|trackinginfo", 2, "noscript loading stale", (0, 0, 0), "slow connection", "6.2.0", "connection", "Describe the tracking of this connection")
+        .local(Local::Client(Client::TrackingInfo)),
     command("client|unblock", -3, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous connection", "5.0.0", "connection", "End the wait of a blocked connection")
         .local(Local::Client(Client::Unblock)),
 ];
@@ -80,13 +86,5 @@ fn on_or_off(args: &[Bytes]) -> Reply {
     match &args[0].to_ascii_lowercase()[..] {
         b"on" | b"off" => Reply::ok(),
         _ => syntax_error(),
-    }
-}
-
-fn tracking(args: &[Bytes]) -> Reply {
-    if args[0].eq_ignore_ascii_case(b"off") {
-        Reply::ok()
-    } else {
-        Reply::error("client-side caching is not supported")
     }
 }

@@ -24,12 +24,12 @@ const OBJECT: &[Command] = &[
     command("object|encoding", 3, "readonly", (2, 2, 1), "keyspace read slow", "2.2.3", "generic", "Name the encoding that Redis would use for a value")
         .using(&["RO"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Encoding(call.key()))),
-    command("object|freq", 3, "readonly", (2, 2, 1), "keyspace read slow", "4.0.0", "generic", "Always 0: use of keys is not recorded")
+    command("object|freq", 3, "readonly", (2, 2, 1), "keyspace read slow", "4.0.0", "generic", "Always 0")
         .using(&["RO"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Constant(call.key(), 0))),
     command("object|help", 2, "loading stale", (0, 0, 0), "keyspace slow", "6.2.0", "generic", "List the subcommands")
         .local(Local::Help),
-    command("object|idletime", 3, "readonly", (2, 2, 1), "keyspace read slow", "2.2.3", "generic", "Always 0: use of keys is not recorded")
+    command("object|idletime", 3, "readonly", (2, 2, 1), "keyspace read slow", "2.2.3", "generic", "Always 0")
         .using(&["RO"]).tips("nondeterministic_output")
         .parsed(Level(2), |call| read(Read::Constant(call.key(), 0))),
     command("object|refcount", 3, "readonly", (2, 2, 1), "keyspace read slow", "2.2.3", "generic", "Always 1")
@@ -89,9 +89,6 @@ fn usage(call: Call) -> Parsed<Op> {
     read(Read::Memory(call.key()))
 }
 
-/// Bytes that the store keeps of a key besides itself and its value, about.
-const KEY_BYTES: usize = 64;
-
 /// `MEMORY USAGE`.
 pub(crate) fn run_memory<K: Keyspace>(db: &mut K, key: &Bytes) -> Result<Reply, K::Error> {
     Ok(match db.stat(key)? {
@@ -100,7 +97,7 @@ pub(crate) fn run_memory<K: Keyspace>(db: &mut K, key: &Bytes) -> Result<Reply, 
                 Kind::String => 0,
                 _ => paged(&db.read(key, 0..stat.len)?) as usize,
             };
-            Reply::count(key.len() + stat.len + pages + KEY_BYTES)
+            Reply::Integer(crate::eviction::size(key, (stat.len + pages) as u64) as i64)
         }
         None => Reply::Null,
     })

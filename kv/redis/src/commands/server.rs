@@ -7,6 +7,10 @@ use crate::Reply;
 /// The rows of this family.
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[Command] = &[
+    command("bgrewriteaof", 1, "admin noscript no_async_loading", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "Accepted: the log is compacted all the time")
+        .answered(|_| Reply::Simple("Background append only file rewriting started".into())),
+    command("bgsave", -1, "admin noscript no_async_loading", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "Accepted: every write is on disk")
+        .answered(|_| Reply::Simple("Background saving started".into())),
     command("command", -1, "loading stale", (0, 0, 0), "slow connection", "2.8.13", "server", "Get array of Redis command details")
         .tips("nondeterministic_output_order")
         .local(Local::Command(Query::All)).with_subcommands(COMMAND),
@@ -74,7 +78,7 @@ const CONFIG: &[Command] = &[
         .local(Local::ResetStat),
     command("config|rewrite", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.8.0", "server", "Always an error: a server does not write its settings")
         .answered(|_| Reply::error("The server is running without a config file that it may rewrite: its settings are its flags")),
-    command("config|set", -4, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Change the settings of SLOWLOG, LATENCY and keyspace notifications")
+    command("config|set", -4, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "2.0.0", "server", "Change the settings of eviction, notifications, tracking, SLOWLOG and LATENCY")
         .tips("request_policy:all_nodes response_policy:all_succeeded")
         .local(Local::Instrument(Instrument::ConfigSet)),
 ];

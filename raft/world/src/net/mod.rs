@@ -58,6 +58,8 @@ mod stream;
 mod stream_memory;
 mod stream_port;
 pub mod tls;
+#[cfg(not(madsim))]
+mod unix;
 mod usage;
 mod way_back;
 mod wire;

@@ -76,18 +76,33 @@ impl Ports {
         addr: SocketAddr,
         start: impl Fn(Socket, SocketAddr, Slot) -> AbortHandle,
     ) {
+        let next = || async {
+            loop {
+                let (stream, peer) = listener.accept().await?;
+                // It fails when the peer has reset the connection already.
+                if let Ok(stream) = prepare(stream) {
+                    return Ok((stream, peer));
+                }
+            }
+        };
+        self.admit(next, addr, start).await;
+    }
+
+    /// The same for the connections that `next` accepts.
+    pub(super) async fn admit<S, F: Future<Output = io::Result<(S, SocketAddr)>>>(
+        &self,
+        next: impl Fn() -> F,
+        addr: SocketAddr,
+        start: impl Fn(S, SocketAddr, Slot) -> AbortHandle,
+    ) {
         loop {
-            let (stream, peer) = match listener.accept().await {
+            let (stream, peer) = match next().await {
                 Ok(accepted) => accepted,
                 Err(e) => {
                     self.warn(|| format!("{addr}: cannot accept a connection: {e}"));
                     sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
-            };
-            // It fails when the peer has reset the connection already.
-            let Ok(stream) = prepare(stream) else {
-                continue;
             };
             let number = self.accepted.fetch_add(1, Ordering::Relaxed);
             let start = |slot| start(stream, peer, slot);

@@ -130,7 +130,7 @@ mod tests {
                 let sender = sender.clone();
                 async move {
                     let connection = incoming.accept().await.expect("no TLS is needed");
-                    let socket = socket2::SockRef::from(connection.stream.socket());
+                    let socket = socket2::SockRef::from(connection.stream.socket().expect("TCP"));
                     let options = (socket.tcp_nodelay().ok(), socket.tcp_keepalive_time().ok());
                     let _ = sender.send(options);
                 }

@@ -28,6 +28,8 @@ enum Kind {
         /// Bytes that are encrypted, and not yet reported as written.
         taken: usize,
     },
+    #[cfg(not(madsim))]
+    Unix(tokio::net::UnixStream),
 }
 
 impl From<Socket> for Stream {
@@ -47,17 +49,26 @@ impl Stream {
         Stream(Kind::Tls { stream, taken: 0 })
     }
 
-    /// The socket below.
-    pub fn socket(&self) -> &Socket {
+    #[cfg(not(madsim))]
+    pub(super) fn unix(socket: tokio::net::UnixStream) -> Stream {
+        Stream(Kind::Unix(socket))
+    }
+
+    /// The socket below, unless that is a unix socket.
+    pub fn socket(&self) -> Option<&Socket> {
         match &self.0 {
-            Kind::Plain { socket, .. } => socket,
-            Kind::Tls { stream, .. } => stream.get_ref().0,
+            Kind::Plain { socket, .. } => Some(socket),
+            Kind::Tls { stream, .. } => Some(stream.get_ref().0),
+            #[cfg(not(madsim))]
+            Kind::Unix(_) => None,
         }
     }
 
     /// The address of this end.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket().local_addr()
+        self.socket()
+            .ok_or(io::ErrorKind::Unsupported)?
+            .local_addr()
     }
 
     /// Whether it has TLS.
@@ -82,6 +93,8 @@ impl AsyncRead for Stream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match &mut self.0 {
+            #[cfg(not(madsim))]
+            Kind::Unix(socket) => Pin::new(socket).poll_read(cx, buffer),
             Kind::Plain { socket, first } => match first.take_if(|_| buffer.remaining() > 0) {
                 Some(byte) => {
                     buffer.put_slice(&[byte]);
@@ -108,6 +121,8 @@ impl AsyncWrite for Stream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         match &mut self.0 {
+            #[cfg(not(madsim))]
+            Kind::Unix(socket) => Pin::new(socket).poll_write(cx, bytes),
             Kind::Plain { socket, .. } => Pin::new(socket).poll_write(cx, bytes),
             Kind::Tls { stream, taken } => {
                 if *taken == 0 {
@@ -124,6 +139,8 @@ impl AsyncWrite for Stream {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.0 {
+            #[cfg(not(madsim))]
+            Kind::Unix(socket) => Pin::new(socket).poll_flush(cx),
             Kind::Plain { socket, .. } => Pin::new(socket).poll_flush(cx),
             Kind::Tls { stream, .. } => Pin::new(stream).poll_flush(cx),
         }
@@ -131,6 +148,8 @@ impl AsyncWrite for Stream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.0 {
+            #[cfg(not(madsim))]
+            Kind::Unix(socket) => Pin::new(socket).poll_shutdown(cx),
             Kind::Plain { socket, .. } => Pin::new(socket).poll_shutdown(cx),
             Kind::Tls { stream, .. } => Pin::new(stream).poll_shutdown(cx),
         }

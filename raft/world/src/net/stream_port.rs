@@ -13,6 +13,7 @@ use super::tls::{self, NotAccepted};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
@@ -21,6 +22,8 @@ use tokio::net::TcpListener;
 pub struct StreamPort {
     listener: TcpListener,
     addr: SocketAddr,
+    #[cfg(not(madsim))]
+    unix: Option<super::unix::Listener>,
     ports: Arc<Ports>,
 }
 
@@ -33,9 +36,16 @@ pub struct Refusals {
     pub plain: &'static [u8],
 }
 
+enum Arrived {
+    Tcp(Socket),
+    /// The file's permissions protect it, so it needs no TLS.
+    #[cfg(not(madsim))]
+    Unix(tokio::net::UnixStream),
+}
+
 /// A connection before the handshake of TLS.
 pub struct Incoming {
-    socket: Socket,
+    socket: Arrived,
     peer: SocketAddr,
     slot: Slot,
     has_room: bool,
@@ -50,7 +60,12 @@ impl Incoming {
             peer, slot, ports, ..
         } = self;
         let limit = ports.limits.hello_timeout;
-        let (mut stream, refusal) = match tls::accept(self.socket, installed_tls(), limit).await {
+        let accepted = match self.socket {
+            Arrived::Tcp(socket) => tls::accept(socket, installed_tls(), limit).await,
+            #[cfg(not(madsim))]
+            Arrived::Unix(socket) => Ok(Stream::unix(socket)),
+        };
+        let (mut stream, refusal) = match accepted {
             Ok(stream) if self.has_room => {
                 let memory = Memory::new(ports.budget.stream_share(), ports.backlogs.clone());
                 return Some(Connection {
@@ -103,6 +118,8 @@ impl StreamPort {
         Ok(StreamPort {
             listener,
             addr,
+            #[cfg(not(madsim))]
+            unix: None,
             ports,
         })
     }
@@ -110,6 +127,19 @@ impl StreamPort {
     /// The address on which the port listens, with the actual port when port 0 was asked for.
     pub fn local_addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    /// Takes connections at a unix socket too. Their peer is 127.0.0.1:0.
+    #[cfg(not(madsim))]
+    pub fn listen_at(&mut self, path: &Path) -> io::Result<()> {
+        self.unix = Some(super::unix::Listener::bind(path)?);
+        Ok(())
+    }
+
+    /// The simulation has no unix sockets.
+    #[cfg(madsim)]
+    pub fn listen_at(&mut self, _: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// The limits of the server.
@@ -129,7 +159,7 @@ impl StreamPort {
         F: Future<Output = ()> + Send + 'static,
     {
         let ports = &self.ports;
-        let start = |socket: Socket, peer, slot: Slot| {
+        let start = |socket: Arrived, peer, slot: Slot| {
             let has_room = slot.keep(PeerKind::Client, &ports.limits).is_some();
             if !has_room {
                 ports.pressure.note(Limited::Rejected);
@@ -144,6 +174,16 @@ impl StreamPort {
             }))
             .abort_handle()
         };
-        ports.accept(&self.listener, self.addr, start).await;
+        let tcp = ports.accept(&self.listener, self.addr, |socket, peer, slot| {
+            start(Arrived::Tcp(socket), peer, slot)
+        });
+        #[cfg(not(madsim))]
+        if let Some(unix) = &self.unix {
+            let peer = SocketAddr::from(([127, 0, 0, 1], 0));
+            let next = || async { Ok((Arrived::Unix(unix.accept().await?), peer)) };
+            tokio::join!(tcp, ports.admit(next, self.addr, start));
+            return;
+        }
+        tcp.await;
     }
 }

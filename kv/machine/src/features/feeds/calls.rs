@@ -71,7 +71,15 @@ impl Feeds {
                     self.open_feed(shards, shard).raise(rows, *setting)?;
                     Told::Done
                 }
-                Call::Pull(_) | Call::Count(..) | Call::Setting => return misplaced(),
+                Call::SetLimit(database, limit) => {
+                    self.open_feed(shards, shard)
+                        .raise_limit(rows, *database, *limit)?;
+                    self.wakeup.limits().raise(*database, *limit);
+                    Told::Done
+                }
+                Call::Pull(_) | Call::Count(..) | Call::Setting | Call::End(_) | Call::Limit(_) => {
+                    return misplaced();
+                }
             };
             all.push((shard, told));
         }
@@ -173,12 +181,13 @@ impl Feeds {
         Ok(Told::Done)
     }
 
-    /// Answers an errand that changes nothing.
+    /// Answers an errand that changes nothing. `size` is that of a database in a shard.
     pub(crate) fn read_feeds(
         &self,
         shards: &Shards,
         rows: &Rows,
         errand: &Errand,
+        size: impl Fn(ShardId, u8) -> u64,
     ) -> Result<Response, StoreError> {
         let asked = match asked_here(shards, errand) {
             Ok(asked) => asked,
@@ -194,6 +203,19 @@ impl Feeds {
                     }
                     None => Told::Compacted,
                 },
+                (Call::End(topic), _) => match self.subscription(shard, topic) {
+                    Some((since, found)) => Told::End(
+                        shard,
+                        Position {
+                            since,
+                            ordinal: found.queue.end(),
+                        },
+                    ),
+                    None => Told::Compacted,
+                },
+                (Call::Limit(database), _) => {
+                    Told::Limit(self.limit(shard, *database), size(shard, *database))
+                }
                 (Call::Setting, _) => Told::Setting(feed.map(|of| of.setting).unwrap_or_default()),
                 (Call::Count(kind, these), _) => {
                     let mut counts =

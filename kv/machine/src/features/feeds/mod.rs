@@ -1,5 +1,7 @@
 //! Feeds: what a shard keeps for watchers and subscribers. `kv/docs/internals.md` says why.
 //!
+//! The settings that move with a shard are here too: its notifications, and its limits.
+//!
 //! Each topic that somebody reads has a subscription, with a queue of numbered rows. The command
 //! that makes a change appends them, and moves and snapshots carry them like any row.
 //!
@@ -18,6 +20,7 @@ use crate::features::shards::Shards;
 use crate::formats::feed::pieces;
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::ShardId;
+use kv_redis::eviction::Limit;
 use raft::store::{Rows, StoreError};
 use report::{Addressed, Report};
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,6 +98,15 @@ impl Feeds {
         Report::new(self.copies.get(&shard))
     }
 
+    /// The limit of a database in a shard that is served here.
+    pub(crate) fn limit(&self, shard: ShardId, database: u8) -> Limit {
+        let found = self
+            .copies
+            .get(&shard)
+            .and_then(|feed| feed.limits.get(&database));
+        found.copied().unwrap_or_default()
+    }
+
     fn feed(&mut self, shard: ShardId) -> &mut Feed {
         self.copies.get_mut(&shard).expect("it has a subscription")
     }
@@ -130,6 +142,9 @@ impl Feeds {
                 world::mark!("feed: a subscription is read from its rows");
                 totals.add((shard, *since), subscription);
                 self.wakeup.bells().ring(&subscription.lease.topic);
+            }
+            for (database, limit) in &feed.limits {
+                self.wakeup.limits().raise(*database, *limit);
             }
             copies.insert(shard, feed);
         }

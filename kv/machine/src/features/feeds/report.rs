@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_client::feed::{Entry, Event, TransactionId};
 use kv_client::txn::Audience;
 use kv_redis::channels::{Classes, Message, Note};
-use kv_redis::{Kind, Now};
+use kv_redis::{Kind, Now, database};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -25,6 +25,8 @@ pub struct Report<'a> {
     pub(crate) collections: Vec<Bytes>,
     /// For expiry: the earliest new deadline, in log time and as a time of day.
     pub(crate) earliest: [Option<u64>; 2],
+    /// The changed keys of databases that evict, each with its size before and now. 0: it has no row.
+    pub(crate) sizes: Vec<(Bytes, [u64; 2])>,
     /// Pages are to be deleted.
     pub(crate) has_graves: bool,
     /// The lowest number of a collection that has got a grave.
@@ -54,7 +56,9 @@ impl Hearers<'_> {
 
     pub(crate) fn of(self, key: &Bytes) -> Audience {
         Audience {
-            watched: self.0.is_some_and(|feed| !feed.watchers(key).is_empty()),
+            watched: self
+                .0
+                .is_some_and(|feed| feed.names.is_some() || !feed.watchers(key).is_empty()),
             subscribers: [false, true].map(|sharded| self.subscribers(key, sharded)),
         }
     }
@@ -84,8 +88,31 @@ impl<'a> Report<'a> {
         );
     }
 
+    /// Whether anybody may want to know of a change.
     pub(crate) fn is_heard(&self) -> bool {
-        self.hearers.0.is_some()
+        let evicts = |feed: &Feed| feed.limits.values().any(|limit| limit.order().is_some());
+        self.hearers
+            .0
+            .is_some_and(|feed| !feed.is_silent() || evicts(feed))
+    }
+
+    /// A key has these sizes, before its change and after.
+    pub(crate) fn resized(&mut self, key: &[u8], sizes: impl FnOnce() -> [u64; 2]) {
+        let limit = self
+            .hearers
+            .0
+            .and_then(|feed| feed.limits.get(&database::of(key)));
+        if limit.is_some_and(|limit| limit.order().is_some()) {
+            self.sizes.push((Bytes::copy_from_slice(key), sizes()));
+        }
+    }
+
+    /// Tells the servers whose clients cache of a name, or that any may have changed.
+    pub(crate) fn touched(&mut self, name: Option<&[u8]>) {
+        let reader = self.hearers.0.and_then(|feed| feed.names);
+        self.add(reader.map(|since| vec![since]), || {
+            Entry::Touched(name.map(Bytes::copy_from_slice))
+        });
     }
 
     /// A key has changed. `event` gets the key.
@@ -94,6 +121,9 @@ impl<'a> Report<'a> {
         self.add(readers, || {
             Entry::Changed(event(Bytes::copy_from_slice(key)))
         });
+        if let (..database::COUNT, name) = database::split(key) {
+            self.touched(Some(name));
+        }
     }
 
     /// The same for a put. If its value has `grown` from the former one, feeds keep it apart.
@@ -112,6 +142,7 @@ impl<'a> Report<'a> {
     /// A key with this row has expired, or its last field has.
     pub(crate) fn ended(&mut self, key: &[u8], head: &Head, now: Now) {
         let version = head.change;
+        self.resized(key, || [head.size(key), 0]);
         self.changed(key, |key| Event::Expire { key, version });
         if head.has_expired(now) || head.value.lifetimes().is_none() {
             self.happened(Classes::EXPIRED, "expired", key);
@@ -136,7 +167,7 @@ impl<'a> Report<'a> {
 
     pub(crate) fn happened(&mut self, class: Classes, event: &str, key: &[u8]) {
         for message in self.hearers.classes().messages(class, event, key) {
-            self.published(&message, kv_redis::database::name(key));
+            self.published(&message, database::name(key));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::queue::Queue;
 use crate::formats::feed::{
-    EXTENT, Extent, FILTER, LEASE, Lease, Name, PIECE, Parsed, SETTING, parse,
+    EXTENT, Extent, FILTER, LIMIT, Lease, NAMES, Name, PIECE, Parsed, SETTING, parse,
 };
 use crate::formats::keys::{self, COPY_LEN, FEED};
 use crate::formats::row::{Row, scan};
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::feed::{Setting, Topic};
 use kv_redis::channels::{Filter, matching};
+use kv_redis::eviction::Limit;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -30,7 +31,7 @@ pub(super) struct Subscription {
 
 impl Subscription {
     pub(super) fn store_lease(&self, rows: &mut Rows) -> Result<(), StoreError> {
-        rows.put(&self.name.row(LEASE, &[]), &self.lease.to_row())
+        rows.put(&self.name.row(self.lease.kind(), &[]), &self.lease.to_row())
     }
 
     pub(super) fn listen(
@@ -51,7 +52,8 @@ impl Subscription {
     /// Deletes the last rows of one that has neither entries nor filters.
     pub(super) fn delete(self, rows: &mut Rows) -> Result<(), StoreError> {
         rows.delete(&self.name.row(EXTENT, &[]))?;
-        rows.delete(&self.name.row(LEASE, &[])).map(drop)
+        rows.delete(&self.name.row(self.lease.kind(), &[]))
+            .map(drop)
     }
 }
 
@@ -60,12 +62,14 @@ impl Subscription {
 pub(super) struct Feed {
     copy: [u8; COPY_LEN],
     pub(super) setting: Setting,
+    pub(super) limits: BTreeMap<u8, Limit>,
     /// By the versions at which they began.
     pub(super) subscriptions: BTreeMap<u64, Subscription>,
     /// Those that are open, by their topics.
     pub(super) keys: BTreeMap<Bytes, u64>,
     pub(super) prefixes: BTreeMap<Bytes, u64>,
     pub(super) servers: BTreeMap<u64, u64>,
+    pub(super) names: Option<u64>,
 }
 
 impl Feed {
@@ -83,7 +87,8 @@ impl Feed {
         incarnation: ConfigNum,
     ) -> Result<Option<Feed>, StoreError> {
         let mut feed = Feed::new(shard, incarnation);
-        let found = scan(rows, &feed.row(SETTING), &feed.row(PIECE))?;
+        let mut found = scan(rows, &feed.row(LIMIT), &feed.row(NAMES + 1))?;
+        found.extend(scan(rows, &feed.row(SETTING), &feed.row(PIECE))?);
         for (key, value) in &found {
             let taken = parse(&key[COPY_LEN..], value).and_then(|row| feed.take_in(row));
             taken.ok_or_else(|| rows.damaged(format_args!("the row {key:02x?} of a feed")))?;
@@ -94,6 +99,7 @@ impl Feed {
     fn take_in(&mut self, row: Parsed) -> Option<()> {
         match row {
             Parsed::Setting(setting) => self.setting = setting,
+            Parsed::Limit(database, limit) => drop(self.limits.insert(database, limit)),
             Parsed::Lease(since, lease) => self.insert(since, lease),
             Parsed::Extent(since, extent) => {
                 self.subscriptions.get_mut(&since)?.queue.extent = extent
@@ -118,6 +124,25 @@ impl Feed {
         rows.put(&self.row(SETTING), &self.setting.to_row())
     }
 
+    pub(super) fn raise_limit(
+        &mut self,
+        rows: &mut Rows,
+        database: u8,
+        limit: Limit,
+    ) -> Result<(), StoreError> {
+        let own = self.limits.entry(database).or_default();
+        *own = limit.max(*own);
+        rows.put(
+            &Name(self.copy, database.into()).row(LIMIT, &[]),
+            &own.to_row(),
+        )
+    }
+
+    /// Whether it has only limits, if any.
+    pub(super) fn is_silent(&self) -> bool {
+        self.subscriptions.is_empty() && self.setting == Setting::default()
+    }
+
     /// Adds a subscription in memory.
     pub(super) fn insert(&mut self, since: u64, lease: Lease) {
         match &lease.topic {
@@ -125,6 +150,7 @@ impl Feed {
             Topic::Key(key) => self.keys.insert(key.clone(), since),
             Topic::Prefix(prefix) => self.prefixes.insert(prefix.clone(), since),
             Topic::Messages(server) => self.servers.insert(*server, since),
+            Topic::Names => self.names.replace(since),
         };
         let name = Name(self.copy, since);
         let queue = Queue {
@@ -154,6 +180,7 @@ impl Feed {
             Topic::Key(key) => self.keys.remove(key),
             Topic::Prefix(prefix) => self.prefixes.remove(prefix),
             Topic::Messages(server) => self.servers.remove(server),
+            Topic::Names => self.names.take(),
         };
         open.store_lease(rows)
     }
@@ -164,6 +191,7 @@ impl Feed {
             Topic::Key(key) => self.keys.get(key),
             Topic::Prefix(prefix) => self.prefixes.get(prefix),
             Topic::Messages(server) => self.servers.get(server),
+            Topic::Names => self.names.as_ref(),
         }?;
         Some((*since, &self.subscriptions[since]))
     }

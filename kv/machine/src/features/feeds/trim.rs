@@ -7,7 +7,7 @@ use crate::features::quota::Space;
 use crate::features::shards::Shards;
 use crate::formats::command::Ack;
 use crate::formats::feed::Summary;
-use kv_client::feed::Setting;
+
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
 
@@ -123,7 +123,7 @@ impl Feeds {
         if *budget > 0
             && let Some(empty) = feed.subscriptions.remove(&id.1)
         {
-            if feed.subscriptions.is_empty() && feed.setting == Setting::default() {
+            if feed.is_silent() && feed.limits.is_empty() {
                 self.copies.remove(&id.0);
             }
             self.totals.remove(id, &empty);

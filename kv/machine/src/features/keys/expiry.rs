@@ -102,6 +102,7 @@ impl Keys {
             }
         }
         self.stock(shard).admit_graves(&report);
+        self.weigh_changes(shard, &report);
         feeds.announce(rows, (shard, at.time_ms), report.entries)?;
         rows.put(&keys::counters(shard), &counters.to_row())?;
         self.stock(shard).counters = counters;

@@ -80,6 +80,7 @@ impl Keys {
         tombstones.sweep(shards, rows, shard, old)?;
         self.wakeup.changed();
         let ((first, last), mut report) = (slot::slots(shard, shards.total()), feeds.report(shard));
+        report.touched(None);
         if is_seen {
             report.flushed(first..=last, shards[shard].change(at.index));
         }

@@ -79,7 +79,7 @@ impl Keys {
     }
 
     /// Rows of keys, among which are about `count` of a database.
-    fn rows_of(
+    pub(super) fn rows_of(
         &self,
         shards: &Shards,
         rows: &Rows,

@@ -7,6 +7,7 @@
 pub(crate) mod budget;
 pub(crate) mod changes;
 mod cuts;
+mod eviction;
 mod expiry;
 mod flush;
 mod front;
@@ -17,6 +18,7 @@ pub(crate) mod plain;
 pub(crate) mod reading;
 mod storing;
 mod touched;
+mod usage;
 pub(crate) mod view;
 pub(crate) mod write;
 
@@ -28,11 +30,13 @@ use crate::formats::state::Counters;
 use crate::formats::target::Target;
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::ShardId;
+use eviction::Weight;
 use front::Front;
 use raft::store::{Rows, StoreError};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use usage::Usage;
 
 /// The keys of the shards that are not Absent.
 pub(crate) struct Keys {
@@ -41,6 +45,8 @@ pub(crate) struct Keys {
     unstored: BTreeSet<ShardId>,
     /// Where the row of a plain `SET` is put together.
     row: Vec<u8>,
+    /// No result depends on it, so members may differ.
+    usage: RefCell<Usage>,
     wakeup: Arc<Wakeup>,
 }
 
@@ -56,6 +62,8 @@ struct Stock {
     fronts: [Front; 2],
     /// The same for the graves: no lower collection has one.
     first_grave: Cell<u64>,
+    /// Of the databases that evict. Only a leader's choice depends on them.
+    weights: RefCell<BTreeMap<u8, Weight>>,
 }
 
 impl Stock {
@@ -75,6 +83,7 @@ impl Keys {
             copies: BTreeMap::new(),
             unstored: BTreeSet::new(),
             row: Vec::new(),
+            usage: RefCell::default(),
             wakeup,
         }
     }
@@ -103,6 +112,7 @@ impl Keys {
             reaped_ms: 0,
             fronts: Default::default(),
             first_grave: Cell::default(),
+            weights: RefCell::default(),
         };
         self.copies.insert(shard, stock);
     }
@@ -124,7 +134,7 @@ impl Keys {
     /// The size of a shard that is here, for those who write its rows themselves. They store it.
     pub(crate) fn counters_mut(&mut self, shard: ShardId) -> &mut Counters {
         let stock = self.stock(shard);
-        (stock.fronts, stock.first_grave) = Default::default();
+        (stock.fronts, stock.first_grave, stock.weights) = Default::default();
         &mut stock.counters
     }
 
@@ -158,6 +168,7 @@ impl Keys {
         if here.counters != before {
             rows.put_hot(&keys::counters(shard), &here.counters.to_row())?;
         }
+        self.weigh_changes(shard, &report);
         if expires && is_news {
             self.wakeup.expires();
         }

@@ -15,7 +15,7 @@ use kv_client::question::Stock;
 use kv_client::slot;
 use kv_client::step::Stepped;
 use kv_client::txn::{Fetch, MAX_FETCH};
-use kv_redis::{Keyspace, Kind, Reply};
+use kv_redis::{Keyspace, Kind, Read, Reply};
 use raft::store::{Rows, StoreError};
 use world::{Event, observe};
 
@@ -51,7 +51,7 @@ impl Keys {
         rows: &Rows,
         (shard, now_ms): (ShardId, u64),
         locked: Locked<'_>,
-        (reads, limit): (&[kv_redis::Read], u64),
+        (reads, limit): (&[Read], u64),
         respond: impl FnOnce(Vec<Reply>) -> Response,
     ) -> Result<Answer, StoreError> {
         let refused = |response| Ok(Answer::Timed(None, response));
@@ -59,27 +59,34 @@ impl Keys {
             Ok(here) => here,
             Err(refusal) => return refused(refusal),
         };
-        for key in reads.iter().flat_map(kv_redis::Read::key_list) {
+        for key in reads.iter().flat_map(Read::key_list) {
             let of = slot::shard(key, shards.total());
             if of != shard {
                 let reason = format!("a key of shard {of} in a read from shard {shard}");
                 return refused(Response::Invalid(reason));
             }
         }
-        let keys = || reads.iter().flat_map(kv_redis::Read::key_list);
+        let keys = || reads.iter().flat_map(Read::key_list);
         if locked.has_any(keys()) {
             return Ok(Answer::Locked(keys().cloned().collect()));
         }
+        let is_use = |read: &&Read| {
+            !matches!(
+                read,
+                Read::Exists(_) | Read::Type(_) | Read::Remaining { .. } | Read::Memory(_)
+            )
+        };
+        self.note_reads(reads.iter().filter(is_use).flat_map(Read::key_list));
         let now_ms = here.time(now_ms);
         let target = shards.target(shard, here, now_ms, self.counters(shard).more.created);
         let mut view = View::of(rows, target);
-        if let [kv_redis::Read::Type(key), kv_redis::Read::Get(_)] = reads
+        if let [Read::Type(key), Read::Get(_)] = reads
             && let Ok(Some(stat)) = view.stat(key)
             && stat.len > MAX_VALUE
         {
             return refused(Response::Invalid(long_value(stat.len as u64)));
         }
-        if let [kv_redis::Read::Get(key)] = reads {
+        if let [Read::Get(key)] = reads {
             match view.stat(key) {
                 Ok(Some(stat)) if stat.len as u64 > limit => {
                     let bytes = Reply::Null.size() + stat.len;

@@ -7,7 +7,7 @@ use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces, span};
 use bytes::Bytes;
 use kv_client::feed::Event;
 use kv_redis::channels::Classes;
-use kv_redis::collection::Lifetimes;
+use kv_redis::collection::{Lifetimes, paged};
 use kv_redis::{Deadline, Kind};
 use kv_thresholds::Threshold;
 use raft::store::Key;
@@ -78,6 +78,15 @@ impl Value {
         Lifetimes::of(self.kind, &self.pieces.first()?.1)
     }
 
+    /// See [`Head::size`].
+    fn size(&self, key: &[u8]) -> u64 {
+        let head = self.pieces.first().filter(|_| self.kind != Kind::String);
+        kv_redis::eviction::size(
+            key,
+            self.len as u64 + head.map_or(0, |(_, head)| paged(head)),
+        )
+    }
+
     pub(super) fn due(&self) -> Due {
         Due::of(self.deadline, self.lifetimes())
     }
@@ -136,6 +145,13 @@ impl Touched {
         if let Some(expired) = self.before.as_ref().filter(|_| !existed) {
             report.ended(key, expired, target.now);
         }
+        let before = self.before.as_ref().filter(|_| existed);
+        report.resized(key, || {
+            [
+                before.map_or(0, |head| head.size(key)),
+                self.now.as_ref().map_or(0, |now| now.size(key)),
+            ]
+        });
         if self.created {
             report.happened(Classes::NEW, "new", key);
         }

@@ -3,6 +3,7 @@
 use super::Transactions;
 use super::values::look_at_key;
 use crate::features::feeds::Feeds;
+use crate::features::keys::Keys;
 use crate::features::keys::budget::Failure;
 use crate::features::keys::view::View;
 use crate::features::shards::Shards;
@@ -113,6 +114,7 @@ impl Transactions {
     pub(crate) fn run_programs(
         &self,
         shards: &Shards,
+        keys: &Keys,
         feeds: &Feeds,
         rows: &Rows,
         (state_ms, now): (u64, Now),
@@ -135,6 +137,7 @@ impl Transactions {
         let mut scratch = Scratch::of(&here, shards.level(), now.unix_ms);
         let outcomes = (programs.0)(&mut scratch);
         let effects = scratch.into_effects();
+        keys.note_reads(effects.keys());
         let trouble = std::mem::take(&mut *lock(&here.trouble));
         if let Some(error) = trouble.error {
             return Err(error);

@@ -1,4 +1,4 @@
-//! What a connection is sent without a request: the lines of MONITOR, and messages.
+//! What a connection is sent without a request: the lines of MONITOR, messages and invalidations.
 
 use super::{Intake, SHORT, Served};
 use kv_redis::Reply;
@@ -17,7 +17,7 @@ impl Served<'_> {
         };
         let has_room = self.is_answered() && self.watch.stops.is_none();
         match feed.poll(if has_room { BATCH } else { 0 }, cx) {
-            Poll::Ready(Some(_)) if !self.session.is_admin() => return false,
+            Poll::Ready(Some(_)) if !self.session.may_monitor() => return false,
             Poll::Ready(Some(lines)) => {
                 self.turn = self.turn.saturating_sub(BATCH >> 10);
                 for line in lines {
@@ -34,8 +34,21 @@ impl Served<'_> {
         true
     }
 
-    /// The same for the messages of a subscriber, which may come between replies.
+    /// Invalidations come right behind the replies that they wait for, whatever is left of the turn: a
+    /// client looks for them before it uses its cache.
+    fn invalidate(&mut self, cx: &Context<'_>) {
+        while self.session.gets_invalidations(cx)
+            && self.takes_reply()
+            && let Some(message) = self.session.next_invalidation()
+        {
+            self.show((message, None));
+        }
+    }
+
+    /// Like [`Served::feed`] for invalidations and the messages of a subscriber, which may come between
+    /// replies.
     pub(super) fn deliver(&mut self, cx: &Context<'_>) -> bool {
+        self.invalidate(cx);
         if !self.session.keeps_up(cx) {
             self.port.pressure.note(world::net::Limited::Slow);
             tracing::warn!("a subscriber was disconnected: it would have missed messages");

@@ -24,6 +24,7 @@ use raft::Replica;
 use raft::measure::{Measures, Port, SlowLines};
 use slowlog::Slowlog;
 use stats::Stats;
+use std::sync::atomic::AtomicI64;
 
 pub(super) struct Instruments {
     port: Port,
@@ -32,6 +33,8 @@ pub(super) struct Instruments {
     pub(super) monitors: Monitors,
     slowlog: Slowlog,
     slow_lines: SlowLines,
+    /// `tracking-table-max-keys`.
+    most_tracked: AtomicI64,
 }
 
 impl Instruments {
@@ -43,6 +46,7 @@ impl Instruments {
             monitors: Monitors::default(),
             slowlog: Slowlog::default(),
             slow_lines: SlowLines::default(),
+            most_tracked: AtomicI64::new(1_000_000),
         }
     }
 

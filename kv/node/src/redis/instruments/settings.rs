@@ -2,9 +2,11 @@
 
 use super::Instruments;
 use super::slowlog::MAX_ENTRIES;
+use crate::redis::errors::set_failed;
 use bytes::Bytes;
 use kv_redis::{Reply, number};
 use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering::Relaxed;
 
 struct Setting {
     name: &'static str,
@@ -13,7 +15,7 @@ struct Setting {
     set: fn(&Instruments, i64),
 }
 
-static SETTINGS: [Setting; 3] = [
+static SETTINGS: [Setting; 4] = [
     Setting {
         name: "latency-monitor-threshold",
         range: 0..=i64::MAX,
@@ -32,6 +34,12 @@ static SETTINGS: [Setting; 3] = [
         get: |of| of.slowlog.most() as i64,
         set: |of, most| of.slowlog.set_most(most as usize),
     },
+    Setting {
+        name: "tracking-table-max-keys",
+        range: 0..=i64::MAX,
+        get: |of| of.most_tracked.load(Relaxed),
+        set: |of, most| of.most_tracked.store(most, Relaxed),
+    },
 ];
 
 fn find(name: &[u8]) -> Option<&'static Setting> {
@@ -44,6 +52,14 @@ pub(super) fn is_known(name: &[u8]) -> bool {
 }
 
 impl Instruments {
+    /// Most names that the server tracks for clients that cache.
+    pub(in crate::redis) fn most_tracked(&self) -> usize {
+        match self.most_tracked.load(Relaxed) {
+            0 => usize::MAX,
+            most => most as usize,
+        }
+    }
+
     /// Names and values, for CONFIG GET.
     pub(in crate::redis) fn settings(&self) -> impl Iterator<Item = (&'static str, String)> {
         let shown = |setting: &Setting| (setting.name, (setting.get)(self).to_string());
@@ -74,7 +90,8 @@ fn changes(args: &[Bytes]) -> Result<Vec<(&'static Setting, i64)>, Reply> {
             let names = SETTINGS.each_ref().map(|setting| setting.name).join(", ");
             return Err(Reply::error(format_args!(
                 "the settings of a server are its flags: see 'kv --help'. CONFIG SET failed: it knows \
-                 {names}, and outside a transaction notify-keyspace-events"
+                 {names}, and outside a transaction maxmemory, maxmemory-policy and \
+                 notify-keyspace-events"
             )));
         };
         let (name, range) = (setting.name, &setting.range);
@@ -90,9 +107,7 @@ fn changes(args: &[Bytes]) -> Result<Vec<(&'static Setting, i64)>, Reply> {
             }
             None => "argument couldn't be parsed into an integer".into(),
         };
-        return Err(Reply::error(format_args!(
-            "CONFIG SET failed (possibly related to argument '{name}') - {why}"
-        )));
+        return Err(set_failed(name, why));
     }
     Ok(changes)
 }

@@ -61,8 +61,9 @@ impl Announcements {
     /// Whether one up to a number, which has begun or is younger than a time, is for this message.
     pub(in crate::redis) fn want(&self, among: (u64, Duration), message: &Message) -> bool {
         let begun = self.begun.range(..=among.0).map(|number| &self.all[number]);
+        let name = message.name();
         self.recent(among).chain(begun).any(|one| {
-            let mut filters = matching(&one.filters, &message.channel, message.sharded);
+            let mut filters = matching(&one.filters, &name, message.sharded);
             filters.next().is_some()
         })
     }

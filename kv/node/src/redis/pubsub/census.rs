@@ -6,7 +6,7 @@ use crate::redis::store::{self, Store};
 use bytes::Bytes;
 use kv_client::feed::{Call, Errand, Told};
 use kv_client::slot;
-use kv_redis::channels::Kind;
+use kv_redis::channels::{Kind, plain};
 use kv_redis::{Reply, glob};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +77,7 @@ impl Census<'_> {
                     .for_each(|(name, count)| *sums.entry(name).or_default() += count);
             }
         }
-        sums.retain(|name, _| store.may_read(name));
+        sums.retain(|name, _| plain(name) == name && store.may_hear(name));
         Ok(sums)
     }
 }

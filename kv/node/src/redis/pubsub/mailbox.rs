@@ -25,7 +25,7 @@ pub(super) struct Unsent(Arc<AtomicUsize>);
 
 /// A message, which its mailboxes share.
 pub(in crate::redis) struct Letter {
-    pub(super) message: Message,
+    pub(in crate::redis) message: Message,
     /// The key or channel that a subscriber must have the right to read, if any.
     pub(in crate::redis) subject: Option<Bytes>,
     bytes: usize,

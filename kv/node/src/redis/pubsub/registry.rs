@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::feed::{Call, Entry, HOLD, sources};
 use kv_client::slot;
-use kv_redis::channels::{Filter, Kind, Message, matching};
+use kv_redis::channels::{Filter, Kind, Message, matching, ordered};
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -31,6 +31,12 @@ pub(in crate::redis) type Registered = oneshot::Receiver<Result<(), String>>;
 /// About the bytes of memory that a connection takes for these.
 fn held(filters: &[Filter]) -> usize {
     filters.iter().map(|filter| filter.name.len() + 160).sum()
+}
+
+/// The second filter that the shards get for a channel: its messages come under either name.
+fn twin(filter: &Filter) -> Option<Filter> {
+    let name = (filter.kind == Kind::Channel).then(|| ordered(&filter.name))??;
+    Some(Filter { name, ..*filter })
 }
 
 /// The subscribers of one filter.
@@ -222,7 +228,13 @@ impl Registry {
             .map(|filter| sources(filter, self.shards))
             .collect();
         match each {
-            Some(each) => each.into_iter().flatten().collect(),
+            Some(each) => {
+                let ordered = filters
+                    .iter()
+                    .find_map(twin)
+                    .map(|twin| slot::shard(&twin.name, self.shards));
+                each.into_iter().flatten().chain(ordered).collect()
+            }
             None => (0..self.shards).collect(),
         }
     }
@@ -283,7 +295,8 @@ impl Registry {
 
     /// The last changes that add a subscriber to a message, and take one from it.
     pub(in crate::redis) fn last_changes(&self, message: &Message) -> [u64; 2] {
-        let all = matching(&self.filters, &message.channel, message.sharded);
+        let name = message.name();
+        let all = matching(&self.filters, &name, message.sharded);
         all.fold([0, 0], |[joined, left], (_, of)| {
             [joined.max(of.joined), left.max(of.left)]
         })
@@ -321,15 +334,16 @@ impl Registry {
             filters.extend(&change.filters);
         }
         let count = |filter: &Filter| {
-            (
-                filter.clone(),
-                self.filters.get(filter).map_or(0, |of| of.count),
-            )
+            let count = self.filters.get(filter).map_or(0, |of| of.count);
+            twin(filter)
+                .into_iter()
+                .chain([filter.clone()])
+                .map(move |filter| (filter, count))
         };
         Call::Listen {
             server,
             number,
-            counts: filters.into_iter().map(count).collect(),
+            counts: filters.into_iter().flat_map(count).collect(),
         }
     }
 
@@ -352,12 +366,16 @@ impl Registry {
                         self.unsent.insert(shard);
                     }
                 }
-                Entry::Changed(_) => {}
+                Entry::Changed(_) | Entry::Touched(_) => {}
             }
         }
     }
 
-    fn deliver(&self, shard: ShardId, message: Message, subject: Bytes) {
+    fn deliver(&self, shard: ShardId, mut message: Message, mut subject: Bytes) {
+        if subject == message.channel {
+            subject = message.name();
+        }
+        message.channel = message.name();
         let heard = self.heard.get(&shard).copied().unwrap_or(0);
         let (channel, sharded) = (message.channel.clone(), message.sharded);
         let letter = self.messages.keep(message, Some(subject));

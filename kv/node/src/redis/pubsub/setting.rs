@@ -1,5 +1,6 @@
 //! `notify-keyspace-events`, which every shard keeps for itself.
 
+use crate::redis::errors::set_failed;
 use crate::redis::store::Store;
 use bytes::Bytes;
 use kv_client::feed::{Call, Errand, Setting, Told};
@@ -44,25 +45,17 @@ pub(in crate::redis) async fn set(store: &Store, classes: Classes) -> Result<Rep
         .map(|_| Reply::ok())
 }
 
-/// Takes it out of the arguments of CONFIG SET, if they have it. Returns the others too.
-pub(in crate::redis) fn split(args: &[Bytes]) -> Option<Result<(Classes, Vec<Bytes>), Reply>> {
+/// Takes it out of the arguments of CONFIG SET, if they have it.
+pub(in crate::redis) fn take(args: &mut Vec<Bytes>) -> Result<Option<Classes>, Reply> {
     let is_own = |pair: &&[Bytes]| pair[0].eq_ignore_ascii_case(NAME.as_bytes());
     let (own, others): (Vec<_>, Vec<_>) = args.chunks(2).partition(is_own);
     let classes = match own[..] {
-        [] | [[_]] => return None,
+        [] | [[_]] => return Ok(None),
         [[_, letters]] => {
             Classes::parse(letters).ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
         }
         _ => Err("duplicate parameter"),
     };
-    let refusal = |why| {
-        Reply::error(format_args!(
-            "CONFIG SET failed (possibly related to argument '{NAME}') - {why}"
-        ))
-    };
-    Some(
-        classes
-            .map(|classes| (classes, others.concat()))
-            .map_err(refusal),
-    )
+    *args = others.concat();
+    classes.map(Some).map_err(|why| set_failed(NAME, why))
 }

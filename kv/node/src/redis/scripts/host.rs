@@ -4,14 +4,14 @@ use super::inquiries::{Inquiries, Inquiry};
 use super::keyless::Keyless;
 use super::listings::Listings;
 use crate::access;
-use crate::redis::errors::noperm;
+use crate::redis::acl::{self, Denial};
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::Right;
 use kv_client::txn::scratch::Scratch;
 use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
-use kv_redis::table::{self, Action, AllKeys, Command, Local, Parser, Remote};
+use kv_redis::table::{self, Action, Command, Local, Parser, Remote};
 use kv_redis::{Keyspace, Op, Protocol, Reply, database};
 use kv_script::Limits;
 use std::sync::OnceLock;
@@ -28,7 +28,7 @@ pub(super) struct Host<'a, 'source> {
     pub(super) inquiries: &'a Inquiries,
     pub(super) limits: &'a Limits,
     /// Gets the first reason for which a command is denied.
-    pub(super) denied: &'a OnceLock<String>,
+    pub(super) denied: &'a OnceLock<Denial>,
     /// The feature level of this server's group.
     pub(super) level: u32,
     pub(super) database: u8,
@@ -67,24 +67,27 @@ impl Host<'_, '_> {
         )
     }
 
+    /// The reply to a command that is denied. Only its own server logs that.
+    fn deny(&self, denial: Denial) -> Result<Reply, String> {
+        let reply = denial.reply(self.rights);
+        self.denied.get_or_init(|| denial);
+        (!self.limits.is_light)
+            .then_some(reply)
+            .ok_or_else(|| NOT_AT_A_LEADER.into())
+    }
+
     fn keyless(
         &mut self,
         row: &Command,
         remote: Remote,
         request: &[Bytes],
     ) -> Result<Reply, String> {
-        let needed = match remote {
-            _ if row.has("write") && !self.writes => return Ok(only_reads()),
-            _ if row.has("write") => Some(Right::Write),
-            Remote::AllKeys(AllKeys::Random) => Some(Right::Read),
-            _ => None,
-        };
+        if row.has("write") && !self.writes {
+            return Ok(only_reads());
+        }
+        let needed = acl::needs(row).filter(|right| *right != Right::Admin);
         if let Some(Err(why)) = needed.map(|right| self.rights.check(right, b"")) {
-            if self.limits.is_light {
-                return Err(NOT_AT_A_LEADER.into());
-            }
-            self.denied.get_or_init(|| why.clone());
-            return Ok(noperm(why));
+            return self.deny(Denial::Grant(why));
         }
         let mut keyless = Keyless {
             keys: self.keys,
@@ -133,8 +136,7 @@ impl Host<'_, '_> {
             _ => return Err(not_allowed()),
         };
         if let Err(why) = access::check_redis(self.rights, &op) {
-            self.denied.get_or_init(|| why.clone());
-            return Err(noperm(why));
+            return Err(self.deny(Denial::Grant(why)).unwrap_or_else(Reply::error));
         }
         if !self.writes && matches!(op, Op::Write(_)) {
             return Err(only_reads());
@@ -151,6 +153,11 @@ impl Host<'_, '_> {
 impl kv_script::Host for Host<'_, '_> {
     fn call(&mut self, request: &[Bytes], protocol: Protocol) -> Result<Reply, String> {
         let row = row(request);
+        if let Ok(row) = row
+            && let Err(denial) = acl::check(self.rights, row, request)
+        {
+            return self.deny(denial);
+        }
         if let Ok(row) = row
             && let Action::Remote(remote) = row.action
             && !matches!(remote, Remote::Library(_))
@@ -182,6 +189,6 @@ impl kv_script::Host for Host<'_, '_> {
         };
         let is_denied = matches!(row.action, Action::Parse(parser)
             if self.op(row, parser, request).is_ok_and(|op| access::check_redis(self.rights, &op).is_err()));
-        Reply::Integer((!is_denied).into())
+        Reply::Integer((!is_denied && acl::check(self.rights, row, request).is_ok()).into())
     }
 }

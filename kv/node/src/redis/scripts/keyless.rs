@@ -11,6 +11,7 @@ use kv_client::api::Sieve;
 use kv_client::txn::scratch::Scratch;
 use kv_redis::table::{AllKeys, Remote};
 use kv_redis::{KeyspaceMut, Reply, database};
+use std::collections::BTreeSet;
 
 /// Each error ends the run.
 pub(super) struct Keyless<'a, 'source> {
@@ -37,6 +38,7 @@ impl Keyless<'_, '_> {
             AllKeys::Random => self.random_key(asked),
             AllKeys::FlushDatabase => self.flush(own..own + 1, args),
             AllKeys::Flush => self.flush(0..database::COUNT, args),
+            AllKeys::Swap => self.swap(args),
         }
     }
 
@@ -89,6 +91,30 @@ impl Keyless<'_, '_> {
             }
             cursor = next;
         }
+    }
+
+    /// Like a flush, it changes the keys one by one.
+    fn swap(&mut self, args: &[Bytes]) -> Result<Reply, String> {
+        let parse = |text: &Bytes, which| match kv_redis::number::integer(text) {
+            Some(_) => database::parse(text),
+            None => Err(Reply::error(format_args!("invalid {which} DB index"))),
+        };
+        let numbers = match (parse(&args[0], "first"), parse(&args[1], "second")) {
+            (Ok(one), Ok(other)) if one == other => return Ok(Reply::ok()),
+            (Ok(one), Ok(other)) => [one, other],
+            (Err(error), _) | (_, Err(error)) => return Ok(error),
+        };
+        let (mut names, mut result) = (BTreeSet::new(), Ok(Reply::ok()));
+        for number in numbers {
+            names.extend(self.list(sieve(number), &ALL, None)?.0);
+        }
+        // It goes on after a failure, so that one run finds all that the copy lacks.
+        for name in names {
+            let [one, other] = numbers.map(|number| database::key(number, &name));
+            let swapped = kv_redis::commands::keys::swap(self.keys, [&one, &other]);
+            result = result.and_then(|reply| swapped.map(|()| reply));
+        }
+        result
     }
 
     /// Deletes the keys one by one, so that it is a part of the transaction like any other write.

@@ -19,13 +19,13 @@ mod sharing;
 pub(super) use inquiries::Inquiry;
 pub(crate) use light::LightRuns;
 
+use super::acl::Denial;
 use super::errors::noperm;
 use super::routing::Plain;
 use super::store::{Kind, Outcomes, Store, are_spread, is_slotless};
 use bytes::Bytes;
 use cache::{Cache, STORED};
 use ctrler::access::{Rights, audit};
-use ctrler_client::users::Right;
 use futures_util::future::join;
 use inquiries::Ask;
 use kv_client::api::{Op, Outcome};
@@ -56,6 +56,8 @@ pub(super) struct Caller {
     pub(super) from: IpAddr,
     pub(super) port: Kind,
     pub(super) ask: Ask,
+    /// Records a denial for `ACL LOG`.
+    pub(super) denied: Box<dyn Fn(&Denial) + Send + Sync>,
 }
 
 /// A command of a transaction that this server coordinates.
@@ -116,9 +118,12 @@ impl Task {
 }
 
 impl Caller {
-    fn log_denial(&self, why: &str) {
+    fn log_denial(&self, denial: &Denial) {
+        (self.denied)(denial);
         let by = audit::who_at(self.rights.user().map(|(name, _)| name), self.from);
-        self.store.guard().log_denial(&by, why);
+        self.store
+            .guard()
+            .log_denial(&by, &denial.brief(&self.rights));
     }
 }
 
@@ -247,11 +252,8 @@ impl Scripts {
             keys,
             args,
         } = request;
-        if let Err(why) = keys
-            .iter()
-            .try_for_each(|key| caller.rights.check(Right::Read, key))
-        {
-            caller.log_denial(&why);
+        if let Err(why) = crate::access::check_named(&caller.rights, &keys) {
+            caller.log_denial(&Denial::Grant(why.clone()));
             return Ok(Step::Reply(noperm(why)));
         }
         let lower = || String::from_utf8_lossy(&name).to_ascii_lowercase();

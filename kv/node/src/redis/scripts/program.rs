@@ -38,7 +38,7 @@ pub(super) struct Fate {
     pub(super) failures: AtomicUsize,
     pub(super) killed: Arc<AtomicBool>,
     /// The first reason for which one of its commands was denied. A script may catch that.
-    pub(super) denied: OnceLock<String>,
+    pub(super) denied: OnceLock<crate::redis::acl::Denial>,
     /// See [`Program::find_first_key`].
     first_key: OnceLock<Bytes>,
 }

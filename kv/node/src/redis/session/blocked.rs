@@ -5,14 +5,14 @@ use super::{Begun, Done, Phase, Session};
 use crate::access;
 use crate::redis::clients::Client;
 use crate::redis::errors::noperm;
-use crate::redis::keys;
 use crate::redis::port::Port;
 use crate::redis::store::{Store, Unread, is_unavailable};
 use crate::redis::waits::{PAUSE, Place};
+use crate::redis::{acl, keys};
 use futures_util::future::try_join_all;
 use kv_client::api::MAX_FOUND_BYTES;
 use kv_redis::blocking::Blocking;
-use kv_redis::{Kind, Op, Read, Reply, Write};
+use kv_redis::{Kind, Op, Read, Reply, Words, Write, table};
 use raft::measure::Measures;
 use std::pin::pin;
 use std::sync::Arc;
@@ -243,6 +243,11 @@ impl Blocked {
         );
         let rights = rights.map_err(|denied| Reply::Error(format!("NOAUTH {denied}")))?;
         access::check_redis(&rights, &op).map_err(noperm)?;
+        if let Some(request) = op.words().map(Words::request)
+            && let Some(row) = table::named(request)
+        {
+            acl::check(&rights, row, request).map_err(|denial| denial.reply(&rights))?;
+        }
         let op = self.command.op_of_first(keys, true);
         let store = self
             .store

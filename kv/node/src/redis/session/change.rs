@@ -16,6 +16,8 @@ pub(super) enum Change {
     Login(Login, Option<Vec<Bytes>>),
     /// A command about channels has ended. The connection lacks these now.
     Channels(Vec<Filter>),
+    /// `CLIENT TRACKING ON` has ended.
+    Tracking,
 }
 
 /// A command that needs neither keys nor other servers, with its row and its request.

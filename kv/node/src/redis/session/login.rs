@@ -3,37 +3,37 @@
 use super::change::Change;
 use super::user::{Login, rights_of};
 use super::{Begun, Done, Phase, Session};
-use crate::redis::errors::noperm;
+use crate::redis::acl::{self, Denial, needs};
 use bytes::Bytes;
 use ctrler::access::{Denied, Guard, Rights, audit};
 use ctrler_client::users::{DEFAULT, Right};
 use kv_redis::Reply;
-use kv_redis::table::{self, Action, AllKeys, Cluster, Command, Control, Local, Remote};
+use kv_redis::table::{self, Action, Cluster, Command, Control, Local, Remote};
 use world::net::BoxFuture;
 use world::sync::lock;
 
 const WRONGPASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const HELLO_NOAUTH: &str = "NOAUTH HELLO needs a login first, or its option AUTH <user> <pass>";
 
-/// What a command needs besides the rights on its keys, which are checked when they are known.
-fn needs(command: &Command) -> Option<Right> {
-    match command.action {
-        Action::Remote(Remote::AllKeys(AllKeys::Flush | AllKeys::FlushDatabase)) => {
-            Some(Right::Write)
-        }
-        // Other users run this code.
-        Action::Remote(Remote::Library(asked))
-            if command.has("write") || asked == table::Library::ScriptFlush =>
-        {
-            Some(Right::Write)
-        }
-        Action::Remote(Remote::AllKeys(AllKeys::Random)) => Some(Right::Read),
-        // Clients send these by themselves, and they show nothing of other users.
-        Action::Answer(_)
-        | Action::Local(Local::ConfigGet)
-        | Action::Remote(Remote::Cluster(_)) => None,
-        _ => command.has("admin").then_some(Right::Admin),
+/// Checks a request by its user's rules, and what its command [`needs`].
+pub(super) fn check_command(
+    rights: &Rights,
+    command: &Command,
+    request: &[Bytes],
+) -> Result<(), Denial> {
+    let has_rules = rights.rules().is_some();
+    if has_rules {
+        acl::check(rights, command, request)?;
+    } else if rights.may(Right::Admin, b"") {
+        return Ok(());
+    } else if uses_code(command) {
+        rights.check_any().map_err(Denial::Grant)?;
     }
+    // Rules name the commands of an admin one by one.
+    let needed = needs(command).filter(|right| *right != Right::Admin || !has_rules);
+    needed.map_or(Ok(()), |right| {
+        rights.check(right, b"").map_err(Denial::Grant)
+    })
 }
 
 /// Whether it runs, loads, shows or ends Lua. That is not for a user who has no right at all.
@@ -88,9 +88,12 @@ impl Session {
         rights_of(self.guard(), self.login.as_ref())
     }
 
-    /// Whether this connection has the right `admin` now.
-    pub(in crate::redis) fn is_admin(&self) -> bool {
-        (self.present_rights()).is_ok_and(|rights| rights.may(Right::Admin, b""))
+    /// Whether this connection may send `MONITOR` now.
+    pub(in crate::redis) fn may_monitor(&self) -> bool {
+        let (rights, row) = (self.present_rights().ok(), table::find(b"monitor"));
+        rights
+            .zip(row)
+            .is_some_and(|(rights, row)| check_command(&rights, row, &[]).is_ok())
     }
 
     /// Looks up the rights for a request. Returns what becomes of it instead, if it is refused or
@@ -103,7 +106,7 @@ impl Session {
         let refusal = match self.present_rights() {
             Ok(rights) => {
                 self.rights = rights;
-                self.check_command(command).err()?
+                self.deny(&check_command(&self.rights, command, request).err()?)
             }
             Err(Denied::NotYet) if is_harmless(command) => return None,
             Err(denied @ Denied::NotYet) => self.port.store.unavailable(&denied.to_string()),
@@ -125,18 +128,6 @@ impl Session {
             _ => {}
         }
         Some(self.refuse(refusal))
-    }
-
-    /// Checks what a command [`needs`].
-    pub(super) fn check_command(&self, command: &Command) -> Result<(), Reply> {
-        if self.rights.may(Right::Admin, b"") {
-            return Ok(());
-        }
-        let check = |right| self.rights.check(right, b"").map_err(noperm);
-        if uses_code(command) {
-            self.rights.check_any().map_err(noperm)?;
-        }
-        needs(command).map_or(Ok(()), check)
     }
 
     /// Logs a reply that refuses its request for lack of a right, or of a login.
@@ -177,13 +168,28 @@ impl Session {
         }
         let name = String::from_utf8_lossy(name).into_owned();
         let (guard, from, password) = (self.guard().clone(), self.from, password.clone());
+        let (port, client) = (self.port.clone(), self.client.clone());
         let check = async move {
             let (change, reply) = match guard.log_in(Some(from), &name, &password).await {
                 Ok(ticket) => (
                     Some(Change::Login(Login { name, ticket }, hello)),
                     Reply::ok(),
                 ),
-                Err(Denied::WrongPassword) => (None, Reply::Error(WRONGPASS.into())),
+                Err(Denied::WrongPassword) => {
+                    // A name that is no user's may be a password in the wrong field.
+                    let is_known = guard
+                        .users()
+                        .is_some_and(|users| users.by_name.contains_key(&name));
+                    let (name, line) = (
+                        if is_known { &name } else { "(unknown)" },
+                        client.line(None),
+                    );
+                    port.shared
+                        .acl
+                        .log()
+                        .add(&Denial::Login, "toplevel", name, line);
+                    (None, Reply::Error(WRONGPASS.into()))
+                }
                 Err(denied) => (None, Reply::error(denied)),
             };
             Done {

@@ -1,7 +1,9 @@
 //! What a connection remembers, and what each request does with it.
 
+mod acl;
 mod blocked;
 mod change;
+mod echoes;
 mod login;
 mod piped;
 mod publisher;
@@ -10,16 +12,19 @@ mod reads;
 mod settings;
 mod stages;
 mod subscriber;
+mod tracking;
 mod transaction;
 mod user;
 mod values;
 
 pub(super) use piped::Slot;
 pub(super) use reads::Reads;
+
 pub(super) use stages::{Begun, Done, LongRead, Phase, Piped, Shown};
 
+use super::acl::Denial;
 use super::clients::Client;
-use super::errors::{noperm, wrong_number};
+use super::errors::wrong_number;
 use super::instruments::{Calls, Feed};
 use super::port::Port;
 use super::pubsub::Announced;
@@ -33,7 +38,7 @@ use ctrler::access::{Denied, Rights};
 use kv_client::capacity::are_many;
 use kv_redis::blocking::Blocking;
 use kv_redis::parse::Clock;
-use kv_redis::table::{self, Action, Command, Control, InTransaction, Pubsub, Remote};
+use kv_redis::table::{self, Action, AllKeys, Command, Control, InTransaction, Pubsub, Remote};
 use kv_redis::{Protocol, Reply, Words};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -79,6 +84,11 @@ pub(super) struct Session {
     subscriber: Option<Box<Subscriber>>,
     /// That of the request which is being begun.
     announced: Option<Announced>,
+    /// While it has `CLIENT TRACKING` on.
+    tracked: Option<Box<tracking::Tracked>>,
+    /// Number of the commands that were not answered at once, and of those that have their reply.
+    begun: u64,
+    finished: u64,
 }
 
 impl Drop for Session {
@@ -98,6 +108,9 @@ impl Session {
             feed: None,
             subscriber: None,
             announced: None,
+            tracked: None,
+            begun: 0,
+            finished: 0,
             port,
             client,
             from: peer.ip(),
@@ -197,6 +210,7 @@ impl Session {
             }
         };
         if done.counted {
+            self.finish_tracked(shown.reply());
             self.calls
                 .end(shown.reply(), done.ready.unwrap_or(at) - done.waited);
         }
@@ -226,8 +240,13 @@ impl Session {
         let (began, was_special) = (now(), is_special(self));
         self.announced = announced;
         let named = table::named(&arguments);
-        let begun = self.take(named, &arguments, began);
+        let concern = self.concern(named, &arguments);
+        let mut begun = self.take(named, &arguments, began);
         self.announced = None;
+        self.begun += u64::from(!matches!(begun, Begun::Now(_) | Begun::Quit(_)));
+        if let (Some(concern), Some(command)) = (concern, named) {
+            begun = self.track(concern, (command, &arguments), begun);
+        }
         let reply = match &begun {
             Begun::Now(done) | Begun::Quit(done) => done.reply.reply(),
             Begun::Later(..) | Begun::Read(_) | Begun::Write(_) => None,
@@ -320,6 +339,7 @@ impl Session {
     fn compute(&self, tasks: Vec<Task>) -> impl Future<Output = super::store::Outcomes> + use<> {
         let (port, rights) = (self.port.clone(), self.rights.clone());
         let (store, from, is_long) = (self.relay(), self.from, are_many(tasks.len()));
+        let denied = Box::new(self.denials("lua"));
         let computing = async move {
             let (own, keys) = (port.clone(), store.apart());
             let ask = move |asked: Inquiry| -> BoxFuture<Reply> {
@@ -332,6 +352,7 @@ impl Session {
                 store,
                 rights,
                 from,
+                denied,
                 port: port.kind,
                 ask: Box::new(ask),
             };
@@ -383,6 +404,11 @@ impl Session {
         let (port, store, database) = (self.port.clone(), self.store(), self.database);
         match remote {
             Remote::Library(asked) => self.compute_one(Task::Library(asked, args)),
+            Remote::AllKeys(AllKeys::Swap) => self.compute_one(Task::Keyless(Inquiry {
+                remote,
+                database,
+                args,
+            })),
             Remote::Pubsub(Pubsub::Subscribe(kind)) => self.subscribe(kind, &args),
             Remote::Pubsub(Pubsub::Unsubscribe(kind)) => self.unsubscribe(kind, args),
             _ => self.later(Phase::Alone, async move {
@@ -408,7 +434,7 @@ impl Session {
     /// A command on keys.
     fn run(&mut self, op: kv_redis::Op) -> Begun {
         if let Err(why) = access::check_redis(&self.rights, &op) {
-            return self.now(noperm(why));
+            return self.now(self.deny(&Denial::Grant(why)));
         }
         if let Some(blocking) = Blocking::of(&op) {
             return self.block(blocking);

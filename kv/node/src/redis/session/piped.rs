@@ -34,8 +34,9 @@ fn done(queued: Option<Box<Queued>>, outcomes: Outcomes) -> Done {
 impl Session {
     /// Carries out a write that has no neighbours.
     pub(in crate::redis) fn write_one(&self, write: Piped) -> BoxFuture<Done> {
-        let store = self.store_for(&write.ops);
-        Box::pin(async move { done(write.queued, store.write(write.ops).await) })
+        let (store, keys) = (self.store_for(&write.ops), self.keys_to_echo(&write.ops));
+        let write = async move { done(write.queued, store.write(write.ops).await) };
+        self.echoed(keys, false, Box::pin(write))
     }
 
     /// Carries out writes that were begun one after the other.
@@ -53,13 +54,15 @@ impl Session {
         };
         let places: Vec<Place> = slots.map(place).collect();
         let store = self.store_for(writes.first().map_or(&[], |first| &first.0));
-        Box::pin(async move {
+        let keys = self.keys_to_echo(writes.iter().flat_map(|write| &write.0));
+        let all = async move {
             let mut outcomes = store.write_each(writes).await.into_iter();
             let fill = |place| match place {
                 Place::Write(queued) => done(queued, outcomes.next().expect("one for each write")),
                 Place::Ready(done) => *done,
             };
             places.into_iter().map(fill).collect()
-        })
+        };
+        self.echoed(keys, false, Box::pin(all))
     }
 }

@@ -5,9 +5,10 @@ use super::{Begun, Phase, Session};
 use crate::redis::errors::not_an_integer;
 use crate::redis::pubsub::setting;
 use crate::redis::store::Kind;
-use crate::redis::{acl, commands, info};
+use crate::redis::{commands, eviction, info};
 use bytes::Bytes;
-use kv_redis::table::{Client, Command, Instrument, Local};
+use futures_util::future::{OptionFuture, join};
+use kv_redis::table::{Acl, Client, Command, Instrument, Local};
 use kv_redis::{Protocol, Reply, database, glob, number};
 use raft::measure::Limit;
 use world::clock::unix_ms;
@@ -24,10 +25,7 @@ impl Session {
             Local::Help => commands::help(command),
             Local::Hello => self.hello(args),
             Local::Auth => self.auth(args),
-            Local::Acl(asked) => {
-                let users = self.guard().users().unwrap_or_default();
-                acl::answer(asked, args, &users, self.user())
-            }
+            Local::Acl(asked) => self.answer_acl(asked, args),
             Local::Select => {
                 database::parse(&args[0]).map_or_else(|error| error, |number| self.select(number))
             }
@@ -41,9 +39,18 @@ impl Session {
             }
             Local::Client(asked) => self.client_command(asked, &request[1..]),
             Local::Command(query) => commands::answer(query, args),
-            Local::ConfigGet => info::config(&self.port, args, None),
+            Local::ConfigGet => {
+                info::config(&self.port, args, self.port.store.limit(self.database), None)
+            }
             Local::Instrument(set @ Instrument::ConfigSet) => {
-                (self.port.instruments).answer(set, &info::changes(&self.port, args))
+                let limit = eviction::shown(self.port.store.limit(self.database));
+                let reply =
+                    (self.port.instruments).answer(set, &info::changes(&self.port, args, &limit));
+                self.port
+                    .shared
+                    .tracking
+                    .shrink(self.port.instruments.most_tracked());
+                reply
             }
             Local::Instrument(asked) => self.port.instruments.answer(asked, args),
             Local::Kill(killed) => self.port.shared.scripts.kill(killed, &self.rights),
@@ -87,34 +94,63 @@ impl Session {
         }
     }
 
-    /// Begins a CONFIG GET or SET that names the setting which the cluster keeps.
-    pub(super) fn configure(&self, local: Local, args: &[Bytes]) -> Option<Begun> {
-        let names = |pattern: &Bytes| glob::matches(pattern, setting::NAME.as_bytes(), true);
-        Some(match local {
-            Local::ConfigGet if args.iter().any(names) => {
-                let (port, args) = (self.port.clone(), args.to_vec());
-                self.later(Phase::Alone, async move {
-                    info::config(&port, &args, setting::get(&port.store).await)
-                })
+    /// Begins a command that outside of a transaction needs other servers.
+    pub(super) fn configure(&mut self, local: Local, args: &[Bytes]) -> Option<Begun> {
+        match local {
+            Local::ConfigGet => self.get_settings(args),
+            Local::Instrument(Instrument::ConfigSet) => self
+                .set_settings(args)
+                .unwrap_or_else(|error| Some(self.now(error))),
+            Local::Acl(asked @ (Acl::SetUser | Acl::DelUser)) => {
+                Some(self.change_users(asked, args))
             }
-            Local::Instrument(set @ Instrument::ConfigSet) => {
-                let own = |(classes, others): (_, Vec<_>)| {
-                    (classes, self.port.instruments.answer(set, &others))
-                };
-                let (store, classes) = match setting::split(&info::changes(&self.port, args))?
-                    .map(own)
-                {
-                    Err(error) | Ok((_, error @ Reply::Error(_))) => return Some(self.now(error)),
-                    Ok((classes, _)) => (self.store(), classes),
-                };
-                self.later(Phase::Alone, async move {
-                    setting::set(&store, classes)
-                        .await
-                        .unwrap_or_else(|error| error)
-                })
+            Local::Client(Client::Tracking) => Some(self.begin_tracking(args)),
+            _ => None,
+        }
+    }
+
+    /// `None`: it names no setting that the shards keep.
+    fn get_settings(&self, args: &[Bytes]) -> Option<Begun> {
+        let names = |name: &&str| {
+            args.iter()
+                .any(|pattern| glob::matches(pattern, name.as_bytes(), true))
+        };
+        let (of_limit, of_classes) = (eviction::NAMES.iter().any(names), names(&setting::NAME));
+        let (port, args, database) = (self.port.clone(), args.to_vec(), self.database);
+        let get = async move {
+            let limit = OptionFuture::from(of_limit.then(|| eviction::get(&port.store, database)));
+            let classes = OptionFuture::from(of_classes.then(|| setting::get(&port.store)));
+            let (limit, classes) = join(limit, classes).await;
+            info::config(&port, &args, limit.unwrap_or_default(), classes.flatten())
+        };
+        (of_limit || of_classes).then(|| self.later(Phase::Alone, get))
+    }
+
+    /// The same for CONFIG SET.
+    fn set_settings(&self, args: &[Bytes]) -> Result<Option<Begun>, Reply> {
+        let mut own = info::changes(&self.port, args, &[]);
+        let (classes, limit) = (setting::take(&mut own)?, eviction::Change::take(&mut own)?);
+        let limit = Some(limit).filter(|limit| *limit != Default::default());
+        if classes.is_none() && limit.is_none() {
+            return Ok(None);
+        } else if let error @ Reply::Error(_) =
+            self.port.instruments.answer(Instrument::ConfigSet, &own)
+        {
+            return Err(error);
+        }
+        let (store, database) = (self.store(), self.database);
+        let set = async move {
+            if let Some(limit) = limit {
+                limit.make(&store, database).await?;
             }
-            _ => return None,
-        })
+            match classes {
+                Some(classes) => setting::set(&store, classes).await,
+                None => Ok(Reply::ok()),
+            }
+        };
+        Ok(Some(self.later(Phase::Alone, async {
+            set.await.unwrap_or_else(|error| error)
+        })))
     }
 
     /// RESET: the connection is as a new one.
@@ -126,6 +162,7 @@ impl Session {
         self.select(0);
         self.stop_monitoring();
         self.subscriber = None;
+        self.stop_tracking();
         lock(&self.client.shown).filters = [0; 3];
         (self.mute, self.skip) = (false, 0);
         self.set_protocol(Protocol::V2);
@@ -209,7 +246,7 @@ impl Session {
         };
         let pairs = [
             ("server", Reply::bulk("redis")),
-            ("version", Reply::bulk(info::REDIS_VERSION)),
+            ("version", Reply::bulk(info::redis_version(&self.port))),
             ("proto", Reply::Integer(version)),
             ("id", Reply::Integer(self.client.id as i64)),
             ("mode", Reply::bulk(mode)),
@@ -267,6 +304,12 @@ impl Session {
                 }
                 Reply::ok()
             }
+            Client::Tracking => self
+                .set_tracking(rest)
+                .map_or_else(|error| error, |()| self.confirm_tracking()),
+            Client::Caching => self.set_caching(&rest[0]),
+            Client::GetRedir => Reply::Integer(lock(&self.client.shown).redirect()),
+            Client::TrackingInfo => self.describe_tracking(),
             Client::Unblock => self.port.clients.unblock(rest),
             Client::Info => Reply::Text(self.client.line(Some(args))),
             Client::List => {

@@ -2,14 +2,14 @@
 
 use super::change::Change;
 use super::{Begun, Done, Phase, Session, Shown};
-use crate::redis::errors::noperm;
+use crate::redis::acl;
 use crate::redis::pubsub::{Announced, Hub, Mailbox};
 use crate::redis::sentinel::SWITCH;
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
-use ctrler_client::users::Right;
+
 use kv_client::api::check_key;
-use kv_redis::channels::{Filter, KEYEVENT, Kind, subject};
+use kv_redis::channels::{Filter, Kind};
 use kv_redis::table::{self, Action, Command, Control, Pubsub, Remote};
 use kv_redis::{Protocol, Reply};
 use std::collections::BTreeSet;
@@ -69,7 +69,6 @@ fn done(reply: Shown, dropped: Vec<Filter>) -> Done {
     }
 }
 
-/// A filter that takes many keys or channels needs no right: each message is judged.
 fn check_filter(rights: &Rights, kind: Kind, name: &[u8]) -> Result<(), Reply> {
     check_key(name).map_err(Reply::error)?;
     match kind {
@@ -77,12 +76,7 @@ fn check_filter(rights: &Rights, kind: Kind, name: &[u8]) -> Result<(), Reply> {
             "a pattern may have {MAX_PATTERN} bytes, not {}",
             name.len()
         ))),
-        _ if kind == Kind::Pattern || name.starts_with(KEYEVENT) => Ok(()),
-        Kind::Channel if name == SWITCH => Ok(()),
-        _ => {
-            let subject = subject(name);
-            rights.check(Right::Read, subject).map_err(noperm)
-        }
+        _ => acl::may_listen(rights, kind, name),
     }
 }
 
@@ -280,7 +274,9 @@ impl Session {
             let Some(rights) = self.present_rights().ok().filter(may_listen) else {
                 return Some(Err(()));
             };
-            if (delivery.letter.subject.iter()).all(|subject| rights.may(Right::Read, subject)) {
+            if (delivery.letter.subject.iter())
+                .all(|subject| acl::may_hear(&rights, &delivery.letter.message.channel, subject))
+            {
                 return Some(Ok(Shown::Pushes(vec![delivery.into_push()])));
             }
         }

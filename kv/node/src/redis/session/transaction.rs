@@ -2,16 +2,17 @@
 //! changed.
 
 use super::change::{Change, Local};
+use super::login::check_command;
 use super::queued::Queued;
 use super::{Begun, Done, Phase, Piped, Session};
 use crate::access;
-use crate::redis::errors::noperm;
+use crate::redis::acl::Denial;
 use crate::redis::instruments::Request;
 use crate::redis::keys;
 use crate::redis::scripts::{Inquiry, Task};
 use crate::redis::store::{Unread, are_spread};
 use bytes::Bytes;
-use ctrler_client::users::Right;
+
 use kv_client::api::{MAX_BATCH, MAX_BATCH_BYTES, Op};
 use kv_redis::table::{self, Action, Command, InTransaction, Remote};
 use kv_redis::{Reply, Words, database};
@@ -91,6 +92,10 @@ impl Transaction {
         (self.broken, self.steps, self.requests) = (true, Vec::new(), Vec::new());
     }
 
+    pub(super) fn requests(&self) -> &[Request] {
+        &self.requests
+    }
+
     /// Number of commands that are queued.
     pub(super) fn commands(&self) -> usize {
         self.commands
@@ -150,7 +155,7 @@ impl Session {
                 Ok(Step::Local((local, command, copies.clone())))
             }
         };
-        let step = step.and_then(|step| self.check_step(command, &step).map(|()| step));
+        let step = step.and_then(|step| self.check_step(command, arguments, &step).map(|()| step));
         let Some(transaction) = &mut self.transaction else {
             return Reply::error("EXEC without MULTI");
         };
@@ -203,12 +208,15 @@ impl Session {
     }
 
     /// Checks the rights for a command of a transaction.
-    fn check_step(&self, command: &Command, step: &Step) -> Result<(), Reply> {
-        match step {
-            Step::Op(op) => access::check_redis(&self.rights, op).map_err(noperm),
-            Step::Local(_) | Step::Task(_) => self.check_command(command),
-            Step::Reply(_) => Ok(()),
-        }
+    fn check_step(&self, command: &Command, request: &[Bytes], step: &Step) -> Result<(), Reply> {
+        let checked = check_command(&self.rights, command, request).and_then(|()| match step {
+            Step::Op(op) => access::check_redis(&self.rights, op).map_err(Denial::Grant),
+            _ => Ok(()),
+        });
+        checked.map_err(|denial| {
+            self.denials("multi")(&denial);
+            denial.reply(&self.rights)
+        })
     }
 
     pub(super) fn exec(&mut self) -> Begun {
@@ -228,8 +236,8 @@ impl Session {
         }
         // Rights may have been revoked since the commands were queued.
         let mut steps = transaction.steps.iter().zip(&transaction.requests);
-        if let Err(refusal) =
-            steps.try_for_each(|(step, request)| self.check_step(request.command, step))
+        if let Err(refusal) = steps
+            .try_for_each(|(step, request)| self.check_step(request.command, &request.words, step))
         {
             return self.now(refusal);
         }
@@ -330,10 +338,9 @@ impl Session {
         if self.transaction.is_some() {
             return self.now(Reply::error("WATCH inside MULTI is not allowed"));
         }
-        let readable = |key: &Bytes| self.rights.check(Right::Read, key);
-        if let Err(why) = keys.iter().try_for_each(readable) {
+        if let Err(why) = access::check_named(&self.rights, keys) {
             self.watched.refused = true;
-            return self.now(noperm(why));
+            return self.now(self.deny(&Denial::Grant(why)));
         }
         let keys: Vec<Bytes> = keys
             .iter()
@@ -390,6 +397,7 @@ impl Session {
                 self.set_login(Some(login));
                 hello.map_or(reply, |args| self.hello(&args))
             }
+            (Some(Change::Tracking), _) => self.confirm_tracking(),
             (Some(Change::Channels(dropped)), reply) => {
                 self.confirm(dropped);
                 reply

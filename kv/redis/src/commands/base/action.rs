@@ -200,10 +200,22 @@ pub enum Instrument {
 /// Subcommands of `ACL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acl {
+    /// `CAT`.
+    Cat,
+    /// `DELUSER`.
+    DelUser,
+    /// `DRYRUN`.
+    DryRun,
+    /// `GENPASS`.
+    GenPass,
     /// `GETUSER`.
     GetUser,
     /// `LIST`.
     List,
+    /// `LOG`.
+    Log,
+    /// `SETUSER`.
+    SetUser,
     /// `USERS`.
     Users,
     /// `WHOAMI`.
@@ -213,8 +225,12 @@ pub enum Acl {
 /// Subcommands of `CLIENT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Client {
+    /// `CACHING`.
+    Caching,
     /// `GETNAME`.
     GetName,
+    /// `GETREDIR`.
+    GetRedir,
     /// `ID`.
     Id,
     /// `INFO`.
@@ -229,6 +245,10 @@ pub enum Client {
     SetInfo,
     /// `SETNAME`.
     SetName,
+    /// `TRACKING`.
+    Tracking,
+    /// `TRACKINGINFO`.
+    TrackingInfo,
     /// `UNBLOCK`.
     Unblock,
 }
@@ -320,6 +340,8 @@ pub enum AllKeys {
     Scan,
     /// `DBSIZE`.
     Size,
+    /// `SWAPDB`.
+    Swap,
 }
 
 /// Subcommands of `CLUSTER`.
@@ -374,6 +396,7 @@ impl Action {
     pub fn changes_replies(&self) -> bool {
         use {Control::*, Local::*};
         match self {
+            Action::Local(Client(self::Client::Caching)) => false,
             Action::Local(Hello | Client(_) | Instrument(_) | Monitor | ResetStat | Time)
             | Action::Remote(Remote::Pubsub(_))
             | Action::Control(Reset) => true,

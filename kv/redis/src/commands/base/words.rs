@@ -66,6 +66,11 @@ impl Words {
         }
     }
 
+    /// Its words. Its keys have their database before them.
+    pub fn request(&self) -> &[Bytes] {
+        &self.sent().words
+    }
+
     /// Number of its arguments.
     pub fn arguments(&self) -> usize {
         self.args().len()

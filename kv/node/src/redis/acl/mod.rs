@@ -1,0 +1,148 @@
+//! The users of the cluster in the words of Redis's ACL. Their [rules](ctrler_client::users::rules)
+//! are in the controllers' table, beside the grants of `kvctl user`.
+
+mod check;
+mod edit;
+mod log;
+mod show;
+
+pub(super) use check::{Denial, INVALIDATE};
+pub(crate) use check::{check, check_native, may_hear, may_listen, needs};
+pub(super) use show::{categories, describe, genpass, list, with_default};
+
+use super::store::Store;
+use bytes::Bytes;
+use ctrler::access::Guard;
+use ctrler_client::users::{DEFAULT, Users};
+use ctrler_client::{Client, ClientError};
+use kv_redis::Reply;
+use log::Log;
+use std::sync::{Mutex, MutexGuard};
+use world::clock::Duration;
+use world::sync::lock;
+
+/// Longest wait until this server has a change that it has made.
+const OWN_CHANGE: Duration = Duration::from_secs(1);
+
+/// What both ports of a server share.
+pub(super) struct Acl {
+    ctrlers: Client,
+    /// Changes of one table would make each other begin anew.
+    turn: tokio::sync::Mutex<()>,
+    log: Mutex<Log>,
+}
+
+impl Acl {
+    pub(super) fn new(ctrlers: Client) -> Acl {
+        Acl {
+            ctrlers,
+            turn: Default::default(),
+            log: Mutex::default(),
+        }
+    }
+
+    pub(super) fn log(&self) -> MutexGuard<'_, Log> {
+        lock(&self.log)
+    }
+
+    /// Its lines of INFO.
+    pub(super) fn lines(&self) -> Vec<String> {
+        self.log().lines()
+    }
+
+    /// Changes the users, and returns them when this server has them too.
+    async fn change(
+        &self,
+        store: &Store,
+        mut change: impl FnMut(&mut Users) -> Result<(), String>,
+    ) -> Result<Users, Reply> {
+        let mut before = 0;
+        let change = |users: &mut Users| {
+            before = users.change;
+            change(users)
+        };
+        let users = self
+            .ctrlers
+            .change_users(change, store.timeout())
+            .await
+            .map_err(|error| refusal(store, error))?;
+        if users.change != before {
+            store.guard().passed(before, OWN_CHANGE).await;
+        }
+        Ok(users)
+    }
+
+    /// `ACL SETUSER`.
+    pub(super) async fn set_user(&self, store: &Store, args: &[Bytes]) -> Result<Users, Reply> {
+        let name = String::from_utf8_lossy(&args[0]).into_owned();
+        ctrler_client::users::check_name(&name).map_err(Reply::error)?;
+        let (rules, _turn) = (
+            edit::parse(&args[1..]).map_err(Reply::error)?,
+            self.turn.lock().await,
+        );
+        loop {
+            let known = self
+                .ctrlers
+                .users(store.timeout())
+                .await
+                .map_err(|error| refusal(store, error))?;
+            let (before, own) = (known.by_name.get(&name).cloned(), rules.clone());
+            let (user, guard): (_, &Guard) = (
+                with_default(&known).by_name.get(&name).cloned(),
+                store.guard(),
+            );
+            let is_default = name == DEFAULT;
+            let after = guard
+                .hashing(move || edit::apply(user, is_default, &own))
+                .await
+                .map_err(Reply::error)?;
+            let mut is_outdated = false;
+            let change = |users: &mut Users| {
+                is_outdated = users.by_name.get(&name) != before.as_ref();
+                if !is_outdated {
+                    *users = with_default(users);
+                    users.by_name.insert(name.clone(), after.clone());
+                }
+                Ok(())
+            };
+            let users = self.change(store, change).await?;
+            if !is_outdated {
+                return Ok(users);
+            }
+        }
+    }
+
+    /// `ACL DELUSER`.
+    pub(super) async fn delete_users(
+        &self,
+        store: &Store,
+        names: &[Bytes],
+    ) -> Result<Reply, Reply> {
+        if names.iter().any(|name| name == DEFAULT) {
+            return Err(Reply::error("The 'default' user cannot be removed"));
+        }
+        let (mut count, _turn) = (0, self.turn.lock().await);
+        let change = |users: &mut Users| {
+            count = users
+                .by_name
+                .extract_if(.., |own, _| names.iter().any(|name| name == own))
+                .count();
+            match count > 0 && users.by_name.is_empty() {
+true => Err("without users everybody may do everything: to mean that, use `kvctl user remove --open`".into()),
+false => Ok(()),
+}
+        };
+        self.change(store, change).await?;
+        Ok(Reply::count(count))
+    }
+}
+
+fn refusal(store: &Store, error: ClientError) -> Reply {
+    match error {
+        ClientError::Invalid(why) => Reply::error(why),
+        ClientError::Unknown(why) => Reply::Error(format!(
+            "UNKNOWN the command may or may not have taken effect: {why}"
+        )),
+        other => store.unavailable(&other.to_string()),
+    }
+}

@@ -1,0 +1,163 @@
+//! The subcommands of `ACL` that only show something. Hashes of passwords are left out.
+
+use super::edit::lines_of;
+use bytes::Bytes;
+use ctrler::access::password;
+use ctrler_client::users::{DEFAULT, Grant, Right, User, Users};
+use kv_redis::{Reply, number, table};
+
+pub(super) const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub \
+admin fast slow blocking dangerous connection transaction scripting";
+
+/// The table as Redis has it: without users, there is a default one that may do everything.
+pub(in crate::redis) fn with_default(users: &Users) -> Users {
+    let mut users = users.clone();
+    if users.by_name.is_empty() {
+        users.by_name.insert(
+            DEFAULT.to_owned(),
+            User::new(None, [Grant::new(Right::Admin, "")]),
+        );
+    }
+    users
+}
+
+/// The rules about keys and channels that come closest to a user's grants, and allow no more.
+pub(super) fn as_patterns(user: &User) -> impl Iterator<Item = Vec<u8>> {
+    user.plain_grants().flat_map(|grant| {
+        let escaped = |byte: &u8| {
+            b"*?[]\\"
+                .contains(byte)
+                .then_some(b'\\')
+                .into_iter()
+                .chain([*byte])
+        };
+        let pattern = Vec::from_iter(grant.prefix.iter().flat_map(escaped).chain(*b"*"));
+        let signs = if grant.right == Right::Read {
+            &["%R~"][..]
+        } else {
+            &["~", "&"]
+        };
+        signs
+            .iter()
+            .map(move |sign| [sign.as_bytes(), &pattern].concat())
+    })
+}
+
+/// The keys, the channels and the commands of a user, and then those of each selector.
+fn parts(user: &User) -> Vec<[String; 3]> {
+    let mut lines = lines_of(user).split_off(1);
+    lines[0].splice(..0, as_patterns(user));
+    let texts = |mut line: Vec<Vec<u8>>| {
+        if !line.iter().any(|word| word == b"+@all") {
+            line.insert(0, "-@all".into());
+        }
+        [&b"~%"[..], b"&", b"+-"].map(|firsts| {
+            let own = line.iter().filter(|word| firsts.contains(&word[0]));
+            let mut own =
+                Vec::from_iter(own.map(|word| {
+                    String::from_utf8_lossy(word).replace(char::is_whitespace, "\\x20")
+                }));
+            own.dedup();
+            own.join(" ")
+        })
+    };
+    lines.into_iter().map(texts).collect()
+}
+
+fn flags(user: &User) -> Vec<&'static str> {
+    let has = |flag| user.rules().map(|rules| rules.has(flag));
+    let on = if has("on") == Some(false) {
+        "off"
+    } else {
+        "on"
+    };
+    [on].into_iter()
+        .chain((user.hash.is_none() || has("nopass") == Some(true)).then_some("nopass"))
+        .collect()
+}
+
+/// `ACL LIST`.
+pub(in crate::redis) fn list(users: &Users) -> Reply {
+    let line = |(name, user): (&String, &User)| {
+        let mut words = vec![format!("user {name} {}", flags(user).join(" "))];
+        for (at, [keys, channels, commands]) in parts(user).into_iter().enumerate() {
+            let reset = if channels == "&*" {
+                ""
+            } else {
+                "resetchannels"
+            };
+            let own = Vec::from_iter(
+                [&keys, reset, &channels, &commands]
+                    .into_iter()
+                    .filter(|part| !part.is_empty()),
+            )
+            .join(" ");
+            words.push(if at == 0 { own } else { format!("({own})") });
+        }
+        Reply::bulk(words.join(" "))
+    };
+    Reply::Array(users.by_name.iter().map(line).collect())
+}
+
+/// `ACL GETUSER`.
+pub(in crate::redis) fn describe(user: &User) -> Reply {
+    let pair = |(name, value): (&str, Reply)| (Reply::bulk(name), value);
+    let pairs = |[keys, channels, commands]: [String; 3]| {
+        [
+            ("commands", commands),
+            ("keys", keys),
+            ("channels", channels),
+        ]
+        .map(|(name, text)| pair((name, Reply::bulk(text))))
+    };
+    let mut parts = parts(user).into_iter().map(pairs);
+    let flags = Reply::Set(flags(user).into_iter().map(Reply::bulk).collect());
+    let mut all = Vec::from([("flags", flags), ("passwords", Reply::Array(Vec::new()))].map(pair));
+    all.extend(parts.next().into_iter().flatten());
+    all.push(pair((
+        "selectors",
+        Reply::Array(parts.map(|own| Reply::Map(own.into())).collect()),
+    )));
+    Reply::Map(all)
+}
+
+/// `ACL CAT`.
+pub(in crate::redis) fn categories(args: &[Bytes]) -> Reply {
+    let mut all = CATEGORIES.split(' ');
+    let name = match args {
+        [] => return Reply::Array(all.map(Reply::bulk).collect()),
+        [name] => name,
+        _ => {
+            return Reply::error(
+                "unknown subcommand or wrong number of arguments for 'cat'. Try ACL HELP.",
+            );
+        }
+    };
+    let Some(name) = all.find(|own| name.eq_ignore_ascii_case(own.as_bytes())) else {
+        return Reply::error(format_args!(
+            "Unknown category '{}'",
+            name[..name.len().min(128)].escape_ascii()
+        ));
+    };
+    let rows = table::rows().filter(|row| row.categories.split(' ').any(|own| own == name));
+    Reply::Array(rows.map(|row| Reply::bulk(row.name)).collect())
+}
+
+/// `ACL GENPASS`.
+pub(in crate::redis) fn genpass(args: &[Bytes]) -> Reply {
+    let bits = match args {
+        [] => Some(256),
+        [bits] => number::integer(bits),
+        _ => None,
+    };
+    match (bits, password::random::<512>()) {
+        (Some(bits @ 1..=4096), Ok(bytes)) => {
+            let digits = String::from_iter(bytes.map(|byte| format!("{byte:02x}")));
+            Reply::bulk(&digits[..(bits as usize).div_ceil(4)])
+        }
+        (_, Err(why)) => Reply::error(why),
+        _ => Reply::error(
+            "ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096",
+        ),
+    }
+}

@@ -1,0 +1,154 @@
+//! `maxmemory` and `maxmemory-policy`: the [limit](Limit) of a connection's database, which every
+//! shard keeps for itself.
+
+use super::errors::set_failed;
+use super::store::Store;
+use bytes::Bytes;
+use kv_client::feed::{Call, Errand, Told};
+use kv_redis::Reply;
+use kv_redis::eviction::{Limit, Policy};
+use std::time::Duration;
+use world::clock::timeout;
+
+pub(super) const NAMES: [&str; 2] = ["maxmemory", "maxmemory-policy"];
+/// How long a question waits for the shards. Tools ask for all settings, also while a group is down.
+const WAIT: Duration = Duration::from_secs(1);
+
+/// The names with their values.
+pub(super) fn shown(limit: Limit) -> [(&'static str, String); 2] {
+    [
+        (NAMES[0], limit.bytes.to_string()),
+        (NAMES[1], limit.policy.to_string()),
+    ]
+}
+
+/// The limits in the first `shards`, each with the size of the database there.
+async fn ask(store: &Store, database: u8, shards: u32) -> Result<Vec<(Limit, u64)>, Reply> {
+    if store.level() < 4 {
+        return Ok(Vec::new());
+    }
+    let all = store
+        .errand(Errand::new(Call::Limit(database), 0..shards))
+        .await?;
+    let limit = |told| match told {
+        Told::Limit(limit, bytes) => Some((limit, bytes)),
+        _ => None,
+    };
+    Ok(all.into_iter().filter_map(limit).collect())
+}
+
+/// That of the first shard, or else the newest that this server has seen.
+pub(super) async fn get(store: &Store, database: u8) -> Limit {
+    match timeout(WAIT, ask(store, database, 1)).await {
+        Ok(Ok(all)) if !all.is_empty() => all[0].0,
+        _ => store.limit(database),
+    }
+}
+
+/// Bytes of a database that evicts, if all shards answer in time.
+pub(super) async fn size(store: &Store, database: u8) -> Option<u64> {
+    store.limit(database).order()?;
+    let all = timeout(WAIT, async {
+        ask(store, database, store.shards().await?).await
+    });
+    Some(all.await.ok()?.ok()?.iter().map(|(_, bytes)| bytes).sum())
+}
+
+/// What a `CONFIG SET` changes of it.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct Change {
+    bytes: Option<u64>,
+    policy: Option<Policy>,
+}
+
+/// A size as Redis reads it.
+fn bytes(text: &[u8]) -> Option<u64> {
+    let text = str::from_utf8(text).ok()?.to_ascii_lowercase();
+    let digits = text.trim_end_matches(char::is_alphabetic);
+    let unit = match &text[digits.len()..] {
+        "" | "b" => 1,
+        "k" => 1000,
+        "kb" => 1 << 10,
+        "m" => 1_000_000,
+        "mb" => 1 << 20,
+        "g" => 1_000_000_000,
+        "gb" => 1 << 30,
+        _ => return None,
+    };
+    digits.parse::<u64>().ok()?.checked_mul(unit)
+}
+
+impl Change {
+    /// Takes it out of the arguments of `CONFIG SET`.
+    pub(super) fn take(args: &mut Vec<Bytes>) -> Result<Change, Reply> {
+        let (mut change, mut others) = (Change::default(), Vec::new());
+        for pair in args.chunks(2) {
+            let (name, is_repeated) = match (
+                NAMES
+                    .iter()
+                    .position(|name| pair[0].eq_ignore_ascii_case(name.as_bytes())),
+                pair.get(1),
+            ) {
+                (Some(0), Some(value)) => {
+                    let bytes = bytes(value)
+                        .ok_or_else(|| set_failed(NAMES[0], "argument must be a memory value"))?;
+                    (NAMES[0], change.bytes.replace(bytes).is_some())
+                }
+                (Some(_), Some(value)) => {
+                    let names = || {
+                        Vec::from_iter(Policy::all().map(|policy| policy.to_string())).join(", ")
+                    };
+                    let unknown = || {
+                        set_failed(
+                            NAMES[1],
+                            format!("argument(s) must be one of the following: {}", names()),
+                        )
+                    };
+                    (
+                        NAMES[1],
+                        change
+                            .policy
+                            .replace(Policy::named(value).ok_or_else(unknown)?)
+                            .is_some(),
+                    )
+                }
+                _ => {
+                    others.extend_from_slice(pair);
+                    continue;
+                }
+            };
+            if is_repeated {
+                return Err(set_failed(name, "duplicate parameter"));
+            }
+        }
+        *args = others;
+        Ok(change)
+    }
+
+    pub(super) async fn make(self, store: &Store, database: u8) -> Result<(), Reply> {
+        let shards = store.shards().await?;
+        let all = ask(store, database, shards).await?;
+        let old = all
+            .iter()
+            .map(|(limit, _)| *limit)
+            .max()
+            .unwrap_or_default();
+        let mut new = Limit {
+            bytes: self.bytes.unwrap_or(old.bytes),
+            policy: self.policy.unwrap_or(old.policy),
+            ..old
+        };
+        if new == old && all.iter().all(|(limit, _)| *limit == old) {
+            return Ok(());
+        } else if store.level() < 4 {
+            return Err(Reply::error(kv_client::older::refusal(
+                "eviction needs feature level 4",
+            )));
+        }
+        new.stamp = old.stamp.saturating_add(1);
+        store
+            .errand(Errand::new(Call::SetLimit(database, new), 0..shards))
+            .await
+            .map(drop)
+    }
+}

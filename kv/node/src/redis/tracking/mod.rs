@@ -1,0 +1,260 @@
+//! Client-side caching, for both ports of a server.
+//!
+//! ```text
+//!   a write, through any server ─▶ the names in its shard's feed ─▶ table ─▶ inbox ─▶ socket
+//! ```
+//!
+//! All servers share one subscription in each shard, which survives failovers and moves. Reads only
+//! change the table. Whenever this server cannot show that it has heard of all changes, it invalidates
+//! everything.
+
+mod inbox;
+mod table;
+
+pub(super) use inbox::{Inbox, Names, Origin};
+
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use futures_util::future::try_join_all;
+use kv_client::feed::{Call, Entry, Errand, HOLD, Position, Told, Topic};
+use kv_client::{Client, Reader, WatchError, slot};
+use kv_redis::{Read, database};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use table::Table;
+use tokio::sync::Notify;
+use world::clock::{Duration, now, sleep, timeout};
+use world::sync::lock;
+
+/// Time between two checks that all changes are heard of, and the time that one may take.
+const CHECK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
+/// Longest time for which the reply to a write waits for its own invalidations.
+const ECHO: Duration = Duration::from_millis(250);
+
+pub(super) struct Tracking {
+    client: Client,
+    table: Mutex<Table>,
+    /// Most bytes of the table.
+    room: usize,
+    /// Number of the [`Tracker`]s.
+    trackers: AtomicUsize,
+    joined: Notify,
+    /// How far each shard's names are in the table's past.
+    heard: Mutex<BTreeMap<ShardId, Position>>,
+    advanced: Notify,
+}
+
+/// A connection's place in the table.
+pub(super) struct Tracker(Arc<Tracking>, u64);
+
+impl Drop for Tracker {
+    fn drop(&mut self) {
+        lock(&self.0.table).remove(self.1);
+        self.0.trackers.fetch_sub(1, SeqCst);
+    }
+}
+
+impl Tracker {
+    /// Must come before the keys are read. The table keeps at most `most` names.
+    pub(super) fn track(&self, names: &[Bytes], most: usize) {
+        let mut table = lock(&self.0.table);
+        names.iter().for_each(|name| table.track(self.1, name));
+        table.shrink((most, self.0.room));
+    }
+
+    pub(super) fn follow(&self, prefix: &Bytes) {
+        lock(&self.0.table).follow(self.1, prefix);
+    }
+}
+
+impl Tracking {
+    /// For a server that may use `memory` bytes.
+    pub(super) fn new(client: Client, memory: u64) -> Arc<Tracking> {
+        Arc::new(Tracking {
+            client,
+            table: Mutex::default(),
+            room: (memory / 32).min(256 << 20) as usize,
+            trackers: AtomicUsize::new(0),
+            joined: Notify::new(),
+            heard: Mutex::default(),
+            advanced: Notify::new(),
+        })
+    }
+
+    pub(super) fn add(self: &Arc<Tracking>, inbox: Arc<Inbox>) -> Tracker {
+        self.trackers.fetch_add(1, SeqCst);
+        self.joined.notify_one();
+        Tracker(self.clone(), lock(&self.table).add(inbox))
+    }
+
+    pub(super) fn is_used(&self) -> bool {
+        self.trackers.load(SeqCst) > 0
+    }
+
+    /// Invalidates names until the table has at most so many.
+    pub(super) fn shrink(&self, most: usize) {
+        lock(&self.table).shrink((most, self.room));
+    }
+
+    /// Its lines of INFO.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let sizes = ["keys", "items", "prefixes"]
+            .into_iter()
+            .zip(lock(&self.table).sizes());
+        sizes
+            .map(|(name, size)| format!("tracking_total_{name}:{size}"))
+            .collect()
+    }
+
+    async fn until(&self, is_reached: impl Fn(&BTreeMap<ShardId, Position>) -> bool) {
+        loop {
+            let advanced = self.advanced.notified();
+            if is_reached(&lock(&self.heard)) {
+                return;
+            }
+            advanced.await;
+        }
+    }
+
+    async fn shards(&self) -> Option<u32> {
+        Some(self.client.config().await.ok()?.shards.len() as u32)
+    }
+
+    /// Waits for a while until all shards tell of their changes. One that begins later invalidates all.
+    pub(super) async fn ready(&self) {
+        let all = async {
+            let total = self.shards().await?;
+            self.until(|heard| heard.len() == total as usize).await;
+            self.catch_up(None).await
+        };
+        let _ = timeout(CHECK.1, all).await;
+    }
+
+    /// Waits until all changes so far have reached the table: of these shards, or of all.
+    async fn catch_up(&self, shards: Option<BTreeSet<ShardId>>) -> Option<()> {
+        let total = self.shards().await?;
+        let errand = Errand::new(
+            Call::End(Topic::Names),
+            shards.unwrap_or_else(|| (0..total).collect()),
+        );
+        for told in self.client.errand(errand).await.ok()? {
+            let Told::End(shard, end) = told else {
+                return None;
+            };
+            let has = |at: &Position| at.since == end.since && at.ordinal >= end.ordinal;
+            self.until(|heard| heard.get(&shard).is_some_and(has)).await;
+        }
+        Some(())
+    }
+
+    /// Follows a write of these keys, and of any others if `is_open`. Returns when the connections of this
+    /// server have its invalidations, so that they do not read what they have cached before it.
+    pub(super) async fn echo(&self, mut keys: Vec<Bytes>, is_open: bool) {
+        {
+            let table = lock(&self.table);
+            keys.retain(|key| table.is_tracked(database::name(key)));
+        }
+        if keys.is_empty() && !is_open {
+            return;
+        }
+        let heard = async {
+            let (total, mut parts) = (self.shards().await?, BTreeMap::<_, Vec<_>>::new());
+            keys.iter().for_each(|key| {
+                parts
+                    .entry(slot::shard(key, total))
+                    .or_default()
+                    .push(key.clone())
+            });
+            let shards = (!is_open).then(|| parts.keys().copied().collect());
+            // A transaction may reply before all its shards have its changes. A read waits for them.
+            let read = |keys| self.client.read_within(vec![Read::Exists(keys)], u64::MAX);
+            try_join_all(parts.into_values().map(read)).await.ok()?;
+            self.catch_up(shards).await
+        };
+        if timeout(ECHO, heard).await != Ok(Some(())) {
+            let names = keys.iter().map(|key| key.slice_ref(database::name(key)));
+            lock(&self.table).invalidate(&Vec::from_iter(names));
+        }
+    }
+
+    /// Hears of changes while connections track.
+    pub(super) async fn run(&self) -> Infallible {
+        loop {
+            while !self.is_used() {
+                self.joined.notified().await;
+            }
+            tokio::select! {
+            biased;
+            () = self.check() => {}
+            never = self.follow() => match never {},
+            }
+            lock(&self.heard).clear();
+        }
+    }
+
+    /// Ends when nobody has tracked for a while.
+    async fn check(&self) {
+        let mut used = now();
+        while self.is_used() || used.elapsed() < HOLD {
+            sleep(CHECK.0).await;
+            if lock(&self.table).is_empty() {
+                continue;
+            }
+            if timeout(CHECK.1, self.catch_up(None)).await != Ok(Some(())) {
+                world::mark!("tracking: a server is in doubt, and invalidates everything");
+                lock(&self.table).invalidate_all();
+            }
+            used = now();
+        }
+    }
+
+    async fn follow(&self) -> Infallible {
+        loop {
+            if let Some(total) = self.shards().await {
+                let _ = self.read(total).await;
+            }
+            lock(&self.heard).clear();
+            lock(&self.table).invalidate_all();
+            sleep(CHECK.0).await;
+        }
+    }
+
+    /// Reads the names of all shards, until some are lost.
+    async fn read(&self, total: u32) -> Result<Infallible, WatchError> {
+        let (mut reader, mut silent) = (
+            Reader::new(&self.client, Topic::Names),
+            BTreeSet::from_iter(0..total),
+        );
+        reader.add((0..total).map(|shard| (shard, None)));
+        loop {
+            let entries = match reader.step().await {
+                Err(WatchError::Unavailable(_)) => Vec::new(),
+                entries => entries?,
+            };
+            let mut shards =
+                Vec::from_iter(silent.extract_if(.., |shard| reader.position(*shard).is_some()));
+            // What was read before a shard began to tell may have changed unheard.
+            let (mut names, mut are_all) = (Vec::new(), !shards.is_empty());
+            for (shard, _, entry) in entries {
+                shards.push(shard);
+                match entry {
+                    Entry::Touched(Some(name)) => names.push(name),
+                    _ => are_all = true,
+                }
+            }
+            match are_all {
+                true => lock(&self.table).invalidate_all(),
+                false => lock(&self.table).invalidate(&names),
+            }
+            shards.dedup();
+            lock(&self.heard).extend(
+                shards
+                    .into_iter()
+                    .filter_map(|shard| Some((shard, reader.position(shard)?))),
+            );
+            self.advanced.notify_waiters();
+        }
+    }
+}
