@@ -102,6 +102,12 @@ pub enum Habit {
     Census,
     /// Lists and streams lose their oldest elements.
     Trims,
+    /// One more client caches keys, and must hear of their changes.
+    Caches,
+    /// One more gives the fields of hashes deadlines.
+    Fields,
+    /// One more overfills a database that evicts.
+    Evictions,
 }
 
 impl Crowd {

@@ -91,6 +91,9 @@
 //! - I45: a message reaches exactly those who have subscribed and not left, and `PUBLISH` counts
 //!   them. Checked likewise.
 //! - I46: `SCAN`, `KEYS`, `DBSIZE` and `FLUSHDB` miss no key while shards move. Checked likewise.
+//! - I47: a client that tracks a key is told of its next change. Checked likewise.
+//! - I48: a field keeps its deadline, goes no earlier, and never returns. Checked likewise.
+//! - I49: a database that evicts shrinks, and loses only what its policy allows. Checked likewise.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

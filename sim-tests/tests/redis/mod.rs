@@ -1,12 +1,15 @@
 //! The Redis ports of a cluster whose leaders fail and whose shards move: the order of
 //! pipelines, what counts once, scans and errors.
 
+mod acl;
 mod blocking;
 mod collections;
 mod connections;
 mod counts;
 mod deadlines;
+mod eviction;
 mod feeds;
+mod fields;
 mod flush;
 mod keyless;
 mod large;
@@ -20,6 +23,7 @@ mod scripts;
 mod sentinel;
 mod sharing;
 mod time_of_day;
+mod tracking;
 mod values;
 
 use bytes::Bytes;
@@ -85,6 +89,16 @@ fn commands(lines: &str) -> Vec<Bytes> {
 }
 
 /// A connection to the proxy port of the first member of a group. Only for the clients' node.
+/// Gives all shards to one group.
+async fn gather_in(cluster: &KvCluster, group: u64) {
+    cluster.leave(&[3 - group]).await;
+    cluster.wait_settled().await;
+}
+
+fn integers(all: &[i64]) -> Reply {
+    Reply::Array(all.iter().copied().map(Reply::Integer).collect())
+}
+
 async fn proxy(group: u64) -> Connection {
     let address = redis_address(RedisPort::Proxy, group, 1);
     Connection::open(&address).await.expect("the port is open")

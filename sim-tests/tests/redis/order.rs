@@ -160,3 +160,22 @@ async fn a_server_of_level_2_keeps_the_order_of_writes_to_a_newer_group() {
     cluster.nodes.run(test).await;
     cluster.nodes.finish().await;
 }
+
+#[madsim::test]
+async fn the_messages_of_one_publisher_arrive_in_their_order_whatever_their_channels() {
+    super::counts::on(2, |_| async move {
+let (mut publisher, mut by_pattern, mut by_name) = (proxy(1).await, proxy(2).await, proxy(1).await);
+ask(&mut by_pattern, "psubscribe *").await;
+for room in 0..20 { ask(&mut by_name, &format!("subscribe room{room}")).await; }
+let message = |n: u32| [format!("room{}", n * 7 % 20), n.to_string()];
+let all = (0..200).map(message).map(|[room, n]| command(&[b"publish", room.as_bytes(), n.as_bytes()]));
+let counts = publisher.exchange(&Vec::from_iter(all), Duration::from_secs(10)).await;
+assert_eq!(counts, vec![Ok(Reply::Integer(2)); 200]);
+for subscriber in [&mut by_pattern, &mut by_name] {
+for sent in (0..200).map(message) {
+let got = subscriber.reply().await.expect("a message");
+assert!(matches!(&got, Reply::Array(parts) if parts.ends_with(&sent.clone().map(Reply::bulk))), "{got:?}");
+}
+}
+}).await;
+}

@@ -106,6 +106,7 @@ fn seeds() -> Vec<Vec<u8>> {
             shards: 16,
             pins: [(3, GROUP)].into(),
             notify_keyspace_events: "KEA".into(),
+            eviction: Default::default(),
         },
         users: saved(&users),
         parts: vec![part(100)],

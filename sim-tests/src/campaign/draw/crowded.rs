@@ -37,6 +37,9 @@ const HABITS: &[(Habit, u64)] = &[
     (Habit::Listeners, 45),
     (Habit::Census, 40),
     (Habit::Trims, 50),
+    (Habit::Caches, 40),
+    (Habit::Fields, 40),
+    (Habit::Evictions, 40),
 ];
 
 /// Each kind, and the percentage of the crowds that have it.
@@ -309,10 +312,12 @@ impl Drawing {
             Habit::Scripts | Habit::Library | Habit::Databases => has_collections,
             // Nothing excuses these, not even a group that lacks their commands.
             Habit::Consumers | Habit::Listeners | Habit::Census => has_all,
+            Habit::Caches | Habit::Fields | Habit::Evictions => has_all,
             _ => true,
         });
         if habits.contains(&Habit::FlushAll) {
             habits.retain(|habit| !matches!(habit, Habit::Consumers | Habit::Census));
+            habits.retain(|habit| !matches!(habit, Habit::Fields | Habit::Evictions));
         }
         if kinds.is_empty() || !has_collections {
             kinds = vec![Kind::String];

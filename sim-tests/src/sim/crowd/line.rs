@@ -73,7 +73,7 @@ pub(super) struct Line {
     pub(super) machine: Key,
     /// A command was refused because its group is below level 3.
     pub(super) is_too_new: bool,
-    server: Server,
+    pub(super) server: Server,
     number: u64,
     is_open: bool,
     /// It has sent [`SCRIPT`], so the digest should do.

@@ -6,7 +6,7 @@
 //! still waits for a job, an event or a message is sent one, and must get it (I41).
 //!
 //! Beside the teams, further clients check by themselves what that model lacks: `library`,
-//! `consumers`, `listeners` and `census`.
+//! `consumers`, `listeners`, `census`, `caches`, `fields` and `evictions`.
 //!
 //! ```text
 //!   requests ──▶ words ──▶ line ──▶ server        followers ◀── watch, subscription
@@ -14,10 +14,13 @@
 //! ```
 
 mod admin;
+mod caches;
 mod census;
 mod chance;
 mod closing;
 mod consumers;
+mod evictions;
+mod fields;
 mod followers;
 mod library;
 mod line;
@@ -77,11 +80,14 @@ pub async fn start(
         let team = team(scene.clone(), number, alive.clone());
         cluster.nodes.client_node().spawn(team);
     }
-    let aside: [(Habit, BoxFuture<()>); 4] = [
+    let aside: [(Habit, BoxFuture<()>); 7] = [
         (Habit::Library, Box::pin(library::run(scene.clone()))),
         (Habit::Consumers, Box::pin(consumers::run(scene.clone()))),
         (Habit::Listeners, Box::pin(listeners::run(scene.clone()))),
         (Habit::Census, Box::pin(census::run(scene.clone()))),
+        (Habit::Caches, Box::pin(caches::run(scene.clone()))),
+        (Habit::Fields, Box::pin(fields::run(scene.clone()))),
+        (Habit::Evictions, Box::pin(evictions::run(scene.clone()))),
     ];
     for (_, clients) in aside.into_iter().filter(|(habit, _)| crowd.has(*habit)) {
         let alive = alive.clone();

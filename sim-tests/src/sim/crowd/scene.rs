@@ -18,8 +18,8 @@ use world::random::random_u64;
 
 /// A crowd uses the databases below this one.
 pub const DATABASES: u8 = 3;
-/// Those of its consumer groups and of its census.
-pub const ASIDE: [u8; 2] = [4, 5];
+/// Those of its consumer groups, its census, its cache, its fields and its evictions.
+pub const ASIDE: [u8; 5] = [4, 5, 6, 7, 8];
 /// The password of all its users, and the cheapest hash of that.
 pub(super) const PASSWORD: &str = "word";
 const HASH: &str =

@@ -21,6 +21,7 @@ mod backups;
 mod blind;
 mod blind_2;
 mod blind_3;
+mod caching;
 mod collections;
 mod controller;
 mod election;
@@ -134,6 +135,7 @@ const FAMILIES: &[&[Mutant]] = &[
     guarantees::MUTANTS,
     routes::MUTANTS,
     staging::MUTANTS,
+    caching::MUTANTS,
     blind::MUTANTS,
     blind_2::MUTANTS,
     blind_3::MUTANTS,

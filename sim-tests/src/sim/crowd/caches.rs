@@ -1,0 +1,124 @@
+//! A client that caches a key at one server, and has it changed through any. It must be told, unless
+//! its connection ends (I47).
+
+use super::chance::{one_in, pick};
+use super::line::Line;
+use super::scene::{ASIDE, Scene, User};
+use super::words::{strings, words};
+use crate::sim::RedisPort;
+use crate::sim::conditions::Wait;
+use crate::sim::faults::between;
+use kv_redis::Reply;
+use std::sync::Arc;
+use tokio::time::sleep;
+
+pub(super) async fn run(scene: Arc<Scene>) {
+    let mut numbers = 0..;
+    while scene.is_busy() && !scene.doubts.older_level {
+        let _ = cache(&scene, &mut numbers).await;
+        sleep(between(20, 200)).await;
+    }
+}
+
+/// Whether a message invalidates a key.
+fn invalidates(message: &Reply, key: &str) -> bool {
+    matches!(message, Reply::Array(parts) if parts.len() == 3 && (parts[2] == Reply::Null || strings(&parts[2]).iter().any(|name| *name == key)))
+}
+
+/// Caches until one of its two connections fails.
+async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option<()> {
+    let (way, server) = (
+        (RedisPort::Proxy, User::Admin, ASIDE[2]),
+        scene.any_server(),
+    );
+    let (mut listener, mut reader) = (
+        Line::open(scene, way, server).await?,
+        Line::open(scene, way, server).await?,
+    );
+    let Ok(Reply::Integer(id)) = listener.ask(scene, &["CLIENT", "ID"]).await else {
+        return None;
+    };
+    listener
+        .ask(scene, &["SUBSCRIBE", "__redis__:invalidate"])
+        .await
+        .ok()?;
+    let mode = pick(&["", "", " BCAST PREFIX t"]);
+    let on = reader
+        .ask(
+            scene,
+            &words(&format!("CLIENT TRACKING ON REDIRECT {id}{mode}")),
+        )
+        .await;
+    (on == Ok(Reply::ok())).then_some(())?;
+    while scene.is_busy() && !one_in(20) {
+        let key = format!("t{}", numbers.next()?);
+        let change = pick(&[
+            "INCR #",
+            "DEL #",
+            "MSET # 2 t 2",
+            "EVAL redis.call('incr',KEYS[1]) 1 #",
+            "FLUSHDB",
+        ]);
+        let is_there = one_in(2) || matches!(change, "DEL #" | "FLUSHDB");
+        if is_there {
+            scene.ask(ASIDE[2], &["SET", &key, "1"]).await.ok()?;
+        }
+        // Neither its creation nor an earlier flush may stand in for the change.
+        sleep(between(0, 100)).await;
+        listener.ask_behind_messages(scene).await?;
+        let cached = reader.ask(scene, &["GET", &key]).await.ok()?;
+        // A flush of earlier doubt may have taken it.
+        if is_there && cached == Reply::Null {
+            continue;
+        }
+        sleep(between(0, pick(&[0, 50, 1000]))).await;
+        scene
+            .ask(ASIDE[2], &words(&change.replace('#', &key)))
+            .await
+            .ok()?;
+        let wait = Wait::new(Some(scene.machine(server)));
+        while !listener
+            .ask_behind_messages(scene)
+            .await?
+            .iter()
+            .any(|message| invalidates(message, &key))
+        {
+            reader.ask(scene, &["PING"]).await.ok()?;
+            wait.check(|| format!("{key} is still cached after {change} (I47)"));
+            sleep(between(5, 100)).await;
+        }
+        world::mark!("campaign: a cached key is invalidated");
+    }
+    Some(())
+}
+
+impl Line {
+    /// The messages that a subscriber has got before the reply to a `PING`.
+    async fn ask_behind_messages(&mut self, scene: &Scene) -> Option<Vec<Reply>> {
+        let mut all = vec![self.ask(scene, &["PING"]).await.ok()?];
+        while strings(all.last()?)
+            .first()
+            .is_none_or(|word| *word != "pong")
+        {
+            all.push(
+                self.reply(
+                    Wait::new(Some(scene.machine(self.server))),
+                    Wait::is_hopeless,
+                )
+                .await?,
+            );
+        }
+        Some(all)
+    }
+}
+
+#[test]
+fn only_its_name_or_a_null_invalidates_a_key() {
+    let message = |names| Reply::Array(vec![Reply::bulk("message"), Reply::bulk("channel"), names]);
+    let names = |name| message(Reply::Array(vec![Reply::bulk(name)]));
+    assert!(invalidates(&names("t1"), "t1") && invalidates(&message(Reply::Null), "t1"));
+    assert!(
+        !invalidates(&names("t12"), "t1")
+            && !invalidates(&Reply::Array(vec![Reply::bulk("pong")]), "pong")
+    );
+}

@@ -1,0 +1,81 @@
+//! The deadlines of the fields of hashes.
+
+use super::counts::on;
+use super::*;
+
+#[madsim::test]
+async fn they_move_with_their_hash_and_end_it_without_a_reader() {
+    on(2, |cluster| async move {
+let mut redis = proxy(1).await;
+let at = world::clock::unix_ms() + 20_000;
+for key in 0..10 {
+let fields = Vec::from_iter((0..600).map(|n| format!("f{n} v"))).join(" ");
+ask(&mut redis, &format!("hsetex h{key} pxat {at} fields 600 {fields}")).await;
+}
+ask(&mut redis, "hset h0 stays v").await;
+ask(&mut redis, "hexpire h2 1 fields 1 f0").await;
+sleep(Duration::from_secs(2)).await;
+ask(&mut redis, "rename h1 elsewhere").await;
+gather_in(&cluster, 2).await;
+for key in ["h0", "h2", "h7", "elsewhere"] {
+assert_eq!(ask(&mut redis, &format!("hpexpiretime {key} fields 1 f9")).await, integers(&[at]));
+}
+let Reply::Integer(before) = ask(&mut redis, "memory usage h0").await else { panic!("it exists") };
+sleep(Duration::from_millis((at + 1000 - world::clock::unix_ms()) as u64)).await;
+assert_eq!(ask(&mut redis, "dbsize").await, Reply::Integer(1));
+assert!(matches!(ask(&mut redis, "memory usage h0").await, Reply::Integer(now) if now < before / 50));
+assert_eq!(ask(&mut redis, "hlen h0").await, Reply::Integer(1));
+}).await;
+}
+
+#[madsim::test]
+async fn a_group_of_level_3_takes_none_not_even_from_a_script() {
+    let cluster = at_level(3, 2).await;
+    cluster
+        .nodes
+        .run(async move {
+            let mut redis = proxy(1).await;
+            ask(&mut redis, "hset h a 1").await;
+            for line in [
+                "hexpire h 100 fields 1 a",
+                "eval return(redis.call('hexpire','h',100,'fields',1,'a')) 1 h",
+            ] {
+                let reply = ask(&mut redis, line).await;
+                assert!(
+                    matches!(&reply, Reply::Error(text) if text.contains("upgrade finish")),
+                    "{reply:?}"
+                );
+            }
+            assert_eq!(
+                ask(&mut redis, "object encoding h").await,
+                Reply::bulk("listpack")
+            );
+        })
+        .await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn swapdb_exchanges_keys_of_every_kind_with_their_deadlines() {
+    on(2, |_| async move {
+        let mut redis = proxy(1).await;
+        for line in [
+            "hsetex both ex 100 fields 1 a 1",
+            "rpush list a b",
+            "select 1",
+            "set both text ex 500",
+            "swapdb 0 1",
+        ] {
+            ask(&mut redis, line).await;
+        }
+        assert_eq!(
+            ask(&mut redis, "httl both fields 1 a").await,
+            integers(&[100])
+        );
+        assert_eq!(ask(&mut redis, "llen list").await, Reply::Integer(2));
+        ask(&mut redis, "select 0").await;
+        assert_eq!(ask(&mut redis, "ttl both").await, Reply::Integer(500));
+        assert_eq!(ask(&mut redis, "dbsize").await, Reply::Integer(1));
+    })
+    .await;
+}

@@ -1,0 +1,123 @@
+//! Client-side caching.
+
+use super::counts::on;
+use super::*;
+
+/// A connection that tracks, and the one that gets its invalidations.
+async fn caching(options: &str) -> (Connection, Connection) {
+    let (mut reader, mut listener) = (proxy(1).await, proxy(1).await);
+    let Reply::Integer(id) = ask(&mut listener, "client id").await else {
+        panic!("no id")
+    };
+    ask(&mut listener, "subscribe __redis__:invalidate").await;
+    assert_eq!(
+        ask(
+            &mut reader,
+            &format!("client tracking on redirect {id}{options}")
+        )
+        .await,
+        Reply::ok()
+    );
+    (reader, listener)
+}
+
+/// The names that arrive within so many milliseconds of each other. `*` stands for all.
+async fn told(listener: &mut Connection, ms: u64) -> String {
+    let mut all = Vec::new();
+    while let Ok(Ok(Reply::Array(parts))) =
+        tokio::time::timeout(Duration::from_millis(ms), listener.reply()).await
+    {
+        let name = |name: &Reply| match name {
+            Reply::Bulk(name) => name.escape_ascii().to_string(),
+            _ => "*".into(),
+        };
+        match &parts[2] {
+            Reply::Array(names) => all.extend(names.iter().map(name)),
+            all_keys => all.push(name(all_keys)),
+        }
+    }
+    all.sort();
+    all.join(" ")
+}
+
+#[madsim::test]
+async fn a_key_that_was_read_is_invalidated_once_whoever_changes_it_and_wherever_it_moves() {
+    on(2, |cluster| async move {
+        let ((mut reader, mut listener), mut other) = (caching("").await, proxy(2).await);
+        ask(&mut other, "set short 1 px 2000").await;
+        sleep(Duration::from_millis(100)).await;
+        ask(&mut reader, "mget a b c d short").await;
+        ask(&mut other, "mset a 1 unread 1").await;
+        ask(&mut other, "set a 2").await;
+        assert_eq!(told(&mut listener, 200).await, "a");
+        assert_eq!(told(&mut listener, 2000).await, "short");
+        gather_in(&cluster, 2).await;
+        ask(&mut other, "mset b 1 c 1").await;
+        assert_eq!(told(&mut listener, 1000).await, "b c");
+        ask(&mut other, "select 1").await;
+        ask(&mut other, "set d 1").await;
+        assert_eq!(told(&mut listener, 200).await, "d");
+        ask(&mut other, "flushall").await;
+        assert_eq!(told(&mut listener, 200).await, "*");
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_write_through_the_same_server_is_answered_behind_its_invalidation() {
+    on(2, |_| async move {
+        let ((mut reader, _listener), mut other) = (caching("").await, proxy(1).await);
+        for n in 0..20 {
+            ask(&mut reader, &format!("mget a{n} b{n}")).await;
+            ask(&mut other, &format!("mset a{n} 1 b{n} 1")).await;
+            assert!(
+                format!("{:?}", ask(&mut other, "info stats").await)
+                    .contains("tracking_total_keys:0")
+            );
+        }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn each_mode_tracks_its_own_keys() {
+    on(2, |_| async move {
+        let mut other = proxy(2).await;
+        for (options, lines, expected) in [
+            (
+                " optin",
+                "get a; client caching yes; multi; get b; exec; get c",
+                "b",
+            ),
+            (" optout", "get a; client caching no; get b; get c", "a c"),
+            (" bcast prefix b prefix c noloop", "set bb 1; get a", "b c"),
+            (" bcast prefix b", "set bb 1", "b bb"),
+        ] {
+            let (mut reader, mut listener) = caching(options).await;
+            for line in lines.split("; ") {
+                ask(&mut reader, line).await;
+            }
+            ask(&mut other, "mset a 1 b 1 c 1").await;
+            assert_eq!(told(&mut listener, 200).await, expected, "{options}");
+        }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_server_that_cannot_hear_a_group_invalidates_everything() {
+    on(2, |cluster| async move {
+        let (mut reader, mut listener) = caching("").await;
+        ask(&mut reader, "get a").await;
+        cluster
+            .group(2)
+            .into_iter()
+            .for_each(|member| cluster.nodes.pause(member));
+        assert_eq!(told(&mut listener, 3500).await, "*");
+        cluster
+            .group(2)
+            .into_iter()
+            .for_each(|member| cluster.nodes.resume(member));
+    })
+    .await;
+}
