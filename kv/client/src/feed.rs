@@ -215,7 +215,7 @@ impl Errand {
     pub fn level(&self) -> u32 {
         3 + u32::from(matches!(
             self.call,
-            Call::Join(Topic::Names) | Call::SetLimit(..)
+            Call::Join(Topic::Names) | Call::End(_) | Call::Limit(_) | Call::SetLimit(..)
         ))
     }
 

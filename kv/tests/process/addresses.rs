@@ -85,3 +85,36 @@ fn a_port_for_clients_of_redis_as_a_controller_gets_a_hint() {
         until(&line, PATIENCE, || server.said().find(&line));
     }
 }
+
+#[cfg(unix)]
+#[test]
+fn the_unix_socket_is_the_proxy_port_and_is_taken_over_after_a_crash() {
+    use std::io::{Read, Write};
+    let _turn = turn();
+    let (dir, ports) = (TempDir::new(), Ports::find());
+    let path = dir.path().join("redis.sock");
+    let flags = [
+        format!("--peers=1=127.0.0.1:{}", ports.base),
+        format!("--ctrlers=127.0.0.1:{}", ports.base + 1),
+        format!("--redis-proxy=127.0.0.1:{}", ports.base + 2),
+        format!("--redis-socket={}", path.display()),
+    ];
+    let answers = || {
+        until("the socket answers", PATIENCE, || {
+            let mut stream = std::os::unix::net::UnixStream::connect(&path).ok()?;
+            stream.set_read_timeout(Some(PATIENCE)).ok()?;
+            stream.write_all(b"quit\r\n").ok()?;
+            let mut reply = String::new();
+            stream.read_to_string(&mut reply).ok()?;
+            (reply == "+OK\r\n").then_some(())
+        })
+    };
+    let mut server = alone(&dir, &flags);
+    answers();
+    server.kill();
+    assert!(path.exists());
+    server.start();
+    answers();
+    server.stop();
+    assert!(!path.exists());
+}

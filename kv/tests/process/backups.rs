@@ -469,15 +469,34 @@ fn the_memory_of_a_backup_and_a_restore_does_not_grow_with_the_data() {
 }
 
 #[test]
-fn a_new_cluster_gets_the_setting_of_keyspace_notifications() {
+fn a_new_cluster_gets_the_settings_the_rules_of_users_and_the_deadlines_of_fields() {
     let _turn = turn();
     let (old, new) = (Up::start(1, 1, 1), Up::start(2, 1, 1));
     let ask = |up, line| crate::redis::Redis::connect(crate::redis::proxy(up, 1, 1)).ask(line);
     assert_eq!(ask(&old, "config set notify-keyspace-events Ex"), "OK");
+    let policy = "config set maxmemory 1mb maxmemory-policy volatile-lfu";
+    assert_eq!(ask(&old, policy), "OK");
+    assert_eq!(ask(&old, "hsetex h exat 4000000000 fields 1 f v"), "1");
+    assert_eq!(
+        ask(&old, "acl setuser app on >secret ~* +@all -flushall"),
+        "OK"
+    );
     assert!(ask(&old, "config rewrite").starts_with("-ERR The server is running without"));
     let dir = old.dir.path().join("backup");
     run(&old, "backup", &dir).ok();
     run(&new, "restore", &dir).ok();
     let get = "config get notify-keyspace-events";
     assert_eq!(ask(&new, get), "[notify-keyspace-events xE]");
+    assert_eq!(ask(&new, "config get maxmemory"), "[maxmemory 1048576]");
+    assert!(ask(&new, "config get maxmemory-policy").contains("volatile-lfu"));
+    assert_eq!(ask(&new, "hexpiretime h fields 1 f"), "[4000000000]");
+    crate::machine::until(
+        "the user is known",
+        std::time::Duration::from_secs(60),
+        || {
+            ask(&new, "acl dryrun app flushall")
+                .contains("no permissions")
+                .then_some(())
+        },
+    );
 }

@@ -66,6 +66,23 @@ fn keys_leave_and_enter_unchanged_by_every_way() {
     let said = to.kvctl(&["import", "--redis", &single, "--prefix=a*["]);
     assert_eq!(said.ok(), "imported 1 key\n");
 
+    let mut origin = Redis::connect(proxy(&from, 1, 1));
+    origin.pipeline(&["hsetex h exat 4000000000 fields 1 f v", "hset h stays v"]);
+    let lines = from.dir.path().join("keys.jsonl").display().to_string();
+    let commands = from.dir.path().join("hash.resp").display().to_string();
+    for file in [&lines, &commands] {
+        from.kvctl(&["export", "--prefix=h", file]).ok();
+    }
+    for source in [
+        &[&*lines][..],
+        &[&*commands],
+        &["--redis", &single, "--prefix=h"],
+    ] {
+        to.kvctl(&[&["import"], source].concat()).ok();
+        let replies = redis.pipeline(&["hexpiretime h fields 2 f stays", "del h"]);
+        assert_eq!(replies, ["[4000000000 -1]", "1"], "{source:?}");
+    }
+
     // A lifetime leaves as a time of day.
     redis.ask("set t v ex 1000");
     let line = to.kvctl(&["export", "--prefix=t"]).ok();

@@ -248,6 +248,9 @@ fn a_monitor_sees_commands_in_order_and_is_closed_when_it_falls_behind() {
             "{line}"
         );
     }
+    redis.ask(r#"eval "return redis.call('incr', KEYS[1])" 1 n"#);
+    assert!(monitor.reply().contains(r#" "eval" "#));
+    assert!(monitor.reply().ends_with(r#" [0 lua] "incr" "n""#));
     assert_eq!(monitor.ask("reset"), "RESET");
     redis.ask("ping");
     assert_eq!(monitor.ask("ping"), "PONG", "it is sent nothing else");

@@ -150,7 +150,8 @@ async fn describe(
     let settings = Settings {
         shards: groups.shards,
         pins: config.pins.iter().filter_map(owner).collect(),
-        notify_keyspace_events: super::notifications::read(groups).await?,
+        notify_keyspace_events: super::settings::notifications(groups).await?,
+        eviction: super::settings::eviction(groups).await?,
     };
     let time_ms = holds.values().map(|held| held.unix_ms).max();
     let versions = copies.values().map(|(_, copy)| copy.version);

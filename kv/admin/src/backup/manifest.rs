@@ -54,6 +54,18 @@ pub struct Settings {
     /// The letters of Redis's `notify-keyspace-events`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub notify_keyspace_events: String,
+    /// By the number of the database.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub eviction: BTreeMap<u8, Eviction>,
+}
+
+/// The settings of Redis for one database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Eviction {
+    /// Its size, bytes.
+    pub maxmemory: u64,
+    /// The name of its policy.
+    pub maxmemory_policy: String,
 }
 
 /// A file of keys: those that came from one group.

@@ -185,8 +185,7 @@ impl Restoring<'_> {
         prepared.try_collect::<()>().await?;
         let keys = self.load_keys().await?;
         if is_new {
-            let letters = &self.manifest.settings.notify_keyspace_events;
-            super::notifications::restore(groups, letters).await?;
+            super::settings::restore(groups, &self.manifest.settings).await?;
         }
         let receipt = match is_new {
             true => self.receipt().await?,

@@ -1,46 +1,118 @@
-//! Redis's `notify-keyspace-events`, the one setting that the shards keep.
+//! The settings that the shards keep: `notify-keyspace-events`, and the sizes of databases.
 
 use super::BackupError;
 use super::groups::Groups;
+use super::manifest::{Eviction, Settings};
 use kv_client::feed::{Call, Errand, Setting, Told};
 use kv_client::{Client, ReadError};
 use kv_redis::channels::Classes;
+use kv_redis::database;
+use kv_redis::eviction::{Limit, Policy};
+use std::collections::BTreeMap;
 use world::net::Hello;
 
-/// Sends a call to the first `shards`, and returns the newest setting among their answers.
-async fn ask(groups: &Groups<'_>, call: Call, shards: u32) -> Result<Setting, BackupError> {
-    let builder = Client::builder(groups.ctrlers.seeds()).hello(Hello::operator);
-    let client = builder.timeout(groups.deadline).build();
-    let client = client.map_err(|error| BackupError::Refused(error.to_string()))?;
-    let told = client.errand(Errand::new(call, 0..shards)).await;
-    let told = told.map_err(|error| match error {
-        ReadError::Invalid(reason) => BackupError::Refused(reason),
-        error => BackupError::Unavailable(error.to_string()),
-    })?;
-    let settings = told.into_iter().filter_map(|told| match told {
-        Told::Setting(setting) => Some(setting),
-        _ => None,
-    });
-    Ok(settings.max().unwrap_or_default())
-}
+struct Shards(Client);
 
-/// Its letters, as `CONFIG GET` shows them.
-pub(super) async fn read(groups: &Groups<'_>) -> Result<String, BackupError> {
-    Ok(ask(groups, Call::Setting, 1).await?.classes.to_string())
-}
-
-/// Sets it, unless the backup has none.
-pub(super) async fn restore(groups: &Groups<'_>, letters: &str) -> Result<(), BackupError> {
-    if letters.is_empty() {
-        return Ok(());
+impl Shards {
+    fn of(groups: &Groups<'_>) -> Result<Shards, BackupError> {
+        let builder = Client::builder(groups.ctrlers.seeds()).hello(Hello::operator);
+        let client = builder.timeout(groups.deadline).build();
+        client
+            .map(Shards)
+            .map_err(|error| BackupError::Refused(error.to_string()))
     }
-    let unknown = || BackupError::Refused(format!("unknown keyspace notifications: {letters:?}"));
-    let classes = Classes::parse(letters.as_bytes()).ok_or_else(unknown)?;
-    let stamp = ask(groups, Call::Setting, groups.shards)
+
+    /// Sends a call to the first `shards`.
+    async fn ask(&self, call: Call, shards: u32) -> Result<Vec<Told>, BackupError> {
+        let told = self.0.errand(Errand::new(call, 0..shards)).await;
+        told.map_err(|error| match error {
+            ReadError::Invalid(reason) => BackupError::Refused(reason),
+            error => BackupError::Unavailable(error.to_string()),
+        })
+    }
+
+    /// The newest among the first `shards`.
+    async fn notifications(&self, shards: u32) -> Result<Setting, BackupError> {
+        let all = self.ask(Call::Setting, shards).await?.into_iter();
+        let all = all.filter_map(|told| match told {
+            Told::Setting(setting) => Some(setting),
+            _ => None,
+        });
+        Ok(all.max().unwrap_or_default())
+    }
+
+    /// Likewise.
+    async fn limit(&self, database: u8, shards: u32) -> Result<Limit, BackupError> {
+        let all = self.ask(Call::Limit(database), shards).await?.into_iter();
+        let all = all.filter_map(|told| match told {
+            Told::Limit(limit, _) => Some(limit),
+            _ => None,
+        });
+        Ok(all.max().unwrap_or_default())
+    }
+}
+
+/// The letters of `notify-keyspace-events`, as `CONFIG GET` shows them.
+pub(super) async fn notifications(groups: &Groups<'_>) -> Result<String, BackupError> {
+    Ok(Shards::of(groups)?
+        .notifications(1)
         .await?
-        .stamp
-        .saturating_add(1);
-    ask(groups, Call::Set(Setting { stamp, classes }), groups.shards)
-        .await
-        .map(drop)
+        .classes
+        .to_string())
+}
+
+/// The databases that have a size or a policy.
+pub(super) async fn eviction(groups: &Groups<'_>) -> Result<BTreeMap<u8, Eviction>, BackupError> {
+    let mut all = BTreeMap::new();
+    if groups.ctrlers.level(groups.deadline).await? < Some(4) {
+        return Ok(all);
+    }
+    let shards = Shards::of(groups)?;
+    for database in 0..database::COUNT {
+        let Limit { bytes, policy, .. } = shards.limit(database, 1).await?;
+        if (bytes, policy) != Default::default() {
+            all.insert(
+                database,
+                Eviction {
+                    maxmemory: bytes,
+                    maxmemory_policy: policy.to_string(),
+                },
+            );
+        }
+    }
+    Ok(all)
+}
+
+/// Sets those that the backup has.
+pub(super) async fn restore(groups: &Groups<'_>, saved: &Settings) -> Result<(), BackupError> {
+    let (shards, total) = (Shards::of(groups)?, groups.shards);
+    let letters = &saved.notify_keyspace_events;
+    if !letters.is_empty() {
+        let unknown =
+            || BackupError::Refused(format!("unknown keyspace notifications: {letters:?}"));
+        let classes = Classes::parse(letters.as_bytes()).ok_or_else(unknown)?;
+        let stamp = shards.notifications(total).await?.stamp.saturating_add(1);
+        shards
+            .ask(Call::Set(Setting { stamp, classes }), total)
+            .await?;
+    }
+    for (&database, saved) in &saved.eviction {
+        let unknown = || {
+            BackupError::Refused(format!(
+                "unknown eviction of database {database}: {saved:?}"
+            ))
+        };
+        let policy = Policy::named(saved.maxmemory_policy.as_bytes());
+        let policy = policy
+            .filter(|_| database < database::COUNT)
+            .ok_or_else(unknown)?;
+        let stamp = shards.limit(database, total).await?.stamp.saturating_add(1);
+        let limit = Limit {
+            stamp,
+            bytes: saved.maxmemory,
+            policy,
+        };
+        shards.ask(Call::SetLimit(database, limit), total).await?;
+    }
+    Ok(())
 }

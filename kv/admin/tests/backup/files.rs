@@ -50,6 +50,7 @@ fn written() -> (Disk, Manifest) {
         version: 258,
         settings: Settings {
             notify_keyspace_events: String::new(),
+            eviction: Default::default(),
             shards: 1,
             pins: [(0, 1)].into(),
         },

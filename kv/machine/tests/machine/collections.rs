@@ -50,10 +50,19 @@ impl One {
 
 #[test]
 fn commands_do_to_rows_what_they_do_to_a_map() {
-    let (mut one, mut memory, mut rng) = (One::at_level(3), Memory::default(), Rng::new(1));
+    compare_with_a_map(3);
+}
+
+#[test]
+fn so_do_those_of_level_4() {
+    compare_with_a_map(4);
+}
+
+fn compare_with_a_map(level: u32) {
+    let (mut one, mut memory, mut rng) = (One::at_level(level), Memory::default(), Rng::new(1));
     for number in 0..3000 {
         let requests: Vec<_> = (0..=rng.below(3))
-            .map(|_| commands::command(&mut rng, ""))
+            .map(|_| commands::command(&mut rng, "", level > 3))
             .collect();
         let ops: Vec<_> = requests
             .iter()

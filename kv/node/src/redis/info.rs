@@ -161,6 +161,7 @@ pub(super) async fn info(
             "master_failover_state:no-failover".into(),
             format!("master_replid:{}", names::id(status.group, 0)),
             format!("master_repl_offset:{}", status.commit),
+            format!("master_replid2:{:040}", 0),
             "second_repl_offset:-1".into(),
             "repl_backlog_active:0".into(),
         ]
@@ -200,6 +201,10 @@ fn server(port: &Port, mode: &str) -> Vec<String> {
         format!("arch_bits:{}", usize::BITS),
         format!("process_id:{}", std::process::id()),
         "process_supervised:no".into(),
+        format!(
+            "executable:{}",
+            std::env::current_exe().unwrap_or_default().display()
+        ),
         format!("run_id:{}", port.run_id()),
         format!("tcp_port:{}", port.number),
         format!("server_time_usec:{}", unix_ms() * 1000),
@@ -217,7 +222,11 @@ fn persistence() -> Vec<String> {
         "rdb_bgsave_in_progress:0",
         &format!("rdb_last_save_time:{}", unix_ms() / 1000),
         "rdb_last_bgsave_status:ok",
+        "rdb_last_bgsave_time_sec:-1",
+        "rdb_current_bgsave_time_sec:-1",
         "aof_enabled:1",
+        "aof_last_rewrite_time_sec:-1",
+        "aof_current_rewrite_time_sec:-1",
         "aof_rewrite_in_progress:0",
         "aof_rewrite_scheduled:0",
         "aof_last_bgrewrite_status:ok",
@@ -278,10 +287,28 @@ fn used_memory(port: &Port, limit: Limit, size: Option<u64>) -> Vec<String> {
         .chain([
             format!("maxmemory_policy:{}", limit.policy),
             "mem_fragmentation_ratio:1.00".into(),
+            "lazyfree_pending_objects:0".into(),
             format!("number_of_cached_scripts:{}", port.shared.scripts.cached()),
         ])
         .chain(size.map(|bytes| format!("used_memory_dataset:{bytes}")))
         .collect()
+}
+
+/// `MEMORY STATS`. The data are on disk, so all memory is overhead.
+pub(super) fn memory_stats() -> Reply {
+    let used = memory::resident().unwrap_or(0).max(1);
+    let peak = process::peak_memory().unwrap_or(0).max(used);
+    let ratio = |ratio: f64| Reply::Double(ratio.to_string());
+    let pairs = [
+        ("peak.allocated", Reply::Integer(peak as i64)),
+        ("total.allocated", Reply::Integer(used as i64)),
+        ("overhead.total", Reply::Integer(used as i64)),
+        ("dataset.bytes", Reply::Integer(0)),
+        ("dataset.percentage", ratio(0.0)),
+        ("peak.percentage", ratio(100.0 * used as f64 / peak as f64)),
+        ("fragmentation", ratio(1.0)),
+    ];
+    Reply::Map(pairs.map(|(name, value)| (Reply::bulk(name), value)).into())
 }
 
 /// A size as Redis abbreviates it.

@@ -19,7 +19,7 @@ use kv_thresholds::Threshold;
 use raft::measure;
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use world::clock::{Duration, Instant, now};
+use world::clock::{Instant, now};
 use world::net::socket::KEEPALIVE_AFTER;
 use world::net::{FLOOR, Limited, Limits, Pressure, StreamPort};
 use world::random::random_u64;
@@ -78,8 +78,7 @@ pub(super) struct Port {
     /// Commands under way that change keys and may return a long value.
     pub(super) values: Arc<Semaphore>,
     pub(super) limits: Limits,
-    /// Time after which an idle connection is closed.
-    pub(super) idle_timeout: Option<Duration>,
+
     /// How often the server's limits were met.
     pub(super) pressure: Pressure,
     pub(super) started: Instant,
@@ -106,7 +105,8 @@ impl Port {
             Kind::Cluster => measure::Port::Redis,
             Kind::Proxy => measure::Port::RedisProxy,
         };
-        let instruments = Arc::new(Instruments::new(measured, service.replica.clone()));
+        let idle = options.idle_timeout.unwrap_or_default();
+        let instruments = Arc::new(Instruments::new(measured, service.replica.clone(), idle));
         let timeout = options.timeout.unwrap_or(TIMEOUT);
         let store = |kind| {
             Store::new(
@@ -131,7 +131,7 @@ impl Port {
             ),
             values: Arc::new(Semaphore::new(Threshold::LongWrites.get())),
             limits: listener.limits().clone(),
-            idle_timeout: options.idle_timeout.filter(|time| !time.is_zero()),
+
             pressure: listener.pressure(),
             started: now(),
             run_id: OnceLock::new(),
@@ -147,12 +147,7 @@ impl Port {
     }
 
     /// The limits of connections, as CONFIG GET names them.
-    pub(super) fn settings(&self) -> [(&'static str, String); 4] {
-        let idle = self
-            .idle_timeout
-            .unwrap_or_default()
-            .as_millis()
-            .div_ceil(1000);
+    pub(super) fn settings(&self) -> [(&'static str, String); 3] {
         [
             (
                 "client-query-buffer-limit",
@@ -160,7 +155,6 @@ impl Port {
             ),
             ("maxclients", self.limits.max_connections.to_string()),
             ("tcp-keepalive", KEEPALIVE_AFTER.as_secs().to_string()),
-            ("timeout", idle.to_string()),
         ]
     }
 

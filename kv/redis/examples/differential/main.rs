@@ -57,10 +57,13 @@ fn main() {
     let seed = numbers.next().unwrap_or(1);
 
     let mut different = 0;
+    // A Redis that has the newer commands is compared in those: it words some older replies differently.
+    let is_new =
+        Wire::connect(&redis).ask(&[vec!["INCREX".into()]])[0].starts_with(b"-ERR wrong number");
     for server in [Some(&redis), other.as_ref()].into_iter().flatten() {
         Wire::connect(server).ask(&[vec!["FLUSHALL".into()]]);
     }
-    if let Some(other) = &other {
+    if let (Some(other), false) = (&other, is_new) {
         different += fixed::compare(&redis, other);
     }
     // Fewer connections rather than keys that end young.
@@ -70,7 +73,7 @@ fn main() {
         let (redis, other) = (redis.clone(), other.clone());
         let protocol = [Protocol::V2, Protocol::V3][connection as usize % 2];
         let seed = seed * 1000 + connection;
-        thread::spawn(move || compare(&redis, other.as_deref(), each, seed, protocol))
+        thread::spawn(move || compare(&redis, other.as_deref(), (each, is_new), seed, protocol))
     });
     let connections: Vec<_> = connections.collect();
     for connection in connections {
@@ -80,7 +83,13 @@ fn main() {
     std::process::exit(i32::from(different > 0));
 }
 
-fn compare(redis: &str, other: Option<&str>, count: usize, seed: u64, protocol: Protocol) -> usize {
+fn compare(
+    redis: &str,
+    other: Option<&str>,
+    (count, is_new): (usize, bool),
+    seed: u64,
+    protocol: Protocol,
+) -> usize {
     let version = if protocol == Protocol::V3 { "3" } else { "2" };
     let connect = |address: &str| {
         let mut wire = Wire::connect(address);
@@ -112,7 +121,12 @@ fn compare(redis: &str, other: Option<&str>, count: usize, seed: u64, protocol: 
         } else {
             seed.to_string()
         };
-        commands.extend((0..BATCH).map(|_| collections::command(&mut rng, &tag)));
+        if is_new {
+            commands.clear();
+        }
+        commands.extend(
+            (0..BATCH << u32::from(is_new)).map(|_| collections::command(&mut rng, &tag, is_new)),
+        );
         let theirs = redis.ask(&commands);
         let ours = match &mut other {
             Some(other) => other.ask(&commands),

@@ -173,7 +173,7 @@ impl<'a> Increment<'a> {
         }
         match (own.keeps_deadline, own.lifetime) {
             (true, Some(Lifetime::Unlimited)) => syntax(),
-            (true, None) => fail("ENX flag requires an expiration"),
+
             _ => Ok(own),
         }
     }
@@ -249,7 +249,11 @@ impl<'a> Increment<'a> {
 
 fn increment(cx: &Cx) -> Run<Reply> {
     let (own, key) = (Increment::parse(cx)?, &cx.args[0]);
-    let before = || Ok(string(cx, key)?.map_or("0".into(), |(value, _)| value));
+    // Redis judges the numbers among the options first.
+    let before = || match (own.keeps_deadline, own.lifetime) {
+        (true, None) => fail("ENX flag requires an expiration"),
+        _ => Ok(string(cx, key)?.map_or("0".into(), |(value, _)| value)),
+    };
     let ((replies, sum), event) = match own.by {
         Some((by, true)) => (own.of_floats(by, before)?, "incrbyfloat"),
         _ => (own.of_integers(before)?, "incrby"),

@@ -72,6 +72,8 @@ const CLIENT: &[Command] = &[
         .local(Local::Client(Client::TrackingInfo)),
     command("client|unblock", -3, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous connection", "5.0.0", "connection", "End the wait of a blocked connection")
         .local(Local::Client(Client::Unblock)),
+    command("client|unpause", 2, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous connection", "6.2.0", "connection", "Accepted: no client is ever paused")
+        .answered(|_| Reply::ok()),
 ];
 
 fn ping(args: &[Bytes]) -> Reply {

@@ -79,9 +79,14 @@ fn set(cx: &Cx) -> Run<Reply> {
     let mut hash = cx.open(Hash)?;
     if hash.timed_len() > 0 {
         let added = tally(pairs, |[field, value]| {
-            hash.vacate(field)?;
-            hash.set_deadline(field, None)?;
-            hash.main.set(field, value)
+            if hash.main.set(field, value)? {
+                return Ok(true);
+            }
+            let had_expired = hash.has_expired(field)?;
+            if had_expired {
+                hash.notify("hexpired");
+            }
+            hash.set_deadline(field, None).map(|_| had_expired)
         })?;
         return hash.save_as("hset").map(|()| int(added));
     }

@@ -64,8 +64,8 @@ pub enum Writes {
     Move(Move),
     /// See [`RestoreCollection`].
     RestoreCollection(RestoreCollection),
-    /// The same for a hash whose fields have deadlines. Level 4.
-    RestoreTimed(RestoreCollection),
+    /// The same for an encoding that is [newer](crate::dump::is_newer). Level 4.
+    RestoreNewer(RestoreCollection),
 }
 
 impl From<Move> for Op {
@@ -76,8 +76,8 @@ impl From<Move> for Op {
 
 impl From<RestoreCollection> for Op {
     fn from(write: RestoreCollection) -> Op {
-        let write = match crate::dump::has_deadlines(&write.payload) {
-            true => Writes::RestoreTimed(write),
+        let write = match crate::dump::is_newer(&write.payload) {
+            true => Writes::RestoreNewer(write),
             false => Writes::RestoreCollection(write),
         };
         Op::Write(Write::Family(FamilyWrite::Keys(write)))

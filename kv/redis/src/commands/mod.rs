@@ -121,7 +121,7 @@ impl FamilyWrite {
         match self {
             Of::Keys(keys::Writes::Move(write)) => Held::Move(write),
             Of::Keys(keys::Writes::RestoreCollection(write)) => Held::Restore(write, false),
-            Of::Keys(keys::Writes::RestoreTimed(write)) => Held::Restore(write, true),
+            Of::Keys(keys::Writes::RestoreNewer(write)) => Held::Restore(write, true),
             Of::Pubsub(pubsub::Writes::Message(message)) => Held::Message(message),
             Of::Strings(vacant)
             | Of::Substrings(vacant)

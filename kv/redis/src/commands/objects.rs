@@ -44,9 +44,14 @@ const MEMORY: &[Command] = &[
         .answered(|_| Reply::Text("See 'kvctl status'.\n".into())),
     command("memory|help", 2, "loading stale", (0, 0, 0), "slow", "4.0.0", "server", "List the subcommands")
         .local(Local::Help),
+    command("memory|malloc-stats", 2, "", (0, 0, 0), "slow", "4.0.0", "server", "Say that the allocator has no report")
+        .answered(|_| Reply::Text("Stats not supported for the current allocator\n".into())),
     command("memory|purge", 2, "", (0, 0, 0), "slow", "4.0.0", "server", "Accepted, without effect")
         .tips("request_policy:all_shards response_policy:all_succeeded")
         .answered(|_| Reply::ok()),
+    command("memory|stats", 2, "", (0, 0, 0), "slow", "4.0.0", "server", "Return the memory of this server")
+        .tips("nondeterministic_output request_policy:all_shards response_policy:special")
+        .local(Local::MemoryStats),
     command("memory|usage", -3, "readonly", (2, 2, 1), "read slow", "4.0.0", "server", "Estimate the bytes that a key takes")
         .using(&["RO"])
         .parsed(Level(2), usage),

@@ -27,11 +27,13 @@ pub(super) const COMMANDS: &[Command] = &[
     command("latency", -2, "", (0, 0, 0), "slow", "2.8.13", "server", "A container for latency diagnostics commands")
         .container(LATENCY),
     command("lolwut", -1, "readonly fast", (0, 0, 0), "read fast", "5.0.0", "server", "Display some computer art and the Redis version")
-        .answered(|_| Reply::Text(format!("Holdfast {}\n", env!("CARGO_PKG_VERSION")))),
+        .answered(|_| Reply::Text(format!("Holdfast {}, with the commands of Redis ver. 7 and later\n", env!("CARGO_PKG_VERSION")))),
     command("module", -2, "", (0, 0, 0), "slow", "4.0.0", "server", "A container for module commands")
         .container(MODULE),
     command("monitor", 1, "admin noscript loading stale", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "Show each command that arrives at this port")
         .local(Local::Monitor).between_multi_and_exec(InTransaction::Refused),
+    command("replicaof", 3, "admin noscript stale no_async_loading", (0, 0, 0), "admin slow dangerous", "5.0.0", "server", "NO ONE is accepted: no server follows a Redis")
+        .answered(follow),
     command("role", 1, "noscript loading stale fast", (0, 0, 0), "admin fast dangerous", "2.8.12", "server", "Say whether this server leads its group")
         .remote(Remote::Role),
     command("save", 1, "admin noscript no_async_loading no_multi", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "Accepted: every write is on disk")
@@ -40,12 +42,21 @@ pub(super) const COMMANDS: &[Command] = &[
     command("shutdown", -1, "admin noscript loading stale no_multi allow_busy", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "Refused: a signal stops a server")
         .answered(|_| Reply::error("SHUTDOWN is not supported: send the server SIGTERM"))
         .between_multi_and_exec(InTransaction::Refused),
+    command("slaveof", 3, "admin noscript stale no_async_loading", (0, 0, 0), "admin slow dangerous", "1.0.0", "server", "The older name of REPLICAOF")
+        .answered(follow),
     command("slowlog", -2, "", (0, 0, 0), "slow", "2.2.12", "server", "A container for slow log commands")
         .container(SLOWLOG),
     command("time", 1, "loading stale fast", (0, 0, 0), "fast", "2.6.0", "server", "Return the current server time")
         .tips("nondeterministic_output")
         .local(Local::Time),
 ];
+
+fn follow(args: &[bytes::Bytes]) -> Reply {
+    match args[0].eq_ignore_ascii_case(b"no") && args[1].eq_ignore_ascii_case(b"one") {
+        true => Reply::ok(),
+        false => Reply::error("a server cannot follow a Redis: 'kvctl import' copies its keys"),
+    }
+}
 
 #[rustfmt::skip]
 const COMMAND: &[Command] = &[

@@ -206,4 +206,21 @@ mod tests {
         );
         check(db, "xreadgroup group g e claim 50 streams x > => nil");
     }
+
+    #[test]
+    fn a_stream_of_redis_8_8_is_restored_with_what_was_given_back() {
+        // Two entries: one was read and given back, and one was added with IDMP.
+        let hex = "1b01100000000000000001000000000000000131310000000f00020100010101816102000102010001000181620204010201\
+            f4376050d0a201000009dfff028162020401ff0281000001a2d0506038000101000002010167010101010000000000000001\
+            0000000000000001000000000000000001010163ba5f50d0a2010000ba5f50d0a20100000001000000000000000100000000\
+            00000001406440640001000e00be599589d28b6cff";
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("two digits");
+        let payload = (0..hex.len()).step_by(2).map(byte).collect();
+        let db = &mut Memory::default();
+        crate::testing::run_words(db, &["restore".into(), "x".into(), "0".into(), payload]);
+        check(
+            db,
+            "xlen x => 2; xclaim x g c 0 1-1 justid => [1-1]; xack x g 1-1 => 1",
+        );
+    }
 }

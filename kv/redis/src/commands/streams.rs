@@ -139,7 +139,10 @@ impl References {
 }
 
 fn names_references(args: &[Bytes]) -> bool {
-    Trimming::parse(&args[1..], true).is_ok_and(|(trimming, _)| trimming.references.is_some())
+    let unknown = Trimming::parse(&args[1..], false)
+        .ok()
+        .and_then(|(_, rest)| rest.first());
+    unknown.is_some_and(|word| References::named(&word.to_ascii_lowercase()).is_some())
 }
 
 /// The options of `XADD` and `XTRIM`.

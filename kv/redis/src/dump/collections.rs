@@ -26,6 +26,8 @@ const STREAM_3: u8 = 21;
 const TIMED_HASH_OF_VALKEY: u8 = 22;
 const TIMED_HASH: u8 = 24;
 const TIMED_HASH_LISTPACK: u8 = 25;
+pub(super) const STREAM_4: u8 = 26;
+pub(super) const STREAM_5: u8 = 27;
 
 /// Whether it is the type of a hash whose fields have deadlines.
 pub(super) fn is_timed(kind: u8) -> bool {
@@ -148,6 +150,8 @@ pub(super) fn read(kind: u8, input: &mut Input<'_>) -> Option<Content> {
         STREAM_1 => Content::Stream(streams::read(input, 1)?),
         STREAM_2 => Content::Stream(streams::read(input, 2)?),
         STREAM_3 => Content::Stream(streams::read(input, 3)?),
+        STREAM_4 => Content::Stream(streams::read(input, 4)?),
+        STREAM_5 => Content::Stream(streams::read(input, 5)?),
         _ if is_timed(kind) => read_timed(kind, input)?,
         _ => return None,
     })

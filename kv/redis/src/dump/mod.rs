@@ -100,8 +100,17 @@ pub fn is_collection(payload: &[u8]) -> bool {
     payload.first().is_some_and(|kind| *kind != STRING)
 }
 
+/// Whether a payload claims an encoding that needs feature level 4.
+pub fn is_newer(payload: &[u8]) -> bool {
+    has_deadlines(payload)
+        || matches!(
+            payload.first(),
+            Some(&(collections::STREAM_4 | collections::STREAM_5))
+        )
+}
+
 /// Whether a payload claims to have a hash whose fields have deadlines.
-pub fn has_deadlines(payload: &[u8]) -> bool {
+fn has_deadlines(payload: &[u8]) -> bool {
     payload
         .first()
         .is_some_and(|kind| collections::is_timed(*kind))

@@ -115,6 +115,9 @@ pub(super) fn read(input: &mut Input<'_>, version: u8) -> Option<History> {
         (_, totals.deleted, totals.added) = (read_id(input)?, read_id(input)?, input.length()?);
     }
     history.groups = input.list(|input| read_group(input, version))?;
+    if version >= 4 {
+        skip_producers(input)?;
+    }
     // Before Redis 7 no group counted what it has read. At both ends that follows from its id.
     for Readers { group, .. } in history.groups.iter_mut().filter(|_| version < 2) {
         let read = history
@@ -123,6 +126,14 @@ pub(super) fn read(input: &mut Input<'_>, version: u8) -> Option<History> {
         group.read = (read <= 1 || group.last == history.totals.last).then_some(read as u64);
     }
     Some(history)
+}
+
+/// What Redis remembers for `XADD … IDMP`: two settings, the messages of each producer, and two counts.
+fn skip_producers(input: &mut Input<'_>) -> Option<()> {
+    let message = |input: &mut Input<'_>| input.string().and_then(|_| read_id(input)).map(drop);
+    read_id(input)?;
+    input.list(|input| input.string().and_then(|_| input.list(message)).map(drop))?;
+    read_id(input).map(drop)
 }
 
 fn read_node(input: &mut Input<'_>) -> Option<Vec<Entry>> {
@@ -172,14 +183,11 @@ fn read_group(input: &mut Input<'_>, version: u8) -> Option<Readers> {
         ))
     })?;
     let (mut unowned, mut pending) = (BTreeMap::from_iter(delivered), Vec::new());
-    let consumers = input.list(|input| {
-        let (name, seen_ms) = (input.string()?, u64::from_le_bytes(input.array()?));
-        if version >= 3 {
-            input.take(8)?;
-        }
-        for id in input.list(Input::array)? {
-            let (delivered_ms, deliveries) = unowned.remove(&id)?;
-            let (id, consumer) = (Id::from_be_bytes(id), name.clone());
+    let mut take = |input: &mut Input<'_>, name: &Bytes| {
+        let ids = input.list(Input::array)?;
+        for id in &ids {
+            let (delivered_ms, deliveries) = unowned.remove(id)?;
+            let (id, consumer) = (Id::from_be_bytes(*id), name.clone());
             pending.push(Pending {
                 id,
                 delivered_ms,
@@ -187,8 +195,22 @@ fn read_group(input: &mut Input<'_>, version: u8) -> Option<Readers> {
                 consumer,
             });
         }
-        Some((name, seen_ms))
+        Some(ids.len())
+    };
+    let mut consumers = input.list(|input| {
+        let (name, seen_ms) = (input.string()?, u64::from_le_bytes(input.array()?));
+        if version >= 3 {
+            input.take(8)?;
+        }
+        take(input, &name).map(|_| (name, seen_ms))
     })?;
+    // Those that `XNACK` has given back belong to the consumer without a name.
+    if version >= 5
+        && take(input, &Bytes::new())? > 0
+        && consumers.iter().all(|(name, _)| !name.is_empty())
+    {
+        consumers.insert(0, (Bytes::new(), 0));
+    }
     pending.sort_by_key(|one| one.id);
     unowned.is_empty().then_some(Readers {
         group,

@@ -10,17 +10,43 @@ mod source;
 mod variants;
 
 use groups::{Entry, Groups};
+use kv_client::api::Op;
+use kv_client::feed::{Call, Errand, Topic};
 use kv_client::step::{Locker, Share, Step};
 use kv_client::txn::{Change, Notice, Part, TxnId};
 use kv_machine::backup::{self, Load};
 use kv_machine::command::Command;
 use kv_machine::record::{Record, Value};
 use kv_redis::table::{self, Action};
+use kv_redis::{Reply, memory::Memory};
 use raft::session::Seq;
 use variants::Variants;
 
 /// The level of the release.
 const RELEASED: u32 = 3;
+
+/// The same for the operations of Redis.
+fn later_operations() -> Vec<Op> {
+    let mut memory = Memory::default();
+    let mut run = |line| match super::redis::op(line) {
+        Op::Redis(op) => op.execute(&mut memory).expect("no disk"),
+        _ => unreachable!("a command of Redis"),
+    };
+    run("hsetex k ex 9 fields 1 f v");
+    let Reply::Bulk(payload) = run("dump k") else {
+        panic!("no payload")
+    };
+    let restore = super::redis::parsed(&["restore".into(), "k".into(), "0".into(), payload]);
+    let lines = ["diff", "diff1", "andor", "one"].map(|name| format!("bitop {name} k k k"));
+    let lines = lines
+        .iter()
+        .map(String::as_str)
+        .chain(["set k v ifdeq 0123456789abcdef"]);
+    lines
+        .map(super::redis::op)
+        .chain(restore.map(Op::Redis))
+        .collect()
+}
 
 /// A command for each variant that the release does not have.
 fn later_commands() -> Vec<Command> {
@@ -92,12 +118,26 @@ fn later_commands() -> Vec<Command> {
         Command::Backup(backup::Step::Load(load)),
         notice(Notice::Proceed),
         notice(Notice::Prolong),
+        Command::Evict(Vec::new()),
     ];
+    let calls = [
+        Call::Join(Topic::Names),
+        Call::End(Topic::Names),
+        Call::Limit(0),
+        Call::SetLimit(0, Default::default()),
+    ];
+    let errands = calls.map(|call| Command::Feed(Errand::new(call, [home]).into()));
+    let execute = |op| Command::Execute {
+        shard: home,
+        ops: vec![op],
+    };
     steps
         .into_iter()
         .chain(locks)
         .map(step)
         .chain(others)
+        .chain(errands)
+        .chain(later_operations().into_iter().map(execute))
         .collect()
 }
 

@@ -71,7 +71,7 @@ impl Served<'_> {
 
     /// The time after which this connection is closed if it is idle. One that listens never is.
     pub(super) fn idle_timeout(&self) -> Option<std::time::Duration> {
-        let timeout = self.port.idle_timeout;
+        let timeout = self.port.instruments.idle_timeout();
         timeout.filter(|_| self.session.feed().is_none() && !self.session.is_subscriber())
     }
 }

@@ -35,10 +35,16 @@ pub(super) struct Instruments {
     slow_lines: SlowLines,
     /// `tracking-table-max-keys`.
     most_tracked: AtomicI64,
+    /// `timeout`, milliseconds.
+    idle_ms: AtomicI64,
 }
 
 impl Instruments {
-    pub(super) fn new(port: Port, replica: Replica<KvMachine>) -> Instruments {
+    pub(super) fn new(
+        port: Port,
+        replica: Replica<KvMachine>,
+        idle: std::time::Duration,
+    ) -> Instruments {
         Instruments {
             port,
             replica,
@@ -47,6 +53,7 @@ impl Instruments {
             slowlog: Slowlog::default(),
             slow_lines: SlowLines::default(),
             most_tracked: AtomicI64::new(1_000_000),
+            idle_ms: AtomicI64::new(idle.as_millis().try_into().unwrap_or(i64::MAX)),
         }
     }
 

@@ -56,12 +56,12 @@ impl Monitors {
         self.any.store(!feeds.is_empty(), Ordering::Relaxed);
     }
 
-    pub(super) fn any(&self) -> bool {
+    pub(in crate::redis) fn any(&self) -> bool {
         self.any.load(Ordering::Relaxed)
     }
 
     /// Shows a command of the client at `peer` to all of them.
-    pub(super) fn show(&self, database: u8, peer: &str, words: &[Bytes]) {
+    pub(in crate::redis) fn show(&self, database: u8, peer: &str, words: &[Bytes]) {
         let line: Arc<str> = line(unix_ms(), database, peer, words).into();
         for feed in lock(&self.feeds).values() {
             feed.push(&line);

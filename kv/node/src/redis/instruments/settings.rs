@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kv_redis::{Reply, number};
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 struct Setting {
     name: &'static str,
@@ -15,7 +16,7 @@ struct Setting {
     set: fn(&Instruments, i64),
 }
 
-static SETTINGS: [Setting; 4] = [
+static SETTINGS: [Setting; 5] = [
     Setting {
         name: "latency-monitor-threshold",
         range: 0..=i64::MAX,
@@ -33,6 +34,12 @@ static SETTINGS: [Setting; 4] = [
         range: 0..=MAX_ENTRIES,
         get: |of| of.slowlog.most() as i64,
         set: |of, most| of.slowlog.set_most(most as usize),
+    },
+    Setting {
+        name: "timeout",
+        range: 0..=i32::MAX as i64,
+        get: |of| (of.idle_ms.load(Relaxed) as u64).div_ceil(1000) as i64,
+        set: |of, seconds| of.idle_ms.store(1000 * seconds, Relaxed),
     },
     Setting {
         name: "tracking-table-max-keys",
@@ -58,6 +65,12 @@ impl Instruments {
             0 => usize::MAX,
             most => most as usize,
         }
+    }
+
+    /// Time after which an idle connection is closed.
+    pub(in crate::redis) fn idle_timeout(&self) -> Option<Duration> {
+        let ms = self.idle_ms.load(Relaxed);
+        (ms > 0).then(|| Duration::from_millis(ms as u64))
     }
 
     /// Names and values, for CONFIG GET.

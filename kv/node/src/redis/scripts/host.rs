@@ -29,6 +29,7 @@ pub(super) struct Host<'a, 'source> {
     pub(super) limits: &'a Limits,
     /// Gets the first reason for which a command is denied.
     pub(super) denied: &'a OnceLock<Denial>,
+    pub(super) trace: Option<&'a super::trace::Trace>,
     /// The feature level of this server's group.
     pub(super) level: u32,
     pub(super) database: u8,
@@ -157,6 +158,9 @@ impl kv_script::Host for Host<'_, '_> {
             && let Err(denial) = acl::check(self.rights, row, request)
         {
             return self.deny(denial);
+        }
+        if let (Ok(_), Some(trace)) = (&row, self.trace) {
+            trace.add(self.database, request);
         }
         if let Ok(row) = row
             && let Action::Remote(remote) = row.action

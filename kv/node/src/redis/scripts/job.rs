@@ -38,7 +38,7 @@ impl Program {
 
 impl Job for Program {
     fn kind(&self) -> Kind {
-        match self.steps.iter().all(light::takes) {
+        match self.fate.trace.is_none() && self.steps.iter().all(light::takes) {
             true => Kind::Script,
             false => Kind::Program,
         }

@@ -15,6 +15,7 @@ mod listings;
 mod program;
 mod runs;
 mod sharing;
+mod trace;
 
 pub(super) use inquiries::Inquiry;
 pub(crate) use light::LightRuns;
@@ -58,6 +59,8 @@ pub(super) struct Caller {
     pub(super) ask: Ask,
     /// Records a denial for `ACL LOG`.
     pub(super) denied: Box<dyn Fn(&Denial) + Send + Sync>,
+    /// The instruments of its port, while that has monitors.
+    pub(super) monitored: Option<Arc<super::instruments::Instruments>>,
 }
 
 /// A command of a transaction that this server coordinates.
@@ -180,6 +183,11 @@ impl Scripts {
             let share = Box::pin(self.share(&caller, unshared));
             join(self.run(&caller, &program), share).await.0
         };
+        if let Some((instruments, trace)) =
+            caller.monitored.as_ref().zip(program.fate.trace.as_ref())
+        {
+            trace.show(instruments);
+        }
         if let Some(why) = program.fate.denied.get() {
             caller.log_denial(why);
         }
@@ -198,7 +206,7 @@ impl Scripts {
             listings: Listings::default(),
             inquiries: Default::default(),
             runs: self.runs.clone(),
-            fate: Default::default(),
+            fate: program::Fate::traced(caller.monitored.is_some()),
         })
     }
 

@@ -6,6 +6,7 @@ use super::keyless::Keyless;
 use super::library;
 use super::listings::Listings;
 use super::runs::Runs;
+use super::trace::Trace;
 use crate::redis::routing::Done;
 use bytes::Bytes;
 use ctrler::access::Rights;
@@ -41,6 +42,17 @@ pub(super) struct Fate {
     pub(super) denied: OnceLock<crate::redis::acl::Denial>,
     /// See [`Program::find_first_key`].
     first_key: OnceLock<Bytes>,
+    /// With one, it runs on its own server.
+    pub(super) trace: Option<Trace>,
+}
+
+impl Fate {
+    pub(super) fn traced(is_traced: bool) -> Fate {
+        Fate {
+            trace: is_traced.then(Trace::default),
+            ..Fate::default()
+        }
+    }
 }
 
 pub(super) enum Step {
@@ -164,6 +176,7 @@ impl Program {
     ) -> Done {
         let mut outcomes = Vec::with_capacity(self.steps.len());
         keys.begin_write();
+        self.fate.trace.iter().for_each(Trace::restart);
         for step in &self.steps {
             // Nobody waits for its result any more, and its thread is needed.
             let is_late = deadline.is_some_and(|deadline| now() > deadline);
@@ -231,6 +244,7 @@ impl Program {
                     inquiries: &self.inquiries,
                     limits,
                     denied: &self.fate.denied,
+                    trace: self.fate.trace.as_ref(),
                     level: self.level,
                     database,
                     writes,

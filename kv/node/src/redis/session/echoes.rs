@@ -171,9 +171,11 @@ impl Session {
     pub(super) fn finish_tracked(&mut self, reply: Option<&Reply>) {
         self.finished += 1;
         let own = self.tracked.as_mut().map(|own| &mut own.own);
-        let Some(write) =
-            own.and_then(|own| own.pop_front_if(|write| write.number <= self.finished))
-        else {
+        let own = own.filter(|own| {
+            own.front()
+                .is_some_and(|write| write.number <= self.finished)
+        });
+        let Some(write) = own.and_then(|own| own.pop_front()) else {
             return;
         };
         match reply {

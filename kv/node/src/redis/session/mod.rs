@@ -355,6 +355,11 @@ impl Session {
                 denied,
                 port: port.kind,
                 ask: Box::new(ask),
+                monitored: port
+                    .instruments
+                    .monitors
+                    .any()
+                    .then(|| port.instruments.clone()),
             };
             let outcomes = port.shared.scripts.perform(caller, tasks).await?;
             if outcomes

@@ -54,6 +54,7 @@ impl Session {
             }
             Local::Instrument(asked) => self.port.instruments.answer(asked, args),
             Local::Kill(killed) => self.port.shared.scripts.kill(killed, &self.rights),
+            Local::MemoryStats => info::memory_stats(),
             Local::Monitor => self.monitor(),
             Local::ResetStat => {
                 self.port.reset_stats();

@@ -29,16 +29,16 @@ impl Queue {
     fn push(&mut self, behind: u64, mut names: Names) {
         self.bytes += bytes(&names);
         if self.bytes > MAX_BYTES {
-            world::mark!("tracking: too many invalidations wait");
             (*self, names) = Default::default();
-        } else if names.is_none() {
-            self.messages.pop_back_if(|last| last.1.is_none());
+        } else if names.is_none() && matches!(self.messages.back(), Some((_, None))) {
+            self.messages.pop_back();
         }
         self.messages.push_back((behind, names));
     }
 
     fn pop(&mut self, finished: u64) -> Option<Names> {
-        let (_, names) = self.messages.pop_front_if(|first| first.0 <= finished)?;
+        self.messages.front().filter(|first| first.0 <= finished)?;
+        let (_, names) = self.messages.pop_front()?;
         self.bytes -= bytes(&names);
         if self.messages.is_empty() {
             self.messages.shrink_to(4);

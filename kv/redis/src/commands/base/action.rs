@@ -144,6 +144,8 @@ pub enum Local {
     ConfigGet,
     /// `HELLO`.
     Hello,
+    /// `MEMORY STATS`.
+    MemoryStats,
     /// The subcommand `HELP` of any command.
     Help,
     /// `SLOWLOG`, `LATENCY`, and `CONFIG SET` for their settings.
@@ -401,8 +403,8 @@ impl Action {
             | Action::Remote(Remote::Pubsub(_))
             | Action::Control(Reset) => true,
             Action::Local(
-                Acl(_) | Auth | Command(_) | ConfigGet | Help | LastSave | ReadOnly | ReadWrite
-                | Kill(_) | Select | Unwatch | Wait | WaitAof,
+                Acl(_) | Auth | Command(_) | ConfigGet | Help | LastSave | MemoryStats | ReadOnly
+                | ReadWrite | Kill(_) | Select | Unwatch | Wait | WaitAof,
             )
             | Action::Control(Discard | Exec | Multi | Quit | Watch)
             | Action::Parse(_)

@@ -95,11 +95,11 @@ pub struct RestoreCollection {
 }
 
 impl RestoreCollection {
-    /// `is_timed`: it has come as [`Writes::RestoreTimed`](super::Writes::RestoreTimed).
+    /// `is_newer`: it has come as [`Writes::RestoreNewer`](super::Writes::RestoreNewer).
     pub(crate) fn execute<K: KeyspaceMut>(
         &self,
         db: &mut K,
-        is_timed: bool,
+        is_newer: bool,
     ) -> Result<Reply, K::Error> {
         let room = (8 * MAX_VALUE).max(3 * db.capacity());
         let key = &self.key;
@@ -109,9 +109,7 @@ impl RestoreCollection {
         db.spend(256 * self.payload.len() as u64)?;
         let read = |room| match dump::read_collection(&self.payload, room) {
             // As in the release, which does not know these types.
-            Ok(_) if dump::has_deadlines(&self.payload) && !is_timed => {
-                Err(dump::PayloadError::Value)
-            }
+            Ok(_) if dump::is_newer(&self.payload) && !is_newer => Err(dump::PayloadError::Value),
             content => content,
         };
         let mut content = read((64 * self.payload.len()).min(room));

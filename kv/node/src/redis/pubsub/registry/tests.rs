@@ -69,7 +69,8 @@ fn a_connection_that_leaks_channels_meets_its_own_limit_and_leaves_in_short_call
         let Call::Listen { number, counts, .. } = registry.listen(1, &[0].into()) else {
             panic!("another call");
         };
-        assert!(counts.len() <= 128 && left.try_recv().is_err());
+        // Each channel has two names.
+        assert!(counts.len() <= 2 * 128 && left.try_recv().is_err());
         registry.take_in(vec![(0, 0, Entry::Listening(number))]);
         calls += 1;
     }
