@@ -124,7 +124,7 @@ fn the_slow_log_has_commands_and_no_secrets() {
             "between 0 and 1024",
         ),
         ("slowlog-log-slower-than soon", "couldn't be parsed"),
-        ("slowlog-log-slower-than 5 maxmemory 1", "are its flags"),
+        ("slowlog-log-slower-than 5 maxclients 1", "are its flags"),
         ("slowlog-log-slower-than 5 slowlog-max-len", "syntax error"),
     ] {
         let reply = redis.ask(&format!("config set {wrong}"));

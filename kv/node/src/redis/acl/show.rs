@@ -43,8 +43,38 @@ pub(super) fn as_patterns(user: &User) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
+/// The [`parts`] of a user who has only grants, in the words that programs for 0.3.0 expect.
+fn summary(user: &User) -> [String; 3] {
+    let escaped = |byte: &u8| match byte {
+        b'*' | b'?' | b'[' | b']' => format!("\\{}", char::from(*byte)),
+        b' ' => "\\x20".into(),
+        _ => byte.escape_ascii().to_string(),
+    };
+    let pattern = |grant: &Grant| {
+        let sign = if grant.right == Right::Read {
+            "%R~"
+        } else {
+            "~"
+        };
+        format!(
+            "{sign}{}*",
+            String::from_iter(grant.prefix.iter().map(escaped))
+        )
+    };
+    let keys = Vec::from_iter(user.plain_grants().map(pattern)).join(" ");
+    let commands = if user.may(Right::Admin, b"") {
+        "+@all"
+    } else {
+        "+@all -@admin"
+    };
+    [keys, String::new(), commands.into()]
+}
+
 /// The keys, the channels and the commands of a user, and then those of each selector.
 fn parts(user: &User) -> Vec<[String; 3]> {
+    if user.rules().is_none() {
+        return vec![summary(user)];
+    }
     let mut lines = lines_of(user).split_off(1);
     lines[0].splice(..0, as_patterns(user));
     let texts = |mut line: Vec<Vec<u8>>| {
@@ -81,7 +111,7 @@ pub(in crate::redis) fn list(users: &Users) -> Reply {
     let line = |(name, user): (&String, &User)| {
         let mut words = vec![format!("user {name} {}", flags(user).join(" "))];
         for (at, [keys, channels, commands]) in parts(user).into_iter().enumerate() {
-            let reset = if channels == "&*" {
+            let reset = if channels == "&*" || user.rules().is_none() {
                 ""
             } else {
                 "resetchannels"
@@ -111,7 +141,7 @@ pub(in crate::redis) fn describe(user: &User) -> Reply {
         .map(|(name, text)| pair((name, Reply::bulk(text))))
     };
     let mut parts = parts(user).into_iter().map(pairs);
-    let flags = Reply::Set(flags(user).into_iter().map(Reply::bulk).collect());
+    let flags = Reply::Array(flags(user).into_iter().map(Reply::bulk).collect());
     let mut all = Vec::from([("flags", flags), ("passwords", Reply::Array(Vec::new()))].map(pair));
     all.extend(parts.next().into_iter().flatten());
     all.push(pair((
