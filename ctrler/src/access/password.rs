@@ -33,7 +33,8 @@ pub fn hash_like(other: &str, password: &[u8]) -> Result<String, String> {
     Ok(hash.map_err(|error| error.to_string())?.to_string())
 }
 
-/// What Redis keeps of a password, and what is hashed for a user's rules: its SHA-256 in hexadecimal.
+/// What Redis keeps of a password, and what is hashed for a user's rules: its SHA-256 in
+/// hexadecimal.
 pub fn digest(password: &[u8]) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, password);
     digest

@@ -26,7 +26,8 @@ pub enum Topic {
     Prefix(Bytes),
     /// The messages for the subscribers of one server, which has drawn this number.
     Messages(u64),
-    /// The names of all keys that change, in any database, for servers whose clients cache. Level 4.
+    /// The names of all keys that change, in any database, for servers whose clients cache. Level
+    /// 4.
     Names,
 }
 

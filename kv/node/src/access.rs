@@ -101,7 +101,8 @@ pub(crate) fn check_feed(rights: &Rights, call: &feed::Call) -> Result<(), Strin
     }
 }
 
-/// Checks a command on a Redis port. A user's rules have [judged](acl::check) the keys that it names.
+/// Checks a command on a Redis port. A user's rules have [judged](acl::check) the keys that it
+/// names.
 pub(crate) fn check_redis(rights: &Rights, op: &kv_redis::Op) -> Result<(), String> {
     match rights.rules() {
         Some(_) if op.words().is_some_and(Words::roams) => rights.check(Right::Read, b""),

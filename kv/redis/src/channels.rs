@@ -19,8 +19,8 @@ const ORDERED: &[u8; 14] = b"{\xf7\x92\x0c\xe1\xb8\x85\xd3\x1e\xa6\xcf\x99\x04}"
 /// Longest name of a channel, as of a key.
 const MAX_NAME: usize = 64 << 10;
 
-/// The name under which `PUBLISH` sends to a channel, from feature level 4 on. All such names are of
-/// one shard, so their messages have one order. `None`: the channel keeps its own shard.
+/// The name under which `PUBLISH` sends to a channel, from feature level 4 on. All such names are
+/// of one shard, so their messages have one order. `None`: the channel keeps its own shard.
 pub fn ordered(channel: &[u8]) -> Option<Bytes> {
     let is_of_keys = channel.starts_with(KEYSPACE) || channel.starts_with(KEYEVENT);
     (!is_of_keys && channel.len() + ORDERED.len() <= MAX_NAME)

@@ -1,5 +1,5 @@
-//! The size of a database, and which keys it gives up to keep it. Logs and rows contain these types,
-//! so variants are only appended.
+//! The size of a database, and which keys it gives up to keep it. Logs and rows contain these
+//! types, so variants are only appended.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

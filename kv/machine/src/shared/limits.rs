@@ -1,4 +1,5 @@
-//! The newest limits of databases that this member has seen, for `INFO` and for the task that evicts.
+//! The newest limits of databases that this member has seen, for `INFO` and for the task that
+//! evicts.
 
 use kv_redis::database::COUNT;
 use kv_redis::eviction::Limit;

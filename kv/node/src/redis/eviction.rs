@@ -11,7 +11,8 @@ use std::time::Duration;
 use world::clock::timeout;
 
 pub(super) const NAMES: [&str; 2] = ["maxmemory", "maxmemory-policy"];
-/// How long a question waits for the shards. Tools ask for all settings, also while a group is down.
+/// How long a question waits for the shards. Tools ask for all settings, also while a group is
+/// down.
 const WAIT: Duration = Duration::from_secs(1);
 
 /// The names with their values.

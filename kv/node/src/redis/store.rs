@@ -283,8 +283,8 @@ impl Store {
         self.told(self.any_group().errand(errand).await)
     }
 
-    pub(super) fn may_hear(&self, channel: &[u8]) -> bool {
-        super::acl::may_hear(&self.rights, channel, channel)
+    pub(super) fn rights(&self) -> &Rights {
+        &self.rights
     }
 
     /// The rule of the cluster port: the keys of a write are in one slot.

@@ -38,8 +38,8 @@ const PATTERNS: &str = "\
     georadius G p 50|5000 km count 3 withhash?;\
     type|exists|strlen|get|mget|persist K;del|exists|type K;rename|renamenx|copy L L;copy H H replace";
 
-/// What Redis 8.8 has beyond those, with enough of them to fill its keys. `T`: a string; `t`: a Unix
-/// time; `F`: `FIELDS` with some; `D`: `IDS` with some.
+/// What Redis 8.8 has beyond those, with enough of them to fill its keys. `T`: a string; `t`: a
+/// Unix time; `F`: `FIELDS` with some; `D`: `IDS` with some.
 const NEWER: &str = "\
 hset H m,m+;hset H m,i;hdel H m+;hgetall H;hlen H;hincrby H m i;hsetnx H m m;type|exists H;copy H H replace;\
 hexpireat H t nx|xx|gt|lt~ F;hexpireat H t F nx|xx|gt|lt?;hpexpiretime|hexpiretime|hpersist|hgetdel H F;\

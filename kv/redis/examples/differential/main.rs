@@ -57,7 +57,8 @@ fn main() {
     let seed = numbers.next().unwrap_or(1);
 
     let mut different = 0;
-    // A Redis that has the newer commands is compared in those: it words some older replies differently.
+    // A Redis that has the newer commands is compared in those: it words some older replies
+    // differently.
     let is_new =
         Wire::connect(&redis).ask(&[vec!["INCREX".into()]])[0].starts_with(b"-ERR wrong number");
     for server in [Some(&redis), other.as_ref()].into_iter().flatten() {

@@ -5,9 +5,9 @@
 //!  f │ field behind its length │ deadline u64
 //! ```
 //!
-//! The rest of its head is then its [`Lifetimes`]. Deadlines are times of day, so they mean the same
-//! in every group and backup. A field does not exist from its deadline on, whether or not the store
-//! has [removed](expire_fields) it.
+//! The rest of its head is then its [`Lifetimes`]. Deadlines are times of day, so they mean the
+//! same in every group and backup. A field does not exist from its deadline on, whether or not the
+//! store has [removed](expire_fields) it.
 
 use super::Collection;
 use super::codec::{Reader, put_bytes};
@@ -205,7 +205,8 @@ impl Collection<'_> {
     }
 }
 
-/// Removes up to `most` expired fields of a hash, and returns their number. 0: the hash is malformed.
+/// Removes up to `most` expired fields of a hash, and returns their number. 0: the hash is
+/// malformed.
 ///
 /// # Errors
 /// Those of the keyspace.

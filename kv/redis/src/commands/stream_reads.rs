@@ -162,7 +162,8 @@ impl Reading<'_> {
         Ok(reply)
     }
 
-    /// Up to `count` pending entries that `CLAIM` takes, those that have been idle for longest first.
+    /// Up to `count` pending entries that `CLAIM` takes, those that have been idle for longest
+    /// first.
     fn idle(
         &self,
         cx: &Cx,

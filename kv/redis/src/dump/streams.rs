@@ -128,7 +128,8 @@ pub(super) fn read(input: &mut Input<'_>, version: u8) -> Option<History> {
     Some(history)
 }
 
-/// What Redis remembers for `XADD … IDMP`: two settings, the messages of each producer, and two counts.
+/// What Redis remembers for `XADD … IDMP`: two settings, the messages of each producer, and two
+/// counts.
 fn skip_producers(input: &mut Input<'_>) -> Option<()> {
     let message = |input: &mut Input<'_>| input.string().and_then(|_| read_id(input)).map(drop);
     read_id(input)?;

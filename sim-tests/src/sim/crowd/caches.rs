@@ -1,5 +1,5 @@
-//! A client that caches a key at one server, and has it changed through any. It must be told, unless
-//! its connection ends (I47).
+//! A client that caches a key at one server, and has it changed through any. It must be told,
+//! unless its connection ends (I47).
 
 use super::chance::{one_in, pick};
 use super::line::Line;

@@ -1,4 +1,5 @@
-//! Families F, Y and K, continued: tracking, the order of messages, deadlines of fields, and eviction.
+//! Families F, Y and K, continued: tracking, the order of messages, deadlines of fields, and
+//! eviction.
 
 use super::{Mutant, edit};
 

@@ -25,7 +25,8 @@ pub struct Report<'a> {
     pub(crate) collections: Vec<Bytes>,
     /// For expiry: the earliest new deadline, in log time and as a time of day.
     pub(crate) earliest: [Option<u64>; 2],
-    /// The changed keys of databases that evict, each with its size before and now. 0: it has no row.
+    /// The changed keys of databases that evict, each with its size before and now. 0: it has no
+    /// row.
     pub(crate) sizes: Vec<(Bytes, [u64; 2])>,
     /// Pages are to be deleted.
     pub(crate) has_graves: bool,

@@ -1,8 +1,9 @@
 //! Keeps databases within their [limits](kv_redis::eviction). From level 4 on.
 //!
-//! Each member weighs such a database in memory: once by a scan, and then with each change. The leader
-//! picks the worst keys of samples, and proposes their deletion. Only that is in the log, and each
-//! member judges it again by the limit in its state. A group's share of a limit is that of its shards.
+//! Each member weighs such a database in memory: once by a scan, and then with each change. The
+//! leader picks the worst keys of samples, and proposes their deletion. Only that is in the log,
+//! and each member judges it again by the limit in its state. A group's share of a limit is that of
+//! its shards.
 
 use super::Keys;
 use super::budget::Failure;
@@ -160,7 +161,8 @@ impl Keys {
         Ok(left == 0)
     }
 
-    /// Adds the worst keys of one sample of each database that is too large, without those `chosen`.
+    /// Adds the worst keys of one sample of each database that is too large, without those
+    /// `chosen`.
     pub(crate) fn choose(
         &self,
         shards: &Shards,

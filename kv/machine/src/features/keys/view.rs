@@ -136,8 +136,8 @@ impl<'a> View<'a> {
         Ok(flushed.max(absence::last_unflushed(rows, &target, key, self.row(key)?)?))
     }
 
-    /// Whether a key has fields that have expired, and are not removed yet. Until they are, its version
-    /// does not tell what it holds.
+    /// Whether a key has fields that have expired, and are not removed yet. Until they are, its
+    /// version does not tell what it holds.
     pub(crate) fn has_expired_fields(&mut self, key: &Bytes) -> Result<bool, Failure> {
         let now = self.target.now;
         Ok(self

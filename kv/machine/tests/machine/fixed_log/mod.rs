@@ -17,6 +17,7 @@ use kv_client::txn::{Change, Notice, Part, TxnId};
 use kv_machine::backup::{self, Load};
 use kv_machine::command::Command;
 use kv_machine::record::{Record, Value};
+use kv_redis::eviction::{Limit, Policy};
 use kv_redis::table::{self, Action};
 use kv_redis::{Reply, memory::Memory};
 use raft::session::Seq;
@@ -124,9 +125,20 @@ fn later_commands() -> Vec<Command> {
         Call::Join(Topic::Names),
         Call::End(Topic::Names),
         Call::Limit(0),
-        Call::SetLimit(0, Default::default()),
     ];
-    let errands = calls.map(|call| Command::Feed(Errand::new(call, [home]).into()));
+    let limits = Policy::all().map(|policy| {
+        Call::SetLimit(
+            0,
+            Limit {
+                policy,
+                ..Limit::default()
+            },
+        )
+    });
+    let errands = calls
+        .into_iter()
+        .chain(limits)
+        .map(|call| Command::Feed(Errand::new(call, [home]).into()));
     let execute = |op| Command::Execute {
         shard: home,
         ops: vec![op],

@@ -1,7 +1,7 @@
 //! What the arguments of `ACL SETUSER` make of a user. A rule that cannot be kept is refused.
 
 use super::check::needs;
-use super::show::{CATEGORIES, as_patterns};
+
 use bytes::Bytes;
 use ctrler::access::password;
 use ctrler_client::users::rules::Rules;
@@ -13,10 +13,34 @@ type Word = Vec<u8>;
 /// Most passwords of a user. A wrong login tries them all.
 const MAX_PASSWORDS: usize = 8;
 /// What Redis has and this server has not. Rules about them are kept, and decide nothing.
-const ABSENT: &str = "migrate replicaof slaveof sync psync replconf failover pfdebug pfselftest acl|load client|pause \
-client|unpause module|load module|loadex module|unload script|debug memory|stats @array @json @search @timeseries \
+const ABSENT: &str = "migrate sync psync replconf failover pfdebug pfselftest acl|load client|pause \
+module|load module|loadex module|unload script|debug @array @json @search @timeseries \
 @bloom @cuckoo @cms @topk @tdigest";
 const SYNTAX: &str = "Syntax error";
+pub(super) const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub \
+admin fast slow blocking dangerous connection transaction scripting";
+
+/// The rules about keys and channels that come closest to a user's grants, and allow no more.
+pub(super) fn as_patterns(user: &User) -> impl Iterator<Item = Vec<u8>> {
+    user.plain_grants().flat_map(|grant| {
+        let escaped = |byte: &u8| {
+            b"*?[]\\"
+                .contains(byte)
+                .then_some(b'\\')
+                .into_iter()
+                .chain([*byte])
+        };
+        let pattern = Vec::from_iter(grant.prefix.iter().flat_map(escaped).chain(*b"*"));
+        let signs = if grant.right == Right::Read {
+            &["%R~"][..]
+        } else {
+            &["~", "&"]
+        };
+        signs
+            .iter()
+            .map(move |sign| [sign.as_bytes(), &pattern].concat())
+    })
+}
 
 /// The rules among the arguments. The words of a selector become one.
 pub(super) fn parse(args: &[Bytes]) -> Result<Vec<Word>, String> {

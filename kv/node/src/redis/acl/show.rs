@@ -1,13 +1,10 @@
 //! The subcommands of `ACL` that only show something. Hashes of passwords are left out.
 
-use super::edit::lines_of;
+use super::edit::{CATEGORIES, as_patterns, lines_of};
 use bytes::Bytes;
 use ctrler::access::password;
 use ctrler_client::users::{DEFAULT, Grant, Right, User, Users};
 use kv_redis::{Reply, number, table};
-
-pub(super) const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub \
-admin fast slow blocking dangerous connection transaction scripting";
 
 /// The table as Redis has it: without users, there is a default one that may do everything.
 pub(in crate::redis) fn with_default(users: &Users) -> Users {
@@ -19,28 +16,6 @@ pub(in crate::redis) fn with_default(users: &Users) -> Users {
         );
     }
     users
-}
-
-/// The rules about keys and channels that come closest to a user's grants, and allow no more.
-pub(super) fn as_patterns(user: &User) -> impl Iterator<Item = Vec<u8>> {
-    user.plain_grants().flat_map(|grant| {
-        let escaped = |byte: &u8| {
-            b"*?[]\\"
-                .contains(byte)
-                .then_some(b'\\')
-                .into_iter()
-                .chain([*byte])
-        };
-        let pattern = Vec::from_iter(grant.prefix.iter().flat_map(escaped).chain(*b"*"));
-        let signs = if grant.right == Right::Read {
-            &["%R~"][..]
-        } else {
-            &["~", "&"]
-        };
-        signs
-            .iter()
-            .map(move |sign| [sign.as_bytes(), &pattern].concat())
-    })
 }
 
 /// The [`parts`] of a user who has only grants, in the words that programs for 0.3.0 expect.

@@ -34,8 +34,8 @@ impl Served<'_> {
         true
     }
 
-    /// Invalidations come right behind the replies that they wait for, whatever is left of the turn: a
-    /// client looks for them before it uses its cache.
+    /// Invalidations come right behind the replies that they wait for, whatever is left of the
+    /// turn: a client looks for them before it uses its cache.
     fn invalidate(&mut self, cx: &Context<'_>) {
         while self.session.gets_invalidations(cx)
             && self.takes_reply()
@@ -45,8 +45,8 @@ impl Served<'_> {
         }
     }
 
-    /// Like [`Served::feed`] for invalidations and the messages of a subscriber, which may come between
-    /// replies.
+    /// Like [`Served::feed`] for invalidations and the messages of a subscriber, which may come
+    /// between replies.
     pub(super) fn deliver(&mut self, cx: &Context<'_>) -> bool {
         self.invalidate(cx);
         if !self.session.keeps_up(cx) {

@@ -77,7 +77,9 @@ impl Census<'_> {
                     .for_each(|(name, count)| *sums.entry(name).or_default() += count);
             }
         }
-        sums.retain(|name, _| plain(name) == name && store.may_hear(name));
+        sums.retain(|name, _| {
+            plain(name) == name && crate::redis::acl::may_hear(store.rights(), name, name)
+        });
         Ok(sums)
     }
 }

@@ -1,13 +1,25 @@
-//! What a command means for clients that cache: a read is tracked before it begins, and the reply to a
-//! write waits for its [echo](crate::redis::tracking::Tracking::echo).
+//! What a command means for clients that cache: a read is tracked before it begins, and the reply
+//! to a write waits for its [echo](crate::redis::tracking::Tracking::echo).
 
-use super::tracking::Mode;
 use super::{Begun, Session};
 use bytes::Bytes;
 use kv_client::Op;
 use kv_redis::table::{Action, Command, Control};
 use kv_redis::{Reply, database};
 use world::net::BoxFuture;
+
+/// Which keys are tracked.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Mode {
+    /// Those that are read.
+    Reads,
+    /// The same, after `CLIENT CACHING YES`.
+    OptIn,
+    /// The same, unless after `CLIENT CACHING NO`.
+    OptOut,
+    /// Those with its prefixes.
+    Broadcast,
+}
 
 /// The keys of a command, or of a transaction.
 #[derive(Default)]
@@ -28,7 +40,8 @@ pub(super) struct OwnWrite {
 }
 
 impl OwnWrite {
-    /// `None`: its reply cannot show that all its keys have changed, so an invalidation may be another's.
+    /// `None`: its reply cannot show that all its keys have changed, so an invalidation may be
+    /// another's.
     fn of(number: u64, command: &Command, request: &[Bytes]) -> Option<OwnWrite> {
         let names = Vec::from_iter(
             command

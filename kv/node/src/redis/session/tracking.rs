@@ -1,6 +1,7 @@
 //! `CLIENT TRACKING` and its relatives: the modes of a connection, and its messages.
 
 use super::change::Change;
+use super::echoes::Mode;
 use super::{Begun, Done, Phase, Session, Shown};
 use crate::redis::acl::INVALIDATE;
 use crate::redis::errors::not_an_integer;
@@ -14,19 +15,6 @@ use world::sync::lock;
 
 /// Most bytes of the prefixes of a connection, with some on top of each.
 const MAX_PREFIXES: usize = 64 << 10;
-
-/// Which keys are tracked.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Mode {
-    /// Those that are read.
-    Reads,
-    /// The same, after `CLIENT CACHING YES`.
-    OptIn,
-    /// The same, unless after `CLIENT CACHING NO`.
-    OptOut,
-    /// Those with its prefixes.
-    Broadcast,
-}
 
 /// The state of a connection that tracks.
 pub(super) struct Tracked {

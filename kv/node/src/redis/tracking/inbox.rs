@@ -61,8 +61,8 @@ pub(in crate::redis) struct Inbox {
     queues: Mutex<[Queue; 2]>,
     is_used: AtomicBool,
     waker: AtomicWaker,
-    /// The number of the last command that the connection has begun. A client may cache its reply, so
-    /// a message that arrives meanwhile must follow that.
+    /// The number of the last command that the connection has begun. A client may cache its reply,
+    /// so a message that arrives meanwhile must follow that.
     begun: AtomicU64,
 }
 

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! All servers share one subscription in each shard, which survives failovers and moves. Reads only
-//! change the table. Whenever this server cannot show that it has heard of all changes, it invalidates
-//! everything.
+//! change the table. Whenever this server cannot show that it has heard of all changes, it
+//! invalidates everything.
 
 mod inbox;
 mod table;
@@ -122,7 +122,8 @@ impl Tracking {
         Some(self.client.config().await.ok()?.shards.len() as u32)
     }
 
-    /// Waits for a while until all shards tell of their changes. One that begins later invalidates all.
+    /// Waits for a while until all shards tell of their changes. One that begins later invalidates
+    /// all.
     pub(super) async fn ready(&self) {
         let all = async {
             let total = self.shards().await?;
@@ -149,8 +150,9 @@ impl Tracking {
         Some(())
     }
 
-    /// Follows a write of these keys, and of any others if `is_open`. Returns when the connections of this
-    /// server have its invalidations, so that they do not read what they have cached before it.
+    /// Follows a write of these keys, and of any others if `is_open`. Returns when the connections
+    /// of this server have its invalidations, so that they do not read what they have cached before
+    /// it.
     pub(super) async fn echo(&self, mut keys: Vec<Bytes>, is_open: bool) {
         {
             let table = lock(&self.table);
@@ -168,7 +170,8 @@ impl Tracking {
                     .push(key.clone())
             });
             let shards = (!is_open).then(|| parts.keys().copied().collect());
-            // A transaction may reply before all its shards have its changes. A read waits for them.
+            // A transaction may reply before all its shards have its changes. A read waits for
+            // them.
             let read = |keys| self.client.read_within(vec![Read::Exists(keys)], u64::MAX);
             try_join_all(parts.into_values().map(read)).await.ok()?;
             self.catch_up(shards).await
