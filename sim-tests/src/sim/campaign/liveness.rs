@@ -281,6 +281,21 @@ async fn owners(
                 page.dead, page.sweeping
             ));
         }
+        // A leader looks once a second whether the disks have grown.
+        let cluster = &machines.cluster;
+        let is_ample = |node| {
+            cluster.nodes.disk(cluster.key(group, node)).options().size
+                == Some(super::cluster::AMPLE)
+        };
+        if let Some(why) = &page.replica.writes_limited
+            && why.contains("of its quota")
+            && !options.core_only
+            && cluster.members(group).into_iter().all(is_ample)
+        {
+            missing.push(format!(
+                "group {group} has ample disks, and writes are {why}"
+            ));
+        }
         // The controllers' record decides whether a group that left may be shut down.
         if let Some(record) = records.get(&group)
             && record.settled == config.num
