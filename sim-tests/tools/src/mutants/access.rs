@@ -46,8 +46,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "the old password logs in",
         edits: &[edit(
             "ctrler::verify",
-            ".filter(|(of, _)| *of == ticket(user))",
-            "",
+            "known.retain(",
+            "if known.values().any(|own| hmac::verify(&self.key, password, own.as_ref()).is_ok()) {
+                return true;
+            }
+            known.retain(",
         )],
         tests: &["sim-tests/kv_scenarios::users::a_change_reaches"],
     },
@@ -130,8 +133,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a revoked user writes",
         edits: &[edit(
             "kv-node::exec",
-            "steps.try_for_each(|(step, request)| self.check_step(request.command, step))",
-            "steps.try_for_each(|_| Ok::<(), Reply>(()))",
+            "|(step, request)| self.check_step(request.command, &request.words, step)",
+            "|_| Ok::<(), Reply>(())",
         )],
         tests: &["kv-tests/process::users::a_user_has_only_its_prefixes_on_the_redis"],
     },

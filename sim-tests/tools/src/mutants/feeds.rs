@@ -74,8 +74,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a cache keeps the key forever",
         edits: &[edit(
             "kv-machine::delete",
-            "report.expired(key, head.change);",
-            "let _ = report;",
+            "report.ended(key, &head, target.now);",
+            "",
         )],
         tests: &["kv-machine/shards::feeds::every_way"],
     },

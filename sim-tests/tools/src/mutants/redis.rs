@@ -10,8 +10,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a key is gone at one log position, for readers and writers",
         edits: &[edit(
             "kv-machine::lives",
-            "        self.expires().is_none_or(|at| at.remaining(now) > 0)",
-            "        self.expires().is_none_or(|at| at.remaining(now) > 0 || now.log_ms > 0)",
+            "!self.has_expired(now) &&",
+            "(!self.has_expired(now) || now.log_ms > 0) &&",
         )],
         tests: &["kv-machine/machine::redis::a_key_is_gone"],
     },
@@ -47,9 +47,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "the new value is deleted when the old one would have expired",
         edits: &[edit(
             "kv-machine::store_deadline",
-            "        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {",
-            "        let before = before.filter(|_| now.is_none() && data.is_empty());
-        for row in before.into_iter().flat_map(|at| keys::indices(at, data)) {",
+            "for row in keys::indices(before, data) {",
+            "let before = if data.is_empty() { before } else { Due::default() };
+        for row in keys::indices(before, data) {",
         )],
         tests: &[
             "kv-machine/machine::redis::commands_do",
@@ -63,8 +63,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "DBSIZE and the sizes in `kvctl status` grow without end",
         edits: &[edit(
             "kv-machine::delete",
-            "    counters.remove((key.len() + head.value.counted()) as u64, true);",
-            "    counters.remove((key.len() + head.value.counted()) as u64, true);
+            "counters.remove((key.len() + head.value.counted()) as u64, expires);",
+            "counters.remove((key.len() + head.value.counted()) as u64, expires);
     counters.keys += u64::from(head.value.pieces() == 0);",
         )],
         tests: &["kv-machine/machine::redis::a_key_is_gone"],
