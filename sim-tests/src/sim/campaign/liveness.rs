@@ -29,6 +29,8 @@ const LOG_AT_REST: u64 = 1 << 20;
 const SEGMENT_AT_REST: u64 = 6 << 20;
 /// Limit for an operation on the converged cluster.
 const AT_REST: Duration = Duration::from_secs(15);
+/// Time after which no leader sets a quota by the size that a disk had before healing.
+const SIZES_HEARD: Duration = Duration::from_secs(3);
 /// Limit for one question.
 const SHORT: Duration = Duration::from_secs(2);
 
@@ -47,6 +49,9 @@ pub async fn quiet(machines: &Machines, options: &Options, recorder: &Recorder) 
     if options.core_only && options.broken == Broken::Hung {
         stir(machines).await;
     }
+    if (1..=options.groups).any(|group| is_ample(machines, group)) {
+        sleep(SIZES_HEARD).await;
+    }
     let since = world::clock::now();
     let id = id(options);
     loop {
@@ -63,6 +68,16 @@ pub async fn quiet(machines: &Machines, options: &Options, recorder: &Recorder) 
         sleep(Duration::from_millis(100)).await;
     }
     fresh(machines, options, recorder, id).await;
+}
+
+/// Whether the disks of a group have a size for the sake of a fault, and room for everything.
+fn is_ample(machines: &Machines, group: GroupId) -> bool {
+    let cluster = &machines.cluster;
+    let size = |node| cluster.nodes.disk(cluster.key(group, node)).options().size;
+    cluster
+        .members(group)
+        .into_iter()
+        .all(|node| size(node) == Some(super::cluster::AMPLE))
 }
 
 /// Makes a configuration that every member group must enter. A leader whose disk hangs is deposed
@@ -281,16 +296,10 @@ async fn owners(
                 page.dead, page.sweeping
             ));
         }
-        // A leader looks once a second whether the disks have grown.
-        let cluster = &machines.cluster;
-        let is_ample = |node| {
-            cluster.nodes.disk(cluster.key(group, node)).options().size
-                == Some(super::cluster::AMPLE)
-        };
         if let Some(why) = &page.replica.writes_limited
             && why.contains("of its quota")
             && !options.core_only
-            && cluster.members(group).into_iter().all(is_ample)
+            && is_ample(machines, group)
         {
             missing.push(format!(
                 "group {group} has ample disks, and writes are {why}"
