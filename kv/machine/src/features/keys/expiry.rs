@@ -85,7 +85,7 @@ impl Keys {
                 return Err(rows.damaged("the row of a deadline is too short"));
             };
             let most = (EXPIRE_PIECES - dropped) * PIECE_FIELDS;
-            if let fields @ 1.. = trim(rows, target, (key, most), &mut counters, &mut report)? {
+            if let Some(fields) = trim(rows, target, (key, most), &mut counters, &mut report)? {
                 world::mark!("expiry: fields that have expired are removed");
                 dropped += fields.div_ceil(PIECE_FIELDS);
                 self.wakeup.expired_fields.add(fields.into());
@@ -167,26 +167,27 @@ impl Keys {
 }
 
 /// Removes up to so many expired fields of a hash that goes on living, and returns their number.
+/// `None`: it is no such hash. One that cannot be changed keeps its fields, which readers skip.
 fn trim(
     rows: &mut Rows,
     target: Target,
     (key, most): (&[u8], u32),
     counters: &mut Counters,
     report: &mut Report<'_>,
-) -> Result<u32, StoreError> {
+) -> Result<Option<u32>, StoreError> {
     if target.level < 4 {
-        return Ok(0);
+        return Ok(None);
     }
     let head = target.pages().head(rows, key)?;
     if !head.is_some_and(|head| head.lives(target.now) && head.has_expired_fields(target.now)) {
-        return Ok(0);
+        return Ok(None);
     }
     let mut changes = Changes::new(rows, target)
         .heard_by(report.hearers)
         .without_limit_of_work();
     match collection::expire_fields(&mut changes, &Bytes::copy_from_slice(key), most.into()) {
-        Ok(count) => changes.store(counters, report).map(|_| count as u32),
-        Err(failure) => failure.limit().map(|_| 0),
+        Ok(count) => changes.store(counters, report).map(|_| Some(count as u32)),
+        Err(failure) => failure.limit().map(|_| Some(0)),
     }
 }
 
