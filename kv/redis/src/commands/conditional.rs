@@ -130,13 +130,43 @@ fn set_all(cx: &Cx) -> Run<Reply> {
 /// The options of `INCREX`.
 #[derive(Default)]
 struct Increment<'a> {
-    /// With whether it has a fraction.
-    by: Option<(&'a Bytes, bool)>,
+    by: Option<By>,
     bounds: [Option<&'a Bytes>; 2],
     saturates: bool,
     lifetime: Option<Lifetime>,
     /// `ENX`.
     keeps_deadline: bool,
+}
+
+const CROSSED: &str = "LBOUND can't be greater than UBOUND";
+
+/// What `INCREX` adds.
+enum By {
+    Integer(i64),
+    Float(Extended),
+}
+
+impl By {
+    fn parse(text: &Bytes, is_float: bool) -> Run<By> {
+        if !is_float {
+            return named_integer(text, "Increment").map(By::Integer);
+        }
+        let by = named_float(text, "Increment")?.map(By::Float);
+        by.ok_or_else(|| Reply::error("BYFLOAT increment cannot be Infinity"))
+    }
+}
+
+fn named_integer(text: &Bytes, name: &str) -> Run<i64> {
+    integer_or(text, &format!("{name} is not an integer or out of range"))
+}
+
+/// `None`: it is infinite.
+fn named_float(text: &Bytes, name: &str) -> Run<Option<Extended>> {
+    match number::float(text) {
+        Some(Float::Finite(number)) => Ok(Some(number)),
+        Some(_) => Ok(None),
+        None => fail(format!("{name} is not a valid float")),
+    }
 }
 
 /// The new number and what was added, as replies, and its text unless it stays.
@@ -152,10 +182,10 @@ impl<'a> Increment<'a> {
         );
         while let Some(option) = options.next() {
             let is_repeated = match (&option[..], Unit::of(&option)) {
-                (b"byint" | b"byfloat", _) => own
-                    .by
-                    .replace((options.value()?, option == b"byfloat"))
-                    .is_some(),
+                (b"byint" | b"byfloat", _) if own.by.is_none() => {
+                    own.by = Some(By::parse(options.value()?, option == b"byfloat")?);
+                    false
+                }
                 (b"lbound", _) => own.bounds[0].replace(options.value()?).is_some(),
                 (b"ubound", _) => own.bounds[1].replace(options.value()?).is_some(),
                 (b"saturate", _) => std::mem::replace(&mut own.saturates, true),
@@ -173,7 +203,6 @@ impl<'a> Increment<'a> {
         }
         match (own.keeps_deadline, own.lifetime) {
             (true, Some(Lifetime::Unlimited)) => syntax(),
-
             _ => Ok(own),
         }
     }
@@ -185,23 +214,15 @@ impl<'a> Increment<'a> {
     ) -> Run<[Option<T>; 2]> {
         let bound = |at: usize, name| self.bounds[at].map_or(Ok(None), |text| read(text, name));
         match [bound(0, "LBOUND")?, bound(1, "UBOUND")?] {
-            [Some(least), Some(most)] if least > most => {
-                fail("LBOUND can't be greater than UBOUND")
-            }
+            [Some(least), Some(most)] if least > most => fail(CROSSED),
             bounds => Ok(bounds),
         }
     }
 
-    fn of_integers(&self, before: impl FnOnce() -> Run<Bytes>) -> Run<Sum> {
-        let read = |text: &Bytes, name: &str| {
-            integer_or(text, &format!("{name} is not an integer or out of range")).map(Some)
-        };
-        let by = self
-            .by
-            .map_or(Ok(None), |(text, _)| read(text, "Increment"))?;
-        let [least, most] = self.bounds(read)?;
+    fn of_integers(&self, by: i64, before: impl FnOnce() -> Run<Bytes>) -> Run<Sum> {
+        let [least, most] = self.bounds(|text, name| named_integer(text, name).map(Some))?;
         let before = integer(&before()?)?;
-        let wanted = i128::from(before) + i128::from(by.unwrap_or(1));
+        let wanted = i128::from(before) + i128::from(by);
         let sum = wanted.clamp(
             least.unwrap_or(i64::MIN).into(),
             most.unwrap_or(i64::MAX).into(),
@@ -217,21 +238,19 @@ impl<'a> Increment<'a> {
         ))
     }
 
-    fn of_floats(&self, by: &Bytes, before: impl FnOnce() -> Run<Bytes>) -> Run<Sum> {
-        let read = |text: &Bytes, name: &str| match number::float(text) {
-            Some(Float::Finite(number)) => Ok(Some(number)),
-            Some(_) => Ok(None),
-            None => fail(format!("{name} is not a valid float")),
-        };
+    fn of_floats(&self, by: &Extended, before: impl FnOnce() -> Run<Bytes>) -> Run<Sum> {
         let finite = |number: Option<Extended>, why| number.ok_or_else(|| Reply::error(why));
-        let by = finite(
-            read(by, "Increment")?,
-            "BYFLOAT increment cannot be Infinity",
-        )?;
-        let [least, most] = self.bounds(read)?;
+        let [least, most] = self.bounds(named_float)?;
+        let is_negative = |at: usize| self.bounds[at].map(|text| text.starts_with(b"-"));
+        // An infinite bound on the wrong side.
+        if least.is_none() && is_negative(0) == Some(false)
+            || most.is_none() && is_negative(1) == Some(true)
+        {
+            return fail(CROSSED);
+        }
         let infinite = "increment would produce NaN or Infinity";
-        let before = finite(read(&before()?, "value")?, infinite)?;
-        let wanted = finite(before.plus(&by), infinite)?;
+        let before = finite(named_float(&before()?, "value")?, infinite)?;
+        let wanted = finite(before.plus(by), infinite)?;
         let bound = least
             .filter(|least| wanted < *least)
             .or(most.filter(|most| wanted > *most));
@@ -254,9 +273,9 @@ fn increment(cx: &Cx) -> Run<Reply> {
         (true, None) => fail("ENX flag requires an expiration"),
         _ => Ok(string(cx, key)?.map_or("0".into(), |(value, _)| value)),
     };
-    let ((replies, sum), event) = match own.by {
-        Some((by, true)) => (own.of_floats(by, before)?, "incrbyfloat"),
-        _ => (own.of_integers(before)?, "incrby"),
+    let ((replies, sum), event) = match own.by.as_ref().unwrap_or(&By::Integer(1)) {
+        By::Float(by) => (own.of_floats(by, before)?, "incrbyfloat"),
+        By::Integer(by) => (own.of_integers(*by, before)?, "incrby"),
     };
     if let Some(sum) = sum {
         let keeps =
@@ -303,6 +322,10 @@ mod tests {
         check(
             db,
             "increx n byfloat -9 lbound 1.5 saturate persist => [1.5 -1.5]; pttl n => -1",
+        );
+        check(
+            db,
+            "increx n byfloat 1 ubound -inf => ERR; increx n byfloat 1 lbound -inf => [2.5 1]",
         );
     }
 }
