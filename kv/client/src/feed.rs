@@ -195,6 +195,8 @@ pub enum Call {
     Limit(u8),
     /// Raises the limit of a database. Level 4.
     SetLimit(u8, Limit),
+    /// Counts the hashes whose fields have deadlines. Level 4.
+    Timed,
 }
 
 impl Errand {
@@ -216,7 +218,11 @@ impl Errand {
     pub fn level(&self) -> u32 {
         3 + u32::from(matches!(
             self.call,
-            Call::Join(Topic::Names) | Call::End(_) | Call::Limit(_) | Call::SetLimit(..)
+            Call::Join(Topic::Names)
+                | Call::End(_)
+                | Call::Limit(_)
+                | Call::SetLimit(..)
+                | Call::Timed
         ))
     }
 
@@ -238,7 +244,8 @@ impl Errand {
             | Call::Setting
             | Call::Set(_)
             | Call::Limit(_)
-            | Call::SetLimit(..) => Ok(()),
+            | Call::SetLimit(..)
+            | Call::Timed => Ok(()),
         }
     }
 }
@@ -265,4 +272,6 @@ pub enum Told {
     End(ShardId, Position),
     /// To Limit: with the bytes that the database has in the shard, if it evicts.
     Limit(Limit, u64),
+    /// To Timed: the databases that have any, with their numbers.
+    Timed(Vec<(u8, u64)>),
 }

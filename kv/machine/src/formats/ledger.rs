@@ -1,6 +1,11 @@
-//! What a shard counts once it has collections or further databases. Line 0 has the last number
-//! that a collection was given, the last line the values that only level 4 has, and each
-//! other line the keys of that database.
+//! What a shard counts once it has collections or further databases:
+//!
+//! | line | has |
+//! |---|---|
+//! | 0 | the last number that a collection was given |
+//! | a database from 1 on | its keys |
+//! | 128 + a database | its hashes whose fields have deadlines |
+//! | 255 | the values that only level 4 has |
 //!
 //! A shard that has any line cannot move to a group of level 2.
 
@@ -15,6 +20,21 @@ pub(crate) type Count = (u64, u64);
 
 /// The line of the values of level 4: strings with pages, and hashes whose fields have deadlines.
 const NEWER: u8 = u8::MAX;
+/// The first and the last line of the hashes whose fields have deadlines.
+const TIMED: (u8, u8) = (128, 128 + database::STAGED);
+
+/// A value that only level 4 has.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Newer {
+    PagedString,
+    TimedHash,
+}
+
+impl Newer {
+    pub(crate) fn of(is_paged: bool, is_timed: bool) -> Option<Newer> {
+        (is_paged.then_some(Newer::PagedString)).or(is_timed.then_some(Newer::TimedHash))
+    }
+}
 
 /// The ledger of the copy with this shard and incarnation.
 #[derive(Clone, Copy)]
@@ -70,17 +90,24 @@ impl Ledger {
         }
     }
 
-    /// Counts the change of a key. Before and after it: whether its value is of level 4.
+    /// Counts the change of a key, with its value before and after it.
     pub(crate) fn count_newer(
         self,
         rows: &mut Rows,
-        [was, is]: [bool; 2],
+        key: &[u8],
+        values: [Option<Newer>; 2],
     ) -> Result<(), StoreError> {
+        self.count_in(rows, NEWER, values.map(|value| value.is_some()))?;
+        let are_timed = values.map(|value| value == Some(Newer::TimedHash));
+        self.count_in(rows, TIMED.0 + database::of(key), are_timed)
+    }
+
+    fn count_in(self, rows: &mut Rows, line: u8, [was, is]: [bool; 2]) -> Result<(), StoreError> {
         if was == is {
             return Ok(());
         }
         self.open(rows)?;
-        let line = self.line(NEWER);
+        let line = self.line(line);
         match (number(rows, &line)? + u64::from(is)).saturating_sub(was.into()) {
             0 => rows.delete(&line).map(drop),
             count => rows.put(&line, &count.to_row()),
@@ -89,6 +116,18 @@ impl Ledger {
 
     pub(crate) fn has_newer(self, rows: &Rows) -> Result<bool, StoreError> {
         Ok(rows.get(&self.line(NEWER))?.is_some())
+    }
+
+    /// The databases that have hashes whose fields have deadlines, with the number of those.
+    pub(crate) fn timed(self, rows: &Rows) -> Result<Vec<(u8, u64)>, StoreError> {
+        let mut all = Vec::new();
+        if self.has_newer(rows)? {
+            for line in TIMED.0..=TIMED.1 {
+                all.push((line - TIMED.0, number(rows, &self.line(line))?));
+            }
+        }
+        all.retain(|(_, count)| *count > 0);
+        Ok(all)
     }
 
     /// The keys of a database other than 0.
@@ -114,6 +153,9 @@ impl Ledger {
 
     /// Notes that no database has keys.
     pub(crate) fn clear(self, rows: &mut Rows) -> Result<(), StoreError> {
+        for (database, _) in self.timed(rows)? {
+            rows.delete(&self.line(TIMED.0 + database))?;
+        }
         if self.has_newer(rows)? {
             rows.delete(&self.line(NEWER))?;
         }
@@ -126,7 +168,9 @@ impl Ledger {
 pub(crate) fn is_sound(key: &[u8], value: &[u8], level: u32) -> bool {
     match key {
         [_, 0] => u64::from_row(value).is_ok(),
-        [_, NEWER] => level >= 4 && u64::from_row(value).is_ok(),
+        [_, line] if *line == NEWER || (TIMED.0..=TIMED.1).contains(line) => {
+            level >= 4 && u64::from_row(value).is_ok()
+        }
         [_, 1..=database::STAGED] => Count::from_row(value).is_ok(),
         _ => false,
     }

@@ -24,6 +24,7 @@
 //! bytes, which is part of the format.
 
 use super::keys::{self, Due};
+use super::ledger::Newer;
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::api::{MAX_STRING, MAX_VALUE};
@@ -105,7 +106,12 @@ impl Stored {
 
     /// Whether no group of level 3 can have it.
     pub fn is_of_level_4(&self) -> bool {
-        self.is_paged_string() || self.lifetimes().is_some()
+        self.newer().is_some()
+    }
+
+    /// Why that is so.
+    pub(crate) fn newer(&self) -> Option<Newer> {
+        Newer::of(self.is_paged_string(), self.lifetimes().is_some())
     }
 
     /// Whether it is a string with pages.

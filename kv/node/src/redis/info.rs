@@ -4,8 +4,11 @@ use super::port::{Port, Shared};
 use super::store::{Kind, Store};
 use super::{all_keys, eviction, names};
 use bytes::Bytes;
+use futures_util::future::try_join;
+use kv_client::feed::{Call, Errand, Told};
 use kv_redis::eviction::Limit;
 use kv_redis::{Reply, glob};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::{timeout, unix_ms};
@@ -334,13 +337,34 @@ fn cpu() -> Vec<String> {
 /// Clients ask for this when they connect, so it does not wait long for a group. A part of the keys
 /// is not shown.
 async fn keyspace(port: &Port) -> Vec<String> {
-    match timeout(KEYSPACE_WAIT, all_keys::size(&port.store)).await {
-        Ok(Ok(sizes)) => {
+    let counts = try_join(all_keys::size(&port.store), timed_hashes(&port.store));
+    match timeout(KEYSPACE_WAIT, counts).await {
+        Ok(Ok((sizes, timed))) => {
             let line = |(number, (keys, expires))| {
-                format!("db{number}:keys={keys},expires={expires},avg_ttl=0")
+                // Older exporters drop a line with a fourth field, and many with a fifth.
+                let more = (timed.get(&number)).map_or(String::new(), |count| {
+                    format!(",keys_with_volatile_items={count}")
+                });
+                format!("db{number}:keys={keys},expires={expires},avg_ttl=0{more}")
             };
             sizes.into_iter().map(line).collect()
         }
         _ => vec!["keyspace_unavailable:1".to_owned()],
     }
+}
+
+/// The number of hashes whose fields have deadlines, in each database that has any.
+async fn timed_hashes(store: &Store) -> Result<BTreeMap<u8, u64>, Reply> {
+    let mut all = BTreeMap::new();
+    if store.level() >= 4 {
+        let errand = Errand::new(Call::Timed, 0..store.shards().await?);
+        for told in store.errand(errand).await? {
+            if let Told::Timed(counts) = told {
+                counts
+                    .into_iter()
+                    .for_each(|(database, count)| *all.entry(database).or_default() += count);
+            }
+        }
+    }
+    Ok(all)
 }

@@ -6,6 +6,7 @@ use super::table::{Feed, Subscription, weight};
 use super::trim::MAX_WEIGHT;
 use crate::features::shards::Shards;
 use crate::formats::feed::Lease;
+use crate::formats::ledger::Ledger;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::api::Response;
@@ -77,7 +78,12 @@ impl Feeds {
                     self.wakeup.limits().raise(*database, *limit);
                     Told::Done
                 }
-                Call::Pull(_) | Call::Count(..) | Call::Setting | Call::End(_) | Call::Limit(_) => {
+                Call::Pull(_)
+                | Call::Count(..)
+                | Call::Setting
+                | Call::End(_)
+                | Call::Limit(_)
+                | Call::Timed => {
                     return misplaced();
                 }
             };
@@ -215,6 +221,9 @@ impl Feeds {
                 },
                 (Call::Limit(database), _) => {
                     Told::Limit(self.limit(shard, *database), size(shard, *database))
+                }
+                (Call::Timed, _) => {
+                    Told::Timed(Ledger(shard, shards[shard].incarnation).timed(rows)?)
                 }
                 (Call::Setting, _) => Told::Setting(feed.map(|of| of.setting).unwrap_or_default()),
                 (Call::Count(kind, these), _) => {

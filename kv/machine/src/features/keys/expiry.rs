@@ -128,6 +128,7 @@ impl Keys {
         for (shard, here) in shards.all_served() {
             let stock = &self.copies[shard];
             if !stock.may_expire.get() || (index == DATES && shards.unix_ms() == 0) {
+                stock.front(index).told.set(u64::MAX);
                 continue;
             }
             let pages = Pages(*shard, here.generation());
@@ -219,7 +220,7 @@ fn delete(
         let copy = (target.shard, target.incarnation);
         absence::deleted(rows, copy, absence::bucket(key), head.change)?;
         target.count(rows, (key, counters.keys), [Some(expires), None])?;
-        (target.ledger()).count_newer(rows, [head.value.is_of_level_4(), false])?;
+        (target.ledger()).count_newer(rows, key, [head.value.newer(), None])?;
     }
     if let Some(collection) = head.value.paged() {
         report.dug(collection);

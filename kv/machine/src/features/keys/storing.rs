@@ -4,6 +4,7 @@ use super::changes::Changes;
 use super::touched::{Touched, Value, client_key};
 use crate::features::feeds::report::Report;
 use crate::formats::keys::Due;
+use crate::formats::ledger::Newer;
 use crate::formats::state::Counters;
 use crate::formats::value::{Head, PIECE_BYTES, Stored, pieces};
 use crate::formats::{absence, keys};
@@ -95,10 +96,10 @@ impl Changes<'_> {
         ];
         self.target
             .count(self.rows, (key, counters.keys), deadlines)?;
-        let was_newer = before.is_some_and(|before| before.value.is_of_level_4());
+        let was_newer = before.and_then(|before| before.value.newer());
         let is_paged = touched.now.as_ref().is_some_and(|now| now.is_paged);
         let is_timed = touched.now.as_ref().and_then(Value::lifetimes).is_some();
-        ledger.count_newer(self.rows, [was_newer, is_paged || is_timed])?;
+        ledger.count_newer(self.rows, key, [was_newer, Newer::of(is_paged, is_timed)])?;
         let was_one = before.is_some_and(|before| before.value.kind() != Kind::String);
         if was_one || (touched.now.as_ref()).is_some_and(|now| now.kind != Kind::String) {
             report.collections.push(Bytes::copy_from_slice(key));

@@ -125,6 +125,7 @@ fn later_commands() -> Vec<Command> {
         Call::Join(Topic::Names),
         Call::End(Topic::Names),
         Call::Limit(0),
+        Call::Timed,
     ];
     let limits = Policy::all().map(|policy| {
         Call::SetLimit(
