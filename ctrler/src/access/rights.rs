@@ -142,6 +142,20 @@ impl Rights {
         (users.by_name.get(&**name)).is_some_and(|user| user.may(right, key))
     }
 
+    /// The same on the Redis ports, where the selectors of its rules count too.
+    pub fn may_by_any_rule(&self, right: Right, key: &[u8]) -> bool {
+        self.may(right, key)
+            || self
+                .user()
+                .is_some_and(|(_, user)| user.may_by_any_rule(right, key))
+    }
+
+    /// Like [`Rights::may_by_any_rule`] for all keys, with the reason.
+    pub fn check_all_keys(&self, right: Right) -> Result<(), String> {
+        self.check(right, b"")
+            .or_else(|why| self.may_by_any_rule(right, b"").then_some(()).ok_or(why))
+    }
+
     /// Checks that the caller has any right on any key.
     pub fn check_any(&self) -> Result<(), String> {
         match self.user().is_some_and(|(_, user)| !user.grants.is_empty()) {

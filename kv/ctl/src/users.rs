@@ -109,14 +109,21 @@ fn change(
         (_, None) => return Err(format!("there is no user {name}")),
         (UserCommand::Passwd(_), Some(user)) => user.set_password(hash),
         (UserCommand::Grant(with), Some(user)) => {
-            user.grants.extend(with.own.grants.clone());
-            if has_admin(&with.own.grants) {
-                user.set_admin(true);
+            if has_admin(&with.own.grants) && user.rules().is_some() && !user.may(Right::Admin, b"")
+            {
+                return Err(format!(
+                    "the ACL rules of {name} decide which commands it may run: use `ACL SETUSER {name} on +@all`"
+                ));
             }
+            user.grants.extend(with.own.grants.clone());
         }
         (UserCommand::Revoke(with), Some(user)) => {
             let grants = &with.own.grants;
-            if let Some(grant) = grants.iter().find(|grant| !user.grants.contains(grant)) {
+            let has = |grant: &Grant| {
+                user.grants.contains(grant)
+                    || grant.right == Right::Admin && user.may(Right::Admin, b"")
+            };
+            if let Some(grant) = grants.iter().find(|grant| !has(grant)) {
                 return Err(format!(
                     "{name} was not granted {grant}; it has: {}",
                     rights(user)
@@ -124,7 +131,7 @@ fn change(
             }
             user.grants.retain(|grant| !grants.contains(grant));
             if has_admin(grants) {
-                user.set_admin(false);
+                user.revoke_admin();
             }
         }
         (UserCommand::Remove(with), Some(_)) if is_last && !with.own.open => {

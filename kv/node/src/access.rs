@@ -105,7 +105,6 @@ pub(crate) fn check_feed(rights: &Rights, call: &feed::Call) -> Result<(), Strin
 /// names.
 pub(crate) fn check_redis(rights: &Rights, op: &kv_redis::Op) -> Result<(), String> {
     match rights.rules() {
-        Some(_) if op.words().is_some_and(Words::roams) => rights.check(Right::Read, b""),
         Some(_) => Ok(()),
         None => check_granted(rights, op),
     }

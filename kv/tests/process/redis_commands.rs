@@ -246,6 +246,7 @@ fn the_subscribers_of_a_sentinel_hear_where_to_go_when_a_server_is_silent() {
     );
     let named = redis.ask("sentinel get-master-addr-by-name mymaster");
     assert_eq!(named, format!("[127.0.0.1 {own}]"));
+    redis.ask("publish +switch-master elsewhere");
     // By then the subscriber's server has seen all three.
     std::thread::sleep(Duration::from_secs(1));
     let signal = |name: &str| {

@@ -122,6 +122,20 @@ fn a_user_has_only_its_prefixes_on_the_redis_ports() {
 }
 
 #[test]
+fn only_its_rules_make_an_admin_of_a_user_who_has_some() {
+    let _turn = turn();
+    let up = Up::start_with(1, 1, 1, &["--shards=1"]);
+    add_users(&up);
+    let mut redis = logged_in(proxy(&up, 1, 1), "root");
+    assert_eq!(redis.ask("acl setuser ann -@all +get"), "OK");
+    let admin = |verb| as_user(&up, "root", &["user", verb, "ann", "admin"], "");
+    admin("grant").fails(1, "use `ACL SETUSER ann on +@all`");
+    assert_eq!(redis.ask("acl setuser ann +@all"), "OK");
+    admin("revoke").ok();
+    admin("revoke").fails(1, "was not granted admin");
+}
+
+#[test]
 fn a_user_has_only_its_prefixes_and_its_sessions_on_the_native_port() {
     let _turn = turn();
     let up = Up::start_with(1, 1, 1, &["--shards=1"]);

@@ -88,6 +88,18 @@ fn class(pattern: &[u8], found: u8, fold: impl Fn(u8) -> u8) -> (usize, bool) {
     (pattern.len() - rest.len(), matched != inverted)
 }
 
+/// The pattern that matches every text with this prefix.
+pub fn of_prefix(prefix: &[u8]) -> Vec<u8> {
+    let escaped = |byte: &u8| {
+        b"*?[]\\"
+            .contains(byte)
+            .then_some(b'\\')
+            .into_iter()
+            .chain([*byte])
+    };
+    prefix.iter().flat_map(escaped).chain(*b"*").collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::matches;

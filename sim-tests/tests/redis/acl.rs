@@ -31,6 +31,7 @@ async fn rules_hold_on_every_server_and_in_transactions_scripts_and_the_rust_cli
         check(
             &mut app,
             &[
+                ("auth second", "ERR"),
                 ("auth app second", "WRONGPASS"),
                 ("auth app first", "OK"),
                 ("set a 1", "OK"),

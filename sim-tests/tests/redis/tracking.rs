@@ -80,6 +80,35 @@ async fn a_write_through_the_same_server_is_answered_behind_its_invalidation() {
 }
 
 #[madsim::test]
+async fn a_read_behind_a_write_through_the_same_server_stays_cached() {
+    on(2, |_| async move {
+        let ((mut reader, mut listener), mut other) = (caching("").await, proxy(1).await);
+        for n in 0..40 {
+            ask(&mut other, &format!("mset a{n} 1 b{n} 1")).await;
+            ask(&mut reader, &format!("mget a{n} b{n}")).await;
+        }
+        assert_eq!(told(&mut listener, 200).await, "");
+        ask(&mut other, "set a39 2").await;
+        assert_eq!(told(&mut listener, 200).await, "a39");
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_change_that_arrives_while_a_script_ends_invalidates_what_it_has_read() {
+    on(2, |_| async move {
+        let (mut reader, mut listener) = caching("").await;
+        ask(
+            &mut reader,
+            "eval redis.call('get','a')redis.call('set','a',1) 0",
+        )
+        .await;
+        assert_eq!(told(&mut listener, 200).await, "a");
+    })
+    .await;
+}
+
+#[madsim::test]
 async fn each_mode_tracks_its_own_keys() {
     on(2, |_| async move {
         let mut other = proxy(2).await;
@@ -92,6 +121,19 @@ async fn each_mode_tracks_its_own_keys() {
             (" optout", "get a; client caching no; get b; get c", "a c"),
             (" bcast prefix b prefix c noloop", "set bb 1; get a", "b c"),
             (" bcast prefix b", "set bb 1", "b bb"),
+            ("", "eval return(redis.call('get','b')) 1 a", "b"),
+            (
+                "",
+                "multi; get c; eval_ro return(redis.call('get','b')) 0; exec",
+                "b c",
+            ),
+            (" optin", "eval return(redis.call('get','b')) 1 b", ""),
+            (" noloop", "mget a b; eval redis.call('set','a',2) 1 a", "b"),
+            (
+                " noloop",
+                "eval redis.call('set','a',2)redis.call('get','a') 1 a",
+                "a",
+            ),
         ] {
             let (mut reader, mut listener) = caching(options).await;
             for line in lines.split("; ") {

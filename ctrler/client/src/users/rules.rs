@@ -159,7 +159,7 @@ impl<'a> Line<'a> {
     }
 
     /// Like [`User::may`].
-    pub(super) fn gives(self, right: Right, key: &[u8]) -> bool {
+    pub fn gives(self, right: Right, key: &[u8]) -> bool {
         let needed = [true, right > Right::Read];
         match key {
             [] => self
@@ -202,11 +202,20 @@ impl User {
         }
     }
 
-    /// Lets its rules agree with a grant of `admin`, or with the end of one.
+    /// Like [`User::may`], with its selectors.
     #[doc(hidden)]
-    pub fn set_admin(&mut self, is_admin: bool) {
+    pub fn may_by_any_rule(&self, right: Right, key: &[u8]) -> bool {
+        let mut lines = self.rules().into_iter().flat_map(Rules::selectors);
+        self.may(right, key) || right != Right::Admin && lines.any(|line| line.gives(right, key))
+    }
+
+    /// Takes the commands of an admin out of its rules.
+    #[doc(hidden)]
+    pub fn revoke_admin(&mut self) {
         if let Some(mut lines) = self.rules().map(Rules::to_lines) {
-            lines[1].push(if is_admin { "+@all" } else { "-@admin" }.into());
+            for line in &mut lines[1..] {
+                line.push("-@admin".into());
+            }
             self.set_rules(&lines);
         }
     }

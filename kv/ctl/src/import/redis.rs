@@ -42,16 +42,9 @@ impl Source {
         prefix: &[u8],
         timeout: Duration,
     ) -> Result<Source, Failure> {
-        let escaped = |byte: &u8| {
-            b"*?[]\\"
-                .contains(byte)
-                .then_some(b'\\')
-                .into_iter()
-                .chain([*byte])
-        };
         Ok(Source {
             login: Login::new(url, args, timeout)?,
-            pattern: prefix.iter().flat_map(escaped).chain([b'*']).collect(),
+            pattern: world::glob::of_prefix(prefix),
         })
     }
 

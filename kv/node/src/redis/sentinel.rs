@@ -17,6 +17,8 @@ use world::sync::spawn;
 
 /// The channel on which clients hear of a new master.
 pub(super) const SWITCH: &[u8] = b"+switch-master";
+/// go-redis subscribes to this one in the same command. No server sends anything there.
+pub(super) const RECONFIGURED: &[u8] = b"+replica-reconf-done";
 /// The name of the cluster, unless flags give others. The examples of all clients have it.
 const NAME: &str = "mymaster";
 /// Most other servers that a client is told of. Some connect to all of them.

@@ -451,7 +451,7 @@ impl Store {
         })?;
         keys.iter_mut()
             .for_each(|key| *key = key.slice_ref(database::name(key)));
-        keys.retain(|key| self.rights.may(Right::Read, key));
+        keys.retain(|key| self.rights.may_by_any_rule(Right::Read, key));
         Ok((keys, next))
     }
 }

@@ -66,9 +66,17 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
         // Neither its creation nor an earlier flush may stand in for the change.
         sleep(between(0, 100)).await;
         listener.ask_behind_messages(scene).await?;
-        let cached = reader.ask(scene, &["GET", &key]).await.ok()?;
+        let read = pick(&[
+            "GET #",
+            "GET #",
+            "EVAL return(redis.call('get',ARGV[1])) 0 #",
+        ]);
+        let cached = reader
+            .ask(scene, &words(&read.replace('#', &key)))
+            .await
+            .ok()?;
         // A flush of earlier doubt may have taken it.
-        if is_there && cached == Reply::Null {
+        if is_there && cached == Reply::Null || matches!(cached, Reply::Error(_)) {
             continue;
         }
         sleep(between(0, pick(&[0, 50, 1000]))).await;

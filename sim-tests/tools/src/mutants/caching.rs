@@ -41,11 +41,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "only the first key of a read is tracked",
         seen: "a client caches an old value for ever",
-        edits: &[edit(
-            "kv-node::track",
-            "names.iter().for_each(",
-            "names.iter().take(1).for_each(",
-        )],
+        edits: &[edit("kv-node::track", "keys.iter()", "keys.iter().take(1)")],
         tests: &["sim-tests/redis::tracking::a_key_that_was_read"],
     },
     Mutant {
@@ -55,8 +51,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a client does not read its own write",
         edits: &[edit(
             "kv-node::echoed",
-            "tracking.echo(keys, is_open).await;",
-            "drop((tracking, keys));",
+            "tracking.echo(keys, is_open, since).await;",
+            "drop((keys, since));",
         )],
         tests: &["sim-tests/redis::tracking::a_write_through"],
     },
@@ -71,6 +67,42 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "&& reached >= 5\n",
         )],
         tests: &["sim-tests/redis::order::the_messages_of_one"],
+    },
+    Mutant {
+        id: "F33",
+        star: false,
+        what: "the keys that a script reads are not tracked",
+        seen: "a client caches an old value for ever",
+        edits: &[edit(
+            "kv-node::track_scripts",
+            "in footprint.read()",
+            "in footprint.read().into_iter().take(0)",
+        )],
+        tests: &["sim-tests/redis::tracking::each_mode"],
+    },
+    Mutant {
+        id: "F34",
+        star: false,
+        what: "a change that arrives before a script's reply is forgotten",
+        seen: "a client caches an old value for ever",
+        edits: &[edit(
+            "kv-node::may_have_changed",
+            " || self.bucket(name).heard > since",
+            " && self.bucket(name).heard > since",
+        )],
+        tests: &["sim-tests/redis::tracking::a_change_that_arrives"],
+    },
+    Mutant {
+        id: "F35",
+        star: false,
+        what: "a read does not wait for the change of an earlier write",
+        seen: "a key is invalidated without need",
+        edits: &[edit(
+            "kv-node::expect",
+            "|= bucket.heard <= since",
+            "&= bucket.heard <= since",
+        )],
+        tests: &["sim-tests/redis::tracking::a_read_behind"],
     },
     Mutant {
         id: "Y31",
@@ -107,6 +139,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "all.iter().take(0).flat_map(both)",
         )],
         tests: &["sim-tests/redis::fields::they_move"],
+    },
+    Mutant {
+        id: "Y34",
+        star: false,
+        what: "a leader counts on waking for a deadline that has passed",
+        seen: "fields expire up to a second late",
+        edits: &[edit(
+            "kv-machine::next_deadline",
+            "stock.front(index).told.set(u64::MAX);",
+            "",
+        )],
+        tests: &["sim-tests/redis::fields::a_field_expires_in_time"],
     },
     Mutant {
         id: "K46",

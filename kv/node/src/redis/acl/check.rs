@@ -1,14 +1,15 @@
 //! Whether a user's rules allow a request. Pure.
 
 use crate::redis::errors::noperm;
-use crate::redis::sentinel::SWITCH;
+use crate::redis::sentinel::{RECONFIGURED, SWITCH};
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::rules::Line;
 use ctrler_client::users::{Right, User};
 use kv_redis::channels::{KEYEVENT, Kind, subject};
+use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action, AllKeys, Command, Local, Pubsub, Remote};
-use kv_redis::{Reply, database, glob};
+use kv_redis::{Reply, Words, database, glob};
 use world::net::credentials::DENIED;
 
 /// The channel on which a client of RESP2 gets its invalidations.
@@ -128,6 +129,12 @@ fn lacking(
             .filter(|name| !has_channel(line, name) && !is_granted(Right::Write, name))
             .map(channel),
         _ if command.group == "pubsub" => None,
+        _ if roams(command, request)
+            && !line.gives(Right::Read, b"")
+            && !is_granted(Right::Read, b"") =>
+        {
+            Some(Denial::Key("*".into()))
+        }
         _ => command
             .keys_of(request)
             .into_iter()
@@ -137,11 +144,22 @@ fn lacking(
                     database::name(key),
                     [has(&["access"]), has(&["insert", "update", "delete"])],
                 );
-                let right = if needed[1] { Right::Write } else { Right::Read };
+                // As without rules. The calls of a script are judged one by one.
+                let writes = command.has("write") && !matches!(command.action, Action::Script(..));
+                let right = if writes { Right::Write } else { Right::Read };
                 (!line.has_key(name, needed) && !is_granted(right, name))
                     .then(|| Denial::Key(key.slice_ref(name)))
             }),
     }
+}
+
+/// Whether it may read any key, like `SORT … GET *`.
+fn roams(command: &Command, request: &[Bytes]) -> bool {
+    let Action::Parse(parser) = command.action else {
+        return false;
+    };
+    let op = || parser.parse(request, Clock { unix_ms: 0 });
+    command.has("movablekeys") && op().is_ok_and(|op| op.words().is_some_and(Words::roams))
 }
 
 fn has_channel(line: Line<'_>, name: &[u8]) -> bool {
@@ -165,7 +183,7 @@ fn listens(user: Option<&User>, line: Line<'_>, kind: Kind, name: &[u8]) -> bool
 }
 
 fn is_servers_own(kind: Kind, name: &[u8]) -> bool {
-    kind == Kind::Channel && [SWITCH, INVALIDATE].contains(&name)
+    kind == Kind::Channel && [SWITCH, RECONFIGURED, INVALIDATE].contains(&name)
 }
 
 /// Checks that a user may have a subscription.
@@ -221,5 +239,50 @@ pub(crate) fn check_native(rights: &Rights, category: &str, dangerous: bool) -> 
             row.name
         )),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ctrler_client::users::Users;
+
+    /// Those of a user with these grants, after these rules.
+    fn rights(grants: &[&str], rules: &[&str]) -> Rights {
+        let user = User::new(None, grants.iter().map(|one| one.parse().expect("a grant")));
+        let rules = Vec::from_iter(rules.iter().map(|rule| Vec::from(*rule)));
+        let user = super::super::edit::apply(Some(user), false, &rules).expect("valid rules");
+        let mut users = Users::default();
+        users.by_name.insert("ann".into(), user);
+        Rights::of_user(users.into(), "ann")
+    }
+
+    fn allows(rights: &Rights, line: &str) -> bool {
+        let request = Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.to_owned())));
+        check(rights, table::named(&request).expect("a command"), &request).is_ok()
+    }
+
+    #[test]
+    fn a_first_rule_leaves_what_a_grant_allows_as_it_was() {
+        let reader = rights(&["read"], &["-keys"]);
+        assert!(allows(&reader, "eval return 1 a") && allows(&reader, "sort_ro a get b*"));
+        assert!(
+            !allows(&reader, "xreadgroup group g c streams a >") && !allows(&reader, "set a 1")
+        );
+    }
+
+    #[test]
+    fn every_user_may_hear_of_a_new_master_as_go_redis_asks() {
+        let asked = "subscribe +switch-master +replica-reconf-done";
+        assert!(allows(&rights(&["write=a"], &["-keys"]), asked));
+    }
+
+    #[test]
+    fn the_selector_that_allows_a_sort_must_have_all_keys_for_its_patterns() {
+        let narrow = rights(&[], &["reset", "%R~*", "+get", "(~a* +sort)"]);
+        assert!(allows(&narrow, "sort a") && !allows(&narrow, "sort a get b*"));
+        let wide = rights(&[], &["reset", "~a*", "+get", "(~* +@all)"]);
+        assert!(allows(&wide, "sort a by b*") && wide.check_all_keys(Right::Write).is_ok());
+        assert!(wide.may_by_any_rule(Right::Read, b"b") && !wide.may(Right::Read, b"b"));
     }
 }

@@ -23,14 +23,7 @@ admin fast slow blocking dangerous connection transaction scripting";
 /// The rules about keys and channels that come closest to a user's grants, and allow no more.
 pub(super) fn as_patterns(user: &User) -> impl Iterator<Item = Vec<u8>> {
     user.plain_grants().flat_map(|grant| {
-        let escaped = |byte: &u8| {
-            b"*?[]\\"
-                .contains(byte)
-                .then_some(b'\\')
-                .into_iter()
-                .chain([*byte])
-        };
-        let pattern = Vec::from_iter(grant.prefix.iter().flat_map(escaped).chain(*b"*"));
+        let pattern = world::glob::of_prefix(&grant.prefix);
         let signs = if grant.right == Right::Read {
             &["%R~"][..]
         } else {

@@ -380,6 +380,10 @@ impl Registry {
         let (channel, sharded) = (message.channel.clone(), message.sharded);
         let letter = self.messages.keep(message, Some(subject));
         for (filter, members) in matching(&self.filters, &channel, sharded) {
+            // Clients of Sentinel would take their passwords to any address that a publisher names.
+            if filter.kind == Kind::Channel && filter.name == crate::redis::sentinel::SWITCH {
+                continue;
+            }
             for (mailbox, _) in members
                 .all
                 .values()

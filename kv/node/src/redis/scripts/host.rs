@@ -30,6 +30,7 @@ pub(super) struct Host<'a, 'source> {
     /// Gets the first reason for which a command is denied.
     pub(super) denied: &'a OnceLock<Denial>,
     pub(super) trace: Option<&'a super::trace::Trace>,
+    pub(super) footprint: Option<&'a crate::redis::tracking::Footprint>,
     /// The feature level of this server's group.
     pub(super) level: u32,
     pub(super) database: u8,
@@ -87,7 +88,7 @@ impl Host<'_, '_> {
             return Ok(only_reads());
         }
         let needed = acl::needs(row).filter(|right| *right != Right::Admin);
-        if let Some(Err(why)) = needed.map(|right| self.rights.check(right, b"")) {
+        if let Some(Err(why)) = needed.map(|right| self.rights.check_all_keys(right)) {
             return self.deny(Denial::Grant(why));
         }
         let mut keyless = Keyless {
@@ -149,11 +150,13 @@ impl Host<'_, '_> {
         }
         Ok(op)
     }
-}
 
-impl kv_script::Host for Host<'_, '_> {
-    fn call(&mut self, request: &[Bytes], protocol: Protocol) -> Result<Reply, String> {
-        let row = row(request);
+    fn answer(
+        &mut self,
+        row: Result<&'static Command, Reply>,
+        request: &[Bytes],
+        protocol: Protocol,
+    ) -> Result<Reply, String> {
         if let Ok(row) = row
             && let Err(denial) = acl::check(self.rights, row, request)
         {
@@ -185,6 +188,18 @@ impl kv_script::Host for Host<'_, '_> {
         self.keys.allow_for(&op);
         self.keys.adds |= op.grows() && !op.only_moves();
         Ok(op.execute(self.keys)?.at(self.unix_us / 1000))
+    }
+}
+
+impl kv_script::Host for Host<'_, '_> {
+    fn call(&mut self, request: &[Bytes], protocol: Protocol) -> Result<Reply, String> {
+        let row = row(request);
+        let followed = self.footprint.zip(row.as_ref().ok().copied());
+        let reply = self.answer(row, request, protocol)?;
+        if let Some((footprint, row)) = followed {
+            footprint.add(row, request, &reply);
+        }
+        Ok(reply)
     }
 
     fn permits(&self, request: &[Bytes]) -> Reply {

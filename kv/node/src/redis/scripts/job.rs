@@ -38,7 +38,8 @@ impl Program {
 
 impl Job for Program {
     fn kind(&self) -> Kind {
-        match self.fate.trace.is_none() && self.steps.iter().all(light::takes) {
+        let is_followed = self.fate.trace.is_some() || self.fate.footprint.is_some();
+        match !is_followed && self.steps.iter().all(light::takes) {
             true => Kind::Script,
             false => Kind::Program,
         }
@@ -46,7 +47,10 @@ impl Job for Program {
 
     fn claims(&self, shards: u32, unknown: &Claim) -> Claims {
         let mut all = BTreeMap::<_, Vec<_>>::new();
-        let may_read = |key: &Bytes| self.rights.may(Right::Read, database::name(key));
+        let may_read = |key: &Bytes| {
+            self.rights
+                .may_by_any_rule(Right::Read, database::name(key))
+        };
         let expected = self.listings.expected().into_iter().filter(may_read);
         for key in self.keys().chain(expected) {
             let own = all.entry(slot::shard(&key, shards)).or_default();

@@ -52,7 +52,7 @@ impl Keyless<'_, '_> {
         let (mut names, next) = self
             .listings
             .page(self.keys, pattern, cursor.unwrap_or(0))?;
-        names.retain(|name| self.rights.may(Right::Read, name));
+        names.retain(|name| self.rights.may_by_any_rule(Right::Read, name));
         Ok((names, next))
     }
 

@@ -61,6 +61,8 @@ pub(super) struct Caller {
     pub(super) denied: Box<dyn Fn(&Denial) + Send + Sync>,
     /// The instruments of its port, while that has monitors.
     pub(super) monitored: Option<Arc<super::instruments::Instruments>>,
+    /// Gets what its scripts read and change, if it caches keys.
+    pub(super) footprint: Option<Arc<super::tracking::Footprint>>,
 }
 
 /// A command of a transaction that this server coordinates.
@@ -199,6 +201,8 @@ impl Scripts {
     }
 
     fn program(&self, caller: &Caller, steps: Vec<Step>) -> Arc<Program> {
+        let has_scripts = steps.iter().any(|step| matches!(step, Step::Script { .. }));
+        let footprint = caller.footprint.clone().filter(|_| has_scripts);
         Arc::new(Program {
             steps,
             rights: caller.rights.clone(),
@@ -206,7 +210,7 @@ impl Scripts {
             listings: Listings::default(),
             inquiries: Default::default(),
             runs: self.runs.clone(),
-            fate: program::Fate::traced(caller.monitored.is_some()),
+            fate: program::Fate::followed(caller.monitored.is_some(), footprint),
         })
     }
 

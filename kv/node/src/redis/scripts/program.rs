@@ -8,6 +8,7 @@ use super::listings::Listings;
 use super::runs::Runs;
 use super::trace::Trace;
 use crate::redis::routing::Done;
+use crate::redis::tracking::Footprint;
 use bytes::Bytes;
 use ctrler::access::Rights;
 use kv_client::api::{MAX_BATCH, Op, Outcome};
@@ -42,14 +43,16 @@ pub(super) struct Fate {
     pub(super) denied: OnceLock<crate::redis::acl::Denial>,
     /// See [`Program::find_first_key`].
     first_key: OnceLock<Bytes>,
-    /// With one, it runs on its own server.
+    /// With either of these, it runs on its own server.
     pub(super) trace: Option<Trace>,
+    pub(super) footprint: Option<Arc<Footprint>>,
 }
 
 impl Fate {
-    pub(super) fn traced(is_traced: bool) -> Fate {
+    pub(super) fn followed(is_traced: bool, footprint: Option<Arc<Footprint>>) -> Fate {
         Fate {
             trace: is_traced.then(Trace::default),
+            footprint,
             ..Fate::default()
         }
     }
@@ -177,6 +180,7 @@ impl Program {
         let mut outcomes = Vec::with_capacity(self.steps.len());
         keys.begin_write();
         self.fate.trace.iter().for_each(Trace::restart);
+        self.fate.footprint.iter().for_each(|own| own.restart());
         for step in &self.steps {
             // Nobody waits for its result any more, and its thread is needed.
             let is_late = deadline.is_some_and(|deadline| now() > deadline);
@@ -245,6 +249,7 @@ impl Program {
                     limits,
                     denied: &self.fate.denied,
                     trace: self.fate.trace.as_ref(),
+                    footprint: self.fate.footprint.as_deref(),
                     level: self.level,
                     database,
                     writes,

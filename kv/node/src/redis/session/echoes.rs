@@ -1,11 +1,14 @@
 //! What a command means for clients that cache: a read is tracked before it begins, and the reply
 //! to a write waits for its [echo](crate::redis::tracking::Tracking::echo).
 
-use super::{Begun, Session};
+use super::tracking::Tracked;
+use super::{Begun, Phase, Session};
+use crate::redis::tracking::{Footprint, Proof, names};
 use bytes::Bytes;
 use kv_client::Op;
-use kv_redis::table::{Action, Command, Control};
+use kv_redis::table::{Action, AllKeys, Command, Control, Remote};
 use kv_redis::{Reply, database};
+use std::sync::Arc;
 use world::net::BoxFuture;
 
 /// Which keys are tracked.
@@ -24,69 +27,73 @@ pub(super) enum Mode {
 /// The keys of a command, or of a transaction.
 #[derive(Default)]
 pub(super) struct Concern {
-    /// The names whose values it may return.
+    /// Those whose values it may return, if they are tracked. Without those of its scripts.
     read: Vec<Bytes>,
     written: Vec<Bytes>,
+    has_scripts: bool,
     /// It may write keys that it does not name.
     is_open: bool,
+    /// It writes all keys of a database.
+    flushes: bool,
+    /// Of its scripts, if the connection needs to know.
+    pub(super) footprint: Option<Arc<Footprint>>,
 }
 
-/// A write of a connection that does not want to hear of its own.
-pub(super) struct OwnWrite {
+/// A command whose reply matters to a connection that tracks.
+pub(super) struct Awaited {
     number: u64,
-    names: Vec<Bytes>,
-    /// Its reply is the number of its changes.
-    counts: bool,
+    /// That of its scripts, if their reads are tracked.
+    read: Option<Arc<Footprint>>,
+    hidden: Option<Hidden>,
 }
 
-impl OwnWrite {
-    /// `None`: its reply cannot show that all its keys have changed, so an invalidation may be
-    /// another's.
-    fn of(number: u64, command: &Command, request: &[Bytes]) -> Option<OwnWrite> {
-        let names = Vec::from_iter(
-            command
-                .keys_of(request)
-                .into_iter()
-                .map(|(name, _)| name.clone()),
-        );
-        let is_relative =
-            |word: &Bytes| word.eq_ignore_ascii_case(b"ex") || word.eq_ignore_ascii_case(b"px");
-        let counts = match command.name {
-            "set" if request.len() == 3 || request.len() == 5 && is_relative(&request[3]) => false,
-            "setex" | "psetex" | "mset" | "getset" | "incr" | "incrby" | "decr" | "decrby"
-            | "incrbyfloat" => false,
-            "hset" | "hmset" | "hincrby" | "lpush" | "rpush" => false,
-            "del" | "unlink" | "setnx" | "expire" | "pexpire" | "hdel" | "sadd" | "srem"
-            | "zrem"
-                if names.len() == 1 =>
-            {
-                true
-            }
-            _ => return None,
-        };
-        Some(OwnWrite {
-            number,
-            names,
-            counts,
-        })
-    }
+/// The changes that a connection with `NOLOOP` does not hear of.
+enum Hidden {
+    Named(Vec<Bytes>, Proof),
+    Script(Arc<Footprint>),
 }
 
 impl Concern {
     fn add(&mut self, database: u8, command: &Command, request: &[Bytes]) {
-        let names = || command.keys_of(request).into_iter().map(|(name, _)| name);
-        let (is_script, writes) = match command.action {
-            _ if command.group == "pubsub" => return,
-            Action::Script(_, only_reads) => (true, !only_reads),
-            _ => (false, command.has("write")),
-        };
-        if is_script || !writes {
-            self.read.extend(names().cloned());
+        let keys = names(command, request)
+            .into_iter()
+            .map(|name| database::key(database, name));
+        match command.action {
+            Action::Script(_, true) => self.has_scripts = true,
+            Action::Script(_, false) => {
+                (self.has_scripts, self.is_open) = (true, true);
+                self.written.extend(keys);
+            }
+            Action::Remote(Remote::AllKeys(
+                AllKeys::Flush | AllKeys::FlushDatabase | AllKeys::Swap,
+            )) => self.flushes = true,
+            _ if command.has("write") => self.written.extend(keys),
+            _ => self.read.extend(keys),
         }
-        if writes {
-            self.written
-                .extend(names().map(|name| database::key(database, name)));
-            self.is_open |= !matches!(command.action, Action::Parse(_));
+    }
+}
+
+impl Tracked {
+    /// Whether what the next command reads is tracked.
+    fn tracks_next(&self) -> bool {
+        match self.mode {
+            Mode::Reads => true,
+            Mode::OptIn => self.is_excepted,
+            Mode::OptOut => !self.is_excepted,
+            Mode::Broadcast => false,
+        }
+    }
+
+    /// Keeps the invalidations of these keys from being withdrawn: the echo of an earlier write
+    /// would use up the place that their read takes.
+    fn spare(&mut self, keys: &[Bytes]) {
+        for one in &mut self.awaited {
+            match &mut one.hidden {
+                Some(Hidden::Named(names, _)) => {
+                    names.retain(|name| keys.iter().all(|key| database::name(key) != &name[..]))
+                }
+                other => *other = None,
+            }
         }
     }
 }
@@ -109,8 +116,16 @@ impl Session {
             }
             _ => {}
         }
-        // Only a connection that caches pays for asking all shards.
-        concern.is_open &= self.tracked.is_some();
+        let own = self.tracked.as_deref();
+        if !own.is_some_and(Tracked::tracks_next) {
+            concern.read.clear();
+        }
+        let follows = |own: &&Tracked| concern.has_scripts && (own.tracks_next() || own.is_quiet);
+        concern.footprint = own
+            .filter(follows)
+            .map(|own| own.tracker.footprint().into());
+        // Only a connection that caches pays for asking all shards after each script.
+        concern.is_open = concern.is_open && own.is_some() || concern.flushes;
         Some(concern)
     }
 
@@ -119,40 +134,70 @@ impl Session {
         &mut self,
         concern: Concern,
         (command, request): (&Command, &[Bytes]),
-        begun: Begun,
+        mut begun: Begun,
     ) -> Begun {
+        let is_done = matches!(begun, Begun::Now(_) | Begun::Quit(_));
         if let Some(own) = &mut self.tracked {
-            let is_tracked = match own.mode {
-                Mode::Reads => true,
-                Mode::OptIn => own.is_excepted,
-                Mode::OptOut => !own.is_excepted,
-                Mode::Broadcast => false,
-            };
+            let read = concern.footprint.clone().filter(|_| own.tracks_next());
             own.is_excepted &= self.transaction.is_some() || command.name.starts_with("client|");
-            if !matches!(begun, Begun::Now(_) | Begun::Quit(_)) {
-                self.client.invalidations.begin(self.begun);
-                if is_tracked && !concern.read.is_empty() {
-                    // The echo of an earlier write would use up the place that this read takes.
-                    own.own
-                        .iter_mut()
-                        .for_each(|write| write.names.retain(|name| !concern.read.contains(name)));
-                    own.tracker
-                        .track(&concern.read, self.port.instruments.most_tracked());
-                }
-                if own.is_quiet {
-                    own.own.extend(OwnWrite::of(self.begun, command, request));
-                }
+            if is_done {
+                return begun;
             }
+            self.client.invalidations.begin(self.begun);
+            if !concern.read.is_empty() {
+                own.spare(&concern.read);
+            }
+            let hidden = match (own.is_quiet, command.action) {
+                (false, _) => None,
+                (true, Action::Script(..)) => concern.footprint.map(Hidden::Script),
+                (true, _) => Proof::of(command, request).map(|proof| {
+                    Hidden::Named(
+                        names(command, request).into_iter().cloned().collect(),
+                        proof,
+                    )
+                }),
+            };
+            if read.is_some() || hidden.is_some() {
+                own.awaited.push_back(Awaited {
+                    number: self.begun,
+                    read,
+                    hidden,
+                });
+            }
+            let most = self.port.instruments.most_tracked();
+            if let Some(first) = own.tracker.track(concern.read, most) {
+                begun = self.behind(first, begun);
+            }
+        }
+        // As in Redis, also if the shards are empty, or a transaction deletes the keys one by one.
+        if concern.flushes && !is_done {
+            self.port.shared.tracking.flush();
         }
         match begun {
-            Begun::Later(phase, command) if !concern.written.is_empty() || concern.is_open => {
-                Begun::Later(
-                    phase,
-                    self.echoed(concern.written, concern.is_open, command),
-                )
-            }
+            Begun::Later(phase, command) => Begun::Later(
+                phase,
+                self.echoed(concern.written, concern.is_open, command),
+            ),
             begun => begun,
         }
+    }
+
+    /// Puts a command off until `first` has ended.
+    fn behind(&self, first: impl Future<Output = ()> + Send + 'static, begun: Begun) -> Begun {
+        let command: BoxFuture<_> = match begun {
+            Begun::Later(_, command) => command,
+            Begun::Write(write) => self.write_one(write),
+            Begun::Read(read) => {
+                let some = self.read_some(self.reads(read));
+                Box::pin(async { some.await.0.remove(0) })
+            }
+            Begun::Now(_) | Begun::Quit(_) => return begun,
+        };
+        let both = async {
+            first.await;
+            command.await
+        };
+        Begun::Later(Phase::Alone, Box::pin(both))
     }
 
     /// The keys of writes, if a connection of this server tracks.
@@ -174,8 +219,9 @@ impl Session {
         }
         let tracking = self.port.shared.tracking.clone();
         Box::pin(async move {
+            let since = tracking.now();
             let done = write.await;
-            tracking.echo(keys, is_open).await;
+            tracking.echo(keys, is_open, since).await;
             done
         })
     }
@@ -183,21 +229,25 @@ impl Session {
     /// Takes in the reply to the oldest command that was under way.
     pub(super) fn finish_tracked(&mut self, reply: Option<&Reply>) {
         self.finished += 1;
-        let own = self.tracked.as_mut().map(|own| &mut own.own);
-        let own = own.filter(|own| {
-            own.front()
-                .is_some_and(|write| write.number <= self.finished)
-        });
-        let Some(write) = own.and_then(|own| own.pop_front()) else {
+        let Some(own) = &mut self.tracked else {
             return;
         };
-        match reply {
-            None | Some(Reply::Error(_)) => {}
-            Some(Reply::Integer(0)) if write.counts => {}
-            Some(_) => write
-                .names
-                .iter()
-                .for_each(|name| self.client.invalidations.withdraw(name, write.number)),
+        let Some(ended) = own.awaited.pop_front_if(|one| one.number <= self.finished) else {
+            return;
+        };
+        let changed = match (ended.hidden, reply) {
+            (Some(Hidden::Named(names, proof)), Some(reply)) if proof.holds(reply) => names,
+            (Some(Hidden::Script(footprint)), Some(reply)) if Proof::Success.holds(reply) => {
+                footprint.take_changed()
+            }
+            _ => Vec::new(),
+        };
+        for name in &changed {
+            self.client.invalidations.withdraw(name, ended.number);
+        }
+        if let Some(footprint) = ended.read {
+            let most = self.port.instruments.most_tracked();
+            own.tracker.track_scripts(&footprint, most);
         }
     }
 }

@@ -6,7 +6,7 @@ use super::{Begun, Done, Phase, Session};
 use crate::redis::acl::{self, Denial, needs};
 use bytes::Bytes;
 use ctrler::access::{Denied, Guard, Rights, audit};
-use ctrler_client::users::{DEFAULT, Right};
+use ctrler_client::users::{DEFAULT, Right, User};
 use kv_redis::Reply;
 use kv_redis::table::{self, Action, Cluster, Command, Control, Local, Remote};
 use world::net::BoxFuture;
@@ -32,7 +32,7 @@ pub(super) fn check_command(
     // Rules name the commands of an admin one by one.
     let needed = needs(command).filter(|right| *right != Right::Admin || !has_rules);
     needed.map_or(Ok(()), |right| {
-        rights.check(right, b"").map_err(Denial::Grant)
+        rights.check_all_keys(right).map_err(Denial::Grant)
     })
 }
 
@@ -155,8 +155,16 @@ impl Session {
             }
             _ => return None,
         };
+        // As in Redis, a password alone is an error while `default` has none. One without rules has
+        // always taken any.
+        let is_open = |user: &User| user.hash.is_none() && user.rules().is_some();
         match self.guard().users() {
             Some(users) if users.by_name.is_empty() => return None,
+            Some(users)
+                if request.len() == 2 && users.by_name.get(DEFAULT).is_some_and(is_open) =>
+            {
+                return None;
+            }
             Some(_) if self.transaction.is_none() => {}
             Some(_) => {
                 return Some(self.refuse(Reply::error("Command not allowed inside a transaction")));
@@ -212,7 +220,7 @@ impl Session {
         self.login.as_ref().map_or(DEFAULT, |login| &login.name)
     }
 
-    /// AUTH in a cluster without users, where the default one has no password.
+    /// AUTH where the default user has no password.
     pub(super) fn auth(&self, args: &[Bytes]) -> Reply {
         match args {
             [_, _, _, ..] => Reply::error("syntax error"),

@@ -84,6 +84,8 @@ pub(super) struct Session {
     subscriber: Option<Box<Subscriber>>,
     /// That of the request which is being begun.
     announced: Option<Announced>,
+    /// Likewise.
+    footprint: Option<Arc<super::tracking::Footprint>>,
     /// While it has `CLIENT TRACKING` on.
     tracked: Option<Box<tracking::Tracked>>,
     /// Number of the commands that were not answered at once, and of those that have their reply.
@@ -108,6 +110,7 @@ impl Session {
             feed: None,
             subscriber: None,
             announced: None,
+            footprint: None,
             tracked: None,
             begun: 0,
             finished: 0,
@@ -241,8 +244,9 @@ impl Session {
         self.announced = announced;
         let named = table::named(&arguments);
         let concern = self.concern(named, &arguments);
+        self.footprint = concern.as_ref().and_then(|of| of.footprint.clone());
         let mut begun = self.take(named, &arguments, began);
-        self.announced = None;
+        (self.announced, self.footprint) = (None, None);
         self.begun += u64::from(!matches!(begun, Begun::Now(_) | Begun::Quit(_)));
         if let (Some(concern), Some(command)) = (concern, named) {
             begun = self.track(concern, (command, &arguments), begun);
@@ -339,7 +343,7 @@ impl Session {
     fn compute(&self, tasks: Vec<Task>) -> impl Future<Output = super::store::Outcomes> + use<> {
         let (port, rights) = (self.port.clone(), self.rights.clone());
         let (store, from, is_long) = (self.relay(), self.from, are_many(tasks.len()));
-        let denied = Box::new(self.denials("lua"));
+        let (denied, footprint) = (Box::new(self.denials("lua")), self.footprint.clone());
         let computing = async move {
             let (own, keys) = (port.clone(), store.apart());
             let ask = move |asked: Inquiry| -> BoxFuture<Reply> {
@@ -354,6 +358,7 @@ impl Session {
                 from,
                 denied,
                 port: port.kind,
+                footprint,
                 ask: Box::new(ask),
                 monitored: port
                     .instruments

@@ -27,8 +27,8 @@ pub(super) struct Tracked {
     pub(super) is_quiet: bool,
     /// `CLIENT CACHING` was sent for the next command.
     pub(super) is_excepted: bool,
-    /// With `NOLOOP`: the writes under way whose invalidations may be withdrawn.
-    pub(super) own: VecDeque<super::echoes::OwnWrite>,
+    /// Among the commands under way.
+    pub(super) awaited: VecDeque<super::echoes::Awaited>,
 }
 
 /// The options of `CLIENT TRACKING ON`.
@@ -188,7 +188,10 @@ impl Session {
                 .tracking
                 .add(self.client.invalidations.clone())
         };
-        let tracker = self.tracked.take().map_or_else(add, |own| own.tracker);
+        let (tracker, awaited) = match self.tracked.take() {
+            Some(own) => (own.tracker, own.awaited),
+            None => (add(), VecDeque::new()),
+        };
         let Asked {
             redirect, is_quiet, ..
         } = asked;
@@ -200,7 +203,7 @@ impl Session {
             is_broken: false,
             is_quiet,
             is_excepted: false,
-            own: VecDeque::new(),
+            awaited,
         }));
         lock(&self.client.shown).tracks = Some((redirect, mode == Mode::Broadcast));
         Ok(())
@@ -318,7 +321,7 @@ impl Session {
             names.retain(|name| {
                 rights
                     .as_ref()
-                    .is_ok_and(|rights| rights.may(Right::Read, name))
+                    .is_ok_and(|rights| rights.may_by_any_rule(Right::Read, name))
             });
         }
         if names.as_ref().is_some_and(Vec::is_empty) {

@@ -8,9 +8,12 @@
 //! change the table. Whenever this server cannot show that it has heard of all changes, it
 //! invalidates everything.
 
+mod footprint;
 mod inbox;
+mod recent;
 mod table;
 
+pub(super) use footprint::{Footprint, Proof, names};
 pub(super) use inbox::{Inbox, Names, Origin};
 
 use bytes::Bytes;
@@ -19,6 +22,7 @@ use futures_util::future::try_join_all;
 use kv_client::feed::{Call, Entry, Errand, HOLD, Position, Told, Topic};
 use kv_client::{Client, Reader, WatchError, slot};
 use kv_redis::{Read, database};
+use recent::Moment;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -58,9 +62,39 @@ impl Drop for Tracker {
 
 impl Tracker {
     /// Must come before the keys are read. The table keeps at most `most` names.
-    pub(super) fn track(&self, names: &[Bytes], most: usize) {
+    ///
+    /// If the change of a write that has ended is still on its way, it would invalidate the key without
+    /// need. Then this returns a future that waits for it, and tracks the keys when it ends.
+    pub(super) fn track(
+        &self,
+        keys: Vec<Bytes>,
+        most: usize,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        let (mut table, mut awaited) = (lock(&self.0.table), keys.clone());
+        awaited.retain(|key| table.recent.take_awaited(database::name(key)));
+        drop(table);
+        if awaited.is_empty() {
+            self.0.track(self.1, &keys, most);
+            return None;
+        }
+        let (tracking, id) = (self.0.clone(), self.1);
+        Some(async move {
+            let _ = timeout(ECHO, tracking.hear_of(&awaited, false)).await;
+            tracking.track(id, &keys, most);
+        })
+    }
+
+    /// For scripts that are about to run.
+    pub(super) fn footprint(&self) -> Footprint {
+        Footprint::new(self.0.now())
+    }
+
+    /// Tracks what they have read. Must come before their reply is sent.
+    pub(super) fn track_scripts(&self, footprint: &Footprint, most: usize) {
         let mut table = lock(&self.0.table);
-        names.iter().for_each(|name| table.track(self.1, name));
+        for name in footprint.read() {
+            table.track_late(self.1, name, footprint.since);
+        }
         table.shrink((most, self.0.room));
     }
 
@@ -91,6 +125,22 @@ impl Tracking {
 
     pub(super) fn is_used(&self) -> bool {
         self.trackers.load(SeqCst) > 0
+    }
+
+    fn track(&self, id: u64, keys: &[Bytes], most: usize) {
+        let mut table = lock(&self.table);
+        keys.iter()
+            .for_each(|key| table.track(id, database::name(key)));
+        table.shrink((most, self.room));
+    }
+
+    pub(super) fn now(&self) -> Moment {
+        lock(&self.table).recent.now()
+    }
+
+    /// Tells all connections to forget everything.
+    pub(super) fn flush(&self) {
+        lock(&self.table).invalidate_all();
     }
 
     /// Invalidates names until the table has at most so many.
@@ -150,33 +200,36 @@ impl Tracking {
         Some(())
     }
 
-    /// Follows a write of these keys, and of any others if `is_open`. Returns when the connections
-    /// of this server have its invalidations, so that they do not read what they have cached before
-    /// it.
-    pub(super) async fn echo(&self, mut keys: Vec<Bytes>, is_open: bool) {
+    /// The same for the changes of these keys, and of any others if `is_open`.
+    async fn hear_of(&self, keys: &[Bytes], is_open: bool) -> Option<()> {
+        let (total, mut parts) = (self.shards().await?, BTreeMap::<_, Vec<_>>::new());
+        for key in keys {
+            parts
+                .entry(slot::shard(key, total))
+                .or_default()
+                .push(key.clone());
+        }
+        let shards = (!is_open).then(|| parts.keys().copied().collect());
+        // A transaction may reply before all its shards have its changes. A read waits for them.
+        let read = |keys| self.client.read_within(vec![Read::Exists(keys)], u64::MAX);
+        try_join_all(parts.into_values().map(read)).await.ok()?;
+        self.catch_up(shards).await
+    }
+
+    /// Follows a write of these keys, and of any others if `is_open`, that began at `since`. Returns
+    /// when the connections of this server have its invalidations, so that they do not read what
+    /// they have cached before it.
+    pub(super) async fn echo(&self, mut keys: Vec<Bytes>, is_open: bool, since: Moment) {
         {
-            let table = lock(&self.table);
+            let mut table = lock(&self.table);
+            keys.iter()
+                .for_each(|key| table.recent.expect(database::name(key), since));
             keys.retain(|key| table.is_tracked(database::name(key)));
         }
         if keys.is_empty() && !is_open {
             return;
         }
-        let heard = async {
-            let (total, mut parts) = (self.shards().await?, BTreeMap::<_, Vec<_>>::new());
-            keys.iter().for_each(|key| {
-                parts
-                    .entry(slot::shard(key, total))
-                    .or_default()
-                    .push(key.clone())
-            });
-            let shards = (!is_open).then(|| parts.keys().copied().collect());
-            // A transaction may reply before all its shards have its changes. A read waits for
-            // them.
-            let read = |keys| self.client.read_within(vec![Read::Exists(keys)], u64::MAX);
-            try_join_all(parts.into_values().map(read)).await.ok()?;
-            self.catch_up(shards).await
-        };
-        if timeout(ECHO, heard).await != Ok(Some(())) {
+        if timeout(ECHO, self.hear_of(&keys, is_open)).await != Ok(Some(())) {
             let names = keys.iter().map(|key| key.slice_ref(database::name(key)));
             lock(&self.table).invalidate(&Vec::from_iter(names));
         }

@@ -2,6 +2,7 @@
 //! keys of all databases.
 
 use super::inbox::{Inbox, Origin};
+use super::recent::{Moment, Recent};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -32,6 +33,7 @@ pub(in crate::redis) struct Table {
     prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
     /// How many prefixes have each length.
     lengths: BTreeMap<usize, usize>,
+    pub(super) recent: Recent,
 }
 
 impl Table {
@@ -113,6 +115,15 @@ impl Table {
         }
     }
 
+    /// The same for a name that was read some time after `since`.
+    pub(super) fn track_late(&mut self, id: u64, name: Bytes, since: Moment) {
+        if !self.recent.may_have_changed(&name, since) {
+            self.track(id, &name);
+        } else if let Some(reader) = self.readers.get(&id) {
+            reader.inbox.put(Origin::Own, Some(vec![name]));
+        }
+    }
+
     /// Invalidates names until at most so many are left, in so many bytes.
     pub(super) fn shrink(&mut self, (names, bytes): (usize, usize)) {
         while (self.names.len() > names || self.bytes > bytes)
@@ -154,7 +165,10 @@ impl Table {
 
     /// Tells of names that have changed. Those of one prefix share a message.
     pub(super) fn invalidate(&mut self, names: &[Bytes]) {
-        names.iter().for_each(|name| self.untrack(name));
+        for name in names {
+            self.recent.hear(name);
+            self.untrack(name);
+        }
         let mut by_prefix = BTreeMap::<_, (_, Vec<Bytes>)>::new();
         for name in names {
             for (prefix, all) in self.prefixes_of(name) {
@@ -173,6 +187,7 @@ impl Table {
     }
 
     pub(super) fn invalidate_all(&mut self) {
+        self.recent.doubt();
         (self.names, self.items, self.bytes) = Default::default();
         for reader in self.readers.values_mut().filter(|reader| reader.may_cache) {
             reader.may_cache = !reader.prefixes.is_empty();
@@ -203,6 +218,19 @@ mod tests {
             BTreeSet::from_iter(gone.chain(table.names.into_keys())).len(),
             1000
         );
+    }
+
+    #[test]
+    fn a_name_that_may_have_changed_before_it_is_tracked_is_invalidated_at_once() {
+        let (mut table, inbox) = (Table::default(), Arc::<Inbox>::default());
+        let (id, since) = (table.add(inbox.clone()), table.recent.now());
+        table.invalidate(&["a".into()]);
+        table.track_late(id, "a".into(), since);
+        table.track_late(id, "b".into(), since);
+        assert_eq!(told(&inbox), [Some(vec!["a".into()])]);
+        table.invalidate_all();
+        table.track_late(id, "c".into(), since);
+        assert_eq!(told(&inbox), [None, Some(vec!["c".into()])]);
     }
 
     #[test]
