@@ -48,8 +48,8 @@ pub struct Belonging {
     databases: BTreeMap<(ShardId, u8), i64>,
     /// The pages of strings, of which no head has the sum.
     strings: BTreeSet<Vec<u8>>,
-    /// Shard -> its strings with pages that its ledger has not counted yet.
-    paged: BTreeMap<ShardId, i64>,
+    /// Shard and line of its ledger -> the values of level 4 that the line has not counted yet.
+    newer: BTreeMap<(ShardId, u8), i64>,
     /// Copy -> the databases whose lists are complete.
     listed: BTreeMap<[u8; COPY_LEN], u16>,
     /// The rows of the keys that a list has, and that were not met yet.
@@ -115,8 +115,14 @@ impl Belonging {
                 if !self.lists.remove(key) && complete >> database::of(name) & 1 == 1 {
                     return Err("a key that the list of its database lacks".to_owned());
                 }
+                let lines = [
+                    head.value.is_of_level_4().then_some(u8::MAX),
+                    head.value.lifetimes().map(|_| 128 + database::of(name)),
+                ];
+                for line in lines.into_iter().flatten() {
+                    *self.newer.entry((*shard, line)).or_default() += 1;
+                }
                 if let Stored::Paged(number, _) = head.value {
-                    *self.paged.entry(*shard).or_default() += 1;
                     self.strings.insert(named(&number.to_be_bytes()));
                 }
                 *self
@@ -165,11 +171,11 @@ impl Belonging {
                     return Err("the grave of a collection that a key has".to_owned());
                 }
             }
-            (LEDGER, [u8::MAX]) => {
-                let strings = u64::from_row(value).map_err(|e| e.to_string())?;
-                *self.paged.entry(*shard).or_default() -= strings as i64;
+            (LEDGER, [line @ 128..]) => {
+                let values = u64::from_row(value).map_err(|e| e.to_string())?;
+                *self.newer.entry((*shard, *line)).or_default() -= values as i64;
             }
-            (LEDGER, [database @ 1..=u8::MAX]) => {
+            (LEDGER, [database @ 1..128]) => {
                 let (keys, _) = <(u64, u64)>::from_row(value).map_err(|e| e.to_string())?;
                 *self.databases.entry((*shard, *database)).or_default() -= keys as i64;
             }
@@ -194,9 +200,9 @@ impl Belonging {
         if let Some(row) = self.lists.first() {
             return Err(format!("a listed key that does not exist: {row:02x?}"));
         }
-        if let Some(wrong) = self.paged.iter().find(|(_, strings)| **strings != 0) {
+        if let Some(wrong) = self.newer.iter().find(|(_, values)| **values != 0) {
             return Err(format!(
-                "a shard, and the long strings that its ledger lacks: {wrong:?}"
+                "a shard, a line of its ledger, and the values that it lacks: {wrong:?}"
             ));
         }
         if let Some(row) = self.deadlines.first() {
