@@ -6,7 +6,7 @@ use super::{Begun, Done, Phase, Session};
 use crate::redis::acl::{self, Denial, needs};
 use bytes::Bytes;
 use ctrler::access::{Denied, Guard, Rights, audit};
-use ctrler_client::users::{DEFAULT, Right, User};
+use ctrler_client::users::{DEFAULT, Right, Users};
 use kv_redis::Reply;
 use kv_redis::table::{self, Action, Cluster, Command, Control, Local, Remote};
 use world::net::BoxFuture;
@@ -155,14 +155,16 @@ impl Session {
             }
             _ => return None,
         };
-        // As in Redis, a password alone is an error while `default` has none. One without rules has
-        // always taken any.
-        let is_open = |user: &User| user.hash.is_none() && user.rules().is_some();
+        // As in Redis, a password alone is an error while `default` has none. Beside other users,
+        // none of whom has rules, that one has always taken any.
+        let needs_none = |users: &Users| {
+            let all = &users.by_name;
+            all.get(DEFAULT).is_some_and(|user| user.hash.is_none())
+                && (all.len() == 1 || all.values().any(|user| user.rules().is_some()))
+        };
         match self.guard().users() {
             Some(users) if users.by_name.is_empty() => return None,
-            Some(users)
-                if request.len() == 2 && users.by_name.get(DEFAULT).is_some_and(is_open) =>
-            {
+            Some(users) if request.len() == 2 && needs_none(&users) => {
                 return None;
             }
             Some(_) if self.transaction.is_none() => {}
