@@ -1,4 +1,5 @@
-//! A keyspace in memory, for tests: what the store must do, without the store.
+//! A keyspace in memory: what the store must do, without the store. For tests, and for tools that
+//! convert files.
 
 use crate::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, level};
 use bytes::Bytes;
@@ -26,6 +27,8 @@ pub struct Memory {
     pub work: u64,
     /// It stands for a coordinator that does heavy work.
     pub is_heavy: bool,
+    /// Commands may copy collections of any size.
+    pub is_boundless: bool,
     keys: BTreeMap<Bytes, Entry>,
     changes: u64,
 }
@@ -128,13 +131,12 @@ impl KeyspaceMut for Memory {
     }
 
     fn write(&mut self, key: &Bytes, offset: usize, bytes: &[u8]) -> Result<(), Infallible> {
-        let (mut value, deadline) = match self.live(key) {
-            Some(entry) => (entry.value.clone(), entry.deadline),
-            None => (Vec::new(), None),
-        };
+        if self.live(key).is_none() {
+            self.change(key, Vec::new(), None);
+        }
+        let value = &mut self.changed(key).value;
         value.resize(value.len().max(offset + bytes.len()), 0);
         value[offset..offset + bytes.len()].copy_from_slice(bytes);
-        self.change(key, value, deadline);
         Ok(())
     }
 
@@ -160,6 +162,14 @@ impl KeyspaceMut for Memory {
             };
         }
         Ok(())
+    }
+
+    fn capacity(&self) -> usize {
+        if self.is_boundless {
+            usize::MAX / 16
+        } else {
+            crate::MAX_VALUE
+        }
     }
 
     fn is_copy(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Collections in payloads. The plain types are written. Those of Redis 4.0 to 7.4, and Valkey's
+//! Collections in payloads. The plain types are written. Those of Redis 4.0 to 8.8, and Valkey's
 //! hashes with deadlines, are read.
 
 use super::rdb::{Input, put_length, put_string};
@@ -10,8 +10,11 @@ use std::collections::BTreeMap;
 
 const LIST: u8 = 1;
 const SET: u8 = 2;
+const ZSET_OF_TEXTS: u8 = 3;
 const HASH: u8 = 4;
 const ZSET: u8 = 5;
+const HASH_ZIPMAP: u8 = 9;
+const LIST_ZIPLIST: u8 = 10;
 const SET_INTSET: u8 = 11;
 const ZSET_ZIPLIST: u8 = 12;
 const HASH_ZIPLIST: u8 = 13;
@@ -23,7 +26,7 @@ const LIST_LISTPACKS: u8 = 18;
 const STREAM_2: u8 = 19;
 const SET_LISTPACK: u8 = 20;
 const STREAM_3: u8 = 21;
-const TIMED_HASH_OF_VALKEY: u8 = 22;
+pub(super) const TIMED_HASH_OF_VALKEY: u8 = 22;
 const TIMED_HASH: u8 = 24;
 const TIMED_HASH_LISTPACK: u8 = 25;
 pub(super) const STREAM_4: u8 = 26;
@@ -119,13 +122,60 @@ pub(super) fn write(content: &Content) -> Vec<u8> {
     }
 }
 
-pub(super) fn read(kind: u8, input: &mut Input<'_>) -> Option<Content> {
-    fn pairs<T>(words: Vec<Bytes>, value: fn(&Bytes) -> Option<T>) -> Option<Vec<(Bytes, T)>> {
-        words
-            .chunks(2)
-            .map(|pair| Some((pair[0].clone(), value(pair.get(1)?)?)))
-            .collect()
+/// The type and the value, as Valkey writes them.
+pub(super) fn write_timed_for_valkey(
+    pairs: &[(Bytes, Bytes)],
+    deadlines: &[(Bytes, u64)],
+) -> Vec<u8> {
+    let (deadlines, mut out) = (
+        BTreeMap::from_iter(deadlines.iter().cloned()),
+        vec![TIMED_HASH_OF_VALKEY],
+    );
+    put_length(&mut out, pairs.len() as u64);
+    for (field, value) in pairs {
+        put_string(&mut out, field);
+        put_string(&mut out, value);
+        out.extend(
+            deadlines
+                .get(field)
+                .map_or(-1, |at| *at as i64)
+                .to_le_bytes(),
+        );
     }
+    out
+}
+
+fn pairs<T>(words: Vec<Bytes>, value: fn(&Bytes) -> Option<T>) -> Option<Vec<(Bytes, T)>> {
+    words
+        .chunks(2)
+        .map(|pair| Some((pair[0].clone(), value(pair.get(1)?)?)))
+        .collect()
+}
+
+/// Whether [`read_in_file`] knows a type.
+pub(super) fn is_known(kind: u8) -> bool {
+    matches!(kind, LIST..=ZSET | HASH_ZIPMAP..=TIMED_HASH_OF_VALKEY | TIMED_HASH..=STREAM_5)
+}
+
+/// Like [`read`], with the types from before Redis 4. A released `RESTORE` refuses those.
+pub(super) fn read_in_file(kind: u8, input: &mut Input<'_>) -> Option<Content> {
+    let score = |input: &mut Input| match input.byte()? {
+        253 => None,
+        254 => Some(f64::INFINITY),
+        255 => Some(f64::NEG_INFINITY),
+        len => double::parse(input.take(len.into())?),
+    };
+    Some(match kind {
+        ZSET_OF_TEXTS => {
+            Content::SortedSet(input.list(|input| Some((input.string()?, score(input)?)))?)
+        }
+        HASH_ZIPMAP => Content::Hash(pairs(input.zipmap()?, |value| Some(value.clone()))?),
+        LIST_ZIPLIST => Content::List(input.ziplist()?),
+        _ => read(kind, input)?,
+    })
+}
+
+pub(super) fn read(kind: u8, input: &mut Input<'_>) -> Option<Content> {
     let hash = |words| pairs(words, |value| Some(value.clone())).map(Content::Hash);
     let zset = |words| pairs(words, |score| double::parse(score)).map(Content::SortedSet);
     let scored = |input: &mut Input| Some((input.string()?, f64::from_le_bytes(input.array()?)));

@@ -8,6 +8,7 @@
 //! ```
 
 mod collections;
+pub mod file;
 mod packed;
 mod rdb;
 mod streams;
@@ -141,7 +142,7 @@ fn parsed<T>(
     if sum != 0 && sum != checksum(&payload[..end + 2]) {
         return Err(PayloadError::Checksum);
     }
-    let mut input = Input { rest: body, room };
+    let mut input = Input::new(body, room);
     let value = parse(&mut input);
     value
         .filter(|_| input.rest.is_empty())
@@ -149,9 +150,14 @@ fn parsed<T>(
 }
 
 fn checksum(bytes: &[u8]) -> u64 {
+    add_to_checksum(0, bytes)
+}
+
+/// The checksum of some bytes that follow others. That of none is 0.
+pub fn add_to_checksum(sum: u64, bytes: &[u8]) -> u64 {
     const TABLE: [u64; 256] = table();
     let step = |sum: u64, byte: &u8| TABLE[usize::from(sum as u8 ^ byte)] ^ sum >> 8;
-    bytes.iter().fold(0, step)
+    bytes.iter().fold(sum, step)
 }
 
 const fn table() -> [u64; 256] {

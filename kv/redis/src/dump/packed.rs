@@ -23,10 +23,7 @@ impl Input<'_> {
     ) -> Option<Vec<Bytes>> {
         let (string, mut all) = (self.string()?, Vec::new());
         let rest = string.get(header..)?.strip_suffix(&[END])?;
-        let mut inner = Input {
-            rest,
-            room: rest.len(),
-        };
+        let mut inner = Input::new(rest, rest.len());
         while !inner.rest.is_empty() {
             self.spend(size_of::<Bytes>())?;
             all.push(element(&mut inner)?);
@@ -78,12 +75,27 @@ impl Input<'_> {
         })
     }
 
+    /// The fields and values of a hash before Redis 2.6.
+    pub(super) fn zipmap(&mut self) -> Option<Vec<Bytes>> {
+        let (string, mut all) = (self.string()?, Vec::new());
+        let mut inner = Input::new(string.get(1..)?.strip_suffix(&[END])?, 0);
+        while !inner.rest.is_empty() {
+            let len = match inner.byte()? {
+                254 => u32::from_le_bytes(inner.array()?) as usize,
+                short => short.into(),
+            };
+            // A value has unused bytes behind it.
+            let free = if all.len() % 2 == 1 { inner.byte()? } else { 0 };
+            self.spend(size_of::<Bytes>())?;
+            all.push(Bytes::copy_from_slice(inner.take(len)?));
+            inner.take(free.into())?;
+        }
+        Some(all)
+    }
+
     pub(super) fn intset(&mut self) -> Option<Vec<Bytes>> {
         let string = self.string()?;
-        let mut inner = Input {
-            rest: &string,
-            room: 0,
-        };
+        let mut inner = Input::new(&string, 0);
         let [width, count] =
             [inner.array()?, inner.array()?].map(|n| u32::from_le_bytes(n) as usize);
         self.spend(count * size_of::<Bytes>())?;

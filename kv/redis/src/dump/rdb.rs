@@ -21,15 +21,37 @@ pub(super) struct Input<'a> {
     pub(super) rest: &'a [u8],
     /// Bytes that it may still expand to.
     pub(super) room: usize,
+    pub(super) met: Met,
+}
+
+/// What a reader has come across.
+#[derive(Default)]
+pub(super) struct Met {
+    /// The end of the bytes.
+    pub(super) end: bool,
+    /// The end of the room.
+    pub(super) limit: bool,
+    /// What Redis remembers for `XADD … IDMP`, which is dropped.
+    pub(super) producers: bool,
 }
 
 impl<'a> Input<'a> {
+    pub(super) fn new(rest: &'a [u8], room: usize) -> Input<'a> {
+        Input {
+            rest,
+            room,
+            met: Met::default(),
+        }
+    }
+
     pub(super) fn spend(&mut self, bytes: usize) -> Option<usize> {
+        self.met.limit |= bytes > self.room;
         self.room = self.room.checked_sub(bytes)?;
         Some(bytes)
     }
 
     pub(super) fn take(&mut self, len: usize) -> Option<&'a [u8]> {
+        self.met.end |= len > self.rest.len();
         self.rest.split_off(..len)
     }
 
@@ -38,7 +60,13 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn byte(&mut self) -> Option<u8> {
+        self.met.end |= self.rest.is_empty();
         self.rest.split_off_first().copied()
+    }
+
+    pub(super) fn peek(&mut self) -> Option<u8> {
+        self.met.end |= self.rest.is_empty();
+        self.rest.first().copied()
     }
 
     /// A little-endian number of 1 to 8 bytes with a sign, as text.
@@ -63,7 +91,7 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn string(&mut self) -> Option<Bytes> {
-        if *self.rest.first()? < 0xc0 {
+        if self.peek()? < 0xc0 {
             let len = self.length()? as usize;
             self.spend(len)?;
             return self.take(len).map(Bytes::copy_from_slice);

@@ -133,7 +133,8 @@ pub(super) fn read(input: &mut Input<'_>, version: u8) -> Option<History> {
 fn skip_producers(input: &mut Input<'_>) -> Option<()> {
     let message = |input: &mut Input<'_>| input.string().and_then(|_| read_id(input)).map(drop);
     read_id(input)?;
-    input.list(|input| input.string().and_then(|_| input.list(message)).map(drop))?;
+    let all = input.list(|input| input.string().and_then(|_| input.list(message)).map(drop))?;
+    input.met.producers |= !all.is_empty();
     read_id(input).map(drop)
 }
 
