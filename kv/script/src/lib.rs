@@ -10,6 +10,7 @@ mod limits;
 mod packing;
 mod pattern;
 mod replies;
+pub mod stored;
 #[cfg(test)]
 mod tests;
 

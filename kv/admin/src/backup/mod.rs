@@ -42,5 +42,5 @@ pub use kv_machine::backup::History;
 pub use kv_machine::wire::backups as wire;
 pub use progress::{Progress, Report};
 pub use restore::{RestoreOptions, Restored, restore};
-pub use take::{BackupOptions, Taken, take};
+pub use take::{BackupOptions, Taken, take, take_aside};
 pub use verify::verify;

@@ -49,7 +49,17 @@ pub fn take<'a>(
     options: BackupOptions,
     report: Report<'a>,
 ) -> Boxed<'a, Result<Taken, BackupError>> {
-    Box::pin(begin_or_continue(ctrlers, disk, options, report))
+    Box::pin(begin_or_continue(ctrlers, disk, options, report, true))
+}
+
+/// The same for a copy that is not kept. The cluster does not count it as its last backup.
+pub fn take_aside<'a>(
+    ctrlers: &'a Client,
+    disk: &'a Disk,
+    options: BackupOptions,
+    report: Report<'a>,
+) -> Boxed<'a, Result<Taken, BackupError>> {
+    Box::pin(begin_or_continue(ctrlers, disk, options, report, false))
 }
 
 async fn begin_or_continue(
@@ -57,6 +67,7 @@ async fn begin_or_continue(
     disk: &Disk,
     options: BackupOptions,
     report: Report<'_>,
+    is_kept: bool,
 ) -> Result<Taken, BackupError> {
     let directory = disk.clone();
     let (_lock, unfinished) = disk.job(move || claim(&directory)).await?;
@@ -104,7 +115,7 @@ async fn begin_or_continue(
     disk.job(move || seal(&directory, &bytes)).await?;
     let end = Step::End {
         id: manifest.id,
-        finished_ms: Some(manifest.time_ms),
+        finished_ms: is_kept.then_some(manifest.time_ms),
     };
     if let Err(error) = groups.step_everywhere(&end).await {
         report(Progress::Note(format!(

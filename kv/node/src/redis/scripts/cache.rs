@@ -4,11 +4,12 @@
 //! A server trusts its scripts for a [`LEASE`], and then asks whether they were flushed. `SCRIPT
 //! FLUSH` waits that long before it replies.
 
-use super::library::{self, FLUSHED, FUNCTIONS, Function, SCRIPTS};
+use super::library::{self, FLUSHED, FUNCTIONS, SCRIPTS};
 use crate::redis::store::{Store, Unread};
 use bytes::Bytes;
 use kv_redis::{Op, Reply};
 use kv_script::Code;
+use kv_script::stored::{Function, function_field, library_field};
 use lru::LruCache;
 use std::sync::{Arc, Mutex};
 use world::clock::{Duration, Instant, now, timeout};
@@ -186,7 +187,7 @@ impl Cache {
     ) -> Result<Option<(bool, Arc<Code>)>, Reply> {
         let mut last = None;
         loop {
-            let stored = field(store, FUNCTIONS, library::function_field(name)).await?;
+            let stored = field(store, FUNCTIONS, function_field(name)).await?;
             let Some(function) = stored.as_deref().and_then(world::codec::decode::<Function>)
             else {
                 return Ok(None);
@@ -196,9 +197,7 @@ impl Cache {
             } else if std::mem::replace(&mut last, stored.clone()) == stored {
                 return Err(store.unavailable("the library of the function is being replaced"));
             }
-            if let Some(source) =
-                field(store, FUNCTIONS, library::library_field(&function.library)).await?
-            {
+            if let Some(source) = field(store, FUNCTIONS, library_field(&function.library)).await? {
                 self.add(Code::library(&source)?.into(), STORED);
             }
         }

@@ -1,6 +1,5 @@
 //! `SCRIPT` and `FUNCTION`. What is loaded stands in two hashes of a hidden database, so moves and
-//! backups carry it. One has [scripts] by their digests. The other has the source of each library
-//! under `l` and its name, and each [`Function`] under `f` and its name.
+//! backups carry it. One has [scripts] by their digests, the other [functions](kv_script::stored).
 
 mod scripts;
 
@@ -11,30 +10,12 @@ use kv_client::txn::scratch::Scratch;
 use kv_redis::parse::{self, Clock};
 use kv_redis::table::Library;
 use kv_redis::{Keyspace, Op, Reply, collection, database, dump, glob};
+use kv_script::stored::{Function, MAX_BYTES, function_field, library_field};
 use kv_script::{Code, Limits, Registered};
-use serde::{Deserialize, Serialize};
 use world::codec::{decode, encode};
 
 pub(super) const SCRIPTS: &str = database::LIBRARIES[0];
 pub(super) const FUNCTIONS: &str = database::LIBRARIES[1];
-/// Most bytes of each hash. A flush copies them in one log entry.
-const MAX_BYTES: usize = 8 << 20;
-
-/// What a call must know of a function. Rows and backups contain it.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Function {
-    pub(super) library: String,
-    pub(super) digest: String,
-    pub(super) writes: bool,
-}
-
-pub(super) fn function_field(name: &str) -> Bytes {
-    format!("f{}", name.to_ascii_lowercase()).into()
-}
-
-pub(super) fn library_field(name: &str) -> Bytes {
-    format!("l{name}").into()
-}
 
 fn key(hash: &'static str) -> Bytes {
     database::key(database::CODE, &hash.into())
@@ -206,11 +187,7 @@ impl Shelf<'_, '_> {
             return fail(format!("Library '{name}' already exists"));
         }
         for own in kv_script::functions(&code, self.limits)? {
-            let function = Function {
-                library: name.clone(),
-                digest: code.digest.clone(),
-                writes: own.writes(),
-            };
+            let function = Function::of(&code, &own);
             if !self.add(function_field(&own.name), encode(&function))? {
                 return fail(format!("Function {} already exists", own.name));
             }
