@@ -171,7 +171,7 @@ impl Belonging {
                     return Err("the grave of a collection that a key has".to_owned());
                 }
             }
-            (LEDGER, [line @ 128..]) => {
+            (LEDGER, [line @ 128..=u8::MAX]) => {
                 let values = u64::from_row(value).map_err(|e| e.to_string())?;
                 *self.newer.entry((*shard, *line)).or_default() -= values as i64;
             }
