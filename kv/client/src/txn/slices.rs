@@ -8,6 +8,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::Patch;
 use kv_redis::channels::Note;
+use kv_redis::collection::CUT_PAGE;
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 use std::mem::take;
@@ -171,10 +172,32 @@ impl Cutter {
     }
 }
 
-/// The slices of a part. Each key keeps the order of its changes, and behind them of its notes.
-pub fn of_part(mut part: Part, stored: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
+/// Whether only a slice can have one of its changes: of parts of a string, or one that cuts pages
+/// off, which only a group that takes slices frees.
+pub fn needs_one(part: &Part) -> bool {
+    let cuts = |change: &Change| matches!(change, Change::Patch(patch, _) if patch.pages.contains_key(&CUT_PAGE));
+    part.each()
+        .any(|change| change.is_partial() || cuts(change))
+}
+
+fn sorted(mut part: Part) -> Part {
     part.changes.sort_by(|a, b| a.0.cmp(&b.0));
     part.notes.sort_by(|a, b| a.subject().cmp(b.subject()));
+    part
+}
+
+/// All of a part as one slice, unless it is empty.
+pub fn whole(part: Part) -> Vec<Slice> {
+    let slice = Slice {
+        part: sorted(part),
+        is_cut: false,
+    };
+    Vec::from_iter(Some(slice).filter(|slice| slice.part.subjects().next().is_some()))
+}
+
+/// The slices of a part. Each key keeps the order of its changes, and behind them of its notes.
+pub fn of_part(part: Part, stored: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
+    let part = sorted(part);
     let (mut cutter, mut notes) = (Cutter::default(), part.notes.into_iter().peekable());
     for (key, change) in part.changes {
         while let Some(note) = notes.next_if(|note| *note.subject() < key) {

@@ -46,11 +46,13 @@ impl Coordinator<'_> {
             }
             let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
             let changes = parts.values().any(|part| part.subjects().next().is_some());
+            let is_cut =
+                (scratch.weight_in_one_entry(&parts)).is_none_or(|weight| self.stages(weight));
             let is_staged = self.way != Way::Whole
-                && (scratch.weight_in_one_entry(&parts)).is_none_or(|weight| self.stages(weight));
+                && (is_cut || parts.values().any(|part| slices::needs_one(part)));
             heavy.take_if(|_| parts.values().map(|part| part.bytes()).sum::<usize>() <= MAX_VALUE);
             let left = match is_staged {
-                true => Box::pin(self.stage(id, scratch, parts)).await,
+                true => Box::pin(self.stage(id, scratch, parts, is_cut)).await,
                 false => (check_recorded(parts.values()))
                     .map(|()| Some(parts))
                     .map_err(WriteError::Invalid),
@@ -90,7 +92,7 @@ impl Coordinator<'_> {
         })
     }
 
-    /// Whether it stages changes that one entry could take. That spares the other keys a long
+    /// Whether it cuts changes that one entry could take. That spares the other keys a long
     /// entry, but costs the next writers of its own keys about a round trip for each slice.
     fn stages(&self, weight: usize) -> bool {
         let slices = weight.div_ceil(Threshold::SliceBytes.get());

@@ -150,11 +150,13 @@ impl Coordinator<'_> {
     }
 
     /// Stages all changes. Returns what is left for the commit. `None`: the attempt must end.
+    /// Unless `is_cut`, each shard gets one slice.
     pub(super) async fn stage(
         &mut self,
         id: TxnId,
         scratch: Scratch<'static>,
         parts: Parts,
+        is_cut: bool,
     ) -> Result<Option<Parts>, WriteError> {
         let capacity = self.client.capacity();
         let bytes = parts.values().map(|part| part.bytes()).sum();
@@ -171,7 +173,10 @@ impl Coordinator<'_> {
         let left = parts.keys().map(|shard| (*shard, empty.clone())).collect();
         let (stored, mut groups) = (scratch.stored_lens(), BTreeMap::<_, Vec<_>>::new());
         for (shard, part) in parts {
-            let slices = slices::of_part(Arc::unwrap_or_clone(part), stored);
+            let slices = match (Arc::unwrap_or_clone(part), is_cut) {
+                (part, true) => slices::of_part(part, stored),
+                (part, false) => slices::whole(part),
+            };
             let group = groups.entry(self.client.group_of(shard)).or_default();
             group.extend(slices.into_iter().map(|slice| (shard, slice)));
         }

@@ -3,10 +3,10 @@
 use super::{Key, Scratch};
 use crate::op::MAX_BATCH_BYTES;
 use crate::txn::effects::{Effects, Seen};
-use crate::txn::{Change, Part, Parts, check_recorded, slices};
+use crate::txn::{Change, Part, Parts, check_parts, slices};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_redis::collection::CUT_PAGE;
+
 use kv_thresholds::Threshold;
 use std::sync::Arc;
 
@@ -118,11 +118,8 @@ impl Scratch<'_> {
         let stored = self.stored_lens();
         let weigh = |part: &Arc<Part>| slices::weight_of(part, stored);
         let weight = self.replaced / 2 + parts.values().map(weigh).sum::<usize>();
-        // Only a group that takes slices frees what is cut off.
-        let cuts = |(_, change): &(Bytes, Change)| matches!(change, Change::Patch(patch, _) if patch.pages.contains_key(&CUT_PAGE));
-        let fits = weight <= MAX_BATCH_BYTES
-            && !parts.values().flat_map(|part| &part.changes).any(cuts)
-            && check_recorded(parts.values()).is_ok();
+        let fits =
+            weight <= MAX_BATCH_BYTES && check_parts(parts.values().map(|part| &**part)).is_ok();
         fits.then_some(weight)
     }
 
