@@ -2,12 +2,13 @@
 //! unless its connection ends (I47).
 
 use super::chance::{one_in, pick};
-use super::line::Line;
+use super::line::{Line, encoded};
 use super::scene::{ASIDE, Scene, User};
 use super::words::{strings, words};
 use crate::sim::RedisPort;
-use crate::sim::conditions::Wait;
+use crate::sim::conditions::{Wait, was_calm};
 use crate::sim::faults::between;
+use crate::sim::trace::now_us;
 use kv_redis::Reply;
 use std::sync::Arc;
 use tokio::time::sleep;
@@ -31,6 +32,7 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
         (RedisPort::Proxy, User::Admin, ASIDE[2]),
         scene.any_server(),
     );
+    let opened = now_us();
     let (mut listener, mut reader) = (
         Line::open(scene, way, server).await?,
         Line::open(scene, way, server).await?,
@@ -65,7 +67,7 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
         }
         // Neither its creation nor an earlier flush may stand in for the change.
         sleep(between(0, 100)).await;
-        listener.ask_behind_messages(scene).await?;
+        listener.ask_behind_messages(scene, opened).await?;
         let read = pick(&[
             "GET #",
             "GET #",
@@ -86,7 +88,7 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
             .ok()?;
         let wait = Wait::new(Some(scene.machine(server)));
         while !listener
-            .ask_behind_messages(scene)
+            .ask_behind_messages(scene, opened)
             .await?
             .iter()
             .any(|message| invalidates(message, &key))
@@ -101,22 +103,25 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
 }
 
 impl Line {
-    /// The messages that a subscriber has got before the reply to a `PING`.
-    async fn ask_behind_messages(&mut self, scene: &Scene) -> Option<Vec<Reply>> {
-        let mut all = vec![self.ask(scene, &["PING"]).await.ok()?];
-        while strings(all.last()?)
-            .first()
-            .is_none_or(|word| *word != "pong")
+    /// The messages that a subscriber has got before the reply to a `PING`. Like any other, it may
+    /// be disconnected where feeds overflow.
+    async fn ask_behind_messages(&mut self, scene: &Scene, opened: u64) -> Option<Vec<Reply>> {
+        let mut all = Vec::new();
+        let _ = self.connection.send(&[encoded(&["PING"])]).await;
+        while let Some(reply) = self
+            .reply(Wait::new(Some(self.machine)), Wait::is_hopeless)
+            .await
         {
-            all.push(
-                self.reply(
-                    Wait::new(Some(scene.machine(self.server))),
-                    Wait::is_hopeless,
-                )
-                .await?,
-            );
+            if strings(&reply).first().is_some_and(|word| *word == "pong") {
+                return Some(all);
+            }
+            all.push(reply);
         }
-        Some(all)
+        assert!(
+            scene.doubts.loses_events || !was_calm(opened, now_us()),
+            "I47: a subscriber was disconnected without a fault"
+        );
+        None
     }
 }
 

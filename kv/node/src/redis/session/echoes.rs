@@ -232,7 +232,11 @@ impl Session {
         let Some(own) = &mut self.tracked else {
             return;
         };
-        let Some(ended) = own.awaited.pop_front_if(|one| one.number <= self.finished) else {
+        let is_due = own
+            .awaited
+            .front()
+            .is_some_and(|one| one.number <= self.finished);
+        let Some(ended) = is_due.then(|| own.awaited.pop_front()).flatten() else {
             return;
         };
         let changed = match (ended.hidden, reply) {
