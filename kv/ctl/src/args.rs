@@ -12,7 +12,7 @@ pub use data::{
     Batch, Cas, Count, Expire, Get, Incr, Json, Key, KeyValue, Mget, Put, Scan, Txn, Watch,
 };
 pub use doctor::Doctor;
-pub use inout::{Export, Format, Import, RedisSource, Url};
+pub use inout::{Check, Export, Format, Import, Loader, RedisAccess, RedisSource, Url};
 pub use members::{MemberCommand, Wait};
 pub use users::{NewPassword, UserCommand};
 
@@ -152,13 +152,13 @@ pub enum Command {
         after_help = "Examples:\n  kvctl watch config/\n  kvctl watch config/ --json --from CURSOR"
     )]
     Watch(With<Watch>),
-    /// Write keys with their values and deadlines, as JSON lines or as commands of Redis
+    /// Write keys with their values and deadlines, as JSON lines, commands of Redis or an RDB file
     ///
-    /// Each key is read at one moment, but not all at the same one. Keys that exist throughout are
-    /// written once; those that are created or deleted meanwhile may be missing.
+    /// An RDB file is of one moment. Otherwise each key is read at its own: keys that exist
+    /// throughout are written once, and those that are created or deleted meanwhile may be missing.
     #[command(
         after_help = "Examples:\n  kvctl export keys.jsonl\n  kvctl export --prefix user: | jq -r .value\n  \
-                      kvctl export --format resp | redis-cli --pipe"
+                      kvctl export --format resp | redis-cli --pipe\n  kvctl export dump.rdb --for valkey"
     )]
     Export(With<Export>),
     /// Set keys from a file, or from a running Redis or Valkey
@@ -169,9 +169,17 @@ pub enum Command {
         after_help = "A line of JSON has key and value, and may have expires_at_ms or ttl_ms. Bytes that are not \
                       UTF-8 go into key_hex, value_hex, key_base64 or value_base64.\n\n\
                       Examples:\n  kvctl import keys.jsonl\n  echo '{\"key\":\"a\",\"value\":\"b\"}' | kvctl import\n  \
-                      kvctl import --redis redis://10.0.0.9:6379 --dry-run"
+                      kvctl import dump.rdb\n  kvctl import appendonlydir\n  \
+                      kvctl import --redis redis://10.0.0.9:6379 --all-databases --dry-run"
     )]
     Import(With<Import>),
+    /// Say what of a Redis or Valkey would not work here; exit with 1 if there is anything
+    ///
+    /// Only reads there, and needs no cluster. Given a redis.conf, prints the matching settings.
+    #[command(
+        after_help = "Examples:\n  kvctl check redis://10.0.0.9:6379\n  kvctl check /etc/redis/redis.conf"
+    )]
+    Check(With<Check>),
     /// Add replica groups, each with the addresses of all its members
     ///
     /// If a group has joined already, other addresses of the same servers replace the known ones.
@@ -261,6 +269,7 @@ impl Command {
             Command::Count(with) => &with.common,
             Command::Export(with) => &with.common,
             Command::Import(with) => &with.common,
+            Command::Check(with) => &with.common,
             Command::Cas(with) => &with.common,
             Command::Join(with) => &with.common,
             Command::Leave(with) => &with.common,

@@ -24,13 +24,13 @@ use world::disk::Disk;
 use world::sync::lock;
 
 /// A progress bar on standard error, if that is a terminal, and notes above it.
-struct Screen<'a, 'b> {
+pub(crate) struct Screen<'a, 'b> {
     bar: ProgressBar,
     io: Mutex<&'a mut Io<'b>>,
 }
 
 impl<'a, 'b> Screen<'a, 'b> {
-    fn new(io: &'a mut Io<'b>) -> Self {
+    pub(crate) fn new(io: &'a mut Io<'b>) -> Self {
         let template = "{msg:9} [{wide_bar}] {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
         let style = ProgressStyle::with_template(template).expect("a valid template");
         let bar = ProgressBar::no_length().with_style(style.progress_chars("=> "));
@@ -38,7 +38,7 @@ impl<'a, 'b> Screen<'a, 'b> {
         Screen { bar, io }
     }
 
-    fn show(&self, progress: Progress) {
+    pub(crate) fn show(&self, progress: Progress) {
         match progress {
             Progress::Stage(name, bytes) => {
                 self.bar.set_length(bytes);
@@ -177,7 +177,7 @@ pub(super) async fn restore(
     Ok(())
 }
 
-fn existing_directory(dir: &Path) -> Result<Disk, BackupError> {
+pub(crate) fn existing_directory(dir: &Path) -> Result<Disk, BackupError> {
     match dir.is_dir() {
         true => Ok(Disk::real(dir)?),
         false => Err(BackupError::Refused(format!(

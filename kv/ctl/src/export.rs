@@ -1,6 +1,7 @@
 //! `export`: keys with their values and deadlines, as a stream. Each key is read at one moment, but
-//! not all at the same one.
+//! not all at the same one. Only an [RDB file](rdb) is of one moment.
 
+mod rdb;
 mod target;
 
 use super::args::{Export, Format};
@@ -31,6 +32,13 @@ const READ_BYTES: usize = 1 << 20;
 const READS: usize = 8;
 /// Reads of lengths under way. The others wait.
 const LOOKS: usize = 64;
+
+/// The formats that are written key by key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Text {
+    Jsonl,
+    Resp,
+}
 
 struct Entry {
     key: Bytes,
@@ -85,12 +93,32 @@ fn lacks_read(prefix: &[u8]) -> String {
     }
 }
 
-pub(super) async fn export(client: &Client, args: &Export, io: &mut Io<'_>) -> Result<(), Failure> {
+pub(super) async fn export(
+    client: &Client,
+    deadline: std::time::Duration,
+    args: &Export,
+    io: &mut Io<'_>,
+) -> Result<(), Failure> {
     let is_output = |path: &Path| path == "-" || path == "/dev/stdout";
     let path = args.file.as_deref().filter(|path| !is_output(path));
-    let is_resp = path.is_some_and(|path| path.extension().is_some_and(|end| end == "resp"));
-    let by_name = if is_resp { Format::Resp } else { Format::Jsonl };
-    let (prefix, format) = (bytes(&args.prefix), args.format.unwrap_or(by_name));
+    let is_of_rdb = args.loader.is_some() || args.backup.is_some() || args.drop_field_ttls;
+    let by_name = match path.and_then(Path::extension).and_then(|end| end.to_str()) {
+        Some("rdb") => Format::Rdb,
+        Some("resp") => Format::Resp,
+        None if is_of_rdb => Format::Rdb,
+        _ => Format::Jsonl,
+    };
+    let format = match args.format.unwrap_or(by_name) {
+        Format::Rdb => return rdb::export(client, deadline, (args, path), io).await,
+        _ if is_of_rdb => {
+            return Err(super::data::usage(
+                "--for, --backup and --drop-field-ttls need --format rdb",
+            ));
+        }
+        Format::Jsonl => Text::Jsonl,
+        Format::Resp => Text::Resp,
+    };
+    let prefix = bytes(&args.prefix);
     let mut keys = 0;
     let Some(path) = path else {
         return match copy(client, prefix, format, io.out, &mut keys, false).await {
@@ -145,7 +173,7 @@ fn failure(stop: Stop, consequence: &str) -> Failure {
 async fn copy(
     client: &Client,
     prefix: &[u8],
-    format: Format,
+    format: Text,
     out: &mut (dyn Write + Send),
     count: &mut u64,
     shows_progress: bool,
@@ -153,7 +181,7 @@ async fn copy(
     let mut readable = Readable::ask(client, prefix).await.map_err(Stop::Read)?;
     let progress = shows_progress.then(progress);
     for number in databases(client).await.map_err(Stop::Read)? {
-        if number > 0 && format == Format::Resp {
+        if number > 0 && format == Text::Resp {
             let mut text = BytesMut::new();
             command(vec!["SELECT".into(), number.to_string().into()], &mut text);
             out.write_all(&text).map_err(Stop::Write)?;
@@ -311,11 +339,11 @@ fn command(words: Vec<Bytes>, out: &mut BytesMut) {
 }
 
 impl Entry {
-    fn write(self, format: Format, out: &mut BytesMut) {
+    fn write(self, format: Text, out: &mut BytesMut) {
         let (number, name) = database::split(&self.key);
         let key = self.key.slice_ref(name);
         match format {
-            Format::Jsonl => {
+            Text::Jsonl => {
                 let mut pair = Map::new();
                 put_bytes(&mut pair, "key", &key);
                 match self.is_payload {
@@ -340,7 +368,7 @@ impl Entry {
                 out.extend_from_slice(line.as_bytes());
                 out.extend_from_slice(b"}\n");
             }
-            Format::Resp if self.is_payload => {
+            Text::Resp if self.is_payload => {
                 let at = self.expires_at_ms.unwrap_or(0).to_string().into();
                 command(
                     vec![
@@ -354,7 +382,7 @@ impl Entry {
                     out,
                 );
             }
-            Format::Resp => {
+            Text::Resp => {
                 let mut words = vec!["SET".into(), key, self.value];
                 if let Some(at) = self.expires_at_ms {
                     words.extend(["PXAT".into(), at.to_string().into()]);

@@ -4,25 +4,33 @@
 //! one *round*, writes it to all shards at once, and begins the next round when that is
 //! acknowledged. So the last line for a key wins, and a failure leaves only one round in doubt.
 
+mod aof;
 mod commands;
 mod file;
+mod functions;
 mod input;
 mod json;
+mod meter;
+mod open;
 mod queue;
+mod rdb;
 mod record;
-mod redis;
+pub(crate) mod redis;
 mod report;
 mod round;
 
 use super::args::Import;
 use super::data::bytes;
 use super::{Failure, Io};
-#[cfg(fuzzing)]
-pub use file::imported;
+pub(super) use functions::check_library;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use kv_client::Client;
-use queue::{Item, Sender};
-pub(super) use record::MAX_PAYLOAD;
+use meter::Meter;
+#[cfg(fuzzing)]
+pub use open::imported;
+pub(super) use queue::Stop;
+use queue::{Item, Left, Sender};
+pub(super) use record::{MAX_CONTENT, MAX_PAYLOAD};
 use report::{End, Report};
 use std::pin::pin;
 use std::time::Duration;
@@ -36,19 +44,20 @@ pub(super) async fn import(
 ) -> Result<(), Failure> {
     let signal = startup::shutdown(false).map_err(Failure::no)?;
     let mut signal = pin!(signal);
-    let prefix = bytes(&args.prefix);
+    let (prefix, progress) = (bytes(&args.prefix), Meter::new());
     let mut queue = match &args.source.redis {
         Some(url) => {
-            let source = redis::Source::new(url, &args.source, prefix, timeout)?;
+            let source = redis::Source::new(url, args, timeout)?;
             queue::fill(move |queue: &Sender| source.read(queue))?
         }
         None => {
-            let source = file::Source::new(args)?;
-            queue::fill(move |queue: &Sender| source.read(queue))?
+            let source = open::Source::new(args, progress.clone())?;
+            queue::fill(move |queue: &Sender| source.read(&mut |item| queue.send(item)))?
         }
     };
     let mut report = Report::new(args);
-    let progress = progress();
+    let mut libraries = functions::Libraries::default();
+    let is_wanted = |key: &[u8]| kv_redis::database::name(key).starts_with(prefix);
     let end = loop {
         // Only between rounds, so that what is written is known.
         let items = tokio::select! {
@@ -61,12 +70,21 @@ pub(super) async fn import(
             match item {
                 Item::Record(record) => {
                     report.reached(record.line);
-                    match kv_redis::database::name(&record.key).starts_with(prefix) {
+                    match is_wanted(&record.key) {
                         true => records.push(record),
                         false => report.outside_prefix += 1,
                     }
                 }
+                Item::Left(Left::Key { key, .. }) if !is_wanted(&key) => report.outside_prefix += 1,
                 Item::Left(left) => progress.suspend(|| report.leave_out(left, io)),
+                Item::Library(_) if !prefix.is_empty() => report.other_libraries += 1,
+                Item::NoLibraries(why) => progress.suspend(|| report.refuse_library(&why, io)),
+                Item::OtherLibraries(count) => report.other_libraries += count,
+                Item::Library(source) => {
+                    if let Err(why) = libraries.add(&source) {
+                        progress.suspend(|| report.refuse_library(&why, io));
+                    }
+                }
                 Item::End(result) => end = Some(result.map_or_else(End::Source, |()| End::Done)),
             }
         }
@@ -78,12 +96,22 @@ pub(super) async fn import(
         if let Some(failed) = round.failed {
             break End::Cluster(failed);
         }
-        progress.set_position(report.written);
-        if let Some(end) = end {
-            break end;
+        progress.show_keys(report.written);
+        match end {
+            Some(End::Done) => {
+                break match libraries.write(client).await {
+                    Ok(count) => {
+                        report.libraries = count;
+                        End::Done
+                    }
+                    Err(error) => End::Cluster(error.into()),
+                };
+            }
+            Some(end) => break end,
+            None => {}
         }
     };
-    drop(progress);
+    progress.clear();
     report.finish(end, io)
 }
 

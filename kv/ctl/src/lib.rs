@@ -6,6 +6,7 @@ pub mod backup;
 pub mod batch;
 pub mod bench;
 pub mod certs;
+mod check;
 pub mod data;
 #[doc(hidden)]
 pub mod directories;
@@ -27,6 +28,7 @@ pub mod recover;
 mod scan;
 mod script;
 pub mod status;
+mod temporary;
 pub mod transfer;
 pub mod txn;
 mod upgrade;
@@ -208,10 +210,15 @@ async fn dispatch(
     if let Command::Cas(with) = command {
         data::old_and_new(&with.own)?;
     }
-    if let Command::Import(with) = command
-        && with.own.dry_run
-    {
-        return import::import(None, common.deadline(), &with.own, io).await;
+    match command {
+        Command::Import(with) if with.own.dry_run => {
+            return import::import(None, common.deadline(), &with.own, io).await;
+        }
+        Command::Export(with) if with.own.backup.is_some() => {
+            return export::export(&client, common.deadline(), &with.own, io).await;
+        }
+        Command::Check(with) => return check::check(common.deadline(), &with.own, io),
+        _ => {}
     }
     for hint in command.members().into_iter().filter_map(wildcard_hint) {
         io.note(format_args!("warning: {hint}"));
@@ -233,7 +240,8 @@ async fn dispatch(
         Command::Persist(with) => lifetime::persist(&client, &with.own, io).await,
         Command::Scan(with) => scan::scan(&client, &with.own, io).await,
         Command::Count(with) => scan::count(&client, &with.own, io).await,
-        Command::Export(with) => export::export(&client, &with.own, io).await,
+        Command::Export(with) => export::export(&client, common.deadline(), &with.own, io).await,
+        Command::Check(_) => unreachable!("it needs no cluster"),
         Command::Import(with) => {
             import::import(Some(&client), common.deadline(), &with.own, io).await
         }

@@ -130,6 +130,7 @@ fn backups_and_exports_have_every_kind_and_database() {
         ("backup", "restore", file("b")),
         ("export", "import", file("e.jsonl")),
         ("export", "import", file("e.resp")),
+        ("export", "import", file("e.rdb")),
     ] {
         from.kvctl(&[out, &file]).ok();
         to.kvctl(&[back, &file]).ok();

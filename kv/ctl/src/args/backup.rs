@@ -85,7 +85,7 @@ impl Rate {
     }
 }
 
-fn parse_hold(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_hold(text: &str) -> Result<Duration, String> {
     let time = parse_time(text).ok();
     time.filter(|time| *time <= Duration::from_millis(MAX_HOLD_MS))
         .ok_or_else(|| format!("expected a time such as 500ms, from 1ms to {MAX_HOLD_MS}ms"))

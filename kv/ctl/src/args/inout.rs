@@ -1,4 +1,4 @@
-//! Arguments of `export` and `import`.
+//! Arguments of `export`, `import` and `check`.
 
 use super::Json;
 use clap::{Args, ValueEnum};
@@ -14,6 +14,21 @@ pub enum Format {
     Jsonl,
     /// Commands of Redis, as `redis-cli --pipe` takes them
     Resp,
+    /// A file that Redis and Valkey load, with all keys as of one moment and the functions
+    Rdb,
+}
+
+/// The servers that shall load an RDB file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Loader {
+    /// Redis from 7.0 on, and any Valkey; holds no TTLs of hash fields
+    #[value(name = "redis-7")]
+    Redis7,
+    /// Redis from 7.4 on
+    #[value(name = "redis-8")]
+    Redis8,
+    /// Valkey from 9 on
+    Valkey,
 }
 
 /// `export`
@@ -24,9 +39,21 @@ pub struct Export {
     /// Only the keys that begin with this, any bytes
     #[arg(long, default_value = "", hide_default_value = true)]
     pub prefix: OsString,
-    /// Form of the output [default: resp for a FILE named *.resp, otherwise jsonl]
+    /// Form of the output [default: resp or rdb for a FILE named so, otherwise jsonl]
     #[arg(long)]
     pub format: Option<Format>,
+    /// The server that shall load the RDB file [default: redis-7]
+    #[arg(long = "for", value_name = "SERVER")]
+    pub loader: Option<Loader>,
+    /// Let hash fields lose their TTLs if that server cannot hold them
+    #[arg(long)]
+    pub drop_field_ttls: bool,
+    /// For an RDB file: let writes go on after this time, as `backup` does
+    #[arg(long, default_value = "200ms", value_name = "TIME", value_parser = super::backup::parse_hold)]
+    pub max_hold: std::time::Duration,
+    /// Make the RDB file of this backup; needs no cluster
+    #[arg(long, value_name = "DIR")]
+    pub backup: Option<PathBuf>,
     /// The format of the summary.
     #[command(flatten)]
     pub json: Json,
@@ -35,7 +62,8 @@ pub struct Export {
 /// `import`
 #[derive(Args, Clone, Debug)]
 pub struct Import {
-    /// JSON lines, or commands of Redis; the content tells which [default: standard input]
+    /// An RDB file, an append-only file or its directory, JSON lines, or commands of Redis; also
+    /// with gzip [default: standard input]
     #[arg(conflicts_with = "redis")]
     pub file: Option<PathBuf>,
     /// Only the keys that begin with this, any bytes
@@ -48,6 +76,12 @@ pub struct Import {
     /// Begin at this line, to continue an import that stopped
     #[arg(long, value_name = "N", value_parser = within(1..=u64::MAX), conflicts_with = "redis")]
     pub from_line: Option<u64>,
+    /// Replay the input as an append-only file, although neither its name nor its start says so
+    #[arg(long, conflicts_with_all = ["redis", "from_line"])]
+    pub aof: bool,
+    /// Copy all databases of --redis, and its functions
+    #[arg(long, requires = "redis")]
+    pub all_databases: bool,
     /// Read and check everything, and write nothing; needs no cluster
     #[arg(long)]
     pub dry_run: bool,
@@ -67,13 +101,35 @@ pub struct RedisSource {
     // No parser: clap would repeat a wrong value, with its password.
     #[arg(long, value_name = "URL")]
     pub redis: Option<Url>,
-    /// File with the password of --redis [default: the variable KV_REDIS_PASSWORD]
+    /// The login there.
+    #[command(flatten)]
+    pub access: RedisAccess,
+}
+
+/// `check`
+#[derive(Args, Clone, Debug)]
+pub struct Check {
+    /// A running Redis or Valkey, as redis://USER@HOST:PORT or rediss://…; or a redis.conf
+    #[arg(value_name = "SOURCE")]
+    pub redis: Url,
+    /// The login there.
+    #[command(flatten)]
+    pub access: RedisAccess,
+    /// The output format.
+    #[command(flatten)]
+    pub json: Json,
+}
+
+/// How to log in at a Redis or Valkey.
+#[derive(Args, Clone, Debug)]
+pub struct RedisAccess {
+    /// File with the password of that Redis [default: the variable KV_REDIS_PASSWORD]
     #[arg(long, env = "KV_REDIS_PASSWORD_FILE", value_name = "FILE")]
     pub redis_password_file: Option<PathBuf>,
-    /// Authority of the certificate of --redis, as PEM [default: the system's authorities]
+    /// Authority of the certificate of that Redis, as PEM [default: the system's authorities]
     #[arg(long, value_name = "FILE", requires = "redis")]
     pub redis_ca: Option<PathBuf>,
-    /// Certificate to show to --redis, as PEM
+    /// Certificate to show to it, as PEM
     #[arg(long, value_name = "FILE", requires_all = ["redis", "redis_key"])]
     pub redis_cert: Option<PathBuf>,
     /// Its private key, as PEM

@@ -114,7 +114,7 @@ pub(super) fn records(line: u64, words: &[Bytes]) -> Result<Vec<Record>, String>
         _ => {
             return Err(format!(
                 "found {} with {}; expected {KNOWN} with their plain arguments, or a file of JSON \
-                 lines such as {{\"key\":\"a\",\"value\":\"b\"}}",
+                 lines such as {{\"key\":\"a\",\"value\":\"b\"}}. --aof replays any commands in RESP",
                 shown(name),
                 super::counted(arguments.len() as u64, "argument"),
             ));

@@ -1,58 +1,26 @@
-//! A file as the source of an import. Its first line with content tells its format.
+//! A file of text as the source of an import. Its first line with content tells its format.
 
 use super::input::{Input, Line};
-use super::queue::{Item, Left, Sender, Stop};
+use super::queue::{Item, Left, Sink, Stop};
 use super::record::{Record, database};
 use super::{commands, json};
-use crate::args::{Format, Import};
-use crate::data::usage;
-use crate::{Failure, exit};
+use crate::args::Format;
+use crate::exit;
 use kv_client::api::{MAX_KEY, MAX_STRING};
-use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::Read;
 
 /// Longest line: a longest key and value, the value in hex and the key in escapes. A longer one
 /// is a bad line.
 const MAX_LINE: usize = 2 * MAX_STRING + 6 * MAX_KEY + 1024;
 
 pub(super) struct Source {
-    bytes: Box<dyn Read + Send>,
-    from_line: u64,
-    skips_bad: bool,
+    pub bytes: Box<dyn Read + Send>,
+    pub from_line: u64,
+    pub skips_bad: bool,
 }
 
 impl Source {
-    pub fn new(args: &Import) -> Result<Source, Failure> {
-        let bytes: Box<dyn Read + Send> = match &args.file {
-            None if io::stdin().is_terminal() => {
-                return Err(usage(
-                    "expected FILE, --redis URL, or keys on standard input",
-                ));
-            }
-            // It may have a password, and is not repeated.
-            Some(path) if path.to_string_lossy().contains("://") => {
-                return Err(usage(
-                    "expected a file; the URL of a server goes after --redis",
-                ));
-            }
-            Some(path) if path.as_os_str() != "-" => Box::new(
-                File::open(path)
-                    .map_err(|e| Failure::no(format!("cannot read {}: {e}", path.display())))?,
-            ),
-            _ => Box::new(io::stdin()),
-        };
-        Ok(Source {
-            bytes,
-            from_line: args.from_line.unwrap_or(1),
-            skips_bad: args.skip_bad,
-        })
-    }
-
-    pub fn read(self, queue: &Sender) -> Result<(), Stop> {
-        self.read_into(&mut |item| queue.send(item))
-    }
-
-    fn read_into(self, send: &mut dyn FnMut(Item)) -> Result<(), Stop> {
+    pub fn read_into(self, send: Sink<'_>) -> Result<(), Stop> {
         let stop = |line, why| Stop {
             line,
             why,
@@ -131,23 +99,6 @@ fn parse(
         *format = Some(Format::Resp);
     }
     Ok(records)
-}
-
-/// The operations of a file, without its bad lines. For `sim-tests/fuzz`.
-#[cfg(fuzzing)]
-pub fn imported(file: &[u8]) -> Vec<kv_client::Op> {
-    let source = Source {
-        bytes: Box::new(io::Cursor::new(file.to_vec())),
-        from_line: 1,
-        skips_bad: true,
-    };
-    let mut ops = Vec::new();
-    let _ = source.read_into(&mut |item| {
-        if let Item::Record(record) = item {
-            ops.push(record.op());
-        }
-    });
-    ops
 }
 
 #[cfg(test)]

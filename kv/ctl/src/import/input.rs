@@ -28,15 +28,6 @@ impl Input {
         let mut first = Vec::new();
         source.by_ref().take(6).read_to_end(&mut first)?;
         let unit: Option<fn([u8; 2]) -> u16> = match first[..] {
-            [0x1f, 0x8b, ..] => return Err(invalid("it is compressed: pipe it through `zcat`")),
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => {
-                return Err(invalid("it is compressed: pipe it through `zstdcat`"));
-            }
-            [b'R', b'E', b'D', b'I', b'S', b'0'] | [b'V', b'A', b'L', b'K', b'E', b'Y'] => {
-                return Err(invalid(
-                    "it is an RDB file: start a redis-server on it, and use --redis",
-                ));
-            }
             [0xff, 0xfe, 0, 0, ..] | [0, ..] | [_, 0, ..] => {
                 return Err(invalid(
                     "it looks like UTF-32, or UTF-16 without a byte order mark: save it as UTF-8",

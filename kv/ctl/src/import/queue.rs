@@ -16,6 +16,12 @@ const MAX_BYTES: usize = 16 << 20;
 pub(super) enum Item {
     Record(Record),
     Left(Left),
+    /// The source of a library of functions.
+    Library(Bytes),
+    /// Some of those cannot be had, and why.
+    NoLibraries(String),
+    /// So many of those were not asked for.
+    OtherLibraries(u64),
     /// The last item: all was read, or why not.
     End(Result<(), Stop>),
 }
@@ -36,13 +42,27 @@ pub(super) enum Left {
 
 /// Why a source was not read to its end.
 #[derive(Debug, PartialEq)]
-pub(super) struct Stop {
+pub(crate) struct Stop {
     /// The line at which a file stopped.
     pub line: Option<u64>,
     pub why: String,
     /// The exit code.
     pub code: i32,
 }
+
+impl Stop {
+    /// The source is refused, for this reason.
+    pub fn no(why: impl Into<String>) -> Stop {
+        Stop {
+            line: None,
+            why: why.into(),
+            code: crate::exit::NO,
+        }
+    }
+}
+
+/// Takes what a source has read.
+pub(super) type Sink<'a> = &'a mut dyn FnMut(Item);
 
 #[derive(Default)]
 struct Shared {
@@ -79,8 +99,8 @@ impl Sender {
         let (items, bytes) = &mut *waited.unwrap_or_else(PoisonError::into_inner);
         *bytes += match &item {
             Item::Record(record) => record.bytes(),
-            Item::Left(Left::Key { key, .. }) => key.len(),
-            Item::Left(_) | Item::End(_) => 0,
+            Item::Left(Left::Key { key: own, .. }) | Item::Library(own) => own.len(),
+            Item::Left(_) | Item::NoLibraries(_) | Item::OtherLibraries(_) | Item::End(_) => 0,
         };
         items.push(item);
         self.0.filled.notify_one();

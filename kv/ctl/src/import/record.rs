@@ -15,11 +15,11 @@ const LATEST_MS: i64 = i64::MAX / 2;
 /// Longest payload of a collection in a file, bytes. Its line of JSON is within the limit.
 pub(crate) const MAX_PAYLOAD: usize = MAX_STRING;
 /// Most bytes that a collection takes in memory.
-const MAX_CONTENT: usize = 1 << 30;
+pub(crate) const MAX_CONTENT: usize = 1 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
-    /// Where it begins in its file, from 1. 0 for a key of a server.
+    /// Where it begins in its file, from 1. 0 for a key of a server, or of one of its files.
     pub line: u64,
     pub key: Bytes,
     pub change: Change,
@@ -46,7 +46,7 @@ impl Change {
 }
 
 pub(super) fn content(payload: &[u8]) -> Result<Content, String> {
-    let unreadable = |_| "expected what DUMP of Redis 4.0 to 7.4 returns".to_owned();
+    let unreadable = |_| "expected what DUMP of Redis 4.0 to 8.8 returns".to_owned();
     dump::read_collection(payload, MAX_CONTENT).map_err(unreadable)
 }
 
@@ -70,6 +70,16 @@ impl Record {
             key: database::key(number, &self.key),
             ..self
         }
+    }
+
+    /// One without a line. The error is the kind under which the key is left out.
+    pub fn of_server(number: u64, name: &Bytes, change: Change) -> Result<Record, String> {
+        let own = i64::try_from(number)
+            .ok()
+            .and_then(|number| database(number).ok());
+        let key = database::key(own.ok_or_else(|| format!("database {number}"))?, name);
+        check_key(&key).map_err(|_| "long key")?;
+        Record::new(0, key, change).map_err(|_| "long value".into())
     }
 
     /// The error names the limit that the key or the value exceeds.

@@ -5,17 +5,18 @@ mod cluster;
 mod login;
 mod node;
 
+pub(crate) use login::Login;
+pub(crate) use node::Node;
+
 use super::queue::{Item, Left, Sender, Stop};
 use super::record::{Change, Record, check_length, database};
 use super::runs;
 use crate::Failure;
-use crate::args::{RedisSource, Url};
+use crate::args::{Import, Url};
 use bytes::Bytes;
 use kv_client::api::check_key;
-use kv_redis::Kind;
 use kv_redis::op::Lifetime;
-use login::Login;
-use node::Node;
+use kv_redis::{Kind, dump};
 use redis::{Value, cmd, pipe};
 use std::time::Duration;
 use world::clock::unix_ms;
@@ -33,72 +34,145 @@ pub(super) struct Source {
     login: Login,
     /// For `MATCH`.
     pattern: Vec<u8>,
+    takes_all: bool,
+}
+
+/// Visits the server, or each master of its cluster.
+pub(crate) fn each_master(
+    login: &Login,
+    mut visit: impl FnMut(&mut Node<'_>) -> Result<(), Stop>,
+) -> Result<(), Stop> {
+    let mut first = Node::connect(login, login.address())?;
+    if !first.is_cluster() {
+        return visit(&mut first);
+    }
+    let before = cluster::Layout::read(&mut first)?;
+    before.check(login)?;
+    for master in before.masters() {
+        visit(&mut Node::connect(login, master)?)?;
+    }
+    // A key that went from a later master to an earlier one was seen by neither scan.
+    before.check(login)
+}
+
+/// The databases that have keys, with the number of those. `None`: the server refuses `INFO`.
+pub(crate) fn databases(node: &mut Node<'_>) -> Result<Option<Vec<(i64, u64)>>, Stop> {
+    // db3:keys=12,expires=0,avg_ttl=0
+    let parse = |line: &str| {
+        let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
+        Some((number.parse().ok()?, rest.split(',').next()?.parse().ok()?))
+    };
+    let info = node.ask_if_allowed::<String>(cmd("INFO").arg("keyspace"))?;
+    Ok(info.map(|info| info.lines().filter_map(parse).collect()))
+}
+
+/// Visits the keys of a database that Holdfast can hold, some at a time. `leave` gets each other
+/// key, and the reason.
+pub(crate) fn scan(
+    node: &mut Node<'_>,
+    (number, pattern): (i64, &[u8]),
+    leave: &mut dyn FnMut(Bytes, &str),
+    mut visit: impl FnMut(&mut Node<'_>, Vec<Found>) -> Result<(), Stop>,
+) -> Result<(), Stop> {
+    node.select(number)?;
+    let mut cursor = 0_u64;
+    loop {
+        let mut scan = cmd("SCAN");
+        scan.arg(cursor).arg("COUNT").arg(SCAN_KEYS);
+        let keys: Vec<Vec<u8>>;
+        (cursor, keys) = node.ask(scan.arg("MATCH").arg(pattern))?;
+        match database(number) {
+            Ok(own) => sizes(node, (own, keys), leave).and_then(|found| visit(node, found))?,
+            Err(_) => keys
+                .into_iter()
+                .for_each(|key| leave(key.into(), &format!("database {number}"))),
+        }
+        if cursor == 0 {
+            return Ok(());
+        }
+    }
+}
+
+/// The sources of its libraries of functions. `None`: it refuses to tell.
+pub(crate) fn libraries(node: &mut Node<'_>) -> Result<Option<Vec<Bytes>>, Stop> {
+    if node.major_version() < 7 {
+        return Ok(Some(Vec::new()));
+    }
+    let payload = node.ask_if_allowed::<Vec<u8>>(cmd("FUNCTION").arg("DUMP"))?;
+    let read = |payload: Vec<u8>| dump::read_libraries(&payload, super::MAX_CONTENT);
+    payload
+        .map(read)
+        .transpose()
+        .map_err(|_| node.refusal("its functions cannot be read"))
 }
 
 impl Source {
-    pub fn new(
-        url: &Url,
-        args: &RedisSource,
-        prefix: &[u8],
-        timeout: Duration,
-    ) -> Result<Source, Failure> {
+    pub fn new(url: &Url, args: &Import, timeout: Duration) -> Result<Source, Failure> {
         Ok(Source {
-            login: Login::new(url, args, timeout)?,
-            pattern: world::glob::of_prefix(prefix),
+            login: Login::new(url, &args.source.access, timeout)?,
+            pattern: world::glob::of_prefix(crate::data::bytes(&args.prefix)),
+            takes_all: args.all_databases,
         })
     }
 
     pub fn read(self, queue: &Sender) -> Result<(), Stop> {
-        let mut first = Node::connect(&self.login, self.login.address())?;
-        if !first.is_cluster() {
-            return self.copy(&mut first, queue);
-        }
-        let before = cluster::Layout::read(&mut first)?;
-        before.check(&self.login)?;
-        for master in before.masters() {
-            self.copy(&mut Node::connect(&self.login, master)?, queue)?;
-        }
-        // A key that went from a later master to an earlier one was seen by neither scan.
-        before.check(&self.login)
+        let mut is_first = true;
+        each_master(&self.login, |node| {
+            if std::mem::take(&mut is_first) {
+                self.copy_functions(node, queue)?;
+            }
+            self.copy(node, queue)
+        })
     }
 
-    /// Reads all keys of one server.
+    fn copy_functions(&self, node: &mut Node<'_>, queue: &Sender) -> Result<(), Stop> {
+        match (libraries(node)?, self.takes_all) {
+            (Some(all), true) => all
+                .into_iter()
+                .for_each(|source| queue.send(Item::Library(source))),
+            (Some(all), false) => queue.send(Item::OtherLibraries(all.len() as u64)),
+            (None, true) => {
+                queue.send(Item::NoLibraries("the source refuses FUNCTION DUMP".into()))
+            }
+            (None, false) => queue.send(Item::Left(Left::Doubt(
+                "the source refuses FUNCTION DUMP, so its functions are left out if it has any"
+                    .into(),
+            ))),
+        }
+        Ok(())
+    }
+
+    /// Reads the keys of one server.
     fn copy(&self, node: &mut Node<'_>, queue: &Sender) -> Result<(), Stop> {
-        for left in other_databases(node, self.login.database())? {
-            queue.send(Item::Left(left));
+        let mut wanted = vec![self.login.database()];
+        match (databases(node)?, self.takes_all) {
+            (Some(all), true) => wanted = all.into_iter().map(|(number, _)| number).collect(),
+            (None, true) => {
+                return Err(node.refusal("it refuses INFO, which --all-databases needs"));
+            }
+            (Some(all), false) => {
+                let others = all.into_iter().filter(|(number, _)| *number != wanted[0]);
+                others.for_each(|(number, keys)| {
+                    queue.send(Item::Left(Left::Database(number, keys)))
+                });
+            }
+            (None, false) => queue.send(Item::Left(Left::Doubt(
+                "the source refuses INFO, so keys in its other databases are not counted".into(),
+            ))),
         }
-        let number = database(self.login.database()).map_err(|why| node.refusal(&why))?;
+        if !self.takes_all {
+            database(wanted[0]).map_err(|why| node.refusal(&why))?;
+        }
         let has_dates = node.major_version() >= 7 && has_our_time(node)?;
-        let mut cursor = 0_u64;
-        loop {
-            let mut scan = cmd("SCAN");
-            scan.arg(cursor).arg("COUNT").arg(SCAN_KEYS);
-            let keys: Vec<Vec<u8>>;
-            (cursor, keys) = node.ask(scan.arg("MATCH").arg(&self.pattern))?;
-            for run in runs(sizes(node, keys, queue)?, SCAN_KEYS, READ_BYTES, |key| {
-                key.2
-            }) {
-                values(node, run, (number, has_dates), queue)?;
-            }
-            if cursor == 0 {
-                return Ok(());
-            }
+        for number in wanted {
+            let leave = &mut |key, kind: &str| leave_out(queue, key, kind);
+            scan(node, (number, &self.pattern), leave, |node, found| {
+                let mut runs = runs(found, SCAN_KEYS, READ_BYTES, |key| key.2).into_iter();
+                runs.try_for_each(|run| values(node, run, (number as u8, has_dates), queue))
+            })?;
         }
+        Ok(())
     }
-}
-
-fn other_databases(node: &mut Node<'_>, ours: i64) -> Result<Vec<Left>, Stop> {
-    let Some(info) = node.ask_if_allowed::<String>(cmd("INFO").arg("keyspace"))? else {
-        let why = "the source refuses INFO, so keys in its other databases are not counted";
-        return Ok(vec![Left::Doubt(why.into())]);
-    };
-    // db3:keys=12,expires=0,avg_ttl=0
-    let other = |line: &str| {
-        let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
-        let (number, keys) = (number.parse().ok()?, rest.split(',').next()?.parse().ok()?);
-        (number != ours).then_some(Left::Database(number, keys))
-    };
-    Ok(info.lines().filter_map(other).collect())
 }
 
 fn has_our_time(node: &mut Node<'_>) -> Result<bool, Stop> {
@@ -116,10 +190,14 @@ fn leave_out(queue: &Sender, key: Bytes, kind: &str) {
 }
 
 /// A key, whether it holds a string, and about how many bytes.
-type Found = (Bytes, bool, usize);
+pub(crate) type Found = (Bytes, bool, usize);
 
 /// The keys that Holdfast can hold. Reports the others.
-fn sizes(node: &mut Node<'_>, keys: Vec<Vec<u8>>, queue: &Sender) -> Result<Vec<Found>, Stop> {
+fn sizes(
+    node: &mut Node<'_>,
+    (database, keys): (u8, Vec<Vec<u8>>),
+    leave: &mut dyn FnMut(Bytes, &str),
+) -> Result<Vec<Found>, Stop> {
     let mut questions = pipe();
     for key in &keys {
         questions.cmd("TYPE").arg(key).cmd("STRLEN").arg(key);
@@ -130,17 +208,19 @@ fn sizes(node: &mut Node<'_>, keys: Vec<Vec<u8>>, queue: &Sender) -> Result<Vec<
         match answers {
             [Value::SimpleString(kind), _] if kind == "none" => {}
             [Value::SimpleString(kind), _] if Kind::named(kind.as_bytes()).is_none() => {
-                leave_out(queue, key, kind)
+                leave(key, kind)
             }
-            _ if check_key(&key).is_err() => leave_out(queue, key, "long key"),
+            _ if check_key(&kv_redis::database::key(database, &key)).is_err() => {
+                leave(key, "long key")
+            }
             [Value::SimpleString(kind), _] if kind != "string" => {
                 found.push((key, false, READ_BYTES / COLLECTIONS))
             }
             [_, Value::Int(length)] if check_length(*length as usize).is_err() => {
-                leave_out(queue, key, "long value");
+                leave(key, "long value")
             }
             [_, Value::Int(length)] => found.push((key, true, *length as usize)),
-            _ => leave_out(queue, key, "changed its type"),
+            _ => leave(key, "changed its type"),
         }
     }
     Ok(found)

@@ -36,6 +36,10 @@ pub(super) struct Report<'a> {
     /// Deletions, and changes of a lifetime.
     changed: u64,
     pub outside_prefix: u64,
+    /// Libraries of functions: loaded, not asked for, and refused.
+    pub libraries: u64,
+    pub other_libraries: u64,
+    bad_libraries: u64,
     bad_lines: u64,
     /// Keys that were left out: their number and the first, by kind.
     left: BTreeMap<String, (u64, String)>,
@@ -52,6 +56,9 @@ impl<'a> Report<'a> {
             expired: 0,
             changed: 0,
             outside_prefix: 0,
+            libraries: 0,
+            other_libraries: 0,
+            bad_libraries: 0,
             bad_lines: 0,
             left: BTreeMap::new(),
             databases: BTreeMap::new(),
@@ -100,6 +107,11 @@ impl<'a> Report<'a> {
         }
     }
 
+    pub fn refuse_library(&mut self, why: &str, io: &mut Io<'_>) {
+        self.bad_libraries += 1;
+        io.note(format_args!("warning: functions are left out: {why}"));
+    }
+
     /// Leaves out a key that the user may not write. Other keys of its line may be written.
     pub fn deny(&mut self, Record { line, key, .. }: Record, why: &str, io: &mut Io<'_>) {
         if line > 0 {
@@ -112,7 +124,7 @@ impl<'a> Report<'a> {
     }
 
     pub fn finish(self, end: End, io: &mut Io<'_>) -> Result<(), Failure> {
-        let is_file = self.args.source.redis.is_none();
+        let has_lines = self.args.source.redis.is_none() && self.last_line > 0;
         let from = match &end {
             End::Done => None,
             End::Interrupted => Some(self.last_line),
@@ -124,14 +136,20 @@ impl<'a> Report<'a> {
                 .min()
                 .copied(),
         };
-        let from = from.filter(|_| is_file);
+        let from = from.filter(|_| has_lines);
         match self.args.json.json {
             true => io.done(self.json(&end, from)),
             false => io.done(self.text()),
         }
         let has_gaps = matches!(end, End::Cluster(_));
         let mut failure = match end {
-            End::Done if self.left.is_empty() || self.args.skip_bad => return Ok(()),
+            End::Done if self.args.skip_bad => return Ok(()),
+            End::Done if self.left.is_empty() && self.bad_libraries == 0 => return Ok(()),
+            End::Done if self.left.is_empty() => {
+                return Err(Failure::no(
+                    "the copy lacks functions; --skip-bad accepts that",
+                ));
+            }
             End::Done => {
                 let keys = counted(self.left.values().map(|(keys, _)| keys).sum(), "key");
                 return Err(Failure::no(format!(
@@ -143,7 +161,7 @@ impl<'a> Report<'a> {
                 message: line.map_or(String::new(), |line| format!("line {line}: ")) + &why,
                 code,
             },
-            End::Cluster(failed) => self.failure(failed, is_file),
+            End::Cluster(failed) => self.failure(failed, has_lines),
         };
         failure.message += &match from {
             _ if self.args.dry_run || self.written + self.expired + self.changed == 0 => {
@@ -164,7 +182,7 @@ impl<'a> Report<'a> {
         Err(failure)
     }
 
-    fn failure(&self, failed: Failed, is_file: bool) -> Failure {
+    fn failure(&self, failed: Failed, has_lines: bool) -> Failure {
         let mut failure = Failure::from(failed.error);
         let lists = [
             ("Not written", &failed.not_written),
@@ -172,11 +190,11 @@ impl<'a> Report<'a> {
         ];
         for (what, lines) in lists.into_iter().filter(|(_, lines)| !lines.is_empty()) {
             failure.message += &format!("\n{what}: {}", counted(lines.len() as u64, "key"));
-            if is_file {
+            if has_lines {
                 failure.message += &format!(", in lines {}", shown_ranges(lines));
             }
         }
-        if is_file {
+        if has_lines {
             failure.message += &format!("\nNot written: all after line {}", self.last_line);
         }
         if !failed.unknown.is_empty() {
@@ -211,9 +229,26 @@ impl<'a> Report<'a> {
             more(*keys, "key", &format!("left out ({kind}), such as {first}"));
         }
         for (number, keys) in &self.databases {
-            let text =
-                format!("left out, in database {number}; a URL that ends in /{number} has them");
+            let text = format!("left out, in database {number}; --all-databases has them");
             more(*keys, "key", &text);
+        }
+        let asks = match self.args.source.redis {
+            Some(_) => "left out; --all-databases without --prefix has them",
+            None => "left out, because of the prefix",
+        };
+        for (count, text) in [
+            (
+                self.libraries,
+                if self.args.dry_run {
+                    "would be loaded"
+                } else {
+                    "loaded"
+                },
+            ),
+            (self.other_libraries, asks),
+            (self.bad_libraries, "left out"),
+        ] {
+            lines.extend((count > 0).then(|| format!("function libraries: {count} {text}")));
         }
         lines.join("\n")
     }
@@ -237,6 +272,8 @@ impl<'a> Report<'a> {
             "bad_lines": self.bad_lines,
             "left_out": left.collect::<Map<_, _>>(),
             "other_databases": self.databases,
+            "libraries": self.libraries,
+            "libraries_left_out": self.other_libraries + self.bad_libraries,
             "not_written": not_written.len(),
             "unknown": unknown.len(),
             "not_written_lines": ranges(not_written),

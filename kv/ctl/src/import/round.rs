@@ -37,6 +37,17 @@ pub(super) struct Failed {
     pub unknown: Vec<u64>,
 }
 
+/// One that is about no record.
+impl From<WriteError> for Failed {
+    fn from(error: WriteError) -> Failed {
+        Failed {
+            error,
+            not_written: Vec::new(),
+            unknown: Vec::new(),
+        }
+    }
+}
+
 /// The same for one shard.
 #[derive(Default)]
 struct Lane {

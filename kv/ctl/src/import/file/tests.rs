@@ -2,6 +2,7 @@ use super::super::record::Change;
 use super::*;
 use bytes::Bytes;
 use kv_redis::op::Lifetime;
+use std::io;
 
 const AT: i64 = 1_893_456_000_000;
 
@@ -134,8 +135,6 @@ fn what_cannot_be_skipped_ends_the_reading() {
         ),
         (b"SELECT 16\nSET a b", "0 to 15"),
         (b"[\n{\"key\":\"a\",\"value\":\"b\"}\n]", "jq -c"),
-        (b"\x1f\x8b\x08", "zcat"),
-        (b"REDIS0010", "--redis"),
         (b"\xff\xfe{\0\x00\xd8", "UTF-16"),
     ] {
         let (items, result) = read_from(text, 1, true);

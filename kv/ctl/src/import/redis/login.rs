@@ -1,7 +1,7 @@
 //! Where the source is, and how to log in there. No error repeats the URL or the password.
 
 use crate::Failure;
-use crate::args::{RedisSource, Url};
+use crate::args::{RedisAccess, Url};
 use crate::data::usage;
 use redis::{
     Client, ClientTlsConfig, Connection, ConnectionAddr, ConnectionInfo, IntoConnectionInfo,
@@ -14,16 +14,16 @@ use std::time::Duration;
 /// which must not go to another server.
 const VARIABLE: &str = "KV_REDIS_PASSWORD";
 
-pub(super) struct Login {
+pub(crate) struct Login {
     info: ConnectionInfo,
     timeout: Duration,
 }
 
 impl Login {
-    pub fn new(url: &Url, args: &RedisSource, timeout: Duration) -> Result<Login, Failure> {
+    pub fn new(url: &Url, args: &RedisAccess, timeout: Duration) -> Result<Login, Failure> {
         let info = parse(&url.0).ok_or_else(|| {
             usage(
-                "--redis: expected redis://USER@HOST:PORT/DB, rediss://… or unix:///PATH. Put a \
+                "expected redis://USER@HOST:PORT/DB, rediss://… or unix:///PATH. Put a \
                  password into KV_REDIS_PASSWORD or --redis-password-file",
             )
         })?;
@@ -41,7 +41,7 @@ impl Login {
         }
         if settings.username().is_some() && settings.password().is_none() {
             return Err(usage(
-                "--redis names a user: expected a password in KV_REDIS_PASSWORD or \
+                "the URL names a user: expected a password in KV_REDIS_PASSWORD or \
                  --redis-password-file",
             ));
         }
@@ -105,7 +105,7 @@ fn first_line(bytes: &[u8]) -> String {
     line.unwrap_or_default().to_owned()
 }
 
-fn with_certificates(info: ConnectionInfo, args: &RedisSource) -> Result<ConnectionInfo, Failure> {
+fn with_certificates(info: ConnectionInfo, args: &RedisAccess) -> Result<ConnectionInfo, Failure> {
     let root_cert = args.redis_ca.as_deref().map(read).transpose()?;
     let client_tls = match (&args.redis_cert, &args.redis_key) {
         (Some(cert), Some(key)) => Some(ClientTlsConfig {

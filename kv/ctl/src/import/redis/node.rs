@@ -13,12 +13,13 @@ use std::collections::BTreeMap;
 pub(super) const RESHARDING: &str = "keys may be missed while slots move or a master is replaced: \
                                      run the command again when that is over";
 
-pub(super) struct Node<'a> {
+pub(crate) struct Node<'a> {
     login: &'a Login,
     pub address: ConnectionAddr,
     connection: Connection,
     mode: String,
-    version: String,
+    pub version: String,
+    database: i64,
 }
 
 impl<'a> Node<'a> {
@@ -30,6 +31,7 @@ impl<'a> Node<'a> {
             address,
             mode: String::new(),
             version: String::new(),
+            database: login.database(),
         };
         // Every user may send HELLO. Redis 5 and some proxies do not know it.
         match node.ask_if_allowed::<BTreeMap<String, Value>>(cmd("HELLO").arg(2))? {
@@ -58,6 +60,13 @@ impl<'a> Node<'a> {
     pub fn major_version(&self) -> u32 {
         let major = self.version.split('.').next();
         major.and_then(|major| major.parse().ok()).unwrap_or(0)
+    }
+
+    pub fn select(&mut self, number: i64) -> Result<(), Stop> {
+        match std::mem::replace(&mut self.database, number) == number {
+            true => Ok(()),
+            false => self.ask(cmd("SELECT").arg(number)),
+        }
     }
 
     pub fn ask<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T, Stop> {
@@ -94,11 +103,7 @@ impl<'a> Node<'a> {
 
     /// This server is no source, for this reason.
     pub fn refusal(&self, why: &str) -> Stop {
-        Stop {
-            line: None,
-            why: format!("the source {}: {why}", self.address),
-            code: exit::NO,
-        }
+        Stop::no(format!("the source {}: {why}", self.address))
     }
 }
 
@@ -106,7 +111,9 @@ fn stop(login: &Login, address: &ConnectionAddr, error: &RedisError) -> Stop {
     let hint = match error.code() {
         Some("MOVED" | "ASK" | "TRYAGAIN") => RESHARDING,
         Some("NOAUTH") => "put its password into KV_REDIS_PASSWORD or --redis-password-file",
-        Some("NOPERM") => "the user needs +@read on all keys, and in a cluster +cluster",
+        Some("NOPERM") => {
+            "the user needs +@read on all keys, +select for other databases, and in a cluster +cluster"
+        }
         _ if error.kind() == ErrorKind::AuthenticationFailed => {
             "are the user and the password right?"
         }

@@ -1,0 +1,346 @@
+//! What a running Redis has served, and what it holds.
+
+use super::settings;
+use super::{Finding, Weight};
+use crate::Failure;
+use crate::args::Check;
+use crate::data::shown_bytes;
+use crate::import::redis::{Found, Login, Node, databases, each_master, libraries, scan};
+use crate::import::{MAX_CONTENT, Stop, counted};
+use crate::table::size;
+use bytes::Bytes;
+use kv_redis::table;
+use redis::{FromRedisValue, Value, cmd, pipe};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Bytes that a key takes on disk besides its name and value.
+const KEY_BYTES: u64 = 35;
+/// Bytes of a key that is named as an example.
+const SHOWN: usize = 60;
+/// Commands with which people and other servers run a Redis. Applications do not need them.
+const OPERATIONS: [&str; 16] = [
+    "bgrewriteaof",
+    "bgsave",
+    "cluster",
+    "config",
+    "debug",
+    "failover",
+    "migrate",
+    "module",
+    "psync",
+    "replconf",
+    "replicaof",
+    "restore-asking",
+    "save",
+    "shutdown",
+    "slaveof",
+    "sync",
+];
+
+/// The sums over all masters.
+#[derive(Default)]
+struct Survey {
+    masters: u64,
+    versions: BTreeSet<String>,
+    /// By the name of the command.
+    calls: BTreeMap<String, u64>,
+    modules: BTreeSet<String>,
+    libraries: BTreeSet<Bytes>,
+    keys: u64,
+    bytes: u64,
+    /// The keys that cannot be imported: their number and the first, by the reason.
+    left: BTreeMap<String, (u64, String)>,
+    settings: BTreeMap<String, String>,
+    max_memory: u64,
+    /// The commands that the source has refused.
+    refused: BTreeSet<&'static str>,
+}
+
+/// The findings, and the figures for JSON.
+pub(super) fn survey(
+    args: &Check,
+    timeout: Duration,
+) -> Result<(Vec<Finding>, serde_json::Value), Failure> {
+    let (login, mut survey) = (
+        Login::new(&args.redis, &args.access, timeout)?,
+        Survey::default(),
+    );
+    let visit = |node: &mut Node<'_>| survey.ask(node).and_then(|()| survey.scan(node));
+    each_master(&login, visit).map_err(|Stop { why, code, .. }| Failure { message: why, code })?;
+    let figures = json!({ "masters": survey.masters, "keys": survey.keys, "bytes": survey.bytes, "disk_bytes": 2 * survey.bytes });
+    Ok((survey.findings(), figures))
+}
+
+fn listed<'a>(words: impl IntoIterator<Item = &'a String>) -> String {
+    Vec::from_iter(words.into_iter().map(|word| shown_bytes(word.as_bytes()))).join(", ")
+}
+
+impl Survey {
+    fn ask_if_allowed<T: FromRedisValue + Default>(
+        &mut self,
+        node: &mut Node<'_>,
+        line: &'static str,
+    ) -> Result<T, Stop> {
+        let (name, argument) = line.split_once(' ').unwrap_or((line, ""));
+        let answer = node.ask_if_allowed(cmd(name).arg(argument))?;
+        self.refused.extend(answer.is_none().then_some(line));
+        Ok(answer.unwrap_or_default())
+    }
+
+    fn ask(&mut self, node: &mut Node<'_>) -> Result<(), Stop> {
+        self.masters += 1;
+        self.versions
+            .extend(Some(node.version.clone()).filter(|version| !version.is_empty()));
+        // cmdstat_client|list:calls=3,usec=…
+        for line in self
+            .ask_if_allowed::<String>(node, "INFO commandstats")?
+            .lines()
+        {
+            if let Some((name, rest)) = line
+                .strip_prefix("cmdstat_")
+                .and_then(|line| line.split_once(":calls="))
+            {
+                let calls = rest.split(',').next().and_then(|calls| calls.parse().ok());
+                *self.calls.entry(name.to_ascii_lowercase()).or_default() += calls.unwrap_or(0u64);
+            }
+        }
+        // module:name=ReJSON,ver=… Two are built into the servers.
+        let modules = self.ask_if_allowed::<String>(node, "INFO modules")?;
+        let name = |line: &str| {
+            Some(
+                line.strip_prefix("module:name=")?
+                    .split(',')
+                    .next()?
+                    .to_owned(),
+            )
+        };
+        self.modules.extend(
+            modules
+                .lines()
+                .filter_map(name)
+                .filter(|name| !matches!(&name[..], "lua" | "vectorset")),
+        );
+        // Services that forbid CONFIG still show these.
+        for line in self.ask_if_allowed::<String>(node, "INFO memory")?.lines() {
+            match line.split_once(':') {
+                Some(("maxmemory", bytes)) => self.max_memory += bytes.parse().unwrap_or(0),
+                Some(("maxmemory_policy", policy)) => {
+                    _ = self
+                        .settings
+                        .insert("maxmemory-policy".into(), policy.into())
+                }
+                _ => {}
+            }
+        }
+        for name in ["maxclients", "notify-keyspace-events", "timeout"] {
+            let found = node
+                .ask_if_allowed::<BTreeMap<String, String>>(cmd("CONFIG").arg("GET").arg(name))?;
+            self.refused.extend(found.is_none().then_some("CONFIG GET"));
+            self.settings.extend(found.unwrap_or_default());
+        }
+        let libraries = libraries(node)?;
+        self.refused
+            .extend(libraries.is_none().then_some("FUNCTION DUMP"));
+        self.libraries.extend(libraries.unwrap_or_default());
+        Ok(())
+    }
+
+    fn scan(&mut self, node: &mut Node<'_>) -> Result<(), Stop> {
+        let mut weighs = None;
+        let all = databases(node)?;
+        self.refused
+            .extend(all.is_none().then_some("INFO keyspace"));
+        for (number, _) in all.unwrap_or(vec![(0, 0)]) {
+            let (mut large, left) = (Vec::new(), &mut self.left);
+            let mut leave = |key: Bytes, why: &str| {
+                let example = || (0, shown_bytes(&key[..key.len().min(SHOWN)]));
+                left.entry(shown_bytes(why.as_bytes()))
+                    .or_insert_with(example)
+                    .0 += 1;
+            };
+            scan(node, (number, b"*"), &mut leave, |node, found| {
+                for (key, bytes) in weighed(node, found, &mut weighs)? {
+                    (self.keys, self.bytes) = (
+                        self.keys + 1,
+                        self.bytes + key.len() as u64 + bytes + KEY_BYTES,
+                    );
+                    large.extend((bytes > MAX_CONTENT as u64).then_some(key));
+                }
+                Ok(())
+            })?;
+            large
+                .into_iter()
+                .for_each(|key| leave(key, "large collection"));
+        }
+        self.refused
+            .extend((weighs == Some(false)).then_some("MEMORY USAGE"));
+        Ok(())
+    }
+
+    fn findings(mut self) -> Vec<Finding> {
+        let source = format!(
+            "version {}, {} with {} that can be imported, and {} function libraries",
+            if self.versions.is_empty() {
+                "unknown".into()
+            } else {
+                listed(&self.versions)
+            },
+            counted(self.masters, "master"),
+            counted(self.keys, "key"),
+            self.libraries.len(),
+        );
+        let disk = format!(
+            "the data take about {}. With one group, each member needs a disk of {}; further groups share that",
+            size(self.bytes),
+            size(2 * self.bytes)
+        );
+        let mut all = vec![
+            Weight::Note.of("source", source),
+            Weight::Note.of("disk", disk),
+        ];
+        all.extend(commands(&self.calls));
+        for (why, (keys, first)) in &self.left {
+            all.push(Weight::Problem.of(
+                "keys",
+                format!(
+                    "{} cannot be imported ({why}), such as {first}",
+                    counted(*keys, "key")
+                ),
+            ));
+        }
+        for source in &self.libraries {
+            let refusal = crate::import::check_library(source).err();
+            all.extend(refusal.map(|why| {
+                Weight::Problem.of(
+                    "functions",
+                    format!("a function library does not load: {why}"),
+                )
+            }));
+        }
+        if !self.modules.is_empty() {
+            all.push(Weight::Note.of(
+                "modules",
+                format!(
+                    "Holdfast has no modules; the source has loaded {}",
+                    listed(&self.modules)
+                ),
+            ));
+        }
+        self.settings
+            .insert("maxmemory".into(), self.max_memory.to_string());
+        all.extend(settings::matches(&self.settings));
+        if self.refused.contains("INFO keyspace") {
+            all.push(Weight::Problem.of(
+                "refused",
+                "without INFO, neither the commands nor the databases besides 0 are checked",
+            ));
+        }
+        if !self.refused.is_empty() {
+            let refused = Vec::from_iter(self.refused).join(", ");
+            all.push(Weight::Note.of(
+                "refused",
+                format!("this check is not complete: the source refuses {refused}"),
+            ));
+        }
+        all
+    }
+}
+
+/// Each key with the bytes of its value: of a collection, those that it takes in Redis. `weighs`:
+/// whether the server tells those, once that is known.
+fn weighed(
+    node: &mut Node<'_>,
+    found: Vec<Found>,
+    weighs: &mut Option<bool>,
+) -> Result<Vec<(Bytes, u64)>, Stop> {
+    if let (None, Some((key, ..))) = (*weighs, found.first()) {
+        *weighs = Some(
+            node.ask_if_allowed::<Value>(cmd("MEMORY").arg("USAGE").arg(&key[..]))?
+                .is_some(),
+        );
+    }
+    let weighs = *weighs == Some(true);
+    let mut questions = pipe();
+    for (key, ..) in found
+        .iter()
+        .filter(|(_, is_string, _)| weighs && !is_string)
+    {
+        questions.cmd("MEMORY").arg("USAGE").arg(&key[..]);
+    }
+    let mut answers = node.ask_all(&mut questions)?.into_iter();
+    let weigh = |(key, is_string, len): Found| match is_string {
+        true => (key, len as u64),
+        false => (
+            key,
+            answers
+                .next()
+                .and_then(|bytes| u64::from_redis_value(bytes).ok())
+                .unwrap_or(0),
+        ),
+    };
+    Ok(found.into_iter().map(weigh).collect())
+}
+
+/// About the commands that the source has served, and Holdfast lacks.
+fn commands(calls: &BTreeMap<String, u64>) -> Vec<Finding> {
+    let (mut all, mut operations) = (Vec::new(), Vec::new());
+    for (name, calls) in calls.iter().filter(|(_, calls)| **calls > 0) {
+        let shown = name.replace('|', " ").to_ascii_uppercase();
+        if table::rows().any(|row| row.name == name) {
+            continue;
+        } else if OPERATIONS.contains(&name.split('|').next().unwrap_or(name)) {
+            operations.push(shown);
+        } else {
+            let text = format!(
+                "Holdfast has no {}, which has had {}",
+                shown_bytes(shown.as_bytes()),
+                counted(*calls, "call")
+            );
+            all.push(Weight::Problem.of("command", text));
+        }
+    }
+    if !operations.is_empty() {
+        all.push(Weight::Note.of(
+            "operations",
+            format!(
+                "`kvctl` runs a cluster, in place of {}",
+                listed(&operations)
+            ),
+        ));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_command_of_an_application_is_a_problem() {
+        let calls = [
+            ("get", 9),
+            ("client|list", 1),
+            ("client|pause", 2),
+            ("json.set", 1),
+            ("ft.search", 0),
+            ("psync", 1),
+        ];
+        let found = commands(&calls.map(|(name, calls)| (name.to_owned(), calls)).into());
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|one| (one.weight, &one.text[..]))),
+            [
+                (
+                    Weight::Problem,
+                    "Holdfast has no CLIENT PAUSE, which has had 2 calls"
+                ),
+                (
+                    Weight::Problem,
+                    "Holdfast has no JSON.SET, which has had 1 call"
+                ),
+                (Weight::Note, "`kvctl` runs a cluster, in place of PSYNC"),
+            ]
+        );
+    }
+}

@@ -1,0 +1,286 @@
+//! The settings of a Redis, and those that match them here. No secret is repeated.
+
+use super::{Finding, Weight};
+use crate::Failure;
+use crate::data::shown_bytes;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// Settings with a match, in which `#` stands for their value; and the value that needs none.
+const MATCHES: [(&str, &str, &str); 15] = [
+    (
+        "aclfile",
+        "send each line of that file as `ACL SETUSER`",
+        "",
+    ),
+    ("dir", "kv --data, with an empty directory beside #", "./"),
+    (
+        "latency-monitor-threshold",
+        "CONFIG SET latency-monitor-threshold #, on each server after each start",
+        "0",
+    ),
+    ("maxclients", "kv --max-clients #", "10000"),
+    (
+        "notify-keyspace-events",
+        "CONFIG SET notify-keyspace-events #",
+        "",
+    ),
+    ("requirepass", "ACL SETUSER default on >PASSWORD", ""),
+    (
+        "slowlog-log-slower-than",
+        "CONFIG SET slowlog-log-slower-than #, on each server after each start",
+        "10000",
+    ),
+    (
+        "slowlog-max-len",
+        "CONFIG SET slowlog-max-len #, on each server after each start",
+        "128",
+    ),
+    ("timeout", "kv --idle-timeout #", "0"),
+    ("tls-ca-cert-file", "kv --tls-ca #", ""),
+    ("tls-cert-file", "kv --tls-cert #", ""),
+    ("tls-key-file", "kv --tls-key #", ""),
+    (
+        "tracking-table-max-keys",
+        "CONFIG SET tracking-table-max-keys #, on each server after each start",
+        "1000000",
+    ),
+    ("unixsocket", "kv --redis-socket #", ""),
+    (
+        "user",
+        "send each line `user NAME …` as `ACL SETUSER NAME …`",
+        "",
+    ),
+];
+
+/// Parts of the names of settings that need no match, by the reason.
+const NEEDLESS: [(&str, &[&str]); 3] = [
+    (
+        "every write is synced on a majority",
+        &["save", "append", "aof", "rdb", "dbfilename"],
+    ),
+    (
+        "groups and shards replace replication and Redis Cluster",
+        &["repl", "slave", "master", "primary", "cluster"],
+    ),
+    (
+        "data are kept on disk, in other forms",
+        &[
+            "listpack",
+            "ziplist",
+            "intset",
+            "compress",
+            "hll-",
+            "stream-node",
+            "lazyfree",
+            "active",
+            "jemalloc",
+            "hz",
+        ],
+    ),
+];
+
+/// Those that are judged together, or by their values.
+const SPECIAL: [&str; 8] = [
+    "bind",
+    "databases",
+    "loadmodule",
+    "maxmemory",
+    "maxmemory-policy",
+    "port",
+    "rename-command",
+    "tls-port",
+];
+
+/// Files that one configuration may include.
+const MAX_FILES: usize = 100;
+
+pub(super) fn of_file(path: &Path) -> Result<Vec<Finding>, Failure> {
+    let (mut settings, mut findings) = (BTreeMap::new(), Vec::new());
+    read(path, &mut settings, &mut 0, &mut findings)?;
+    let port = ["tls-port", "port"]
+        .into_iter()
+        .find_map(|name| settings.get(name).filter(|port| *port != "0"));
+    let hosts = settings.get("bind").map_or("", |all| all);
+    let host = Some(hosts.trim_start_matches('-'))
+        .filter(|host| !host.contains([' ', '*']) && *host != "0.0.0.0");
+    let host = host.or(hosts
+        .split(' ')
+        .all(|one| matches!(one, "127.0.0.1" | "::1" | "-::1"))
+        .then_some("127.0.0.1"));
+    let host = host.map_or(String::new(), |host| {
+        if host.contains(':') {
+            format!("[{host}]")
+        } else {
+            host.into()
+        }
+    });
+    let address = format!("{host}:{}", port.map_or("6379", |port| port));
+    findings.push(Weight::Setting.of("port", format!("kv --redis-proxy {}", quoted(&address))));
+    findings.extend(matches(&settings));
+    findings.extend(others(&settings));
+    Ok(findings)
+}
+
+/// The last value of each setting counts, as in Redis. `files`: how many were read.
+fn read(
+    path: &Path,
+    settings: &mut BTreeMap<String, String>,
+    files: &mut usize,
+    findings: &mut Vec<Finding>,
+) -> Result<(), Failure> {
+    let text = std::fs::read(path)
+        .map_err(|error| Failure::no(format!("cannot read {}: {error}", path.display())))?;
+    *files += 1;
+    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
+    for (line, number) in text
+        .split(|byte| *byte == b'\n')
+        .map(<[u8]>::trim_ascii)
+        .zip(1..)
+    {
+        if matches!(line, [] | [b'#', ..]) {
+            continue;
+        }
+        let words = kv_redis::request::words(line).unwrap_or_default();
+        let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word)));
+        let is_name = |name: &str| {
+            name.bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        };
+        let Some((name, value)) = words
+            .split_first()
+            .filter(|(name, value)| is_name(name) && !value.is_empty())
+        else {
+            return Err(Failure::no(format!(
+                "{}, line {number}: expected a setting of Redis and its value",
+                path.display()
+            )));
+        };
+        let (name, value) = (name.to_ascii_lowercase(), value.join(" "));
+        match &name[..] {
+            "include" if *files < MAX_FILES && Path::new(&value).is_file() => {
+                read(value.as_ref(), settings, files, findings)?
+            }
+            "include" => findings.push(Weight::Note.of(
+                "include",
+                format!("{} is not read: check it by itself", quoted(&value)),
+            )),
+            _ => _ = settings.insert(name, value),
+        }
+    }
+    Ok(())
+}
+
+/// A value as one word for a shell, and for `redis-cli`.
+fn quoted(value: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:".contains(&byte);
+    match value.bytes().all(is_plain) {
+        true => value.to_owned(),
+        false => format!("'{}'", shown_bytes(value.as_bytes()).replace('\'', r"'\''")),
+    }
+}
+
+/// What the cluster needs to behave like a server with these settings.
+pub(super) fn matches(settings: &BTreeMap<String, String>) -> Vec<Finding> {
+    let mut all = Vec::new();
+    for (name, matching, usual) in MATCHES {
+        let value = settings.get(name).filter(|value| *value != usual);
+        all.extend(
+            value.map(|value| Weight::Setting.of(name, matching.replace('#', &quoted(value)))),
+        );
+    }
+    let policy = settings
+        .get("maxmemory-policy")
+        .filter(|policy| *policy != "noeviction");
+    match (settings.get("maxmemory").filter(|bytes| *bytes != "0"), policy) {
+        (Some(bytes), Some(policy)) => all.push(Weight::Setting.of("maxmemory", format!(
+            "CONFIG SET maxmemory {} maxmemory-policy {}, in each database that may lose keys; the size is that database's alone",
+            quoted(bytes), quoted(policy)
+        ))),
+        (Some(_), None) => all.push(Weight::Note.of("maxmemory", "data are limited by the disks, not by maxmemory; `kv --memory` limits a server's memory")),
+        (None, _) => {}
+    }
+    all
+}
+
+/// About the settings without a match.
+fn others(settings: &BTreeMap<String, String>) -> Vec<Finding> {
+    let mut all = Vec::new();
+    if settings
+        .get("databases")
+        .and_then(|count| count.parse().ok())
+        .is_some_and(|count: u64| count > kv_redis::database::COUNT.into())
+    {
+        all.push(Weight::Problem.of("databases", "databases: Holdfast has 16"));
+    }
+    for (name, text) in [
+        ("loadmodule", "Holdfast has no modules"),
+        (
+            "rename-command",
+            "commands keep their names; ACL rules can deny them",
+        ),
+    ] {
+        all.extend(
+            settings
+                .contains_key(name)
+                .then(|| Weight::Problem.of(name, format!("{name}: {text}"))),
+        );
+    }
+    let is_judged = |name: &str| SPECIAL.contains(&name) || MATCHES.iter().any(|one| one.0 == name);
+    let mut rest = Vec::from_iter(
+        settings
+            .keys()
+            .map(String::as_str)
+            .filter(|name| !is_judged(name)),
+    );
+    for (why, parts) in NEEDLESS {
+        let names = Vec::from_iter(
+            rest.extract_if(.., |name| parts.iter().any(|part| name.contains(part))),
+        );
+        all.extend((!names.is_empty()).then(|| {
+            Weight::Note.of(
+                "needless",
+                format!("not needed, because {why}: {}", names.join(", ")),
+            )
+        }));
+    }
+    all.extend(
+        (!rest.is_empty())
+            .then(|| Weight::Note.of("unmatched", format!("without a match: {}", rest.join(", ")))),
+    );
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_setting_is_matched_or_named_and_no_secret_is_repeated() {
+        let directory =
+            crate::temporary::Directory::new(&std::env::temp_dir()).expect("a directory");
+        let path = directory.0.join("redis.conf");
+        let text = "# Ours\r\nPort 6380\nbind 127.0.0.1 -::1\nrequirepass secret\nmasterauth secret\ndir \"/my data\"\ntimeout 0\n\
+                    maxmemory 1gb\nmaxmemory-policy allkeys-lru\ndatabases 64\ntcp-backlog 511\n";
+        std::fs::write(&path, text).expect("a file");
+        let all = of_file(&path).expect("it is valid");
+        let said = Vec::from_iter(all.iter().map(|one| &one.text[..])).join("\n");
+        for part in [
+            "--redis-proxy 127.0.0.1:6380",
+            "beside '/my data'",
+            "maxmemory 1gb maxmemory-policy allkeys-lru",
+            "has 16",
+            "Cluster: masterauth",
+            "match: tcp-backlog",
+            ">PASSWORD",
+        ] {
+            assert!(said.contains(part), "{part} in {said}");
+        }
+        assert!(
+            !said.contains("secret") && !said.contains("timeout"),
+            "{said}"
+        );
+        std::fs::write(&path, "port 1\n{\"a\": 1}").expect("a file");
+        assert!(of_file(&path).is_err_and(|failure| failure.message.contains("line 2")));
+    }
+}

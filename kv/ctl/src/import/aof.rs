@@ -1,0 +1,141 @@
+//! An append-only file as a source. Its commands cannot be repeated, and some are older than their
+//! keys' deadlines. So they are [replayed](replay) here, and only the result is imported.
+//!
+//! Its deletions do not reach the cluster: the former master of a slot has a `DEL` for each key that
+//! the file of the new one has.
+
+mod commands;
+pub(super) mod manifest;
+mod replay;
+mod shelf;
+
+use super::meter::Meter;
+use super::open::open;
+use super::queue::{Item, Left, Sink, Stop};
+use super::rdb;
+
+use commands::{Commands, Next};
+use kv_redis::dump::file::Dialect;
+use replay::{Refusal, Replay};
+use std::io::Read;
+use std::path::PathBuf;
+
+/// How a file begins.
+pub(super) enum Start {
+    Base(rdb::Reader<Box<dyn Read + Send>>),
+    Commands(Box<dyn Read + Send>),
+}
+
+/// Whether the commands of modules are left out, and the display.
+type Options<'a> = (bool, &'a Meter);
+
+/// Reads one file that has all.
+pub(super) fn read(
+    start: Start,
+    (skips_bad, meter): Options<'_>,
+    send: Sink<'_>,
+) -> Result<(), Stop> {
+    shelf::with(|shelf| {
+        let mut replay = Replay::new(shelf);
+        read_part(start, &mut replay, (skips_bad, true), send)?;
+        replay.finish(meter, send)
+    })
+}
+
+/// Reads the files of a manifest.
+pub(super) fn read_files(
+    files: &[PathBuf],
+    (skips_bad, meter): Options<'_>,
+    send: Sink<'_>,
+) -> Result<(), Stop> {
+    let lengths = files
+        .iter()
+        .filter_map(|path| Some(path.metadata().ok()?.len()));
+    meter.begin("replaying", lengths.sum());
+    // All at once: a running Redis deletes them when it rewrites its file.
+    let opened: Result<Vec<_>, _> = files.iter().map(|path| open(path, meter)).collect();
+    let opened = opened?;
+    shelf::with(|shelf| {
+        let mut replay = Replay::new(shelf);
+        for (at, (first, bytes)) in opened.into_iter().enumerate() {
+            let start = match Dialect::of(&first) {
+                Some(_) => rdb::Reader::open(bytes).map(Start::Base),
+                None => Ok(Start::Commands(bytes)),
+            };
+            let is_last = at + 1 == files.len();
+            let read =
+                start.and_then(|start| read_part(start, &mut replay, (skips_bad, is_last), send));
+            read.map_err(|stop| Stop::no(format!("{}: {}", files[at].display(), stop.why)))?;
+        }
+        replay.finish(meter, send)
+    })
+}
+
+fn read_part(
+    start: Start,
+    replay: &mut Replay<'_>,
+    (skips_bad, is_last): (bool, bool),
+    send: Sink<'_>,
+) -> Result<(), Stop> {
+    let mut commands = match start {
+        Start::Commands(bytes) => Commands::new(bytes, 0),
+        Start::Base(reader) => {
+            let mut stored = Ok(());
+            let (rest, offset) = reader.read(&mut |item| {
+                if stored.is_ok() {
+                    stored = replay.take(item, send);
+                }
+            })?;
+            stored.map(|()| Commands::new(Box::new(rest), offset))?
+        }
+    };
+    replay.select(0);
+    loop {
+        let (offset, all) = match commands.next()? {
+            Next::Commands(offset, all) => (offset, all),
+            Next::End => return Ok(()),
+            // As Redis does: the server died while it wrote, and had answered nothing of this.
+            Next::Torn(offset) if is_last => {
+                let why = format!(
+                    "the last command or transaction, from byte {offset} on, is not complete and is left out"
+                );
+                send(Item::Left(Left::Doubt(why)));
+                return Ok(());
+            }
+            Next::Torn(offset) => {
+                return Err(Stop::no(format!("byte {offset}: the file is cut off")));
+            }
+        };
+        for words in all {
+            match replay.apply(&words, send) {
+                Ok(()) => {}
+                Err(Refusal::Disk(stop)) => return Err(stop),
+                Err(Refusal::Command(_)) if skips_bad && is_of_other_type(&words[0]) => {
+                    replay.leave_out(&words, send)
+                }
+                Err(Refusal::Command(why)) => {
+                    let advice = match is_of_other_type(&words[0]) {
+                        true => "--skip-bad leaves such keys out",
+                        false => {
+                            "Run BGREWRITEAOF, after which the file has values in place of commands"
+                        }
+                    };
+                    let shown =
+                        Vec::from_iter(words.iter().take(2).map(|word| rdb::shown(word))).join(" ");
+                    return Err(Stop::no(format!(
+                        "byte {offset}: `{shown}` cannot be replayed: {why}. {advice}"
+                    )));
+                }
+            }
+        }
+    }
+}
+
+/// Whether a command writes a type that Holdfast lacks: of a module, a vector set or an array. To
+/// skip any other would leave wrong values.
+fn is_of_other_type(name: &[u8]) -> bool {
+    let name = name.to_ascii_lowercase();
+    name.contains(&b'.')
+        || name.starts_with(b"ar")
+        || matches!(&name[..], b"vadd" | b"vrem" | b"vsetattr")
+}
