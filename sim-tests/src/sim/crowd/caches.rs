@@ -40,10 +40,15 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
     let Ok(Reply::Integer(id)) = listener.ask(scene, &["CLIENT", "ID"]).await else {
         return None;
     };
-    listener
+    match listener
         .ask(scene, &["SUBSCRIBE", "__redis__:invalidate"])
         .await
-        .ok()?;
+        .ok()?
+    {
+        Reply::Array(_) => {}
+        Reply::Error(_) if scene.doubts.loses_events => return None,
+        other => panic!("I47: SUBSCRIBE was answered {other:?}"),
+    }
     let mode = pick(&["", "", " BCAST PREFIX t"]);
     let on = reader
         .ask(
