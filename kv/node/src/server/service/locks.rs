@@ -141,6 +141,10 @@ impl KvService {
         watch: &Stopwatch,
     ) -> Served {
         let (start, unlocked) = (now(), Query::Unlocked(query.clone().into()));
+        let before = match query {
+            Query::Sizes { .. } => Some(self.served().await),
+            _ => None,
+        };
         let keys = match self.read(unlocked, deadline, watch).await {
             Ok((Answer::Locked(keys), _charge)) => keys,
             other => return Served::of_read(other),
@@ -154,10 +158,17 @@ impl KvService {
         if !all.all(std::future::ready).await {
             return Response::Busy.into();
         }
-        Served::of_read(
-            self.read(query, deadline.saturating_sub(start.elapsed()), watch)
-                .await,
-        )
+        let answer = self
+            .read(query, deadline.saturating_sub(start.elapsed()), watch)
+            .await;
+        // A count is of all shards. One that has arrived meanwhile may have brought older locks.
+        if let Some(before) = before {
+            let is_new = |(shard, _): &(ShardId, u64)| before.iter().all(|(own, _)| own != shard);
+            if self.served().await.iter().any(is_new) {
+                return Response::Busy.into();
+            }
+        }
+        Served::of_read(answer)
     }
 
     pub(super) async fn take_call(

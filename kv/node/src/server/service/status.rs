@@ -14,7 +14,7 @@ use kv_machine::txn::Backlog;
 
 impl KvService {
     /// The shards that this group serves, with the number of their keys. A follower may be behind.
-    async fn served(&self) -> Vec<(ShardId, u64)> {
+    pub(super) async fn served(&self) -> Vec<(ShardId, u64)> {
         if self.replica.is_catching_up() {
             return Vec::new();
         }
