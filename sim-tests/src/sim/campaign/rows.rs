@@ -44,6 +44,10 @@ pub struct Belonging {
     pieces: BTreeMap<Vec<u8>, u32>,
     /// Copy and collection -> bytes of its pages: what its head says, and what they add up to.
     pages: BTreeMap<Vec<u8>, (Option<u64>, u64)>,
+    /// The same -> its shard and its key.
+    owners: BTreeMap<Vec<u8>, (ShardId, Vec<u8>)>,
+    /// The keys that large transactions have locked. Their slices bring a head before its pages.
+    staged: BTreeSet<(ShardId, Vec<u8>)>,
     /// Shard and database -> keys that were met, and that the ledger has not counted yet.
     databases: BTreeMap<(ShardId, u8), i64>,
     /// The pages of strings, of which no head has the sum.
@@ -105,6 +109,13 @@ impl Belonging {
             {
                 return Err("a slice or locks of no transaction".to_owned());
             }
+            (TRANSACTIONS, [4, ..]) => {
+                // The first field is the version of the row.
+                let (_, keys): (u8, Vec<Vec<u8>>) =
+                    world::codec::decode(value).ok_or("an unreadable list of locks")?;
+                self.staged
+                    .extend(keys.into_iter().map(|key| (*shard, key)));
+            }
             (DATES | DEADLINES, _) => {
                 self.deadlines.insert(key.to_vec());
             }
@@ -121,6 +132,10 @@ impl Belonging {
                 ];
                 for line in lines.into_iter().flatten() {
                     *self.newer.entry((*shard, line)).or_default() += 1;
+                }
+                if let Some(number) = head.value.paged() {
+                    self.owners
+                        .insert(named(&number.to_be_bytes()), (*shard, name.to_vec()));
                 }
                 if let Stored::Paged(number, _) = head.value {
                     self.strings.insert(named(&number.to_be_bytes()));
@@ -213,7 +228,13 @@ impl Belonging {
                 "{stored:?} for a shard whose keys add up to {sum:?}"
             ));
         }
-        if let Some((said, sum)) = self.pages.values().find(|(said, sum)| *said != Some(*sum)) {
+        let is_whole = |name: &Vec<u8>| {
+            self.owners
+                .get(name)
+                .is_none_or(|key| !self.staged.contains(key))
+        };
+        let mut whole = self.pages.iter().filter(|(name, _)| is_whole(name));
+        if let Some((_, (said, sum))) = whole.find(|(_, (said, sum))| *said != Some(*sum)) {
             return Err(format!("pages of {sum} bytes, whose head says {said:?}"));
         }
         if let Some(wrong) = self

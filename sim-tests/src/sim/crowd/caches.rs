@@ -46,7 +46,7 @@ async fn cache(scene: &Scene, numbers: &mut impl Iterator<Item = u64>) -> Option
         .ok()?
     {
         Reply::Array(_) => {}
-        Reply::Error(_) if scene.doubts.loses_events => return None,
+        Reply::Error(text) if scene.may_have_lost(&text, opened) => return None,
         other => panic!("I47: SUBSCRIBE was answered {other:?}"),
     }
     let mode = pick(&["", "", " BCAST PREFIX t"]);

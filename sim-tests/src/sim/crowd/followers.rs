@@ -153,6 +153,15 @@ impl Watcher {
     }
 }
 
+impl Scene {
+    /// Whether a subscription that was sent at some time may get this error. A server that was cut off
+    /// from a group for long gives up all its subscribers, the new ones too.
+    pub(super) fn may_have_lost(&self, error: &str, called: u64) -> bool {
+        self.doubts.loses_events
+            || error.contains("has dropped messages") && !was_calm(called, now_us())
+    }
+}
+
 async fn subscribe(scene: &Scene, round: &Round, channel: Key) -> Option<Line> {
     let port = if one_in(4) {
         RedisPort::Cluster
@@ -165,9 +174,10 @@ async fn subscribe(scene: &Scene, round: &Round, channel: Key) -> Option<Line> {
         (false, true) => format!("PSUBSCRIBE {}*", round.names.prefix),
         (false, false) => format!("SUBSCRIBE {}", round.names.name(channel)),
     };
+    let called = now_us();
     match line.ask(scene, &words(&request)).await.ok()? {
         Reply::Array(parts) if parts.last() == Some(&Reply::Integer(1)) => Some(line),
-        Reply::Error(_) if scene.doubts.loses_events => None,
+        Reply::Error(text) if scene.may_have_lost(&text, called) => None,
         other => panic!("I40: {request} was answered {other:?}"),
     }
 }
