@@ -18,6 +18,7 @@ mod record;
 pub(crate) mod redis;
 mod report;
 mod round;
+mod unpack;
 
 use super::args::Import;
 use super::data::bytes;

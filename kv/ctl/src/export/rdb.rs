@@ -1,5 +1,5 @@
-//! `export --format rdb`: a backup, converted. A scan would be of no single moment, and Redis refuses
-//! a file that has a key twice.
+//! `export --format rdb`: a backup, converted. A scan would be of no single moment, and Redis
+//! refuses a file that has a key twice.
 
 use super::target::Target;
 use crate::args::{Export, Loader};
@@ -262,7 +262,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// That of a key whose last record this is, unless nothing is left of it. `None`: it is damaged.
+    /// That of a key whose last record this is, unless nothing is left of it. `None`: it is
+    /// damaged.
     fn payload(&mut self, key: &Bytes, value: Value) -> Option<Option<Bytes>> {
         if self.pages.0 != key {
             self.pages = (key.clone(), BTreeMap::new());

@@ -1,8 +1,8 @@
 //! An append-only file as a source. Its commands cannot be repeated, and some are older than their
 //! keys' deadlines. So they are [replayed](replay) here, and only the result is imported.
 //!
-//! Its deletions do not reach the cluster: the former master of a slot has a `DEL` for each key that
-//! the file of the new one has.
+//! Its deletions do not reach the cluster: the former master of a slot has a `DEL` for each key
+//! that the file of the new one has.
 
 mod commands;
 pub(super) mod manifest;
@@ -10,9 +10,9 @@ mod replay;
 mod shelf;
 
 use super::meter::Meter;
-use super::open::open;
 use super::queue::{Item, Left, Sink, Stop};
 use super::rdb;
+use super::unpack::open;
 
 use commands::{Commands, Next};
 use kv_redis::dump::file::Dialect;

@@ -1,5 +1,5 @@
-//! The libraries of functions of a source. They are checked here as `FUNCTION LOAD` checks them, and
-//! replace those of the same names in one write.
+//! The libraries of functions of a source. They are checked here as `FUNCTION LOAD` checks them,
+//! and replace those of the same names in one write.
 
 use crate::data::shown_bytes;
 use bytes::Bytes;

@@ -2,46 +2,14 @@
 
 use super::meter::Meter;
 use super::queue::{Item, Left, Sink, Stop};
+use super::unpack::{Opened, open, unpacked, unreadable};
 use super::{aof, file, rdb};
 use crate::args::Import;
 use crate::data::usage;
 use crate::{Failure, exit};
-use kv_redis::dump::file::{Dialect, HEADER};
-use std::fs::File;
-use std::io::{self, Cursor, IsTerminal, Read};
+use kv_redis::dump::file::Dialect;
+use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
-
-/// The first bytes of some input, and all of it.
-pub(super) type Opened = (Vec<u8>, Box<dyn Read + Send>);
-
-fn peeked(mut source: impl Read + Send + 'static) -> io::Result<Opened> {
-    let mut first = Vec::new();
-    source
-        .by_ref()
-        .take(HEADER as u64)
-        .read_to_end(&mut first)?;
-    Ok((first.clone(), Box::new(Cursor::new(first).chain(source))))
-}
-
-fn unpacked(source: impl Read + Send + 'static) -> io::Result<Opened> {
-    let (first, all) = peeked(source)?;
-    match first[..] {
-        [0x1f, 0x8b, ..] => peeked(flate2::read::MultiGzDecoder::new(all)),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => peeked(zstd::Decoder::new(all)?),
-        _ => Ok((first, all)),
-    }
-}
-
-pub(super) fn unreadable(path: &Path, error: &io::Error) -> Stop {
-    Stop::no(format!("cannot read {}: {error}", path.display()))
-}
-
-/// A file without its compression.
-pub(super) fn open(path: &Path, meter: &Meter) -> Result<Opened, Stop> {
-    File::open(path)
-        .and_then(|file| unpacked(meter.counting(file)))
-        .map_err(|error| unreadable(path, &error))
-}
 
 pub(super) struct Source {
     /// `None`: standard input.
@@ -189,7 +157,8 @@ pub(super) fn items(input: &[u8], skips_bad: bool) -> (Vec<Item>, Result<(), Sto
         skips_bad,
         meter,
     };
-    let opened = unpacked(Cursor::new(input.to_vec())).map_err(|error| Stop::no(error.to_string()));
+    let opened =
+        unpacked(io::Cursor::new(input.to_vec())).map_err(|error| Stop::no(error.to_string()));
     let result = opened.and_then(|opened| source.read_from(opened, &mut |item| items.push(item)));
     (items, result)
 }

@@ -14,3 +14,8 @@ pub(super) fn host_and_port(address: &str) -> (String, i64) {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     (host.to_owned(), port.parse().unwrap_or(0))
 }
+
+/// The channel on which clients of Sentinel hear of a new master.
+pub(super) const SWITCH: &[u8] = b"+switch-master";
+/// go-redis subscribes to this one in the same command. No server sends anything there.
+pub(super) const RECONFIGURED: &[u8] = b"+replica-reconf-done";

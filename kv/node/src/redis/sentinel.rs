@@ -3,7 +3,7 @@
 //! All proxy ports are masters, and nothing has to be agreed on. A server names its own, unless it
 //! is cut off from its group. When another one is gone, it tells its subscribers to come to it.
 
-use super::names::{host_and_port, id};
+use super::names::{SWITCH, host_and_port, id};
 use super::options::RedisOptions;
 use super::pubsub::Hub;
 use super::topology::{Proxy, Topology};
@@ -15,10 +15,6 @@ use std::sync::Arc;
 use world::clock::{Duration, sleep};
 use world::sync::spawn;
 
-/// The channel on which clients hear of a new master.
-pub(super) const SWITCH: &[u8] = b"+switch-master";
-/// go-redis subscribes to this one in the same command. No server sends anything there.
-pub(super) const RECONFIGURED: &[u8] = b"+replica-reconf-done";
 /// The name of the cluster, unless flags give others. The examples of all clients have it.
 const NAME: &str = "mymaster";
 /// Most other servers that a client is told of. Some connect to all of them.

@@ -154,8 +154,8 @@ impl Watcher {
 }
 
 impl Scene {
-    /// Whether a subscription that was sent at some time may get this error. A server that was cut off
-    /// from a group for long gives up all its subscribers, the new ones too.
+    /// Whether a subscription that was sent at some time may get this error. A server that was cut
+    /// off from a group for long gives up all its subscribers, the new ones too.
     pub(super) fn may_have_lost(&self, error: &str, called: u64) -> bool {
         self.doubts.loses_events
             || error.contains("has dropped messages") && !was_calm(called, now_us())

@@ -1,8 +1,8 @@
 //! The directory of an append-only file, from Redis 7 on. Its manifest names a base, and the files
 //! with the commands since then.
 
-use super::super::open::unreadable;
 use super::super::queue::Stop;
+use super::super::unpack::unreadable;
 use bytes::Bytes;
 use std::ffi::OsStr;
 use std::fs;

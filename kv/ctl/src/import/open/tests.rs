@@ -2,6 +2,7 @@ use super::super::record::{Change, Record};
 use super::*;
 use bytes::{Bytes, BytesMut};
 use kv_redis::collection::Content;
+use kv_redis::dump::file::HEADER;
 use kv_redis::op::Lifetime;
 use kv_redis::{Protocol, Reply, database, dump};
 use std::io::Write;

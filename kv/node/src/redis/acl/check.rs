@@ -1,7 +1,7 @@
 //! Whether a user's rules allow a request. Pure.
 
 use crate::redis::errors::noperm;
-use crate::redis::sentinel::{RECONFIGURED, SWITCH};
+use crate::redis::names::{RECONFIGURED, SWITCH};
 use bytes::Bytes;
 use ctrler::access::Rights;
 use ctrler_client::users::rules::Line;

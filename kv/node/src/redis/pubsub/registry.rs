@@ -381,7 +381,7 @@ impl Registry {
         let letter = self.messages.keep(message, Some(subject));
         for (filter, members) in matching(&self.filters, &channel, sharded) {
             // Clients of Sentinel would take their passwords to any address that a publisher names.
-            if filter.kind == Kind::Channel && filter.name == crate::redis::sentinel::SWITCH {
+            if filter.kind == Kind::Channel && filter.name == crate::redis::names::SWITCH {
                 continue;
             }
             for (mailbox, _) in members

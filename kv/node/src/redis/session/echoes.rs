@@ -1,13 +1,13 @@
 //! What a command means for clients that cache: a read is tracked before it begins, and the reply
 //! to a write waits for its [echo](crate::redis::tracking::Tracking::echo).
 
-use super::tracking::Tracked;
 use super::{Begun, Phase, Session};
-use crate::redis::tracking::{Footprint, Proof, names};
+use crate::redis::tracking::{Footprint, Proof, Tracker, names};
 use bytes::Bytes;
 use kv_client::Op;
 use kv_redis::table::{Action, AllKeys, Command, Control, Remote};
 use kv_redis::{Reply, database};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use world::net::BoxFuture;
 
@@ -22,6 +22,21 @@ pub(super) enum Mode {
     OptOut,
     /// Those with its prefixes.
     Broadcast,
+}
+
+/// The state of a connection that tracks.
+pub(super) struct Tracked {
+    pub(super) tracker: Tracker,
+    pub(super) mode: Mode,
+    pub(super) prefixes: BTreeSet<Bytes>,
+    pub(super) redirect: Option<u64>,
+    pub(super) is_broken: bool,
+    /// `NOLOOP`.
+    pub(super) is_quiet: bool,
+    /// `CLIENT CACHING` was sent for the next command.
+    pub(super) is_excepted: bool,
+    /// Among the commands under way.
+    pub(super) awaited: VecDeque<Awaited>,
 }
 
 /// The keys of a command, or of a transaction.

@@ -87,7 +87,7 @@ pub(super) struct Session {
     /// Likewise.
     footprint: Option<Arc<super::tracking::Footprint>>,
     /// While it has `CLIENT TRACKING` on.
-    tracked: Option<Box<tracking::Tracked>>,
+    tracked: Option<Box<echoes::Tracked>>,
     /// Number of the commands that were not answered at once, and of those that have their reply.
     begun: u64,
     finished: u64,

@@ -3,8 +3,8 @@
 use super::change::Change;
 use super::{Begun, Done, Phase, Session, Shown};
 use crate::redis::acl;
+use crate::redis::names::SWITCH;
 use crate::redis::pubsub::{Announced, Hub, Mailbox};
-use crate::redis::sentinel::SWITCH;
 use bytes::Bytes;
 use ctrler::access::{Denied, Rights};
 

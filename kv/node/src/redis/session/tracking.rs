@@ -1,11 +1,11 @@
 //! `CLIENT TRACKING` and its relatives: the modes of a connection, and its messages.
 
 use super::change::Change;
-use super::echoes::Mode;
+use super::echoes::{Mode, Tracked};
 use super::{Begun, Done, Phase, Session, Shown};
 use crate::redis::acl::INVALIDATE;
 use crate::redis::errors::not_an_integer;
-use crate::redis::tracking::{Names, Origin, Tracker};
+use crate::redis::tracking::{Names, Origin};
 use bytes::Bytes;
 use ctrler_client::users::Right;
 use kv_redis::{Protocol, Reply, number};
@@ -15,21 +15,6 @@ use world::sync::lock;
 
 /// Most bytes of the prefixes of a connection, with some on top of each.
 const MAX_PREFIXES: usize = 64 << 10;
-
-/// The state of a connection that tracks.
-pub(super) struct Tracked {
-    pub(super) tracker: Tracker,
-    pub(super) mode: Mode,
-    prefixes: BTreeSet<Bytes>,
-    redirect: Option<u64>,
-    is_broken: bool,
-    /// `NOLOOP`.
-    pub(super) is_quiet: bool,
-    /// `CLIENT CACHING` was sent for the next command.
-    pub(super) is_excepted: bool,
-    /// Among the commands under way.
-    pub(super) awaited: VecDeque<super::echoes::Awaited>,
-}
 
 /// The options of `CLIENT TRACKING ON`.
 #[derive(Default)]

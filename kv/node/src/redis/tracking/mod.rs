@@ -63,8 +63,9 @@ impl Drop for Tracker {
 impl Tracker {
     /// Must come before the keys are read. The table keeps at most `most` names.
     ///
-    /// If the change of a write that has ended is still on its way, it would invalidate the key without
-    /// need. Then this returns a future that waits for it, and tracks the keys when it ends.
+    /// If the change of a write that has ended is still on its way, it would invalidate the key
+    /// without need. Then this returns a future that waits for it, and tracks the keys when it
+    /// ends.
     pub(super) fn track(
         &self,
         keys: Vec<Bytes>,
@@ -216,9 +217,9 @@ impl Tracking {
         self.catch_up(shards).await
     }
 
-    /// Follows a write of these keys, and of any others if `is_open`, that began at `since`. Returns
-    /// when the connections of this server have its invalidations, so that they do not read what
-    /// they have cached before it.
+    /// Follows a write of these keys, and of any others if `is_open`, that began at `since`.
+    /// Returns when the connections of this server have its invalidations, so that they do not read
+    /// what they have cached before it.
     pub(super) async fn echo(&self, mut keys: Vec<Bytes>, is_open: bool, since: Moment) {
         {
             let mut table = lock(&self.table);
