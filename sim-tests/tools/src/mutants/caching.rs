@@ -54,7 +54,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "tracking.echo(keys, is_open, since).await;",
             "drop((keys, since));",
         )],
-        tests: &["sim-tests/redis::tracking::a_write_through"],
+        tests: &["sim-tests/redis::tracking::each_mode"],
     },
     Mutant {
         id: "F32",
@@ -138,7 +138,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "all.iter().flat_map(both)",
             "all.iter().take(0).flat_map(both)",
         )],
-        tests: &["sim-tests/redis::fields::they_move"],
+        tests: &["sim-tests/redis::fields::swapdb"],
     },
     Mutant {
         id: "Y34",
