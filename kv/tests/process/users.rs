@@ -399,14 +399,10 @@ fn a_user_hears_only_of_its_prefixes() {
         assert!(ann.ask(denied).starts_with("-NOPERM "), "{denied}");
     }
     assert_eq!(ann.ask("psubscribe *"), "[psubscribe * 1]");
-    root.pipeline(&[
-        setting,
-        "publish b{t} secret",
-        "set b{t} 1",
-        "set r:{t} 1",
-        "publish a:{t} open",
-    ]);
+    // Notifications and messages have an order each. In both, the secret one comes first.
+    root.pipeline(&[setting, "set b{t} 1", "set r:{t} 1"]);
     assert_eq!(ann.reply(), "[pmessage * __keyevent@0__:set r:{t}]");
+    root.pipeline(&["publish b{t} secret", "publish a:{t} open"]);
     assert_eq!(ann.reply(), "[pmessage * a:{t} open]");
 
     // A right is revoked while a subscriber and a watcher wait.
