@@ -19,6 +19,7 @@ use kv_machine::write::is_flush;
 use raft::measure::Stopwatch;
 use raft::session::Seq;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use world::clock::now;
@@ -141,8 +142,12 @@ impl KvService {
         watch: &Stopwatch,
     ) -> Served {
         let (start, unlocked) = (now(), Query::Unlocked(query.clone().into()));
+        let copies = || async {
+            let served = self.served_copies().await.into_iter();
+            BTreeSet::from_iter(served.map(|copy| (copy.shard, copy.incarnation)))
+        };
         let before = match query {
-            Query::Sizes { .. } => Some(self.served().await),
+            Query::Sizes { .. } => Some(copies().await),
             _ => None,
         };
         let keys = match self.read(unlocked, deadline, watch).await {
@@ -162,11 +167,10 @@ impl KvService {
             .read(query, deadline.saturating_sub(start.elapsed()), watch)
             .await;
         // A count is of all shards. One that has arrived meanwhile may have brought older locks.
-        if let Some(before) = before {
-            let is_new = |(shard, _): &(ShardId, u64)| before.iter().all(|(own, _)| own != shard);
-            if self.served().await.iter().any(is_new) {
-                return Response::Busy.into();
-            }
+        if let Some(before) = before
+            && !copies().await.is_subset(&before)
+        {
+            return Response::Busy.into();
         }
         Served::of_read(answer)
     }

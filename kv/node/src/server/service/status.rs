@@ -14,18 +14,23 @@ use kv_machine::txn::Backlog;
 
 impl KvService {
     /// The shards that this group serves, with the number of their keys. A follower may be behind.
-    pub(super) async fn served(&self) -> Vec<(ShardId, u64)> {
+    async fn served(&self) -> Vec<(ShardId, u64)> {
+        let copies = self.served_copies().await.into_iter();
+        copies.map(|copy| (copy.shard, copy.keys)).collect()
+    }
+
+    /// The same with all that is known of each.
+    pub(super) async fn served_copies(&self) -> Vec<ShardStatus> {
         if self.replica.is_catching_up() {
             return Vec::new();
         }
         let page = self.page().await.unwrap_or_default();
-        let served = |shard: &&ShardStatus| match shard.state {
+        let served = |shard: &ShardStatus| match shard.state {
             ShardState::Serving => true,
             ShardState::Leaving => !shard.frozen,
             _ => false,
         };
-        let shards = page.shards.iter().filter(served);
-        shards.map(|shard| (shard.shard, shard.keys)).collect()
+        page.shards.into_iter().filter(served).collect()
     }
 
     /// The sizes of the shards that this group serves. A follower may be behind. `None`: this
