@@ -102,7 +102,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "|= bucket.heard <= since",
             "&= bucket.heard <= since",
         )],
-        tests: &["sim-tests/redis::tracking::a_read_behind"],
+        tests: &["kv-node/lib::redis::tracking::recent"],
     },
     Mutant {
         id: "Y31",

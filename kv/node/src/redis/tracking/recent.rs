@@ -63,3 +63,23 @@ impl Recent {
         std::mem::take(&mut self.bucket(name).is_awaited)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_is_awaited_from_the_end_of_its_write_until_it_is_heard_of() {
+        let mut recent = Recent::default();
+        let since = recent.now();
+        recent.hear(b"before its end");
+        for name in ["before its end", "after its end", "never"] {
+            recent.expect(name.as_bytes(), since);
+        }
+        recent.hear(b"after its end");
+        assert!(!recent.take_awaited(b"before its end"));
+        assert!(!recent.take_awaited(b"after its end"));
+        assert!(recent.take_awaited(b"never"));
+        assert!(!recent.take_awaited(b"never"));
+    }
+}
