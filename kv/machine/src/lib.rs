@@ -65,7 +65,7 @@ pub mod state {
 pub mod txn {
     pub use crate::features::transactions::protocol::{MAX_BYTES, MAX_RECORDS};
     pub use crate::features::transactions::staging::MAX_STAGED_LOCKS;
-    pub use crate::formats::txn::{Backlog, Chore, Unfinished};
+    pub use crate::formats::txn::{Backlog, Chore, Unfinished, freed_while_applied};
 }
 
 /// Executes the operations of a client's write: all of them, or none.

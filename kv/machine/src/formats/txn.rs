@@ -106,6 +106,13 @@ pub(crate) struct Staging {
     pub(crate) freed: u32,
 }
 
+/// Of the row of a large transaction that has committed and still has slices: how many of its
+/// lowest keys are free again. Any other key of it may have only some of its changes.
+pub fn freed_while_applied(row: &[u8]) -> Option<u32> {
+    let staging = Staging::from_row(row).ok()?;
+    (staging.fate == Fate::Committed && !staging.slices.is_empty()).then_some(staging.freed)
+}
+
 #[derive(Serialize, Deserialize)]
 struct KeyList(Vec<Bytes>);
 

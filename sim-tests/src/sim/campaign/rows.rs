@@ -17,6 +17,7 @@ use kv_machine::keys::{
     TRANSACTIONS, copy, counters, indices, shard, shard_of,
 };
 use kv_machine::state::{Counters, Listed, Row, ShardRow};
+use kv_machine::txn::freed_while_applied;
 use kv_machine::value::{Head, Stored};
 use kv_redis::{collection, database};
 use raft::store::{Opened, Stamp, Store, StoreError, StoreOptions};
@@ -28,6 +29,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const SEED: u64 = 0x686f_6c64_6661_7374;
 /// Rows read at a time.
 const AT_ONCE: usize = 256;
+
+/// A shard and a key.
+type Owner = (ShardId, Vec<u8>);
 
 /// Checks rows that belong to others. Rows are met in key order.
 #[derive(Default)]
@@ -45,9 +49,10 @@ pub struct Belonging {
     /// Copy and collection -> bytes of its pages: what its head says, and what they add up to.
     pages: BTreeMap<Vec<u8>, (Option<u64>, u64)>,
     /// The same -> its shard and its key.
-    owners: BTreeMap<Vec<u8>, (ShardId, Vec<u8>)>,
-    /// The keys that large transactions have locked. Their slices bring a head before its pages.
-    staged: BTreeSet<(ShardId, Vec<u8>)>,
+    owners: BTreeMap<Vec<u8>, Owner>,
+    /// The large transactions whose slices are being applied, which bring a head before its pages:
+    /// how many of their keys are done with, and those keys.
+    applied: BTreeMap<Vec<u8>, (usize, BTreeSet<Owner>)>,
     /// Shard and database -> keys that were met, and that the ledger has not counted yet.
     databases: BTreeMap<(ShardId, u8), i64>,
     /// The pages of strings, of which no head has the sum.
@@ -103,18 +108,23 @@ impl Belonging {
             }
             (TRANSACTIONS, [2, id @ ..]) => {
                 self.stagings.insert(named(id));
+                if let Some(freed) = freed_while_applied(value) {
+                    self.applied
+                        .insert(named(id), (freed as usize, BTreeSet::new()));
+                }
             }
             (TRANSACTIONS, [3, id @ .., _, _, _, _, _, _, _, _] | [4, id @ .., _, _, _, _])
                 if !self.stagings.contains(&named(id)) =>
             {
                 return Err("a slice or locks of no transaction".to_owned());
             }
-            (TRANSACTIONS, [4, ..]) => {
+            (TRANSACTIONS, [4, id @ .., _, _, _, _]) => {
                 // The first field is the version of the row.
                 let (_, keys): (u8, Vec<Vec<u8>>) =
                     world::codec::decode(value).ok_or("an unreadable list of locks")?;
-                self.staged
-                    .extend(keys.into_iter().map(|key| (*shard, key)));
+                if let Some((_, all)) = self.applied.get_mut(&named(id)) {
+                    all.extend(keys.into_iter().map(|key| (*shard, key)));
+                }
             }
             (DATES | DEADLINES, _) => {
                 self.deadlines.insert(key.to_vec());
@@ -228,11 +238,9 @@ impl Belonging {
                 "{stored:?} for a shard whose keys add up to {sum:?}"
             ));
         }
-        let is_whole = |name: &Vec<u8>| {
-            self.owners
-                .get(name)
-                .is_none_or(|key| !self.staged.contains(key))
-        };
+        let applied = self.applied.values();
+        let open = BTreeSet::from_iter(applied.flat_map(|(freed, all)| all.iter().skip(*freed)));
+        let is_whole = |name: &Vec<u8>| self.owners.get(name).is_none_or(|key| !open.contains(key));
         let mut whole = self.pages.iter().filter(|(name, _)| is_whole(name));
         if let Some((_, (said, sum))) = whole.find(|(_, (said, sum))| *said != Some(*sum)) {
             return Err(format!("pages of {sum} bytes, whose head says {said:?}"));
