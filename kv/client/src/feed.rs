@@ -156,6 +156,23 @@ pub struct Setting {
     pub classes: Classes,
 }
 
+/// Whether the time of day of one shard stands still, as it does while the cluster follows a Redis.
+/// Nothing then expires by it, and nothing is evicted. Of two, the higher one holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Pause {
+    /// Above all that its author has found. 0: there never was one.
+    pub stamp: u64,
+    /// It has ended, so no late request can begin it again.
+    pub is_over: bool,
+}
+
+impl Pause {
+    /// Whether it has begun, and not ended.
+    pub fn lasts(self) -> bool {
+        self.stamp > 0 && !self.is_over
+    }
+}
+
 /// A request for several shards. A group answers for those that it serves. It may be repeated, and
 /// come at any later time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,6 +214,10 @@ pub enum Call {
     SetLimit(u8, Limit),
     /// Counts the hashes whose fields have deadlines. Level 4.
     Timed,
+    /// Returns the pause. Level 4.
+    Pause,
+    /// Raises it. Level 4.
+    SetPause(Pause),
 }
 
 impl Errand {
@@ -210,7 +231,11 @@ impl Errand {
     pub fn changes(&self) -> bool {
         matches!(
             self.call,
-            Call::Join(_) | Call::Listen { .. } | Call::Set(_) | Call::SetLimit(..)
+            Call::Join(_)
+                | Call::Listen { .. }
+                | Call::Set(_)
+                | Call::SetLimit(..)
+                | Call::SetPause(_)
         )
     }
 
@@ -223,6 +248,8 @@ impl Errand {
                 | Call::Limit(_)
                 | Call::SetLimit(..)
                 | Call::Timed
+                | Call::Pause
+                | Call::SetPause(_)
         ))
     }
 
@@ -245,7 +272,9 @@ impl Errand {
             | Call::Set(_)
             | Call::Limit(_)
             | Call::SetLimit(..)
-            | Call::Timed => Ok(()),
+            | Call::Timed
+            | Call::Pause
+            | Call::SetPause(_) => Ok(()),
         }
     }
 }
@@ -262,7 +291,7 @@ pub enum Told {
     Entries(Vec<(Bytes, u64)>),
     /// The subscription has lapsed, or the position is below its floor.
     Compacted,
-    /// To Listen, Set and SetLimit.
+    /// To Listen, Set, SetLimit and SetPause.
     Done,
     /// To Count: names with the subscribers of one server each.
     Counts(Vec<(Bytes, u64)>),
@@ -274,4 +303,6 @@ pub enum Told {
     Limit(Limit, u64),
     /// To Timed: the databases that have any, with their numbers.
     Timed(Vec<(u8, u64)>),
+    /// To Pause.
+    Pause(Pause),
 }

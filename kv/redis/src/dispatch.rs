@@ -59,6 +59,15 @@ impl Op {
         self
     }
 
+    /// For a write of a stream: the same, but it notes this time of day unless its shard's is
+    /// later.
+    pub fn noting(mut self, unix_ms: u64) -> Op {
+        if let Op::Write(Write::Words(words)) = &mut self {
+            words.set_time(unix_ms);
+        }
+        self
+    }
+
     /// The same with the corrected results of all levels up to one that the cluster has reached.
     /// Its own level rises to that of the last correction.
     pub fn corrected(mut self, reached: u32) -> Op {

@@ -77,6 +77,11 @@ impl Registers {
         Registers::at_level(value, crate::level::NEWEST).ok()
     }
 
+    /// Whether it stands for the same set as another, however each is stored.
+    pub fn is_same(&self, other: &Registers) -> bool {
+        self.runs == other.runs
+    }
+
     /// The same at a feature level, with the error that a command replies.
     pub(crate) fn at_level(value: Option<Bytes>, level: u32) -> Result<Registers, Reply> {
         let wrong_type =

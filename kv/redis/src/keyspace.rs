@@ -45,6 +45,17 @@ pub struct Now {
     pub unix_ms: u64,
 }
 
+impl Now {
+    /// The time of day while it stands still, which no deadline is before. 0 means that there is
+    /// none.
+    pub const PAUSED_MS: u64 = 1;
+
+    /// Whether the time of day stands still.
+    pub fn is_paused(self) -> bool {
+        self.unix_ms == Now::PAUSED_MS
+    }
+}
+
 /// A change of a [collection](crate::collection). Logs contain it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Patch {

@@ -84,7 +84,7 @@ impl KvMachine {
                 return self.journaling(rows, |machine, rows| {
                     machine
                         .feeds
-                        .run_errand(&machine.shards, rows, at, &errand)
+                        .run_errand(&mut machine.shards, rows, at, &errand)
                         .map(Reply::from)
                 });
             }

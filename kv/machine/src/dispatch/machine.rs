@@ -60,13 +60,13 @@ impl KvMachine {
         self.feeds.clear();
         self.keys.clear();
         self.shards.load_copies(rows)?;
-        for (&shard, here) in self.shards.iter() {
+        for shard in Vec::from_iter(self.shards.iter().map(|(shard, _)| *shard)) {
             self.keys.load(rows, shard)?;
-            let is_complete = here.state != ShardState::Arriving;
+            let is_complete = self.shards[shard].state != ShardState::Arriving;
             if is_complete && self.shards.level() >= 3 {
                 self.txns.load(&self.shards, rows, shard)?;
             }
-            self.feeds.follow_shard(&self.shards, rows, shard)?;
+            self.feeds.follow_shard(&mut self.shards, rows, shard)?;
         }
         self.tombstones.load(rows)?;
         self.moves.load(&self.shards);

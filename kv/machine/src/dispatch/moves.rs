@@ -192,7 +192,7 @@ impl KvMachine {
         shard: ShardId,
     ) -> Result<(), StoreError> {
         self.shards.put(rows, shard)?;
-        self.feeds.follow_shard(&self.shards, rows, shard)?;
+        self.feeds.follow_shard(&mut self.shards, rows, shard)?;
         self.moves
             .shard_changed(&self.shards, &self.keys, at, shard);
         Ok(())

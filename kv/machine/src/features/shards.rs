@@ -26,7 +26,7 @@ use kv_client::api::{Response, ShardState};
 use kv_redis::Now;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 use std::sync::Arc;
 use world::{Event, Site, observe};
@@ -46,6 +46,8 @@ pub(crate) struct Shards {
     unix_ms: u64,
     /// Shards that are not Absent.
     copies: BTreeMap<ShardId, ShardRow>,
+    /// The served ones whose [pause](kv_client::feed::Pause) lasts. Their feeds store that.
+    paused: BTreeSet<ShardId>,
 }
 
 /// The row of a shard that the command has found here.
@@ -68,6 +70,7 @@ impl Shards {
             layout: Layout::default(),
             unix_ms: 0,
             copies: BTreeMap::new(),
+            paused: BTreeSet::new(),
         }
     }
 
@@ -102,6 +105,7 @@ impl Shards {
     /// Reads the rows of the shards.
     pub(crate) fn load_copies(&mut self, rows: &Rows) -> Result<(), StoreError> {
         self.copies.clear();
+        self.paused.clear();
         let (from, to) = keys::all_shards();
         for (key, value) in scan(rows, &from, &to)? {
             if let Some(shard) = keys::shard_of(&key) {
@@ -141,6 +145,17 @@ impl Shards {
     /// The time of day; 0 while the group does not keep it.
     pub(crate) fn unix_ms(&self) -> u64 {
         self.unix_ms
+    }
+
+    pub(crate) fn is_paused(&self, shard: ShardId) -> bool {
+        self.paused.contains(&shard)
+    }
+
+    pub(crate) fn set_paused(&mut self, shard: ShardId, is_paused: bool) {
+        match is_paused {
+            true => self.paused.insert(shard),
+            false => self.paused.remove(&shard),
+        };
     }
 
     /// The cluster's number of shards.
@@ -250,7 +265,10 @@ impl Shards {
         log_ms: u64,
         change: u64,
     ) -> Target {
-        let unix_ms = self.unix_ms;
+        let unix_ms = match self.is_paused(shard) {
+            true => Now::PAUSED_MS,
+            false => self.unix_ms,
+        };
         Target {
             shard,
             incarnation: here.incarnation,

@@ -10,15 +10,16 @@
 //!   copy │ 77 │ 06 │ since u64 │ hash u64       that ordinal, for the latest one of a key
 //!   copy │ 77 │ 07 │ database u64               its Limit
 //!   copy │ 77 │ 08 │ since u64                  the Lease of the names of keys
+//!   copy │ 77 │ 09                              the Pause
 //! ```
 //!
-//! The last four exist from level 4 on.
+//! The last five exist from level 4 on.
 
 use super::keys::{self, COPY_LEN, FEED};
 use super::row::{Row, row};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::feed::{Entry, Setting, Topic};
+use kv_client::feed::{Entry, Pause, Setting, Topic};
 use kv_redis::channels::Filter;
 use kv_redis::eviction::Limit;
 use kv_thresholds::Threshold;
@@ -35,6 +36,7 @@ pub(crate) const SHARED: u8 = 5;
 pub(crate) const LATEST: u8 = 6;
 pub(crate) const LIMIT: u8 = 7;
 pub(crate) const NAMES: u8 = 8;
+pub(crate) const PAUSE: u8 = 9;
 
 /// The prefix of a copy, and the version at which a subscription began there.
 #[derive(Clone, Copy)]
@@ -70,6 +72,7 @@ impl Lease {
 
 row!(Setting, "the setting of notifications");
 row!(Limit, "the limit of a database");
+row!(Pause, "the pause of a shard");
 
 /// Which rows a queue has.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -134,6 +137,7 @@ pub(crate) fn shared(row: &[u8]) -> Option<Shared<&[u8]>> {
 pub(crate) enum Parsed {
     Setting(Setting),
     Limit(u8, Limit),
+    Pause(Pause),
     Lease(u64, Lease),
     Extent(u64, Extent),
     Filter(u64, Filter, u64),
@@ -145,6 +149,8 @@ pub(crate) enum Parsed {
 pub(crate) fn parse(key: &[u8], value: &[u8]) -> Option<Parsed> {
     if key == [FEED, SETTING] {
         return Setting::from_row(value).ok().map(Parsed::Setting);
+    } else if key == [FEED, PAUSE] {
+        return Pause::from_row(value).ok().map(Parsed::Pause);
     }
     let (since, rest) = key.get(2..)?.split_first_chunk()?;
     let since = u64::from_be_bytes(*since);
@@ -184,7 +190,7 @@ pub(crate) fn is_beyond(
     level: u32,
 ) -> Result<bool, StoreError> {
     let key = |kind| [&keys::copy(shard, incarnation)[..], &[FEED, kind]].concat();
-    Ok(level < 4 && !rows.range(&key(SHARED), &key(NAMES + 1), 1, 1)?.is_empty())
+    Ok(level < 4 && !rows.range(&key(SHARED), &key(PAUSE + 1), 1, 1)?.is_empty())
 }
 
 /// Deletes the feed of a copy that is not served, unread.

@@ -86,6 +86,38 @@ impl Content {
         }
     }
 
+    /// What a replica must have of it at a time of day, in one order. That leaves out expired
+    /// fields, and what Redis does not replicate of streams: idle consumers, times and counts of
+    /// deliveries, and the number of entries that a group has read. `None`: nothing is left.
+    pub fn replicated(mut self, unix_ms: u64) -> Option<Content> {
+        match &mut self {
+            Content::Hash(pairs) => pairs.sort_unstable(),
+            Content::List(_) => {}
+            Content::Set(members) => members.sort_unstable(),
+            Content::SortedSet(all) => all.sort_unstable_by(|one, other| one.0.cmp(&other.0)),
+            Content::Stream(History { groups, .. }) => {
+                groups.sort_unstable_by(|one, other| one.group.name.cmp(&other.group.name));
+                for readers in groups {
+                    (readers.group.read, readers.consumers) = Default::default();
+                    readers.pending.sort_unstable_by_key(|one| one.id);
+                    for one in &mut readers.pending {
+                        (one.delivered_ms, one.deliveries) = (0, 0);
+                    }
+                }
+            }
+            Content::TimedHash(pairs, deadlines) => {
+                let expired = deadlines.extract_if(.., |(_, at)| *at <= unix_ms);
+                let expired = BTreeSet::from_iter(expired.map(|(field, _)| field));
+                pairs.retain(|(field, _)| !expired.contains(field));
+                pairs.sort_unstable();
+                deadlines.sort_unstable();
+                let (pairs, deadlines) = (std::mem::take(pairs), std::mem::take(deadlines));
+                return (!pairs.is_empty()).then(|| Content::hash(pairs, deadlines));
+            }
+        }
+        Some(self)
+    }
+
     /// Whether commands could have made it.
     pub(crate) fn is_sound(&self) -> bool {
         match self {

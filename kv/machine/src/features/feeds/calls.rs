@@ -47,7 +47,7 @@ impl Feeds {
     /// Carries out an errand that [changes](Errand::changes) something.
     pub(crate) fn run_errand(
         &mut self,
-        shards: &Shards,
+        shards: &mut Shards,
         rows: &mut Rows,
         at: LogPosition,
         errand: &Errand,
@@ -78,7 +78,14 @@ impl Feeds {
                     self.wakeup.limits().raise(*database, *limit);
                     Told::Done
                 }
+                Call::SetPause(pause) => {
+                    self.open_feed(shards, shard).raise_pause(rows, *pause)?;
+                    shards.set_paused(shard, self.pause(shard).lasts());
+                    self.wakeup.expires();
+                    Told::Done
+                }
                 Call::Pull(_)
+                | Call::Pause
                 | Call::Count(..)
                 | Call::Setting
                 | Call::End(_)
@@ -225,6 +232,7 @@ impl Feeds {
                 (Call::Timed, _) => {
                     Told::Timed(Ledger(shard, shards[shard].incarnation).timed(rows)?)
                 }
+                (Call::Pause, _) => Told::Pause(self.pause(shard)),
                 (Call::Setting, _) => Told::Setting(feed.map(|of| of.setting).unwrap_or_default()),
                 (Call::Count(kind, these), _) => {
                     let mut counts =

@@ -1,6 +1,6 @@
 //! Feeds: what a shard keeps for watchers and subscribers. `kv/docs/internals.md` says why.
 //!
-//! The settings that move with a shard are here too: its notifications, and its limits.
+//! The settings that move with a shard are here too: its notifications, limits and pause.
 //!
 //! Each topic that somebody reads has a subscription, with a queue of numbered rows. The command
 //! that makes a change appends them, and moves and snapshots carry them like any row.
@@ -20,6 +20,7 @@ use crate::features::shards::Shards;
 use crate::formats::feed::pieces;
 use crate::shared::wakeup::Wakeup;
 use ctrler_client::config::ShardId;
+use kv_client::feed::Pause;
 use kv_redis::eviction::Limit;
 use raft::store::{Rows, StoreError};
 use report::{Addressed, Report};
@@ -98,6 +99,12 @@ impl Feeds {
         Report::new(self.copies.get(&shard))
     }
 
+    fn pause(&self, shard: ShardId) -> Pause {
+        self.copies
+            .get(&shard)
+            .map_or_else(Pause::default, |feed| feed.pause)
+    }
+
     /// The limit of a database in a shard that is served here.
     pub(crate) fn limit(&self, shard: ShardId, database: u8) -> Limit {
         let found = self
@@ -119,7 +126,7 @@ impl Feeds {
     /// Reads the feed of a shard that is served, or forgets that of one that is not.
     pub(crate) fn follow_shard(
         &mut self,
-        shards: &Shards,
+        shards: &mut Shards,
         rows: &Rows,
         shard: ShardId,
     ) -> Result<(), StoreError> {
@@ -148,6 +155,7 @@ impl Feeds {
             }
             copies.insert(shard, feed);
         }
+        shards.set_paused(shard, self.pause(shard).lasts());
         Ok(())
     }
 

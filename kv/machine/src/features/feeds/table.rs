@@ -2,13 +2,13 @@
 
 use super::queue::Queue;
 use crate::formats::feed::{
-    EXTENT, Extent, FILTER, LIMIT, Lease, NAMES, Name, PIECE, Parsed, SETTING, parse,
+    EXTENT, Extent, FILTER, LIMIT, Lease, Name, PAUSE, PIECE, Parsed, SETTING, parse,
 };
 use crate::formats::keys::{self, COPY_LEN, FEED};
 use crate::formats::row::{Row, scan};
 use bytes::Bytes;
 use ctrler_client::config::{ConfigNum, ShardId};
-use kv_client::feed::{Setting, Topic};
+use kv_client::feed::{Pause, Setting, Topic};
 use kv_redis::channels::{Filter, matching};
 use kv_redis::eviction::Limit;
 use raft::store::{Rows, StoreError};
@@ -63,6 +63,7 @@ pub(super) struct Feed {
     copy: [u8; COPY_LEN],
     pub(super) setting: Setting,
     pub(super) limits: BTreeMap<u8, Limit>,
+    pub(super) pause: Pause,
     /// By the versions at which they began.
     pub(super) subscriptions: BTreeMap<u64, Subscription>,
     /// Those that are open, by their topics.
@@ -87,7 +88,7 @@ impl Feed {
         incarnation: ConfigNum,
     ) -> Result<Option<Feed>, StoreError> {
         let mut feed = Feed::new(shard, incarnation);
-        let mut found = scan(rows, &feed.row(LIMIT), &feed.row(NAMES + 1))?;
+        let mut found = scan(rows, &feed.row(LIMIT), &feed.row(PAUSE + 1))?;
         found.extend(scan(rows, &feed.row(SETTING), &feed.row(PIECE))?);
         for (key, value) in &found {
             let taken = parse(&key[COPY_LEN..], value).and_then(|row| feed.take_in(row));
@@ -100,6 +101,7 @@ impl Feed {
         match row {
             Parsed::Setting(setting) => self.setting = setting,
             Parsed::Limit(database, limit) => drop(self.limits.insert(database, limit)),
+            Parsed::Pause(pause) => self.pause = pause,
             Parsed::Lease(since, lease) => self.insert(since, lease),
             Parsed::Extent(since, extent) => {
                 self.subscriptions.get_mut(&since)?.queue.extent = extent
@@ -138,7 +140,12 @@ impl Feed {
         )
     }
 
-    /// Whether it has only limits, if any.
+    pub(super) fn raise_pause(&mut self, rows: &mut Rows, pause: Pause) -> Result<(), StoreError> {
+        self.pause = self.pause.max(pause);
+        rows.put(&self.row(PAUSE), &self.pause.to_row())
+    }
+
+    /// Whether it has only limits and a pause, if any.
     pub(super) fn is_silent(&self) -> bool {
         self.subscriptions.is_empty() && self.setting == Setting::default()
     }

@@ -176,7 +176,8 @@ impl Keys {
             ..*chosen
         };
         for database in 0..database::COUNT {
-            let all = std::collections::BTreeMap::from_iter(limited(shards, feeds, database));
+            let running = limited(shards, feeds, database).filter(|of| !shards.is_paused(of.0));
+            let all = std::collections::BTreeMap::from_iter(running);
             let used: u64 = all.keys().map(|shard| self.weight(*shard, database)).sum();
             let room: u128 = all.values().map(|limit| u128::from(limit.bytes)).sum();
             let room = (room / u128::from(shards.total().max(1))) as u64;

@@ -66,8 +66,8 @@ impl Keys {
             )
         };
         let mut expired = due(DEADLINES, at.time_ms)?;
-        if expired.is_empty() && shards.unix_ms() > 0 {
-            expired = due(DATES, shards.unix_ms())?;
+        if expired.is_empty() && target.now.unix_ms > 0 {
+            expired = due(DATES, target.now.unix_ms)?;
         }
         let first_grave = &self.copies[&shard].first_grave;
         target.pages().reap(rows, first_grave, &mut counters)?;
@@ -127,7 +127,8 @@ impl Keys {
         };
         for (shard, here) in shards.all_served() {
             let stock = &self.copies[shard];
-            if !stock.may_expire.get() || (index == DATES && shards.unix_ms() == 0) {
+            let is_dateless = shards.unix_ms() == 0 || shards.is_paused(*shard);
+            if !stock.may_expire.get() || (index == DATES && is_dateless) {
                 stock.front(index).told.set(u64::MAX);
                 continue;
             }

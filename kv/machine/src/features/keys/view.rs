@@ -94,7 +94,11 @@ impl<'a> View<'a> {
     /// The earliest log time, and the earliest time of day, at which a key read so far expires:
     /// until then the replies are valid.
     pub fn deadline(&self) -> Option<Deadline> {
-        self.deadline
+        let is_paused = self.target.now.is_paused();
+        self.deadline.map(|at| Deadline {
+            unix_ms: at.unix_ms.filter(|_| !is_paused),
+            ..at
+        })
     }
 
     /// The row of a key, even if it has expired.

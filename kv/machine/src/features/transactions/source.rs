@@ -49,7 +49,9 @@ impl Here<'_> {
         let mut target = self
             .shards
             .target(shard, here, here.time(self.now.log_ms), 0);
-        target.now.unix_ms = self.now.unix_ms;
+        if !target.now.is_paused() {
+            target.now.unix_ms = self.now.unix_ms;
+        }
         target
     }
 

@@ -126,6 +126,8 @@ fn later_commands() -> Vec<Command> {
         Call::End(Topic::Names),
         Call::Limit(0),
         Call::Timed,
+        Call::Pause,
+        Call::SetPause(Default::default()),
     ];
     let limits = Policy::all().map(|policy| {
         Call::SetLimit(
