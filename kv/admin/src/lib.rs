@@ -4,6 +4,8 @@
 //! | Module | Job |
 //! |---|---|
 //! | [`backup`] | backups and restores |
+//! | [`follow`] | a replica of a running Redis, and the cut-over |
+//! | [`foreign`] | what a Redis writes for its replicas and into its files |
 //! | [`upgrade`] | raises the feature level |
 //! | [`survey`], [`diagnosis`] | asks all servers how they are, and judges the answers |
 //! | [`served`], [`table`] | text for people |
@@ -12,6 +14,8 @@
 
 pub mod backup;
 pub mod diagnosis;
+pub mod follow;
+pub mod foreign;
 mod member;
 pub mod served;
 pub mod survey;

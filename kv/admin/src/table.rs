@@ -92,6 +92,29 @@ pub fn ranges(numbers: impl IntoIterator<Item = u32>) -> String {
     texts.join(", ")
 }
 
+/// Any bytes as one line of text: what is not plain is escaped.
+pub fn shown_bytes(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                '\\' => text.push_str("\\\\"),
+                c if c.is_control() => text.extend(c.escape_default()),
+                c => text.push(c),
+            }
+        }
+        for byte in chunk.invalid() {
+            text.push_str(&format!("\\x{byte:02x}"));
+        }
+    }
+    text
+}
+
+/// The same for the beginning of a key or an argument, in an error.
+pub fn shown_start(word: &[u8]) -> String {
+    shown_bytes(&word[..word.len().min(60)])
+}
+
 /// "12 B", "3.4 MiB".
 pub fn size(bytes: u64) -> String {
     let mut value = bytes as f64;

@@ -3,6 +3,7 @@
 pub mod backup;
 mod data;
 mod doctor;
+pub mod follow;
 mod inout;
 mod members;
 mod users;
@@ -21,6 +22,7 @@ use backup::{Backup, Restore};
 use clap::builder::FalseyValueParser;
 use clap::{Args, Subcommand};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use follow::{Follow, FollowCommand};
 use startup::{Addresses, parse_id, within};
 use std::ffi::OsString;
 use std::time::Duration;
@@ -180,6 +182,17 @@ pub enum Command {
         after_help = "Examples:\n  kvctl check redis://10.0.0.9:6379\n  kvctl check /etc/redis/redis.conf"
     )]
     Check(With<Check>),
+    /// Make an empty cluster a replica of a running Redis or Valkey, until `follow finish`
+    ///
+    /// Prints its lag. If it is stopped or killed, the same command goes on where it was.
+    #[command(
+        args_conflicts_with_subcommands = true,
+        subcommand_negates_reqs = true,
+        disable_help_subcommand = true,
+        after_help = "Examples:\n  kvctl follow redis://10.0.0.9:6379\n  kvctl follow verify redis://10.0.0.9:6379\n  \
+                      kvctl follow finish redis://10.0.0.9:6379 --block-writes"
+    )]
+    Follow(Box<With<Follow>>),
     /// Add replica groups, each with the addresses of all its members
     ///
     /// If a group has joined already, other addresses of the same servers replace the known ones.
@@ -270,6 +283,12 @@ impl Command {
             Command::Export(with) => &with.common,
             Command::Import(with) => &with.common,
             Command::Check(with) => &with.common,
+            Command::Follow(with) => match &with.own.instead {
+                None => &with.common,
+                Some(FollowCommand::Verify(with)) => &with.common,
+                Some(FollowCommand::Finish(with)) => &with.common,
+                Some(FollowCommand::Cancel(with)) => &with.common,
+            },
             Command::Cas(with) => &with.common,
             Command::Join(with) => &with.common,
             Command::Leave(with) => &with.common,

@@ -4,6 +4,7 @@ use super::args::{Cas, Get, Incr, Key, KeyValue, Mget, Put};
 use super::{Failure, Io};
 use bytes::Bytes;
 use futures_util::StreamExt;
+pub(super) use kv_admin::table::shown_bytes;
 use kv_client::api::{Op, Outcome};
 use kv_client::{Client, PutOptions, ReadError};
 use kv_redis::Reply;
@@ -58,23 +59,6 @@ fn from_bytes(bytes: Vec<u8>) -> std::ffi::OsString {
 /// are not UTF-8 are escaped.
 pub(super) fn shown(key: &OsStr) -> String {
     shown_bytes(key.as_encoded_bytes())
-}
-
-pub(super) fn shown_bytes(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match c {
-                '\\' => text.push_str("\\\\"),
-                c if c.is_control() => text.extend(c.escape_default()),
-                c => text.push(c),
-            }
-        }
-        for byte in chunk.invalid() {
-            text.push_str(&format!("\\x{byte:02x}"));
-        }
-    }
-    text
 }
 
 pub(super) fn bytes(value: &OsStr) -> &[u8] {

@@ -25,6 +25,7 @@ use super::data::bytes;
 use super::{Failure, Io};
 pub(super) use functions::check_library;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use kv_admin::foreign::libraries::{Edit, Libraries};
 use kv_client::Client;
 use meter::Meter;
 #[cfg(fuzzing)]
@@ -57,7 +58,7 @@ pub(super) async fn import(
         }
     };
     let mut report = Report::new(args);
-    let mut libraries = functions::Libraries::default();
+    let mut libraries = Libraries::default();
     let is_wanted = |key: &[u8]| kv_redis::database::name(key).starts_with(prefix);
     let end = loop {
         // Only between rounds, so that what is written is known.
@@ -82,7 +83,7 @@ pub(super) async fn import(
                 Item::NoLibraries(why) => progress.suspend(|| report.refuse_library(&why, io)),
                 Item::OtherLibraries(count) => report.other_libraries += count,
                 Item::Library(source) => {
-                    if let Err(why) = libraries.add(&source) {
+                    if let Err(why) = libraries.edit(&Edit::Load(source)) {
                         progress.suspend(|| report.refuse_library(&why, io));
                     }
                 }
@@ -100,7 +101,7 @@ pub(super) async fn import(
         progress.show_keys(report.written);
         match end {
             Some(End::Done) => {
-                break match libraries.write(client).await {
+                break match functions::write(client, &libraries).await {
                     Ok(count) => {
                         report.libraries = count;
                         End::Done

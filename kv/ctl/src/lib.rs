@@ -13,6 +13,7 @@ pub mod directories;
 pub mod doctor;
 pub mod downgrade;
 mod export;
+mod follow;
 pub mod groups;
 pub mod histogram;
 mod import;
@@ -245,6 +246,7 @@ async fn dispatch(
         Command::Import(with) => {
             import::import(Some(&client), common.deadline(), &with.own, io).await
         }
+        Command::Follow(with) => follow::run(&client, common.deadline(), &with.own, io).await,
         Command::Join(with) => groups::join(&client, common.deadline(), &with.own, io).await,
         Command::Leave(with) => leave::leave(&client, common.deadline(), &with.own, io).await,
         Command::Move(with) => groups::move_shard(&client, common.deadline(), &with.own, io).await,

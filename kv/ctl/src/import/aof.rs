@@ -15,6 +15,8 @@ use super::rdb;
 use super::unpack::open;
 
 use commands::{Commands, Next};
+use kv_admin::foreign::commands::is_of_other_type;
+use kv_admin::table::shown_start;
 use kv_redis::dump::file::Dialect;
 use replay::{Refusal, Replay};
 use std::io::Read;
@@ -120,8 +122,8 @@ fn read_part(
                             "Run BGREWRITEAOF, after which the file has values in place of commands"
                         }
                     };
-                    let shown =
-                        Vec::from_iter(words.iter().take(2).map(|word| rdb::shown(word))).join(" ");
+                    let shown = Vec::from_iter(words.iter().take(2).map(|word| shown_start(word)))
+                        .join(" ");
                     return Err(Stop::no(format!(
                         "byte {offset}: `{shown}` cannot be replayed: {why}. {advice}"
                     )));
@@ -129,13 +131,4 @@ fn read_part(
             }
         }
     }
-}
-
-/// Whether a command writes a type that Holdfast lacks: of a module, a vector set or an array. To
-/// skip any other would leave wrong values.
-fn is_of_other_type(name: &[u8]) -> bool {
-    let name = name.to_ascii_lowercase();
-    name.contains(&b'.')
-        || name.starts_with(b"ar")
-        || matches!(&name[..], b"vadd" | b"vrem" | b"vsetattr")
 }

@@ -2,6 +2,7 @@
 //! repeated.
 
 use bytes::Bytes;
+pub(crate) use kv_admin::foreign::MAX_CONTENT;
 use kv_client::api::{MAX_STRING, Op, check_key};
 use kv_redis::collection::Content;
 use kv_redis::commands::keys::RestoreCollection;
@@ -14,8 +15,6 @@ const EARLIEST_MS: i64 = 100_000_000_000;
 const LATEST_MS: i64 = i64::MAX / 2;
 /// Longest payload of a collection in a file, bytes. Its line of JSON is within the limit.
 pub(crate) const MAX_PAYLOAD: usize = MAX_STRING;
-/// Most bytes that a collection takes in memory.
-pub(crate) const MAX_CONTENT: usize = 1 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {

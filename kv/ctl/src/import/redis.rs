@@ -5,7 +5,7 @@ mod cluster;
 mod login;
 mod node;
 
-pub(crate) use login::Login;
+pub(crate) use login::{Login, first_line, read};
 pub(crate) use node::Node;
 
 use super::queue::{Item, Left, Sender, Stop};

@@ -4,21 +4,20 @@
 //! The clock stands in 1970, because a key must live until its later `PERSIST`. Where a key has
 //! expired in the source, the file has a `DEL`.
 
-use super::super::functions;
 use super::super::meter::Meter;
 use super::super::queue::{Item, Left, Sink, Stop};
-use super::super::rdb::{forgets_producers, shown};
 use super::super::record::{Change, Record};
 use super::shelf::Shelf;
-use crate::data::shown_bytes;
 use bytes::Bytes;
+use kv_admin::foreign::commands::{Effect, effect, known_database, reason};
+use kv_admin::foreign::forgets_producers;
+use kv_admin::foreign::libraries::{self, Edit};
+use kv_admin::table::{shown_bytes, shown_start};
 use kv_redis::commands::keys::RestoreCollection;
 use kv_redis::memory::Memory;
 use kv_redis::op::Lifetime;
-use kv_redis::parse::Clock;
-use kv_redis::table::{self, Action};
 use kv_redis::{
-    Deadline, Keyspace, KeyspaceMut, Kind, Op, Protocol, Read, Reply, Words, database, dump, level,
+    Deadline, Keyspace, KeyspaceMut, Kind, Now, Op, Read, Reply, Words, database, dump,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,24 +26,11 @@ use std::collections::{BTreeMap, BTreeSet};
 const MAX_BYTES: usize = if cfg!(test) { 2000 } else { 64 << 20 };
 /// What a key takes in memory besides its name and value, about.
 const KEY_BYTES: usize = 256;
-/// The time of day of the replay. 0 would mean that there is none.
-const FROZEN_MS: u64 = 1;
 
 pub(super) enum Refusal {
     /// Why a command has had no effect.
     Command(String),
     Disk(Stop),
-}
-
-impl From<Reply> for Refusal {
-    fn from(reply: Reply) -> Refusal {
-        Refusal::Command(match reply {
-            Reply::Error(text) => {
-                shown_bytes(text.split(", with args").next().unwrap_or("").as_bytes())
-            }
-            other => format!("{other:?}"),
-        })
-    }
 }
 
 impl From<Stop> for Refusal {
@@ -71,44 +57,15 @@ pub(super) struct Replay<'a> {
 
 fn empty() -> Memory {
     let mut memory = Memory::default();
-    (memory.unix_ms, memory.is_boundless) = (FROZEN_MS, true);
+    (memory.unix_ms, memory.is_boundless) = (Now::PAUSED_MS, true);
     memory
 }
 
 fn succeeded(reply: Result<Reply, std::convert::Infallible>) -> Result<Reply, Refusal> {
     match reply {
-        Ok(error @ Reply::Error(_)) => Err(error.into()),
+        Ok(error @ Reply::Error(_)) => Err(Refusal::Command(reason(error))),
         Ok(reply) => Ok(reply),
     }
-}
-
-/// An `XADD` or `XTRIM` without the options that only a file has, and whether it has named a
-/// producer. Its trim is exact there, and may still have a `LIMIT`.
-fn plain(words: &[Bytes]) -> (Vec<Bytes>, bool) {
-    let (head, mut rest) = words.split_at(words.len().min(2));
-    let (mut kept, mut has_producer) = (head.to_vec(), false);
-    while let Some(option) = rest.first().map(|word| word.to_ascii_lowercase()) {
-        let (len, is_kept) = match &option[..] {
-            b"maxlen" | b"minid" => (
-                2 + usize::from(matches!(
-                    rest.get(1).map(|sign| &sign[..]),
-                    Some(b"=" | b"~")
-                )),
-                true,
-            ),
-            b"nomkstream" | b"keepref" | b"delref" | b"acked" => (1, true),
-            b"limit" | b"idmpauto" => (2, false),
-            b"idmp" => (3, false),
-            _ => break,
-        };
-        let Some(own) = rest.split_off(..len) else {
-            break;
-        };
-        has_producer |= option.starts_with(b"idmp");
-        kept.extend_from_slice(if is_kept { own } else { &[] });
-    }
-    kept.extend_from_slice(rest);
-    (kept, has_producer)
 }
 
 impl<'a> Replay<'a> {
@@ -134,52 +91,50 @@ impl<'a> Replay<'a> {
     pub fn take(&mut self, item: Item, send: Sink<'_>) -> Result<(), Stop> {
         match item {
             Item::Record(record) => return self.shelve().and_then(|()| self.shelf.put(&record)),
-            Item::Library(source) => self.load_library(source),
+            Item::Library(source) => self.edit(Edit::Load(source)),
             other => send(other),
         }
         Ok(())
     }
 
-    /// One that has no name is refused when it is imported.
-    fn load_library(&mut self, source: Bytes) {
-        self.libraries
-            .insert(functions::name(&source).unwrap_or_else(|why| why), source);
+    /// A library that has no name is refused when it is imported.
+    fn edit(&mut self, edit: Edit) {
+        match edit {
+            Edit::Load(source) => {
+                let name = libraries::name(&source).unwrap_or_else(|why| why);
+                self.libraries.insert(name, source);
+            }
+            Edit::Delete(name) => _ = self.libraries.remove(&name),
+            Edit::Flush => self.libraries.clear(),
+        }
     }
 
     pub fn apply(&mut self, words: &[Bytes], send: Sink<'_>) -> Result<(), Refusal> {
-        let name = words[0].to_ascii_lowercase();
-        match (&name[..], &words[1..]) {
-            (b"select", [number]) => {
+        match effect(words, self.database.into(), self.began_ms).map_err(Refusal::Command)? {
+            Effect::Nothing => {}
+            Effect::Select(number) => {
                 // To go on would mix the keys of two databases.
-                let beyond = |_| {
+                let last = database::COUNT - 1;
+                let beyond = || {
                     Stop::no(format!(
-                        "it has a database {}: Holdfast has 0 to {}",
-                        shown_bytes(number),
-                        database::COUNT - 1
+                        "it has a database {number}: Holdfast has 0 to {last}"
                     ))
                 };
-                self.database = database::parse(number).map_err(beyond)?;
+                self.database = known_database(number).ok_or_else(beyond)?;
             }
-            (b"flushdb", _) => self.shelve().map(|()| self.shelf.flush(self.database))?,
-            (b"flushall", _) => self
-                .shelve()
-                .map(|()| (0..database::COUNT).for_each(|number| self.shelf.flush(number)))?,
-            (b"swapdb", [one, other]) => {
+            Effect::Flush(only) => {
                 self.shelve()?;
-                self.shelf
-                    .swap(database::parse(one)?, database::parse(other)?);
+                let all =
+                    (0..database::COUNT).filter(|number| only.is_none_or(|own| own == *number));
+                all.for_each(|number| self.shelf.flush(number));
             }
-            (b"function", [which, rest @ ..]) => self.change_libraries(which, rest)?,
-            (b"ping" | b"publish" | b"spublish" | b"script", _) => {}
-            (b"xcfgset" | b"xidmprecord", [key, ..]) => self.warn(key, send),
-            (b"xadd" | b"xtrim", _) => {
-                let (words, has_producer) = plain(words);
-                self.run(&words)?;
-                if has_producer {
-                    self.warn(&words[1], send);
-                }
+            Effect::Swap([one, other]) => self.shelve().map(|()| self.shelf.swap(one, other))?,
+            Effect::Libraries(edits) => edits.into_iter().for_each(|edit| self.edit(edit)),
+            Effect::Run(op) => self.run(&op)?,
+            Effect::Produce(op) => {
+                op.map_or(Ok(()), |op| self.run(&op))?;
+                self.warn(&words[1], send);
             }
-            _ => self.run(words)?,
         }
         Ok(())
     }
@@ -191,7 +146,7 @@ impl<'a> Replay<'a> {
             .left
             .insert(dump::add_to_checksum(u64::from(self.database) + 1, &key))
         {
-            let kind = format!("written by {}", shown(&words[0].to_ascii_uppercase()));
+            let kind = format!("written by {}", shown_start(&words[0].to_ascii_uppercase()));
             send(Item::Left(Left::Key { key, kind }));
         }
     }
@@ -202,42 +157,8 @@ impl<'a> Replay<'a> {
         }
     }
 
-    fn change_libraries(&mut self, which: &[u8], args: &[Bytes]) -> Result<(), Refusal> {
-        match (&which.to_ascii_lowercase()[..], args) {
-            (b"load", [.., source]) => self.load_library(source.clone()),
-            (b"delete", [name]) => _ = self.libraries.remove(&*String::from_utf8_lossy(name)),
-            (b"flush", _) => self.libraries.clear(),
-            (b"restore", [payload, policy @ ..]) => {
-                let all = dump::read_libraries(payload, kv_script::stored::MAX_BYTES);
-                let all = all.map_err(|_| Refusal::Command("its payload cannot be read".into()))?;
-                if policy
-                    .iter()
-                    .any(|word| word.eq_ignore_ascii_case(b"flush"))
-                {
-                    self.libraries.clear();
-                }
-                all.into_iter().for_each(|source| self.load_library(source));
-            }
-            _ => return Err(Refusal::Command("Holdfast does not know it".into())),
-        }
-        Ok(())
-    }
-
     /// A command on keys.
-    fn run(&mut self, words: &[Bytes]) -> Result<(), Refusal> {
-        let command = table::resolve(words)?;
-        let Action::Parse(parser) = command.action else {
-            return Err(Refusal::Command("it is no command on keys".into()));
-        };
-        let op = parser.parse(
-            &command.in_database(self.database, words),
-            Clock {
-                unix_ms: self.began_ms as i64,
-            },
-        )?;
-        let op = op
-            .corrected(level::NEWEST)
-            .for_client(Protocol::V2, rand::random);
+    fn run(&mut self, op: &Op) -> Result<(), Refusal> {
         if op.words().is_some_and(Words::roams) {
             return Err(Refusal::Command(
                 "it reads keys that it does not name".into(),
@@ -250,27 +171,7 @@ impl<'a> Replay<'a> {
             self.load(key)?;
         }
         self.bytes.0 += op.bytes();
-        match (command.group, &op.key_list()[..]) {
-            ("stream", [key]) => self.run_today(&op, key),
-            _ => succeeded(op.execute(&mut self.memory)).map(drop),
-        }
-    }
-
-    /// Streams note the time of day, and take no later one. Their keys must not expire by it.
-    fn run_today(&mut self, op: &Op, key: &Bytes) -> Result<(), Refusal> {
-        let Ok(stat) = self.memory.stat(key);
-        let deadline = stat.and_then(|stat| stat.deadline);
-        let set = |memory: &mut Memory, new| {
-            if deadline.is_some() && matches!(memory.stat(key), Ok(Some(_))) {
-                let Ok(()) = memory.set_deadline(key, new);
-            }
-        };
-        set(&mut self.memory, None);
-        self.memory.unix_ms = self.began_ms;
-        let reply = op.execute(&mut self.memory);
-        self.memory.unix_ms = FROZEN_MS;
-        set(&mut self.memory, deadline);
-        succeeded(reply).map(drop)
+        succeeded(op.execute(&mut self.memory)).map(drop)
     }
 
     fn load(&mut self, key: &Bytes) -> Result<(), Refusal> {

@@ -53,6 +53,12 @@ impl Login {
         self.info.addr().clone()
     }
 
+    /// The user and the password.
+    pub fn credentials(&self) -> [Option<String>; 2] {
+        let settings = self.info.redis_settings();
+        [settings.username(), settings.password()].map(|word| word.map(Into::into))
+    }
+
     pub fn database(&self) -> i64 {
         self.info.redis_settings().db()
     }
@@ -95,11 +101,11 @@ fn parse(url: &str) -> Option<ConnectionInfo> {
         .ok()
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(|e| usage(&format!("cannot read {}: {e}", path.display())))
 }
 
-fn first_line(bytes: &[u8]) -> String {
+pub(crate) fn first_line(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let line = text.trim_start_matches('\u{feff}').lines().next();
     line.unwrap_or_default().to_owned()

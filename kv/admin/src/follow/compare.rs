@@ -1,0 +1,134 @@
+//! Whether a key is the same on both sides. Pure.
+
+use crate::foreign::MAX_CONTENT;
+use bytes::Bytes;
+use kv_client::api::MAX_STRING;
+use kv_redis::collection::Content;
+use kv_redis::dump;
+use kv_redis::hyperloglog::Registers;
+
+/// How a key of the cluster differs from that of the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Difference {
+    /// Only the source has it.
+    Missing,
+    /// Only the cluster has it.
+    Extra,
+    /// It holds something else.
+    Value,
+    /// It expires at another time.
+    Deadline,
+    /// Only the source has it, and Holdfast cannot hold it.
+    LeftOut,
+}
+
+/// A key that exists: what `DUMP` returns, and its deadline.
+pub(super) type Dumped = (Bytes, Option<u64>);
+
+enum Value {
+    String(Vec<u8>),
+    Collection(Content),
+    Foreign,
+}
+
+/// What is left of a key at a time of day. A replica keeps an expired one until its master says.
+fn living(key: Option<&Dumped>, unix_ms: u64) -> Option<(Value, Option<u64>)> {
+    let (payload, deadline) = key.filter(|(_, deadline)| deadline.is_none_or(|at| at > unix_ms))?;
+    let value = match dump::is_collection(payload) {
+        false => dump::read(payload, MAX_STRING).map_or(Value::Foreign, Value::String),
+        true => match dump::read_collection(payload, MAX_CONTENT) {
+            Ok(content) => Value::Collection(content.replicated(unix_ms)?),
+            Err(_) => Value::Foreign,
+        },
+    };
+    Some((value, *deadline))
+}
+
+/// Redis also stores the last count in a HyperLogLog, and may choose another encoding.
+fn are_one_set(strings: [Vec<u8>; 2]) -> bool {
+    let [one, other] = strings.map(|string| Registers::read(Some(string.into())));
+    one.zip(other)
+        .is_some_and(|(one, other)| one.is_same(&other))
+}
+
+/// `unix_ms` is the time of the source, just after its key was read.
+pub(super) fn compare(
+    source: Option<&Dumped>,
+    cluster: Option<&Dumped>,
+    unix_ms: u64,
+) -> Option<Difference> {
+    let ((theirs, their_end), (ours, our_end)) =
+        match (living(source, unix_ms), living(cluster, unix_ms)) {
+            (Some(theirs), Some(ours)) => (theirs, ours),
+            (Some((Value::Foreign, _)), None) => return Some(Difference::LeftOut),
+            (Some(_), None) => return Some(Difference::Missing),
+            (None, ours) => return ours.map(|_| Difference::Extra),
+        };
+    let is_same = match (theirs, ours) {
+        (Value::String(one), Value::String(other)) => one == other || are_one_set([one, other]),
+        (Value::Collection(one), Value::Collection(other)) => one == other,
+        _ => false,
+    };
+    match is_same {
+        true => (their_end != our_end).then_some(Difference::Deadline),
+        false => Some(Difference::Value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Difference::*;
+    use super::*;
+
+    #[test]
+    fn only_what_a_client_could_tell_apart_differs() {
+        let string = |value: &[u8], deadline| Some((dump::write(value), deadline));
+        let of = |content| Some((dump::write_collection(&content), None));
+        let [a, b] = ["a", "b"].map(Bytes::from);
+        let (pair, other) = ((a.clone(), a.clone()), (b.clone(), b.clone()));
+        let timed = |at| {
+            of(Content::TimedHash(
+                vec![other.clone(), pair.clone()],
+                vec![(b.clone(), at)],
+            ))
+        };
+        let mut counted = Registers::default().to_bytes().to_vec();
+        counted[15] = 0;
+        for (source, cluster, expected) in [
+            (string(b"1", None), string(b"1", None), None),
+            (string(b"1", None), string(b"2", None), Some(Value)),
+            (
+                string(b"1", Some(11)),
+                string(b"1", Some(12)),
+                Some(Deadline),
+            ),
+            (string(b"1", Some(11)), None, Some(Missing)),
+            (None, string(b"1", Some(11)), Some(Extra)),
+            (None, string(b"1", Some(10)), None),
+            (
+                string(&counted, None),
+                string(&Registers::default().to_bytes(), None),
+                None,
+            ),
+            (
+                of(Content::Set(vec![a.clone(), b.clone()])),
+                of(Content::Set(vec![b.clone(), a.clone()])),
+                None,
+            ),
+            (
+                of(Content::List(vec![a.clone(), b.clone()])),
+                of(Content::List(vec![b.clone(), a.clone()])),
+                Some(Value),
+            ),
+            (of(Content::Hash(vec![pair.clone()])), timed(10), None),
+            (timed(12), timed(11), Some(Value)),
+            (Some(("\x07 of a module".into(), None)), None, Some(LeftOut)),
+        ] {
+            assert_eq!(
+                compare(source.as_ref(), cluster.as_ref(), 10),
+                expected,
+                "{source:?}, {cluster:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! Makes the cluster a replica of a running Redis, compares the two, and cuts over.
+//!
+//! Each master of the source has a *lane*:
+//!
+//! ```text
+//!   master ─PSYNC─▶ receive ─▶ spool ─▶ steps ─▶ apply ─▶ one transaction: keys and position
+//! ```
+//!
+//! The cluster has all that counts, in keys of a hidden database. The spool only saves
+//! asking the source again. `kv/docs/internals.md` has the rules and their reasons.
+
+mod apply;
+mod compare;
+mod finish;
+mod lag;
+mod link;
+mod listing;
+mod notice;
+mod receive;
+mod run;
+mod source;
+mod spool;
+mod state;
+mod steps;
+mod tape;
+mod verify;
+
+pub use compare::Difference;
+pub use finish::{Writers, cancel, finish};
+pub use lag::{Phase, Progress};
+pub use link::{Dial, Login, Stream};
+pub use notice::{Notice, Stop, Tell};
+pub use run::{Options, follow};
+pub use source::Source;
+pub use state::End;
+pub use verify::{Verified, verify};

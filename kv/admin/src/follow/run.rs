@@ -1,0 +1,390 @@
+//! A follower: it begins or resumes the plan, and runs its lanes.
+
+use super::apply::{Applied, Applier};
+use super::lag::{Lag, Phase, Progress};
+use super::notice::{Notice, Stop, Tell, persist, wait_after};
+use super::receive::{Receiver, Shared};
+use super::source::{Finder, Mark, Slots, Source};
+use super::spool::{self, Spool};
+use super::state::{self, End, Lane, Plan, lane_key, plan_key};
+use super::steps::Rules;
+use futures_util::future::select_all;
+use kv_client::Client;
+use kv_client::feed::Pause;
+use kv_client::txn::Claims;
+use kv_client::txn::scratch::Scratch;
+use kv_redis::database;
+use std::convert::Infallible;
+use std::sync::Mutex;
+use std::time::Duration;
+use tokio::sync::watch;
+use world::Boxed;
+use world::clock::{Retry, now, sleep};
+use world::disk::Disk;
+use world::sync::lock;
+
+/// The time between two looks at a master. Every fourth is told.
+const LOOK: Duration = Duration::from_millis(250);
+/// Slots that have moved must stay for this long before they are copied again.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// How to follow.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The name of `PSYNC` at the source.
+    pub psync: String,
+    /// Keys that Holdfast cannot hold are left out, with a warning.
+    pub skips_bad: bool,
+    /// Everything is copied again.
+    pub begins_anew: bool,
+    /// Most commands of one transaction.
+    pub batch: usize,
+    /// Bytes of a collection above which it is built in parts. It must not change during a copy.
+    pub part_bytes: usize,
+    /// Bytes of one file of the spool.
+    pub segment_bytes: u64,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            psync: "PSYNC".into(),
+            skips_bad: false,
+            begins_anew: false,
+            batch: 20_000,
+            part_bytes: 8 << 20,
+            segment_bytes: 16 << 20,
+        }
+    }
+}
+
+/// Follows a source until [`finish`](super::finish) or [`cancel`](super::cancel). It may be dropped
+/// at any time, and then goes on where it was, with any spool. The cluster must be empty at first.
+///
+/// # Errors
+/// Why it cannot go on. It waits out failures of either side, once it has begun.
+pub fn follow<'a>(
+    client: &'a Client,
+    source: &'a Source,
+    spool: &'a Disk,
+    options: &'a Options,
+    tell: Tell<'a>,
+) -> Boxed<'a, Result<End, Stop>> {
+    Box::pin(
+        Follower {
+            client,
+            source,
+            spool,
+            options,
+            tell,
+        }
+        .run(),
+    )
+}
+
+struct Follower<'a> {
+    client: &'a Client,
+    source: &'a Source,
+    spool: &'a Disk,
+    options: &'a Options,
+    tell: Tell<'a>,
+}
+
+impl Follower<'_> {
+    async fn run(self) -> Result<End, Stop> {
+        let (mut plan, mut owner) = self.begin().await?;
+        loop {
+            let lanes = (0..plan.slots.len()).map(|lane| Box::pin(self.lane(&plan, lane, owner)));
+            let (Err(stop), ..) = select_all(lanes).await;
+            let next = match stop {
+                Stop::Anew(why) => {
+                    (self.tell)(Notice::Warning(format!(
+                        "{why}, so everything is copied again"
+                    )));
+                    self.begin_anew(&plan, owner).await
+                }
+                stop => Err(stop),
+            };
+            (plan, owner) = match next {
+                Ok(next) => next,
+                Err(Stop::Lost) => return self.end(&plan).await,
+                Err(stop) => return Err(stop),
+            };
+        }
+    }
+
+    /// Returns the plan, and the number under which it owns the lanes.
+    async fn begin(&self) -> Result<(Plan, u64), Stop> {
+        let client = self.client;
+        let level = client.ctrlers().level(client.timeout()).await;
+        if level.map_err(|error| Stop::Unavailable(error.to_string()))? < Some(4) {
+            return Err(Stop::Refused(
+                "to follow needs feature level 4: run `kvctl upgrade finish`".into(),
+            ));
+        }
+        let found = persist(self.tell, || state::plan(client)).await?;
+        let slots = match &found {
+            Some(Plan {
+                end: Some(end),
+                stamp,
+                ..
+            }) => {
+                state::pause(client, *stamp, true).await?;
+                let end = if *end == End::Finished {
+                    "cut over"
+                } else {
+                    "cancelled that"
+                };
+                return Err(Stop::Refused(format!(
+                    "this cluster has followed a Redis, and has {end}. To follow again, empty it with FLUSHALL"
+                )));
+            }
+            Some(plan) => {
+                let pause = Pause {
+                    stamp: plan.stamp,
+                    is_over: false,
+                };
+                // Otherwise keys may have expired, as in a cluster that was restored.
+                let is_paused = persist(self.tell, || state::pauses(client))
+                    .await?
+                    .iter()
+                    .all(|own| *own == pause);
+                if is_paused && !self.options.begins_anew {
+                    return self
+                        .take_over(plan)
+                        .await
+                        .map(|owner| (plan.clone(), owner));
+                }
+                plan.slots.clone()
+            }
+            None => {
+                self.check_empty().await?;
+                self.slots(Retry::every(LOOK).within(self.source.timeout))
+                    .await?
+            }
+        };
+        self.replace(found, None, slots).await
+    }
+
+    async fn check_empty(&self) -> Result<(), Stop> {
+        let shards = Vec::from_iter(0..state::shards(self.client).await?);
+        let sizes = self.client.sizes_of_databases(&shards).await?;
+        match sizes
+            .iter()
+            .find(|size| size.keys > 0 && size.database < database::COUNT)
+        {
+            Some(size) => Err(Stop::Refused(format!(
+                "database {} of the cluster has keys, which a follower would delete: expected an empty cluster",
+                size.database
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Those of the masters, while none is on its way.
+    async fn slots(&self, retry: Retry) -> Result<Vec<Slots>, Stop> {
+        let mut finder = Finder::new(self.source);
+        loop {
+            let look = async {
+                let masters = finder.masters().await?;
+                finder.check_quiet(&masters).await.map(|()| masters)
+            };
+            match look.await {
+                Ok(masters) => return Ok(masters.into_iter().map(|one| one.slots).collect()),
+                Err(stop) if stop.may_pass() && retry.again().await => {
+                    (self.tell)(Notice::Warning(format!("{stop}; trying again")))
+                }
+                Err(stop) => return Err(stop),
+            }
+        }
+    }
+
+    async fn take_over(&self, plan: &Plan) -> Result<u64, Stop> {
+        let (owner, count) = (world::random::random_u64(), plan.slots.len());
+        let take = move |keys: &mut Scratch<'static>| {
+            (0..count).map(lane_key).try_for_each(|key| {
+                let lane: Lane = state::get(keys, &key)?.ok_or(Stop::Lost)?;
+                state::put(keys, &key, &Lane { owner, ..lane })
+            })
+        };
+        let keys = || (Claims::new(), state::all_keys(count));
+        persist(self.tell, || {
+            state::transact(self.client, keys(), false, take)
+        })
+        .await?;
+        Ok(owner)
+    }
+
+    async fn begin_anew(&self, plan: &Plan, owner: u64) -> Result<(Plan, u64), Stop> {
+        let mut slots = plan.slots.clone();
+        loop {
+            sleep(SETTLE).await;
+            let before = std::mem::replace(&mut slots, self.slots(Retry::every(LOOK)).await?);
+            if before == slots {
+                return self.replace(Some(plan.clone()), Some(owner), slots).await;
+            }
+        }
+    }
+
+    /// Puts a new plan in the place of the one that was `found`, whose lanes may have to be of a
+    /// `former` owner.
+    async fn replace(
+        &self,
+        found: Option<Plan>,
+        former: Option<u64>,
+        slots: Vec<Slots>,
+    ) -> Result<(Plan, u64), Stop> {
+        let pauses = persist(self.tell, || state::pauses(self.client)).await?;
+        let stamps = pauses
+            .iter()
+            .map(|pause| pause.stamp)
+            .chain(found.as_ref().map(|plan| plan.stamp));
+        let plan = Plan {
+            stamp: stamps.max().unwrap_or(0) + 1,
+            slots,
+            end: None,
+        };
+        let count = plan
+            .slots
+            .len()
+            .max(found.as_ref().map_or(0, |plan| plan.slots.len()));
+        let (new, owner) = (plan.clone(), world::random::random_u64());
+        let replace = move |keys: &mut Scratch<'static>| {
+            let first = state::get::<Lane>(keys, &lane_key(0))?.map(|lane| lane.owner);
+            if first == Some(owner) {
+                return Ok(());
+            } else if state::get(keys, &plan_key())? != found || former.is_some() && first != former
+            {
+                return Err(Stop::Lost);
+            }
+            for lane in 0..count {
+                match lane < new.slots.len() {
+                    true => state::put(
+                        keys,
+                        &lane_key(lane),
+                        &Lane {
+                            owner,
+                            ..Lane::default()
+                        },
+                    )?,
+                    false => state::delete(keys, &lane_key(lane))?,
+                }
+            }
+            state::put(keys, &plan_key(), &new)
+        };
+        let keys = || (Claims::new(), state::all_keys(count));
+        persist(self.tell, || {
+            state::transact(self.client, keys(), false, replace.clone())
+        })
+        .await?;
+        persist(self.tell, || state::pause(self.client, plan.stamp, false)).await?;
+        spool::clear(self.spool).await.map(|()| (plan, owner))
+    }
+
+    /// Finds out why it owns no lanes any more.
+    async fn end(&self, plan: &Plan) -> Result<End, Stop> {
+        let end = match persist(self.tell, || state::plan(self.client)).await? {
+            Some(Plan { end: None, .. }) => {
+                return Err(Stop::Refused("another follower has taken over".into()));
+            }
+            found => found.and_then(|plan| plan.end),
+        };
+        // Whoever has ended it may have died before this.
+        persist(self.tell, || state::pause(self.client, plan.stamp, true)).await?;
+        spool::clear(self.spool).await?;
+        end.ok_or_else(|| {
+            Stop::Refused("somebody has flushed the cluster, so it follows no more".into())
+        })
+    }
+
+    async fn lane(&self, plan: &Plan, lane: usize, owner: u64) -> Result<Infallible, Stop> {
+        let Follower {
+            client,
+            source,
+            options,
+            tell,
+            ..
+        } = *self;
+        let spool = &Spool::new(self.spool, lane, options.segment_bytes);
+        let resumed = match persist(tell, || state::lane(client, lane)).await?.position {
+            Some(position) => spool.resume(&position).await?,
+            None => None,
+        };
+        let (history, mut changes) = watch::channel(resumed);
+        let (shared, applied) = (&Mutex::default(), &Mutex::default());
+        let (slots, psync) = ((&plan.slots[..], lane), &options.psync[..]);
+        let receiver = Receiver {
+            source,
+            psync,
+            slots,
+            spool,
+            history: &history,
+            shared,
+            tell,
+        };
+        let rules = Rules {
+            slots: &plan.slots[lane],
+            has_libraries: lane == 0,
+            skips_bad: options.skips_bad,
+            part_bytes: options.part_bytes,
+        };
+        let applier = Applier {
+            client,
+            lane,
+            owner,
+            rules,
+            batch: options.batch,
+            applied,
+            tell,
+        };
+        let apply = async {
+            loop {
+                let present = changes.borrow_and_update().clone();
+                tokio::select! {
+                    biased;
+                    _ = changes.changed() => {}
+                    stop = applier.run(present.as_deref()) => return stop,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            stop = receiver.run() => stop,
+            stop = apply => stop,
+            stop = self.watch(slots, shared, applied) => stop,
+        }
+    }
+
+    /// Looks who the master of a lane is, and how far ahead.
+    async fn watch(
+        &self,
+        (slots, lane): (&[Slots], usize),
+        shared: &Mutex<Shared>,
+        applied: &Mutex<Applied>,
+    ) -> Result<Infallible, Stop> {
+        let (mut finder, mut lag, began) = (Finder::new(self.source), Lag::default(), now());
+        let mut progress = Progress::default();
+        loop {
+            match finder.masters_of(slots).await {
+                Ok(mut masters) => lock(shared).master = masters.swap_remove(lane).address,
+                Err(stop @ Stop::Anew(_)) => return Err(stop),
+                Err(stop) => wait_after(self.tell, &stop).await,
+            }
+            let master = lock(shared).master.clone();
+            for _ in 0..4 {
+                sleep(LOOK).await;
+                let Ok(info) = finder.replication(&master).await else {
+                    break;
+                };
+                let offsets = (Mark::of(&info).offset, lock(applied).offset);
+                progress = lag.sample(began.elapsed(), offsets, info.number("repl_backlog_size"));
+            }
+            let loading = lock(applied)
+                .loaded
+                .map(|(read, all)| Phase::Loading(read, all));
+            progress.phase = lock(shared).waits.or(loading).unwrap_or(Phase::Following);
+            progress.master = master;
+            (self.tell)(Notice::Progress(lane, progress.clone()));
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! What the cluster knows of its follower: a plan and a record for each lane, as keys of the hidden
+//! database, and the [`Pause`] of each shard. `FLUSHALL` deletes the keys.
+//!
+//! ```text
+//!          begin                finish, cancel
+//!   none ─────────▶ following ────────────────▶ ended
+//!                    ▲     │ begin, with a higher stamp: all is copied anew
+//!                    └─────┘
+//! ```
+
+use super::notice::Stop;
+use super::source::{Mark, Slots};
+use bytes::Bytes;
+use kv_client::feed::{Call, Errand, Pause, Told};
+use kv_client::txn::scratch::Scratch;
+use kv_client::txn::{Claim, Claims};
+use kv_client::{Client, slot};
+use kv_redis::{Keyspace, KeyspaceMut, database};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use world::codec::{decode_versioned, encode_versioned};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Plan {
+    /// That of its pause.
+    pub stamp: u64,
+    /// Those of each lane.
+    pub slots: Vec<Slots>,
+    pub end: Option<End>,
+}
+
+/// How a cluster has stopped following.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum End {
+    /// It has all writes of the source.
+    Finished,
+    /// It has those up to some moment.
+    Cancelled,
+}
+
+/// The record of a lane. It exists until the plan ends.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Lane {
+    /// Drawn by the last follower that has begun. No other one writes.
+    pub owner: u64,
+    pub position: Option<Position>,
+    /// For a comparison, no command beyond this offset is applied.
+    pub hold: Option<u64>,
+    /// A comparison has found no difference since the copy.
+    pub is_verified: bool,
+}
+
+/// How far the keys of a lane are.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// Drawn for the copy that they began with.
+    pub copy: u64,
+    /// The newest id of the master's history. It stands for the earlier offsets too.
+    pub id: String,
+    pub stage: Stage,
+    /// The one that the commands have selected. A master does not repeat that.
+    pub database: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Stage {
+    /// Behind so many steps of the copy.
+    Copy(u64),
+    /// Behind the copy, and the commands up to this offset.
+    Commands(u64),
+}
+
+impl Lane {
+    pub fn stage(&self) -> Option<Stage> {
+        self.position.as_ref().map(|position| position.stage)
+    }
+
+    /// Whether its keys have all commands up to a mark.
+    pub fn has_reached(&self, mark: &Mark) -> bool {
+        let is_there = |at: &Position| at.id == mark.id && at.stage >= Stage::Commands(mark.offset);
+        self.position.as_ref().is_some_and(is_there)
+    }
+
+    /// Whether the hold allows a step to a stage.
+    pub fn allows(&self, stage: Stage) -> bool {
+        self.hold.is_none_or(|hold| stage <= Stage::Commands(hold))
+    }
+}
+
+pub(super) fn plan_key() -> Bytes {
+    database::key(database::CODE, &"follow".into())
+}
+
+pub(super) fn lane_key(lane: usize) -> Bytes {
+    database::key(database::CODE, &format!("follow:{lane}").into())
+}
+
+/// That of the plan, and those of so many lanes.
+pub(super) fn all_keys(lanes: usize) -> Vec<Bytes> {
+    (0..lanes).map(lane_key).chain([plan_key()]).collect()
+}
+
+fn decoded<T: DeserializeOwned>(bytes: Option<Bytes>) -> Result<Option<T>, Stop> {
+    let newer = || Stop::Refused("a later release of kvctl has begun to follow: use that".into());
+    bytes
+        .map(|bytes| decode_versioned(&bytes).ok_or_else(newer))
+        .transpose()
+}
+
+pub(super) fn get<T: DeserializeOwned>(keys: &mut Scratch, key: &Bytes) -> Result<Option<T>, Stop> {
+    decoded(keys.get(key).map_err(Stop::Refused)?)
+}
+
+pub(super) fn put(keys: &mut Scratch, key: &Bytes, value: &impl Serialize) -> Result<(), Stop> {
+    keys.set(key, encode_versioned(value), None)
+        .map_err(Stop::Refused)
+}
+
+pub(super) fn delete(keys: &mut Scratch, key: &Bytes) -> Result<(), Stop> {
+    keys.delete(key).map(drop).map_err(Stop::Refused)
+}
+
+pub(super) async fn plan(client: &Client) -> Result<Option<Plan>, Stop> {
+    decoded(client.get(&plan_key()).await?)
+}
+
+pub(super) async fn lane(client: &Client, lane: usize) -> Result<Lane, Stop> {
+    decoded(client.get(&lane_key(lane)).await?)?.ok_or(Stop::Lost)
+}
+
+pub(super) async fn shards(client: &Client) -> Result<u32, Stop> {
+    Ok(client.config().await?.shards.len() as u32)
+}
+
+/// Runs a job under the locks of some claims and further keys, and commits its changes unless it
+/// fails. `runs_lua`: it may take long.
+pub(super) async fn transact<T: Send + 'static>(
+    client: &Client,
+    (mut claims, further): (Claims, Vec<Bytes>),
+    runs_lua: bool,
+    job: impl Fn(&mut Scratch<'static>) -> Result<T, Stop> + Send + Sync + 'static,
+) -> Result<T, Stop> {
+    let shards = shards(client).await?;
+    for key in further {
+        claims
+            .entry(slot::shard(&key, shards))
+            .or_default()
+            .keys
+            .insert(key, true);
+    }
+    let job = move |keys: &mut Scratch<'static>| job(keys).inspect_err(|_| keys.discard());
+    let done = client.compute((claims, Claim::default()), Arc::new(job), (runs_lua, false));
+    done.await.map_err(|(error, _)| error)?
+}
+
+/// Changes the record of a lane, and returns it.
+pub(super) async fn change(
+    client: &Client,
+    lane: usize,
+    change: impl Fn(&mut Lane) -> Result<(), Stop> + Send + Sync + 'static,
+) -> Result<Lane, Stop> {
+    let key = lane_key(lane);
+    transact(
+        client,
+        (Claims::new(), vec![key.clone()]),
+        false,
+        move |keys| {
+            let mut record = get(keys, &key)?.ok_or(Stop::Lost)?;
+            change(&mut record)?;
+            put(keys, &key, &record).map(|()| record)
+        },
+    )
+    .await
+}
+
+/// Those of all shards.
+pub(super) async fn pauses(client: &Client) -> Result<Vec<Pause>, Stop> {
+    let all = client
+        .errand(Errand::new(Call::Pause, 0..shards(client).await?))
+        .await?;
+    let pause = |told| match told {
+        Told::Pause(pause) => pause,
+        _ => Pause::default(),
+    };
+    Ok(all.into_iter().map(pause).collect())
+}
+
+/// Begins the pause with a stamp in all shards, or ends it.
+pub(super) async fn pause(client: &Client, stamp: u64, is_over: bool) -> Result<(), Stop> {
+    let call = Call::SetPause(Pause { stamp, is_over });
+    client
+        .errand(Errand::new(call, 0..shards(client).await?))
+        .await?;
+    Ok(())
+}

@@ -1,0 +1,337 @@
+//! Turns a history into steps: first those of its copy, and then one for each command.
+//!
+//! The same history always gives the same steps, so a [`Stage`] says which are done.
+
+use super::notice::Stop;
+use super::source::Slots;
+use super::spool::{History, failed};
+use super::state::{Position, Stage};
+use super::tape::Cursor;
+use crate::foreign::commands::{self, Effect, is_of_other_type, known_database, no_database};
+use crate::foreign::forgets_producers;
+use crate::foreign::libraries::Edit;
+use crate::foreign::rdb::{Entries, Next};
+use crate::table::shown_start;
+use bytes::{Bytes, BytesMut};
+use kv_client::api::{MAX_STRING, check_key};
+use kv_redis::dump::file::{Entry, Key, Value};
+use kv_redis::request::{Limits, Parser};
+use kv_redis::{Op, database, dump, number};
+use std::collections::VecDeque;
+
+/// The limits of Redis at its defaults.
+const LIMITS: Limits = Limits {
+    arguments: i32::MAX as usize,
+    argument_bytes: 512 << 20,
+};
+/// Commands by which slots move between masters. Only a new copy shows their effects.
+const RESHARDING: [&str; 3] = ["cluster", "sflush", "trimslots"];
+
+#[derive(Clone)]
+pub(super) enum Work {
+    Nothing,
+    /// With the name of its command.
+    Run(Op, Bytes),
+    /// One database or all, within the lane's slots.
+    Flush(Option<u8>),
+    Swap([u8; 2]),
+    Libraries(Vec<Edit>),
+    /// Nothing, but the user must hear of it.
+    Warn(String),
+    /// No further step can be taken.
+    Stop(Stop),
+}
+
+#[derive(Clone)]
+pub(super) struct Step {
+    pub work: Work,
+    /// The stage and the selected database behind it.
+    pub after: (Stage, u64),
+    /// A transaction of the source goes on behind it.
+    pub is_open: bool,
+}
+
+impl Step {
+    pub fn bytes(&self) -> usize {
+        match &self.work {
+            Work::Run(op, _) => op.bytes(),
+            _ => 0,
+        }
+    }
+}
+
+/// What a lane makes of its history.
+#[derive(Clone, Copy)]
+pub(super) struct Rules<'a> {
+    pub slots: &'a Slots,
+    /// Every master has functions of its own. The cluster gets those of one.
+    pub has_libraries: bool,
+    /// What Holdfast cannot hold is left out.
+    pub skips_bad: bool,
+    /// Bytes of a collection above which it is built in parts.
+    pub part_bytes: usize,
+}
+
+pub(super) struct Steps<'a> {
+    history: &'a History,
+    rules: Rules<'a>,
+    /// While the copy is read: its reader, and the database in which the commands begin.
+    copy: Option<(Entries, u64)>,
+    pub cursor: Cursor,
+    commands: (Parser, BytesMut),
+    /// As behind the last step.
+    stage: Stage,
+    database: u64,
+    is_open: bool,
+    /// The steps up to here are done.
+    done: Stage,
+    pub queue: VecDeque<Step>,
+    /// Those of the queue.
+    pub bytes: usize,
+}
+
+impl<'a> Steps<'a> {
+    /// Those behind a position.
+    pub fn new(history: &'a History, rules: Rules<'a>, from: &Position) -> Steps<'a> {
+        let (copy, offset, database) = match from.stage {
+            Stage::Copy(_) => (Some(Default::default()), 0, 0),
+            Stage::Commands(offset) => (None, offset, from.database),
+        };
+        let mut steps = Steps {
+            history,
+            rules,
+            copy,
+            cursor: Cursor::at(offset),
+            commands: Default::default(),
+            stage: Stage::Copy(0),
+            database,
+            is_open: false,
+            done: from.stage,
+            queue: VecDeque::new(),
+            bytes: 0,
+        };
+        if steps.copy.is_some() {
+            steps.push_of_copy(Work::Flush(None));
+            steps.push_of_copy(steps.libraries(vec![Edit::Flush]));
+        }
+        steps
+    }
+
+    pub fn is_copying(&self) -> bool {
+        self.copy.is_some()
+    }
+
+    fn push(&mut self, work: Work, stage: Stage) {
+        self.stage = stage;
+        if stage > self.done {
+            let step = Step {
+                work,
+                after: (stage, self.database),
+                is_open: self.is_open,
+            };
+            self.bytes += step.bytes();
+            self.queue.push_back(step);
+        }
+    }
+
+    fn push_of_copy(&mut self, work: Work) {
+        if let Stage::Copy(count) = self.stage {
+            self.push(work, Stage::Copy(count + 1));
+        }
+    }
+
+    /// Takes the first, if it leads no further than a stage.
+    pub fn pop_within(&mut self, stage: Stage) -> Option<Step> {
+        self.queue.front().filter(|step| step.after.0 <= stage)?;
+        self.queue
+            .pop_front()
+            .inspect(|step| self.bytes -= step.bytes())
+    }
+
+    /// Reads on. Returns whether the spool had more.
+    pub async fn read(&mut self) -> Result<bool, Stop> {
+        let Some((entries, _)) = &mut self.copy else {
+            return self.read_commands().await;
+        };
+        let unreadable = |why| Stop::Refused(format!("the copy of the source: {why}"));
+        match entries.take().map_err(unreadable)? {
+            Next::Entry(entry) => self.take_entry(*entry),
+            Next::Lacks(cut) => {
+                let ((window, more), from) = (entries.room(), self.cursor.offset);
+                while self.cursor.offset < from + more as u64
+                    && self
+                        .history
+                        .file
+                        .read(&mut self.cursor, window)
+                        .await
+                        .map_err(failed)?
+                {}
+                if self.cursor.offset == from {
+                    return Err(unreadable(cut));
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn take_entry(&mut self, entry: Entry) {
+        match entry {
+            Entry::Key(key) if self.rules.slots.have(&key.name) => self.take_key(key),
+            Entry::Select(number) => self.database = number,
+            Entry::Library(source) => self.push_of_copy(self.libraries(vec![Edit::Load(source)])),
+            Entry::Module(name) => self.push_of_copy(Work::Warn(format!(
+                "what the module of {name} keeps outside of keys, such as an index, is left out"
+            ))),
+            Entry::Property(name, value) if name == "repl-stream-db" => {
+                if let (Some((_, first)), Some(number @ 0..)) =
+                    (&mut self.copy, number::integer(&value))
+                {
+                    *first = number as u64;
+                }
+            }
+            Entry::Key(_) | Entry::Property(..) | Entry::Hint => {}
+            Entry::End(_) => {
+                self.database = self.copy.take().map_or(0, |(_, first)| first);
+                self.cursor = Cursor::at(self.history.start());
+                self.push(Work::Nothing, Stage::Commands(self.history.start()));
+            }
+        }
+    }
+
+    fn take_key(
+        &mut self,
+        Key {
+            name,
+            deadline,
+            value,
+            had_producers,
+        }: Key,
+    ) {
+        if had_producers {
+            self.push_of_copy(Work::Warn(forgets_producers(&name)));
+        }
+        let at = deadline.map(|at| Bytes::from(at.max(2).to_string()));
+        let mut all = match value {
+            Value::String(value) => vec![vec!["SET".into(), name.clone(), value]],
+            Value::Collection(content) => match dump::write_collection(&content) {
+                payload if payload.len() > self.rules.part_bytes => content.commands(&name),
+                payload => vec![vec!["RESTORE".into(), name.clone(), "0".into(), payload]],
+            },
+            Value::Module(kind) => {
+                return self
+                    .push_of_copy(self.leave_out(&name, &format!("it has the type {kind}")));
+            }
+            Value::Empty => return,
+        };
+        all.extend(at.map(|at| vec!["PEXPIREAT".into(), name, at]));
+        for words in all {
+            let work = self.work(&words);
+            self.push_of_copy(work);
+        }
+    }
+
+    async fn read_commands(&mut self) -> Result<bool, Stop> {
+        let read = self
+            .history
+            .commands
+            .read(&mut self.cursor, &mut self.commands.1);
+        let has_read = read.await.map_err(failed)?;
+        let garbled = |error| Stop::Refused(format!("a command of the source: {error}"));
+        while let Some(words) = self
+            .commands
+            .0
+            .next(&mut self.commands.1, LIMITS)
+            .map_err(garbled)?
+        {
+            let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
+            self.is_open = is("multi") || self.is_open && !is("exec");
+            let work = match RESHARDING.into_iter().any(is) {
+                true => Work::Stop(Stop::Anew("slots of the source are moving".into())),
+                false => self.work(&words),
+            };
+            self.push(
+                work,
+                Stage::Commands(self.cursor.offset - self.commands.1.len() as u64),
+            );
+        }
+        Ok(has_read)
+    }
+
+    fn work(&mut self, words: &[Bytes]) -> Work {
+        let key = words.get(1).cloned().unwrap_or_default();
+        let op = match commands::effect(words, self.database, world::clock::unix_ms() as u64) {
+            Ok(Effect::Nothing) => return Work::Nothing,
+            Ok(Effect::Select(number)) => {
+                self.database = number;
+                return Work::Nothing;
+            }
+            Ok(Effect::Flush(database)) => return Work::Flush(database),
+            Ok(Effect::Swap(databases)) => return Work::Swap(databases),
+            Ok(Effect::Libraries(edits)) => return self.libraries(edits),
+            Ok(Effect::Produce(None)) => return Work::Warn(forgets_producers(&key)),
+            Ok(Effect::Produce(Some(op))) => {
+                // It shares the stage of the step before it, and so is told when that is done.
+                let work = Work::Warn(forgets_producers(&key));
+                self.queue.push_back(Step {
+                    work,
+                    after: (self.stage, self.database),
+                    is_open: true,
+                });
+                op
+            }
+            Ok(Effect::Run(op)) => op,
+            Err(_) if known_database(self.database).is_none() => {
+                return self.leave_out(&key, &format!("it is in {}", no_database(self.database)));
+            }
+            Err(_) if is_of_other_type(&words[0]) => {
+                return self.leave_out(&key, &format!("{} writes it", shown_start(&words[0])));
+            }
+            Err(why) => return Work::Stop(refused(&words[0], &key, &why)),
+        };
+        let keys = op.key_list();
+        // The keys of a slot on its way are the old master's until a new copy begins. And PFCOUNT
+        // writes in Redis, but only reads here.
+        if matches!(op, Op::Read(_)) || !keys.iter().all(|key| self.rules.slots.have(key)) {
+            return Work::Nothing;
+        } else if let [only] = keys[..]
+            && let Err(why) = check_key(only)
+        {
+            return self.leave_out(database::name(only), &why);
+        } else if keys.len() == 1
+            && words.len() == 3
+            && words[0].eq_ignore_ascii_case(b"set")
+            && words[2].len() > MAX_STRING
+        {
+            return self.leave_out(&key, &format!("its value has more than {MAX_STRING} bytes"));
+        }
+        drop(keys);
+        Work::Run(op, words[0].clone())
+    }
+
+    fn libraries(&self, edits: Vec<Edit>) -> Work {
+        if self.rules.has_libraries {
+            Work::Libraries(edits)
+        } else {
+            Work::Nothing
+        }
+    }
+
+    fn leave_out(&self, key: &[u8], why: &str) -> Work {
+        let key = shown_start(key);
+        match self.rules.skips_bad {
+            true => Work::Warn(format!("the key {key} is left out: {why}")),
+            false => Work::Stop(Stop::Refused(format!(
+                "Holdfast cannot hold the key {key}: {why}. --skip-bad leaves such keys out"
+            ))),
+        }
+    }
+}
+
+/// The end of a run at a command.
+pub(super) fn refused(command: &[u8], key: &[u8], why: &str) -> Stop {
+    Stop::Refused(format!(
+        "`{} {}` of the source fails here: {why}. If that is over, --anew copies everything again",
+        shown_start(command),
+        shown_start(key)
+    ))
+}
