@@ -2,6 +2,7 @@
 
 mod campaign;
 mod clocks;
+mod follow;
 mod invariants;
 mod kv_scenarios;
 mod raft_scenarios;

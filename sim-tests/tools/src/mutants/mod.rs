@@ -9,7 +9,7 @@
 //!   R replication, Q reads, L log, S snapshots, C sessions, H shards, B controllers.
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
-//!   leadership), U (upgrades), A (backups), G (users and TLS), P (runs of the state), J (moves
+//!   leadership), U (upgrades), A (backups, following), G (users and TLS), P (runs of the state), J (moves
 //!   in rounds), D (quota, dropped families, cold reads), T (transactions), F (feeds), Y
 //!   (collections and scripts), O (routes and batches), I (large writes) and X: bugs that this code
 //!   base had, and shortcuts that would lose data or availability in this design. Instead of a
@@ -27,6 +27,7 @@ mod controller;
 mod election;
 mod fed;
 mod feeds;
+mod following;
 mod found;
 mod guarantees;
 mod keys;
@@ -91,6 +92,12 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
     ),
     ("the campaign never restores", &["A13", "A14", "A15"]),
     (
+        "the campaign follows no Redis",
+        &[
+            "A16", "A17", "A18", "A19", "A20", "A21", "A22", "A23", "A24", "A25", "A26",
+        ],
+    ),
+    (
         "the bug costs only refusals that clients may get for other reasons",
         &["A11", "D03", "D04", "D08"],
     ),
@@ -136,6 +143,7 @@ const FAMILIES: &[&[Mutant]] = &[
     routes::MUTANTS,
     staging::MUTANTS,
     caching::MUTANTS,
+    following::MUTANTS,
     blind::MUTANTS,
     blind_2::MUTANTS,
     blind_3::MUTANTS,
