@@ -7,7 +7,9 @@ use super::table::{WIDTH, count};
 use super::{Failure, Io, exit};
 use clap::ValueEnum;
 use kv_admin::diagnosis::{Check, Expectations, Finding, STUCK, Severity, diagnose};
+use kv_admin::follow::is_paused;
 use kv_admin::survey::{Survey, Surveyor};
+use kv_client::Client;
 use serde_json::json;
 use std::time::Duration;
 use world::clock::sleep;
@@ -18,10 +20,20 @@ const PAUSE: Duration = Duration::from_millis(1500);
 /// Longest wait for the controllers in one look.
 const CTRLERS_DEADLINE: Duration = Duration::from_secs(4);
 
-pub(super) async fn doctor(common: &Common, args: &Doctor, io: &mut Io<'_>) -> Result<(), Failure> {
+pub(super) async fn doctor(
+    client: &Client,
+    common: &Common,
+    args: &Doctor,
+    io: &mut Io<'_>,
+) -> Result<(), Failure> {
     let deadline = common.deadline().min(CTRLERS_DEADLINE);
     let surveyor = Surveyor::new(common.ctrlers.0.clone(), Hello::operator, deadline);
-    let (survey, findings) = examine(surveyor, args, io).await;
+    let (survey, mut findings) = examine(surveyor, args, io).await;
+    if !args.ignore.contains(&Check::Follow)
+        && is_paused(&client.with_timeout(PAUSE)).await == Ok(true)
+    {
+        findings.push(Finding::following());
+    }
     let printed = match args.json.json {
         true => io.json(&json!({
             "healthy": findings.is_empty(),

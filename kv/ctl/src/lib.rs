@@ -263,7 +263,7 @@ async fn dispatch(
         Command::Restore(with) => backup::restore(&client, common.deadline(), &with.own, io).await,
         Command::Query(with) => query::query(&client, common.deadline(), &with.own, io).await,
         Command::Status(with) => status::status(&client, &common, &with.own, io).await,
-        Command::Doctor(with) => doctor::doctor(&common, &with.own, io).await,
+        Command::Doctor(with) => doctor::doctor(&client, &common, &with.own, io).await,
         Command::Bench(with) => bench::bench(&client, &with.own, io).await,
     };
     client.close(CLOSE_TIMEOUT).await;

@@ -324,6 +324,7 @@ impl Redis {
                     .into(),
             ),
             ["CLUSTER", "NODES"] => Reply::bulk(""),
+            ["MEMORY", "USAGE", _] => Reply::Integer((random_u64() % 200_000) as i64),
             ["REPLCONF", ..] => Reply::ok(),
             ["SELECT", _] => {
                 *selected = database::parse(&words[1]).expect("a database");

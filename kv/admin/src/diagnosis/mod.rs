@@ -62,6 +62,8 @@ pub enum Check {
     Size,
     /// The age of the last backup, and restores that are not finished
     Backup,
+    /// Following a Redis, until the cut-over
+    Follow,
 }
 
 /// How urgent a finding is.
@@ -113,6 +115,18 @@ pub fn diagnose(survey: &Survey, expected: Expectations) -> Vec<Finding> {
 }
 
 impl Finding {
+    /// That of a cluster which [follows](crate::follow::is_paused) a Redis. No survey shows that.
+    pub fn following() -> Finding {
+        let problem = "the cluster follows a Redis, so copied keys do not expire, and a new copy deletes what others write.";
+        let remedy =
+            "Cut over before applications use it, or give that up with `kvctl follow cancel`:";
+        Finding::new(
+            Check::Follow,
+            problem,
+            (remedy, "kvctl follow finish URL --block-writes"),
+        )
+    }
+
     /// A warning about the whole cluster. `mend`: the remedy and its command.
     fn new(check: Check, problem: &str, mend: (impl AsRef<str>, impl AsRef<str>)) -> Finding {
         Finding {

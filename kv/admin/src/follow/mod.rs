@@ -32,5 +32,5 @@ pub use link::{Dial, Login, Stream};
 pub use notice::{Notice, Stop, Tell};
 pub use run::{Options, follow};
 pub use source::Source;
-pub use state::End;
+pub use state::{End, is_paused};
 pub use verify::{Verified, verify};

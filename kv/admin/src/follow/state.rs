@@ -194,3 +194,11 @@ pub(super) async fn pause(client: &Client, stamp: u64, is_over: bool) -> Result<
         .await?;
     Ok(())
 }
+
+/// Whether the time of day stands still in any shard, since the cluster follows a Redis.
+///
+/// # Errors
+/// A group does not tell.
+pub fn is_paused(client: &Client) -> world::Boxed<'_, Result<bool, Stop>> {
+    Box::pin(async move { Ok(pauses(client).await?.into_iter().any(Pause::lasts)) })
+}

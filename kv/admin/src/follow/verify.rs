@@ -23,8 +23,8 @@ use std::time::Duration;
 use world::Boxed;
 use world::clock::{Retry, now, sleep};
 
-/// Keys that are read together.
-const PAGE: usize = 250;
+/// Keys that are read together, and their bytes beyond the first. The source holds those up too.
+const PAGE: (usize, i64) = (1000, 8 << 20);
 /// The time between two looks at a lane that is awaited.
 const POLL: Duration = Duration::from_millis(2);
 /// How often something is tried that a failover or a lapsed hold can spoil.
@@ -213,7 +213,7 @@ impl Pass<'_, '_> {
                 let reply = self
                     .ask(
                         number,
-                        vec![command(&format!("SCAN {cursor} COUNT {PAGE}"), [])],
+                        vec![command(&format!("SCAN {cursor} COUNT {}", PAGE.0), [])],
                     )
                     .await?
                     .remove(0);
@@ -264,17 +264,35 @@ impl Pass<'_, '_> {
     }
 
     async fn compare(&mut self, database: u8, names: Vec<Bytes>) -> Result<(), Stop> {
+        let questions = names
+            .iter()
+            .map(|name| command("MEMORY USAGE", [name.clone()]));
+        let sizes = self.ask(database.into(), questions.collect()).await?;
+        let (mut first, mut bytes) = (0, 0);
+        for (end, size) in (1..).zip(sizes) {
+            bytes += if let Reply::Integer(size) = size {
+                size
+            } else {
+                0
+            };
+            if end == names.len() || end - first == PAGE.0 || bytes >= PAGE.1 {
+                self.compare_page(database, &names[first..end]).await?;
+                (first, bytes) = (end, 0);
+            }
+        }
+        Ok(())
+    }
+
+    async fn compare_page(&mut self, database: u8, names: &[Bytes]) -> Result<(), Stop> {
         // A transaction of a cluster has one slot.
         let mut suspects = BTreeMap::<_, Vec<_>>::new();
-        for names in names.chunks(PAGE) {
-            let replies = self.ask(database.into(), dumps(names)).await?;
-            let ours = self.look(database, names, false).await?.1;
-            for (name, _) in differences(names, &replies, &ours) {
-                suspects
-                    .entry(self.finder.is_cluster.then(|| slot::slot(&name)))
-                    .or_default()
-                    .push(name);
-            }
+        let replies = self.ask(database.into(), dumps(names)).await?;
+        let ours = self.look(database, names, false).await?.1;
+        for (name, _) in differences(names, &replies, &ours) {
+            suspects
+                .entry(self.finder.is_cluster.then(|| slot::slot(&name)))
+                .or_default()
+                .push(name);
         }
         if suspects.is_empty() {
             return Ok(());
