@@ -4,12 +4,14 @@ mod printer;
 mod sockets;
 
 use crate::args::follow::{Finish, Follow, FollowCommand, Verify};
-use crate::import::counted;
 use crate::{Failure, Io, exit};
 use kv_admin::follow::{self, End, Options, Stop, Writers};
+use kv_admin::table::count;
 use kv_client::Client;
 use printer::Printer;
 use serde_json::json;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::sync::Mutex;
 use std::time::Duration;
 use world::disk::Disk;
@@ -27,6 +29,11 @@ impl From<Stop> for Failure {
             code,
         }
     }
+}
+
+/// Whether the cluster is known to follow a Redis. Only an admin is told.
+pub(crate) async fn is_followed(client: &Client) -> bool {
+    follow::is_paused(&client.with_timeout(Duration::from_secs(1))).await == Ok(true)
 }
 
 /// `timeout`: of one request to the Redis.
@@ -65,6 +72,12 @@ async fn follow(
             "the spool: {error}; --spool names another directory"
         ))
     };
+    // It has all data of the source.
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&args.spool)
+        .map_err(unusable)?;
     let spool = Disk::real(&args.spool).map_err(unusable)?;
     let _lock = spool.lock().map_err(unusable)?;
     let options = Options {
@@ -81,13 +94,17 @@ async fn follow(
     let end = tokio::select! {
         biased;
         () = signal => None,
-        end = follow::follow(client, &source, &spool, &options, &tell) => Some(end?),
+        end = follow::follow(client, &source, &spool, &options, &tell) => Some(end),
     };
-    io.note(match end {
-        Some(End::Finished) => "the cluster has cut over",
-        Some(End::Cancelled) => "following was cancelled",
-        None => "stopped. The same command goes on; until `follow finish` or `follow cancel`, no copied key expires",
-    });
+    match end {
+        Some(Ok(End::Finished)) => io.note("the cluster has cut over"),
+        Some(Ok(End::Cancelled)) => io.note("following was cancelled"),
+        _ if is_followed(client).await => {
+            io.note("note: the cluster waits for a follower. No copied key expires until `follow finish` or `follow cancel`")
+        }
+        _ => {}
+    }
+    end.transpose()?;
     Ok(())
 }
 
@@ -114,8 +131,8 @@ async fn verify(
             String::new()
         };
         let (keys, differences) = (
-            counted(found.keys, "key"),
-            counted(found.differences, "difference"),
+            count(found.keys as usize, "key"),
+            count(found.differences as usize, "difference"),
         );
         writeln!(io.out, "compared {keys}: {differences}{left_out}")?;
     }

@@ -243,6 +243,9 @@ async fn dispatch(
         Command::Count(with) => scan::count(&client, &with.own, io).await,
         Command::Export(with) => export::export(&client, common.deadline(), &with.own, io).await,
         Command::Check(_) => unreachable!("it needs no cluster"),
+        Command::Import(_) if follow::is_followed(&client).await => Err(Failure::no(
+            "the cluster follows a Redis, so imported keys would not expire: first run `kvctl follow cancel`",
+        )),
         Command::Import(with) => {
             import::import(Some(&client), common.deadline(), &with.own, io).await
         }

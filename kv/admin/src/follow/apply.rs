@@ -1,22 +1,16 @@
-//! Applies the steps of a lane, each exactly once: a transaction reads the lane's position, takes
-//! the steps behind that, and stores the new one. So it can be repeated whatever has become of it.
+//! Applies the steps of a lane in [batches](super::batch), as large as the cluster takes them.
 
+use super::batch::{Batch, Verdict};
 use super::listing::Listing;
 use super::notice::{Notice, Stop, Tell, persist, wait_after};
 use super::spool::{History, failed};
 use super::state::{self, Lane, Position, Stage, lane_key};
 use super::steps::{Rules, Step, Steps, Work, refused};
-use crate::foreign::commands::reason;
-use crate::foreign::libraries::{self, Libraries};
-use bytes::Bytes;
-use kv_client::txn::claims;
-use kv_client::txn::scratch::Scratch;
-use kv_client::{Client, Op, Outcome, execute};
-use kv_redis::commands::keys::swap;
-use kv_redis::{Kind, Reply, Write, database};
+use kv_client::Client;
+use kv_redis::database;
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 use world::clock::{now, sleep, timeout};
 use world::sync::lock;
@@ -36,130 +30,6 @@ pub(super) struct Applied {
     pub offset: u64,
     /// While it loads a copy: the bytes that it has read, and all.
     pub loaded: Option<(u64, u64)>,
-}
-
-/// One transaction.
-struct Batch {
-    key: Bytes,
-    owner: u64,
-    /// The copy and the id of its position.
-    history: (u64, String),
-    steps: Vec<Step>,
-    /// The keys that its only step flushes, or the names that it swaps.
-    listed: Vec<Bytes>,
-    /// That step goes on in another one.
-    is_part: bool,
-}
-
-enum Verdict {
-    /// The record behind it.
-    Done(Lane),
-    /// The step at this place has failed, and nothing has changed.
-    Failed(usize, String),
-}
-
-impl Batch {
-    fn ops<'a>(&self, steps: impl Iterator<Item = (usize, &'a Step)>) -> (Vec<usize>, Vec<Op>) {
-        let op = |(place, step): (usize, &Step)| match &step.work {
-            Work::Run(op, _) => Some((place, Op::Redis(op.clone()))),
-            Work::Flush(_) if self.is_part => Some((
-                place,
-                Op::Redis(kv_redis::Op::Write(Write::Delete(self.listed.clone()))),
-            )),
-            _ => None,
-        };
-        steps.filter_map(op).unzip()
-    }
-
-    /// The keys that it uses besides those of its operations.
-    fn further_keys(&self) -> Vec<Bytes> {
-        let mut keys = vec![self.key.clone()];
-        match self.steps.first().map(|step| &step.work) {
-            Some(Work::Libraries(_)) => keys.push(libraries::key()),
-            Some(Work::Swap(both)) => keys.extend(
-                self.listed
-                    .iter()
-                    .flat_map(|name| both.map(|own| database::key(own, name))),
-            ),
-            _ => {}
-        }
-        keys
-    }
-
-    fn run(&self, keys: &mut Scratch<'static>) -> Result<Verdict, Stop> {
-        let mut lane: Lane = state::get(keys, &self.key)?.ok_or(Stop::Lost)?;
-        let is_own =
-            |position: &Position| lane.owner == self.owner && position.copy == self.history.0;
-        let mut position = lane.position.clone().filter(is_own).ok_or(Stop::Lost)?;
-        let is_due =
-            |(_, step): &(usize, &Step)| step.after.0 > position.stage && lane.allows(step.after.0);
-        let due = Vec::from_iter(self.steps.iter().enumerate().filter(is_due));
-        if let Err((place, why)) = self.take(keys, &due) {
-            keys.discard();
-            return Ok(Verdict::Failed(place, why));
-        }
-        if let Some((_, last)) = due.last().filter(|_| !self.is_part) {
-            (position.stage, position.database) = last.after;
-        }
-        position.id.clone_from(&self.history.1);
-        lane.position = Some(position);
-        state::put(keys, &self.key, &lane).map(|()| Verdict::Done(lane))
-    }
-
-    fn take(
-        &self,
-        keys: &mut Scratch<'static>,
-        due: &[(usize, &Step)],
-    ) -> Result<(), (usize, String)> {
-        match due.first().map(|(_, step)| &step.work) {
-            Some(Work::Libraries(edits)) => {
-                let mut all = Libraries::read(keys).map_err(|why| (0, why))?;
-                let edited = edits.iter().try_for_each(|edit| all.edit(edit));
-                return edited
-                    .and_then(|()| all.store(keys))
-                    .map_err(|why| (0, why));
-            }
-            Some(Work::Swap(both)) => {
-                // It goes on after a failure, so that one run finds all pages that the copy lacks.
-                let each = self
-                    .listed
-                    .iter()
-                    .map(|name| swap(keys, both.map(|own| database::key(own, name)).each_ref()));
-                return Vec::from_iter(each)
-                    .into_iter()
-                    .collect::<Result<_, _>>()
-                    .map_err(|why| (0, why));
-            }
-            _ => {}
-        }
-        let (places, ops) = self.ops(due.iter().copied());
-        let mut failure = None;
-        for (place, op) in places.into_iter().zip(&ops) {
-            // A run that lacks a page is repeated. It goes on only to find further ones.
-            if keys.lacks_pages() && !may_have_pages(keys, op) {
-                continue;
-            }
-            keys.adds |= op.adds();
-            let Ok(mut outcomes) = execute::all(keys, std::slice::from_ref(op));
-            let why = match outcomes.pop() {
-                Some(Outcome::Reply(error @ Reply::Error(_))) => reason(error),
-                Some(Outcome::TooLarge(why)) => why,
-                _ => continue,
-            };
-            failure.get_or_insert((place, why));
-        }
-        failure.map_or(Ok(()), Err)
-    }
-}
-
-fn may_have_pages(keys: &Scratch, op: &Op) -> bool {
-    let is_collection = |key| {
-        keys.peek(key)
-            .is_some_and(|found| found.kind != Kind::String)
-    };
-    op.key_list()
-        .into_iter()
-        .any(|key| is_collection(key) || keys.has_blocks(key))
 }
 
 /// How many of the first steps go together, at most `most`. A transaction of the source stays whole
@@ -354,7 +224,7 @@ impl Applier<'_> {
             Some((Work::Flush(database), stage)) => {
                 let mut listing = Listing::new(self.client, self.rules.slots, *database).await?;
                 while let Some(keys) = listing.next().await? {
-                    match self.send(batch(steps.clone(), keys, true)).await? {
+                    match batch(steps.clone(), keys, true).send(self.client).await? {
                         Verdict::Done(lane) if lane.allows(stage) && lane.stage() < Some(stage) => {
                         }
                         other => return Ok(other),
@@ -378,27 +248,9 @@ impl Applier<'_> {
             }
             _ => {}
         }
-        self.send(batch(steps, Vec::from_iter(names), false)).await
-    }
-
-    async fn send(&self, batch: Batch) -> Result<Verdict, Stop> {
-        let ops = batch.ops(batch.steps.iter().enumerate()).1;
-        let keys = (
-            claims(&ops, state::shards(self.client).await?),
-            batch.further_keys(),
-        );
-        let runs_lua = matches!(
-            batch.steps.first(),
-            Some(Step {
-                work: Work::Libraries(_),
-                ..
-            })
-        );
-        let (count, batch) = (batch.steps.len(), Arc::new(batch));
-        match state::transact(self.client, keys, runs_lua, move |keys| batch.run(keys)).await {
-            Err(Stop::Refused(why)) if count == 1 => Ok(Verdict::Failed(0, why)),
-            result => result,
-        }
+        batch(steps, Vec::from_iter(names), false)
+            .send(self.client)
+            .await
     }
 }
 

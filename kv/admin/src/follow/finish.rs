@@ -11,10 +11,12 @@ use kv_client::txn::Claims;
 use kv_client::txn::scratch::Scratch;
 use std::time::Duration;
 use world::Boxed;
-use world::clock::{Retry, now, timeout};
+use world::clock::{Retry, now, sleep, timeout};
 
 /// The most lag with which a cut-over begins, and the time for the last writes.
 const LAG: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// For this long, a source whose writers are stopped must get no write.
+const SILENCE: Duration = Duration::from_millis(250);
 /// With these a master refuses writes. Those that `CLIENT PAUSE` holds back would be acknowledged
 /// later, and lost.
 const SETTINGS: [(&str, &str); 2] = [
@@ -63,7 +65,9 @@ pub fn finish<'a>(
         }
         drain(client, &mut finder, &masters, LAG.0).await?;
         let former = match writers {
-            Writers::AreStopped => Vec::new(),
+            Writers::AreStopped => check_stopped(&mut finder, &masters)
+                .await
+                .map(|()| Vec::new())?,
             Writers::ToBeBlocked => settings(&mut finder, &masters, tell).await?,
         };
         let began = now();
@@ -118,6 +122,28 @@ pub fn finish<'a>(
         }
         Ok(Some(began.elapsed()))
     })
+}
+
+/// Looks for a writer that was forgotten. The offset would not do: expiry raises it too.
+async fn check_stopped(finder: &mut Finder<'_>, masters: &[Master]) -> Result<(), Stop> {
+    let mut counts = Vec::new();
+    for pause in [Duration::ZERO, SILENCE] {
+        sleep(pause).await;
+        for Master { address, .. } in masters {
+            let reply = finder
+                .ask(address, &[command("INFO persistence", [])])
+                .await?
+                .remove(0);
+            counts.push(Info::of(&reply).number("rdb_changes_since_last_save"));
+        }
+    }
+    match (0..masters.len()).find(|at| counts[masters.len() + at] > counts[*at]) {
+        Some(at) => Err(Stop::Refused(format!(
+            "somebody still writes to {}: stop all writers, or use --block-writes",
+            masters[at].address
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn unverified() -> Stop {

@@ -10,9 +10,11 @@
 //! asking the source again. `kv/docs/internals.md` has the rules and their reasons.
 
 mod apply;
+mod batch;
 mod compare;
 mod finish;
 mod lag;
+mod lane;
 mod link;
 mod listing;
 mod notice;
@@ -28,9 +30,10 @@ mod verify;
 pub use compare::Difference;
 pub use finish::{Writers, cancel, finish};
 pub use lag::{Phase, Progress};
+pub use lane::Options;
 pub use link::{Dial, Login, Stream};
 pub use notice::{Notice, Stop, Tell};
-pub use run::{Options, follow};
+pub use run::follow;
 pub use source::Source;
 pub use state::{End, is_paused};
 pub use verify::{Verified, verify};

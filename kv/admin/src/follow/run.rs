@@ -1,62 +1,25 @@
 //! A follower: it begins or resumes the plan, and runs its lanes.
 
-use super::apply::{Applied, Applier};
-use super::lag::{Lag, Phase, Progress};
-use super::notice::{Notice, Stop, Tell, persist, wait_after};
-use super::receive::{Receiver, Shared};
-use super::source::{Finder, Mark, Slots, Source};
-use super::spool::{self, Spool};
+use super::lane::{Follower, Options};
+use super::notice::{Notice, Stop, Tell, persist};
+use super::source::{Finder, Slots, Source};
+use super::spool;
 use super::state::{self, End, Lane, Plan, lane_key, plan_key};
-use super::steps::Rules;
 use futures_util::future::select_all;
 use kv_client::Client;
 use kv_client::feed::Pause;
 use kv_client::txn::Claims;
 use kv_client::txn::scratch::Scratch;
 use kv_redis::database;
-use std::convert::Infallible;
-use std::sync::Mutex;
 use std::time::Duration;
-use tokio::sync::watch;
 use world::Boxed;
-use world::clock::{Retry, now, sleep};
+use world::clock::{Retry, sleep};
 use world::disk::Disk;
-use world::sync::lock;
 
-/// The time between two looks at a master. Every fourth is told.
+/// The time between two questions for the slots.
 const LOOK: Duration = Duration::from_millis(250);
 /// Slots that have moved must stay for this long before they are copied again.
 const SETTLE: Duration = Duration::from_secs(3);
-
-/// How to follow.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The name of `PSYNC` at the source.
-    pub psync: String,
-    /// Keys that Holdfast cannot hold are left out, with a warning.
-    pub skips_bad: bool,
-    /// Everything is copied again.
-    pub begins_anew: bool,
-    /// Most commands of one transaction.
-    pub batch: usize,
-    /// Bytes of a collection above which it is built in parts. It must not change during a copy.
-    pub part_bytes: usize,
-    /// Bytes of one file of the spool.
-    pub segment_bytes: u64,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            psync: "PSYNC".into(),
-            skips_bad: false,
-            begins_anew: false,
-            batch: 20_000,
-            part_bytes: 8 << 20,
-            segment_bytes: 16 << 20,
-        }
-    }
-}
 
 /// Follows a source until [`finish`](super::finish) or [`cancel`](super::cancel). It may be dropped
 /// at any time, and then goes on where it was, with any spool. The cluster must be empty at first.
@@ -82,14 +45,6 @@ pub fn follow<'a>(
     )
 }
 
-struct Follower<'a> {
-    client: &'a Client,
-    source: &'a Source,
-    spool: &'a Disk,
-    options: &'a Options,
-    tell: Tell<'a>,
-}
-
 impl Follower<'_> {
     async fn run(self) -> Result<End, Stop> {
         let (mut plan, mut owner) = self.begin().await?;
@@ -108,7 +63,11 @@ impl Follower<'_> {
             (plan, owner) = match next {
                 Ok(next) => next,
                 Err(Stop::Lost) => return self.end(&plan).await,
-                Err(stop) => return Err(stop),
+                Err(stop) => {
+                    // If that fails, the doctor tells.
+                    let _ = self.withdraw(&plan, owner).await;
+                    return Err(stop);
+                }
             };
         }
     }
@@ -281,6 +240,28 @@ impl Follower<'_> {
         spool::clear(self.spool).await.map(|()| (plan, owner))
     }
 
+    /// Leaves no trace of a plan that has failed before it has copied a key.
+    async fn withdraw(&self, plan: &Plan, owner: u64) -> Result<(), Stop> {
+        self.check_empty().await?;
+        let count = plan.slots.len();
+        let delete = move |keys: &mut Scratch<'static>| {
+            let first = state::get::<Lane>(keys, &lane_key(0))?;
+            first.filter(|lane| lane.owner == owner).ok_or(Stop::Lost)?;
+            state::all_keys(count)
+                .iter()
+                .try_for_each(|key| state::delete(keys, key))
+        };
+        state::transact(
+            self.client,
+            (Claims::new(), state::all_keys(count)),
+            false,
+            delete,
+        )
+        .await?;
+        state::pause(self.client, plan.stamp, true).await?;
+        spool::clear(self.spool).await
+    }
+
     /// Finds out why it owns no lanes any more.
     async fn end(&self, plan: &Plan) -> Result<End, Stop> {
         let end = match persist(self.tell, || state::plan(self.client)).await? {
@@ -295,96 +276,5 @@ impl Follower<'_> {
         end.ok_or_else(|| {
             Stop::Refused("somebody has flushed the cluster, so it follows no more".into())
         })
-    }
-
-    async fn lane(&self, plan: &Plan, lane: usize, owner: u64) -> Result<Infallible, Stop> {
-        let Follower {
-            client,
-            source,
-            options,
-            tell,
-            ..
-        } = *self;
-        let spool = &Spool::new(self.spool, lane, options.segment_bytes);
-        let resumed = match persist(tell, || state::lane(client, lane)).await?.position {
-            Some(position) => spool.resume(&position).await?,
-            None => None,
-        };
-        let (history, mut changes) = watch::channel(resumed);
-        let (shared, applied) = (&Mutex::default(), &Mutex::default());
-        let (slots, psync) = ((&plan.slots[..], lane), &options.psync[..]);
-        let receiver = Receiver {
-            source,
-            psync,
-            slots,
-            spool,
-            history: &history,
-            shared,
-            tell,
-        };
-        let rules = Rules {
-            slots: &plan.slots[lane],
-            has_libraries: lane == 0,
-            skips_bad: options.skips_bad,
-            part_bytes: options.part_bytes,
-        };
-        let applier = Applier {
-            client,
-            lane,
-            owner,
-            rules,
-            batch: options.batch,
-            applied,
-            tell,
-        };
-        let apply = async {
-            loop {
-                let present = changes.borrow_and_update().clone();
-                tokio::select! {
-                    biased;
-                    _ = changes.changed() => {}
-                    stop = applier.run(present.as_deref()) => return stop,
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            stop = receiver.run() => stop,
-            stop = apply => stop,
-            stop = self.watch(slots, shared, applied) => stop,
-        }
-    }
-
-    /// Looks who the master of a lane is, and how far ahead.
-    async fn watch(
-        &self,
-        (slots, lane): (&[Slots], usize),
-        shared: &Mutex<Shared>,
-        applied: &Mutex<Applied>,
-    ) -> Result<Infallible, Stop> {
-        let (mut finder, mut lag, began) = (Finder::new(self.source), Lag::default(), now());
-        let mut progress = Progress::default();
-        loop {
-            match finder.masters_of(slots).await {
-                Ok(mut masters) => lock(shared).master = masters.swap_remove(lane).address,
-                Err(stop @ Stop::Anew(_)) => return Err(stop),
-                Err(stop) => wait_after(self.tell, &stop).await,
-            }
-            let master = lock(shared).master.clone();
-            for _ in 0..4 {
-                sleep(LOOK).await;
-                let Ok(info) = finder.replication(&master).await else {
-                    break;
-                };
-                let offsets = (Mark::of(&info).offset, lock(applied).offset);
-                progress = lag.sample(began.elapsed(), offsets, info.number("repl_backlog_size"));
-            }
-            let loading = lock(applied)
-                .loaded
-                .map(|(read, all)| Phase::Loading(read, all));
-            progress.phase = lock(shared).waits.or(loading).unwrap_or(Phase::Following);
-            progress.master = master;
-            (self.tell)(Notice::Progress(lane, progress.clone()));
-        }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The same history always gives the same steps, so a [`Stage`] says which are done.
 
-use super::notice::Stop;
+use super::notice::{Notice, Stop, Tell};
 use super::source::Slots;
 use super::spool::{History, failed};
 use super::state::{Position, Stage};
@@ -70,6 +70,7 @@ pub(super) struct Rules<'a> {
     pub skips_bad: bool,
     /// Bytes of a collection above which it is built in parts.
     pub part_bytes: usize,
+    pub tell: Tell<'a>,
 }
 
 pub(super) struct Steps<'a> {
@@ -83,6 +84,7 @@ pub(super) struct Steps<'a> {
     stage: Stage,
     database: u64,
     is_open: bool,
+    has_warned: bool,
     /// The steps up to here are done.
     done: Stage,
     pub queue: VecDeque<Step>,
@@ -106,6 +108,7 @@ impl<'a> Steps<'a> {
             stage: Stage::Copy(0),
             database,
             is_open: false,
+            has_warned: false,
             done: from.stage,
             queue: VecDeque::new(),
             bytes: 0,
@@ -208,7 +211,7 @@ impl<'a> Steps<'a> {
         }: Key,
     ) {
         if had_producers {
-            self.push_of_copy(Work::Warn(forgets_producers(&name)));
+            self.warn_of_producers(&name);
         }
         let at = deadline.map(|at| Bytes::from(at.max(2).to_string()));
         let mut all = match value {
@@ -268,15 +271,9 @@ impl<'a> Steps<'a> {
             Ok(Effect::Flush(database)) => return Work::Flush(database),
             Ok(Effect::Swap(databases)) => return Work::Swap(databases),
             Ok(Effect::Libraries(edits)) => return self.libraries(edits),
-            Ok(Effect::Produce(None)) => return Work::Warn(forgets_producers(&key)),
-            Ok(Effect::Produce(Some(op))) => {
-                // It shares the stage of the step before it, and so is told when that is done.
-                let work = Work::Warn(forgets_producers(&key));
-                self.queue.push_back(Step {
-                    work,
-                    after: (self.stage, self.database),
-                    is_open: true,
-                });
+            Ok(Effect::Produce(op)) => {
+                self.warn_of_producers(&key);
+                let Some(op) = op else { return Work::Nothing };
                 op
             }
             Ok(Effect::Run(op)) => op,
@@ -306,6 +303,12 @@ impl<'a> Steps<'a> {
         }
         drop(keys);
         Work::Run(op, words[0].clone())
+    }
+
+    fn warn_of_producers(&mut self, key: &[u8]) {
+        if !std::mem::replace(&mut self.has_warned, true) {
+            (self.rules.tell)(Notice::Warning(forgets_producers(key)));
+        }
     }
 
     fn libraries(&self, edits: Vec<Edit>) -> Work {

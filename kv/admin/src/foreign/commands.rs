@@ -1,11 +1,11 @@
 //! What the commands mean that a Redis sends to its replicas, and writes into its append-only file.
 
 use super::libraries::Edit;
-use crate::table::shown_bytes;
+use super::reason;
 use bytes::Bytes;
 use kv_redis::parse::Clock;
 use kv_redis::table::{self, Action};
-use kv_redis::{Op, Protocol, Reply, database, level, number};
+use kv_redis::{Op, Protocol, database, level, number};
 
 /// What one command asks for.
 #[derive(Debug)]
@@ -24,16 +24,6 @@ pub enum Effect {
     Run(Op),
     /// The same, if anything is left of it without [its producer](super::forgets_producers).
     Produce(Option<Op>),
-}
-
-/// The words of an error reply, as text for people.
-pub fn reason(reply: Reply) -> String {
-    match reply {
-        Reply::Error(text) => {
-            shown_bytes(text.split(", with args").next().unwrap_or("").as_bytes())
-        }
-        other => format!("{other:?}"),
-    }
 }
 
 /// The error about a database that Holdfast lacks.

@@ -1,7 +1,7 @@
 //! Libraries of functions. They are checked here as `FUNCTION LOAD` checks them, and kept as it
 //! [keeps](kv_script::stored) them.
 
-use super::commands::reason;
+use super::reason;
 use crate::table::shown_bytes;
 use bytes::Bytes;
 use kv_client::txn::scratch::Scratch;

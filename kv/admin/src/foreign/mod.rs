@@ -5,11 +5,24 @@ pub mod commands;
 pub mod libraries;
 pub mod rdb;
 
+use crate::table::{shown_bytes, shown_start};
+use kv_redis::Reply;
+
 /// Most bytes that one key or one command takes in memory.
 pub const MAX_CONTENT: usize = 1 << 30;
 
 /// The warning about a stream whose producers are left out.
 pub fn forgets_producers(key: &[u8]) -> String {
-    let key = crate::table::shown_start(key);
+    let key = shown_start(key);
     format!("streams such as {key} forget what they know for XADD … IDMP")
+}
+
+/// The words of an error reply, as text for people.
+pub fn reason(reply: Reply) -> String {
+    match reply {
+        Reply::Error(text) => {
+            shown_bytes(text.split(", with args").next().unwrap_or("").as_bytes())
+        }
+        other => format!("{other:?}"),
+    }
 }

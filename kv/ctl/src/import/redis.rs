@@ -14,7 +14,9 @@ use super::runs;
 use crate::Failure;
 use crate::args::{Import, Url};
 use bytes::Bytes;
+use kv_admin::foreign::forgets_producers;
 use kv_client::api::check_key;
+use kv_redis::dump::file::{self, Dialect, Entry};
 use kv_redis::op::Lifetime;
 use kv_redis::{Kind, dump};
 use redis::{Value, cmd, pipe};
@@ -164,11 +166,14 @@ impl Source {
             database(wanted[0]).map_err(|why| node.refusal(&why))?;
         }
         let has_dates = node.major_version() >= 7 && has_our_time(node)?;
+        let mut has_warned = false;
         for number in wanted {
             let leave = &mut |key, kind: &str| leave_out(queue, key, kind);
             scan(node, (number, &self.pattern), leave, |node, found| {
                 let mut runs = runs(found, SCAN_KEYS, READ_BYTES, |key| key.2).into_iter();
-                runs.try_for_each(|run| values(node, run, (number as u8, has_dates), queue))
+                runs.try_for_each(|run| {
+                    values(node, run, (number as u8, has_dates), &mut has_warned, queue)
+                })
             })?;
         }
         Ok(())
@@ -226,11 +231,26 @@ fn sizes(
     Ok(found)
 }
 
+/// Whether a payload is of a stream that remembers messages for `XADD … IDMP`.
+fn has_producers(payload: &[u8]) -> bool {
+    let Some((kind @ 26.., value)) = payload.split_first() else {
+        return false;
+    };
+    // As an entry of a file, with an empty name.
+    let entry = file::entry(
+        &[&[*kind, 0], value].concat(),
+        Dialect::Valkey,
+        super::MAX_CONTENT,
+    );
+    matches!(entry, Ok((Entry::Key(key), _)) if key.had_producers)
+}
+
 /// Reads values and deadlines. `has_dates`: as times of day, otherwise as lifetimes.
 fn values(
     node: &mut Node<'_>,
     keys: Vec<Found>,
     (database, has_dates): (u8, bool),
+    has_warned: &mut bool,
     queue: &Sender,
 ) -> Result<(), Stop> {
     let mut questions = pipe();
@@ -257,6 +277,9 @@ fn values(
                 continue;
             }
         };
+        if !is_string && has_producers(&value) && !std::mem::replace(has_warned, true) {
+            queue.send(Item::Left(Left::Doubt(forgets_producers(&key))));
+        }
         let (change, flaw) = match is_string {
             true => (Ok(Change::Set(value.into(), lifetime)), "long value"),
             false => (

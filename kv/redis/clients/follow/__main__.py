@@ -39,6 +39,8 @@ def faults(scene: Scene) -> None:
         pair.reverse()
         pair[1].start(f"replicaof 127.0.0.1 {pair[0].port}")
     scene.verify()
+    if "still writes" not in scene.cluster.ctl("follow", "finish", *scene.source, "--writers-stopped").stderr:
+        sys.exit("a writer is overlooked")
     pause = scene.finish()
     print(f"{writer.stop():.0f} commands a second; a pause of {pause} ms")
     scene.compare(pair[:1], 3)
@@ -124,6 +126,8 @@ def refusals(scene: Scene) -> None:
     scene.holdfast.delete("own")
     scene.follow("--psync-command", "OTHER")
     scene.ends(1, "'OTHER'. To follow needs PSYNC")
+    if "[follow]" in scene.cluster.ctl("doctor").stdout:
+        sys.exit("a follower that has copied nothing has left the time of day standing")
     source.connect(17).set("far", 1)
     source.client.set("near", 1, ex=1000)
     source.client.function_load(LIBRARY % 7)
@@ -140,6 +144,8 @@ def refusals(scene: Scene) -> None:
     until("the new copy", lambda: scene.holdfast.get("other") == b"1" and scene.holdfast.exists("near"))
     if "[follow]" not in scene.cluster.ctl("doctor").stdout:
         sys.exit("the doctor does not know of the follower")
+    if "follow cancel" not in scene.cluster.ctl("import", "--redis", *scene.source).stderr:
+        sys.exit("an import is accepted")
     scene.cluster.ctl("follow", "cancel")
     scene.ends(0, "cancelled")
     if not 0 < scene.holdfast.ttl("near") <= 1000:

@@ -9,8 +9,8 @@
 //!   R replication, Q reads, L log, S snapshots, C sessions, H shards, B controllers.
 //! - W: bugs of earlier implementations.
 //! - N (network), V (values), K (Redis ports and deadlines), M (members and transfers of
-//!   leadership), U (upgrades), A (backups, following), G (users and TLS), P (runs of the state), J (moves
-//!   in rounds), D (quota, dropped families, cold reads), T (transactions), F (feeds), Y
+//!   leadership), U (upgrades), A (backups, following), G (users and TLS), P (runs of the state),
+//!   J (moves in rounds), D (quota, dropped families, cold reads), T (transactions), F (feeds), Y
 //!   (collections and scripts), O (routes and batches), I (large writes) and X: bugs that this code
 //!   base had, and shortcuts that would lose data or availability in this design. Instead of a
 //!   reference they name the consequence or the broken rule.
