@@ -139,7 +139,7 @@ async fn verify(
     match found.differences {
         0 => Ok(()),
         _ => Err(Failure::no(
-            "has something else written to the cluster? `kvctl follow --anew` copies everything again",
+            "the two sides differ: `kvctl follow --anew` copies everything again",
         )),
     }
 }

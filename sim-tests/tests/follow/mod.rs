@@ -421,9 +421,8 @@ async fn a_follower_that_was_replaced_or_comes_after_the_end_writes_nothing() {
         sleep(Duration::from_secs(5)).await;
         nodes.resume(first);
         scene.cut_over().await;
-        assert_eq!(
-            lock(&scene.ends)[0],
-            Err(Stop::Refused("another follower has taken over".into()))
+        assert!(
+            matches!(&lock(&scene.ends)[0], Err(Stop::Refused(why)) if why.contains("taken over"))
         );
         assert_eq!(scene.finish().await, Ok(None));
         nodes.restart(first);

@@ -1,6 +1,7 @@
 //! The transaction that applies steps. It reads the lane's position, takes the steps behind that,
 //! and stores the new one. So it can be repeated, whatever has become of it.
 
+use super::ends;
 use super::notice::Stop;
 use super::state::{self, Lane, Position};
 use super::steps::{Step, Work};
@@ -12,6 +13,7 @@ use kv_client::txn::scratch::Scratch;
 use kv_client::{Client, Op, Outcome, execute};
 use kv_redis::commands::keys::swap;
 use kv_redis::{Kind, Reply, Write, database};
+use std::collections::BTreeSet;
 
 pub(super) struct Batch {
     /// That of the record.
@@ -128,10 +130,17 @@ impl Batch {
             _ => {}
         }
         let (places, ops) = self.ops(due.iter().copied());
-        let mut failure = None;
+        let (mut failure, mut lacking) = (None, BTreeSet::new());
+        for read in ends::reads(&ops) {
+            let before = keys.count_lacking_pages();
+            if read.execute(keys).is_err() && keys.count_lacking_pages() > before {
+                lacking.extend(read.key_list().into_iter().cloned());
+            }
+        }
         for (place, op) in places.into_iter().zip(&ops) {
             // A run that lacks a page is repeated. It goes on only to find further ones.
-            if keys.lacks_pages() && !may_have_pages(keys, op) {
+            let waits = || op.key_list().into_iter().any(|key| lacking.contains(key));
+            if keys.lacks_pages() && (waits() || !may_have_pages(keys, op)) {
                 continue;
             }
             keys.adds |= op.adds();

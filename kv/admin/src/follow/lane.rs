@@ -44,7 +44,7 @@ impl Default for Options {
             skips_bad: false,
             begins_anew: false,
             batch: 20_000,
-            part_bytes: 8 << 20,
+            part_bytes: 64 << 20,
             segment_bytes: 16 << 20,
         }
     }
@@ -114,8 +114,21 @@ impl Follower<'_> {
             biased;
             stop = receiver.run() => stop,
             stop = apply => stop,
+            stop = self.guard(plan) => stop,
             stop = self.watch(slots, shared, applied) => stop,
         }
+    }
+
+    /// Ends if the plan is gone. A flush may delete it, and leave the record of a lane.
+    async fn guard(&self, plan: &Plan) -> Result<Infallible, Stop> {
+        while persist(self.tell, || state::plan(self.client))
+            .await?
+            .as_ref()
+            == Some(plan)
+        {
+            sleep(4 * LOOK).await;
+        }
+        Err(Stop::Lost)
     }
 
     /// Looks who the master of a lane is, and how far ahead.

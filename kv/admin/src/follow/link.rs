@@ -92,6 +92,8 @@ pub(super) struct Link {
     pub buffer: BytesMut,
     /// The longest silence while an answer is awaited.
     pub patience: Duration,
+    /// The server knows passwords, and has taken none of the login.
+    pub is_unknown: bool,
 }
 
 impl Link {
@@ -110,16 +112,22 @@ impl Link {
             stream,
             buffer: BytesMut::new(),
             patience,
+            is_unknown: false,
         };
         // A server that needs no password refuses any, and works all the same.
         for (user, password) in [
             (&login.user, &login.password),
             (&None, &login.sentinel_password),
         ] {
-            let words = user.iter().chain(password).map(|word| word.clone().into());
-            if password.is_some()
-                && link.exchange(&[command("AUTH", words)]).await? == [Reply::ok()]
-            {
+            let Some(password) = password else { continue };
+            let words = user
+                .iter()
+                .chain([password])
+                .map(|word| word.clone().into());
+            let reply = link.exchange(&[command("AUTH", words)]).await?.remove(0);
+            link.is_unknown =
+                matches!(&reply, Reply::Error(error) if error.starts_with("WRONGPASS"));
+            if reply == Reply::ok() {
                 break;
             }
         }

@@ -12,6 +12,7 @@
 mod apply;
 mod batch;
 mod compare;
+mod ends;
 mod finish;
 mod lag;
 mod lane;

@@ -57,6 +57,8 @@ pub enum Notice {
     Note(String),
     /// Something is wrong, or is left out. The same may come very often.
     Warning(String),
+    /// A comparison has looked at so many keys of the source.
+    Compared(u64),
     /// A key of this database is not as in the source.
     Differs(u64, Bytes, Difference),
 }

@@ -87,7 +87,7 @@ impl Follower<'_> {
                 end: Some(end),
                 stamp,
                 ..
-            }) => {
+            }) if !self.options.begins_anew => {
                 state::pause(client, *stamp, true).await?;
                 let end = if *end == End::Finished {
                     "cut over"
@@ -95,10 +95,11 @@ impl Follower<'_> {
                     "cancelled that"
                 };
                 return Err(Stop::Refused(format!(
-                    "this cluster has followed a Redis, and has {end}. To follow again, empty it with FLUSHALL"
+                    "this cluster has followed a Redis, and has {end}. To follow again, empty it with FLUSHALL \
+                     and pass --anew"
                 )));
             }
-            Some(plan) => {
+            Some(plan @ Plan { end: None, .. }) => {
                 let pause = Pause {
                     stamp: plan.stamp,
                     is_over: false,
@@ -109,14 +110,15 @@ impl Follower<'_> {
                     .iter()
                     .all(|own| *own == pause);
                 if is_paused && !self.options.begins_anew {
-                    return self
-                        .take_over(plan)
-                        .await
-                        .map(|owner| (plan.clone(), owner));
+                    match self.take_over(plan).await {
+                        // A flush has deleted a record.
+                        Err(Stop::Lost) => {}
+                        owner => return owner.map(|owner| (plan.clone(), owner)),
+                    }
                 }
                 plan.slots.clone()
             }
-            None => {
+            _ => {
                 self.check_empty().await?;
                 self.slots(Retry::every(LOOK).within(self.source.timeout))
                     .await?
@@ -266,7 +268,9 @@ impl Follower<'_> {
     async fn end(&self, plan: &Plan) -> Result<End, Stop> {
         let end = match persist(self.tell, || state::plan(self.client)).await? {
             Some(Plan { end: None, .. }) => {
-                return Err(Stop::Refused("another follower has taken over".into()));
+                return Err(Stop::Refused(
+                    "another follower has taken over, or somebody has flushed the cluster".into(),
+                ));
             }
             found => found.and_then(|plan| plan.end),
         };

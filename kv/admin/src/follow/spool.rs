@@ -52,6 +52,9 @@ pub(super) fn failed(error: io::Error) -> Stop {
     let why = format!("the spool: {error}");
     match error.kind() {
         io::ErrorKind::InvalidData => Stop::Anew(why),
+        io::ErrorKind::NotFound => {
+            Stop::Refused(format!("{why}. The same command goes on without it"))
+        }
         _ => Stop::Refused(why),
     }
 }

@@ -1,5 +1,5 @@
 //! What the cluster knows of its follower: a plan and a record for each lane, as keys of the hidden
-//! database, and the [`Pause`] of each shard. `FLUSHALL` deletes the keys.
+//! database, and the [`Pause`] of each shard. A flush of a shard deletes its keys.
 //!
 //! ```text
 //!          begin                finish, cancel

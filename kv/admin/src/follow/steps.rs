@@ -14,6 +14,7 @@ use crate::foreign::rdb::{Entries, Next};
 use crate::table::shown_start;
 use bytes::{Bytes, BytesMut};
 use kv_client::api::{MAX_STRING, check_key};
+use kv_redis::collection::Content;
 use kv_redis::dump::file::{Entry, Key, Value};
 use kv_redis::request::{Limits, Parser};
 use kv_redis::{Op, database, dump, number};
@@ -24,6 +25,8 @@ const LIMITS: Limits = Limits {
     arguments: i32::MAX as usize,
     argument_bytes: 512 << 20,
 };
+/// Most elements of a collection that one transaction builds. Parts take much longer.
+const WHOLE: usize = 3 << 20;
 /// Commands by which slots move between masters. Only a new copy shows their effects.
 const RESHARDING: [&str; 3] = ["cluster", "sflush", "trimslots"];
 
@@ -216,10 +219,13 @@ impl<'a> Steps<'a> {
         let at = deadline.map(|at| Bytes::from(at.max(2).to_string()));
         let mut all = match value {
             Value::String(value) => vec![vec!["SET".into(), name.clone(), value]],
-            Value::Collection(content) => match dump::write_collection(&content) {
-                payload if payload.len() > self.rules.part_bytes => content.commands(&name),
-                payload => vec![vec!["RESTORE".into(), name.clone(), "0".into(), payload]],
-            },
+            Value::Collection(content) => {
+                let payload = dump::write_collection(&content);
+                match payload.len() > self.rules.part_bytes || elements(&content) > WHOLE {
+                    true => content.commands(&name),
+                    false => vec![vec!["RESTORE".into(), name.clone(), "0".into(), payload]],
+                }
+            }
             Value::Module(kind) => {
                 return self
                     .push_of_copy(self.leave_out(&name, &format!("it has the type {kind}")));
@@ -327,6 +333,17 @@ impl<'a> Steps<'a> {
                 "Holdfast cannot hold the key {key}: {why}. --skip-bad leaves such keys out"
             ))),
         }
+    }
+}
+
+/// Those of a stream are few for their bytes, and are not counted.
+fn elements(content: &Content) -> usize {
+    match content {
+        Content::Hash(pairs) => pairs.len(),
+        Content::TimedHash(pairs, deadlines) => pairs.len() + deadlines.len(),
+        Content::List(all) | Content::Set(all) => all.len(),
+        Content::SortedSet(all) => all.len(),
+        Content::Stream(_) => 0,
     }
 }
 

@@ -56,7 +56,7 @@ pub(super) async fn reach(
     mark: &Mark,
     patience: Duration,
 ) -> Result<Lane, Stop> {
-    let (mut last, mut since) = (None, now());
+    let (mut last, mut since, began) = (None, now(), now());
     loop {
         let record = state::lane(client, lane).await?;
         if record.has_reached(mark) {
@@ -75,7 +75,7 @@ pub(super) async fn reach(
                  this source, and has it received its copy?"
             )));
         }
-        sleep(POLL.max(since.elapsed() / 20)).await;
+        sleep((began.elapsed() / 20).clamp(POLL, 100 * POLL)).await;
     }
 }
 
@@ -94,6 +94,7 @@ pub fn verify<'a>(
         // A follower that was started just now may have no plan yet.
         let retry = Retry::every(Duration::from_millis(100)).within(patience.min(source.timeout));
         while state::plan(client).await?.is_none() && retry.again().await {}
+        let client = &client.with_timeout(patience.max(client.timeout()));
         // A failover or a new copy lets it begin again, until it has failed for all its patience.
         let mut retry = None;
         loop {
@@ -236,6 +237,7 @@ impl Pass<'_, '_> {
                     self.found.keys += 1;
                 }
                 self.compare(number as u8, held).await?;
+                (self.tell)(Notice::Compared(self.found.keys));
                 cursor = text(next);
                 if cursor == "0" {
                     break;

@@ -67,13 +67,17 @@ pub fn effect(words: &[Bytes], selected: u64, unix_ms: u64) -> Result<Effect, St
         (b"flushall", _) => Effect::Flush(None),
         (b"swapdb", [first, second]) => Effect::Swap([other(first)?, other(second)?]),
         (b"function", [which, rest @ ..]) => Effect::Libraries(Edit::of(which, rest)?),
-        (b"multi" | b"exec" | b"ping" | b"replconf" | b"publish" | b"spublish" | b"script", _) => {
-            Effect::Nothing
-        }
+        (
+            b"multi" | b"exec" | b"ping" | b"replconf" | b"publish" | b"spublish" | b"script"
+            | b"pfdebug",
+            _,
+        ) => Effect::Nothing,
         (b"xcfgset" | b"xidmprecord", [_, ..]) => Effect::Produce(None),
         (b"xadd" | b"xtrim", _) => match plain(words) {
-            (words, true) => Effect::Produce(Some(op(&words, own()?, unix_ms)?)),
-            (words, false) => Effect::Run(op(&words, own()?, unix_ms)?),
+            (words, None) => Effect::Run(op(&words, own()?, unix_ms)?),
+            // A new entry comes with its id. Without one it is a duplicate, which a replica drops.
+            (_, Some(id)) if id == "*" => Effect::Produce(None),
+            (words, Some(_)) => Effect::Produce(Some(op(&words, own()?, unix_ms)?)),
         },
         _ => Effect::Run(op(words, own()?, unix_ms)?),
     })
@@ -104,9 +108,9 @@ pub fn op(words: &[Bytes], database: u8, unix_ms: u64) -> Result<Op, String> {
     })
 }
 
-/// An `XADD` or `XTRIM` without the options that only a file has, and whether it has named a
+/// An `XADD` or `XTRIM` without the options that only a file has, and its id if it has named a
 /// producer. Its trim is exact there, and may still have a `LIMIT`.
-fn plain(words: &[Bytes]) -> (Vec<Bytes>, bool) {
+fn plain(words: &[Bytes]) -> (Vec<Bytes>, Option<&Bytes>) {
     let (head, mut rest) = words.split_at(words.len().min(2));
     let (mut kept, mut has_producer) = (head.to_vec(), false);
     while let Some(option) = rest.first().map(|word| word.to_ascii_lowercase()) {
@@ -130,5 +134,28 @@ fn plain(words: &[Bytes]) -> (Vec<Bytes>, bool) {
         kept.extend_from_slice(if is_kept { own } else { &[] });
     }
     kept.extend_from_slice(rest);
-    (kept, has_producer)
+    (kept, rest.first().filter(|_| has_producer))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_that_its_producer_has_repeated_is_not_added() {
+        let of =
+            |line: &'static str| effect(&Vec::from_iter(line.split(' ').map(Bytes::from)), 0, 9);
+        assert!(matches!(
+            of("xadd x MAXLEN 5 idmp p i 7-0 a *"),
+            Ok(Effect::Produce(Some(_)))
+        ));
+        assert!(matches!(
+            of("xadd x MAXLEN 5 idmp p i * a 1"),
+            Ok(Effect::Produce(None))
+        ));
+        assert!(matches!(
+            of("xadd x idmpauto p * a 1"),
+            Ok(Effect::Produce(None))
+        ));
+    }
 }

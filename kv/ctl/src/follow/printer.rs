@@ -20,6 +20,7 @@ pub(super) struct Printer<'a, 'io> {
     is_json: bool,
     warned: BTreeMap<String, Instant>,
     shown: BTreeMap<usize, (Discriminant<Phase>, Instant)>,
+    counted: Instant,
     /// The first keys that differ.
     pub differing: Vec<Value>,
 }
@@ -31,6 +32,7 @@ impl<'a, 'io> Printer<'a, 'io> {
             is_json,
             warned: BTreeMap::new(),
             shown: BTreeMap::new(),
+            counted: now(),
             differing: Vec::new(),
         }
     }
@@ -40,6 +42,11 @@ impl<'a, 'io> Printer<'a, 'io> {
             Notice::Note(note) => self.io.note(note),
             Notice::Warning(warning) => self.warn(warning),
             Notice::Progress(lane, progress) => self.show(lane, &progress),
+            Notice::Compared(keys) if self.counted.elapsed() >= QUIET.1 => {
+                self.counted = now();
+                self.io.note(format_args!("{keys} keys so far"));
+            }
+            Notice::Compared(_) => {}
             Notice::Differs(..) if self.differing.len() >= MOST => {}
             Notice::Differs(database, key, difference) => {
                 let (kind, words) = match difference {

@@ -13,7 +13,7 @@ from up import Cluster
 from follow.queue import sidekiq
 from follow.scene import Scene
 from follow.sources import Server, until
-from follow.writes import LIBRARY, Writer, commands, has_fields, send
+from follow.writes import LIBRARY, Command, Writer, commands, has_fields, send
 
 # A restart of the follower must fit into it.
 BACKLOG = "repl-backlog-size 64mb"
@@ -150,37 +150,61 @@ def refusals(scene: Scene) -> None:
     scene.ends(0, "cancelled")
     if not 0 < scene.holdfast.ttl("near") <= 1000:
         sys.exit("the time of day still stands")
+    scene.follow()
+    scene.ends(1, "pass --anew")
+    scene.holdfast.flushall()
+    scene.follow("--skip-bad", "--anew")
+    until("another copy", lambda: scene.holdfast.exists("near"))
+    if "password" not in scene.cluster.ctl("follow", "verify", f"nobody:wrong@{scene.source[0]}").stderr:
+        sys.exit("a wrong login is accepted")
+    scene.cluster.ctl("follow", "cancel")
 
 
 def rate(scene: Scene) -> None:
     """How fast a follower catches up. It judges nothing."""
     source = scene.server("repl-backlog-size 512mb")
     scene.source, draw, is_recent = [f"127.0.0.1:{source.port}"], random.Random(3), has_fields(source.client)
-    loads = {
-        "SETs of 100 bytes": lambda n: [("SET", f"key:{draw.randrange(100_000)}", f"{n:0>100}")],
-        "commands of every kind": lambda n: commands(draw, n, is_recent),
-    }
     scene.follow()
     scene.verify()
-    for name, load in loads.items():
-        scene.kill_follower()
-        sent = [command for n in range(400_000) for command in load(n)]
-        for start in range(0, len(sent), 1000):
-            send(source.client, sent[start : start + 1000])
-        source.client.set("last", name)
-        began = time.monotonic()
-        scene.follow()
-        until("the last command", lambda name=name: scene.holdfast.get("last") == name.encode(), 600)  # type: ignore[misc]
-        print(f"{len(sent) / (time.monotonic() - began):.0f} {name} a second", flush=True)
+    catch_up(scene, "SET", [("SET", f"key:{draw.randrange(100_000)}", f"{n:0>100}") for n in range(400_000)])
+    catch_up(scene, "every kind", [one for n in range(400_000) for one in commands(draw, n, is_recent)])
 
 
-PARTS = {part.__name__: part for part in (refusals, sentinel, cluster, sidekiq, faults, rate)}
+def large(scene: Scene) -> None:
+    """The same for a million keys, and collections of a million elements."""
+    source = scene.server("repl-backlog-size 512mb")
+    scene.source, draw = [f"127.0.0.1:{source.port}"], random.Random(4)
+    each = "redis.call('set', i, i) redis.call('zadd', 'z', i, i) redis.call('rpush', 'l', i)"
+    source.client.eval(f"for i = 1, 1000000 do {each} end redis.call('setrange', 's', 50000000, 'x')", 0)
+    catch_up(scene, "the copy", [])
+    catch_up(scene, "RPUSH and LPOP", [("RPUSH", "l", 1), ("LPOP", "l")] * 50_000)
+    catch_up(scene, "APPEND", [("APPEND", draw.randrange(10**6), 1) for _ in range(100_000)])
+    catch_up(scene, "ZINCRBY", [("ZINCRBY", "z", 1, draw.randrange(10**6)) for _ in range(50_000)])
+    scene.verify()
+
+
+def catch_up(scene: Scene, name: str, sent: list[Command]) -> None:
+    """Times a follower that starts behind some commands."""
+    source = scene.servers[0].client
+    scene.kill_follower()
+    for start in range(0, len(sent), 1000):
+        send(source, sent[start : start + 1000])
+    began = time.monotonic()
+    scene.follow()
+    until("the follower", lambda: source.info("replication")["slave0"]["state"] == "online")
+    source.set("last", name)
+    until("the last command", lambda: scene.holdfast.get("last") == name.encode(), 600)
+    took = time.monotonic() - began
+    print(f"{name}: {took:.1f} s, {len(sent) / took:.0f} commands a second", flush=True)
+
+
+PARTS = {part.__name__: part for part in (refusals, sentinel, cluster, sidekiq, faults, rate, large)}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("kvctl", type=Path)
-    parser.add_argument("parts", nargs="*", default=list(PARTS)[:-1], help=f"of {', '.join(PARTS)}; all but the last")
+    parser.add_argument("parts", nargs="*", default=list(PARTS)[:-2], help=f"of {', '.join(PARTS)}; all but the last two")
     parser.add_argument("--port", type=int, default=4300)
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:

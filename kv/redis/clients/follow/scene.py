@@ -22,6 +22,8 @@ class Scene:
         self.follower: subprocess.Popen[bytes] | None = None
         self.log, self.proxy = work / "follow.log", cluster.port + 2011
         self.holdfast = connect(self.proxy)
+        # The next follower is the first for its source.
+        self.is_first = True
 
     def server(self, settings: str = "", login: dict[str, Any] | None = None) -> Server:
         self.servers.append(Server(self.work, self.cluster.port + 80 + len(self.servers), settings, login))
@@ -31,6 +33,8 @@ class Scene:
         """Starts a follower, in place of one that is killed."""
         self.kill_follower()
         command = [self.cluster.kvctl, "--ctrlers", f"127.0.0.1:{self.cluster.port}", "follow", *self.source, *flags]
+        command += ["--anew"] if self.is_first else []
+        self.is_first = False
         with self.log.open("ab") as log:
             self.follower = subprocess.Popen(command, cwd=self.work, stdout=log, stderr=log)
 
@@ -80,3 +84,4 @@ class Scene:
         self.servers, self.source = [], []
         self.log.write_text("")
         until("an empty cluster", self.holdfast.flushall)
+        self.is_first = True
