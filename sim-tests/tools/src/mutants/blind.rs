@@ -301,7 +301,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a watch or subscription begun during a move loses messages or is ended",
         edits: &[edit(
             "kv-machine::carry_out",
-            "return self.journaling(rows, |machine, rows| {\n                    machine\n                        .feeds\n                        .run_errand(&machine.shards, rows, at, &errand)\n                        .map(Reply::from)\n                });",
+            "return self.journaling(rows, |machine, rows| {\n                    machine\n                        .feeds\n                        .run_errand(&mut machine.shards, rows, at, &errand)\n                        .map(Reply::from)\n                });",
             "let response = self.feeds.run_errand(&self.shards, rows, at, &errand)?;\n                return Ok(response.into());",
         )],
         tests: &[],
@@ -325,8 +325,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a transaction's part is lost, or its locked keys are read and written",
         edits: &[edit(
             "kv-machine::rebuild",
-            "here.state != ShardState::Arriving",
-            "here.state == ShardState::Serving",
+            ".state != ShardState::Arriving",
+            ".state == ShardState::Serving",
         )],
         tests: &[],
     },

@@ -18,7 +18,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a member leaves out events that the others keep",
         edits: &[edit(
             "kv-machine::rebuild",
-            "self.feeds.follow_shard(&self.shards, rows, shard)?;",
+            "self.feeds.follow_shard(&mut self.shards, rows, shard)?;",
             "",
         )],
         tests: &["kv-machine/shards::feeds::a_reader_gets"],
