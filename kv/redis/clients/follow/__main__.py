@@ -56,13 +56,24 @@ def sentinel(scene: Scene) -> None:
     subprocess.run([*request.split(), *leaf], check=True, capture_output=True)
     tls = f"tls-cert-file {cert}\ntls-key-file {key}\ntls-ca-cert-file {cert}\ntls-replication yes\n"
     login = {"ssl": True, "ssl_ca_certs": str(cert), "ssl_certfile": str(cert), "ssl_keyfile": str(key)}
-    pair = [scene.server(f"{tls}{BACKLOG}\nrequirepass one\nmasterauth one", {**login, "password": "one"}) for _ in "ab"]
+    pair = [
+        scene.server(f"{tls}{BACKLOG}\nrequirepass one\nmasterauth one", {**login, "password": "one"}) for _ in "ab"
+    ]
     pair[1].client.replicaof("127.0.0.1", pair[0].port)
     until("the replica", pair[1].is_in_sync)
     watch = f"sentinel monitor shop 127.0.0.1 {pair[0].port} 1\nsentinel auth-pass shop one\nsentinel down-after-milliseconds shop 1000"
     guard = scene.server(f"{tls}requirepass two\n{watch}", {**login, "password": "two"})
     (scene.work / "password").write_text("two\n")
-    files = ["--redis-ca", cert, "--redis-cert", cert, "--redis-key", key, "--sentinel-password-file", scene.work / "password"]
+    files = [
+        "--redis-ca",
+        cert,
+        "--redis-cert",
+        cert,
+        "--redis-key",
+        key,
+        "--sentinel-password-file",
+        scene.work / "password",
+    ]
     scene.source = [f"rediss://:one@127.0.0.1:{guard.port}", *map(str, files)]
     writer = Writer(lambda: [pair[0].client], 1000)
     scene.follow()
@@ -204,7 +215,9 @@ PARTS = {part.__name__: part for part in (refusals, sentinel, cluster, sidekiq, 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("kvctl", type=Path)
-    parser.add_argument("parts", nargs="*", default=list(PARTS)[:-2], help=f"of {', '.join(PARTS)}; all but the last two")
+    parser.add_argument(
+        "parts", nargs="*", default=list(PARTS)[:-2], help=f"of {', '.join(PARTS)}; all but the last two"
+    )
     parser.add_argument("--port", type=int, default=4300)
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:

@@ -18,6 +18,7 @@ READS: dict[bytes, Command] = {
     b"zset": ("ZRANGE", 0, -1, "WITHSCORES"),
     b"stream": ("XRANGE", "-", "+"),
 }
+RARE: list[list[Command]] = [[], [("SWAPDB", 1, 2)], [("SELECT", 2), ("FLUSHDB",), ("SELECT", 0)]]
 LIBRARY = "#!lua name=shop\nredis.register_function('version', function() return %d end)"
 
 
@@ -45,7 +46,10 @@ def commands(draw: random.Random, count: int, has_fields: bool) -> list[Command]
         lambda: [("ZINCRBY", f"{tag}z", 1.5, member)],
         lambda: [("ZADD", f"{tag}z", count, count), ("ZPOPMIN", f"{tag}z")],
         lambda: [("XADD", f"{tag}x", "MAXLEN", "~", 500, "*", "n", count)],
-        lambda: [("XGROUP", "CREATE", f"{tag}x", "g", 0), ("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", f"{tag}x", ">")],
+        lambda: [
+            ("XGROUP", "CREATE", f"{tag}x", "g", 0),
+            ("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", f"{tag}x", ">"),
+        ],
         lambda: [("MULTI",), ("DECR", f"{tag}a"), ("INCR", f"{tag}b"), ("EXEC",)],
         lambda: [("EVAL", SCRIPT, 2, f"{tag}ticket", f"{tag}tickets")],
         lambda: [("RENAME", own, f"{own}-renamed")],
@@ -80,7 +84,7 @@ class Writer(threading.Thread):
             some = [one for n in range(100) for one in commands(draw, self.sent + n, self.has_fields)]
             if self.has_databases:
                 some += [("SELECT", 1), ("INCR", f"k{draw.randrange(300)}"), ("SELECT", 0)]
-                some += draw.choices([[], [("SWAPDB", 1, 2)], [("SELECT", 2), ("FLUSHDB",), ("SELECT", 0)]], [400, 1, 1])[0]
+                some += draw.choices(RARE, [400, 1, 1])[0]
             if draw.randrange(400) == 0:
                 some.append(("FUNCTION", "LOAD", "REPLACE", LIBRARY % self.sent))
             try:

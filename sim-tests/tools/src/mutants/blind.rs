@@ -302,7 +302,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "kv-machine::carry_out",
             "return self.journaling(rows, |machine, rows| {\n                    machine\n                        .feeds\n                        .run_errand(&mut machine.shards, rows, at, &errand)\n                        .map(Reply::from)\n                });",
-            "let response = self.feeds.run_errand(&self.shards, rows, at, &errand)?;\n                return Ok(response.into());",
+            "let response = self.feeds.run_errand(&mut self.shards, rows, at, &errand)?;\n                return Ok(response.into());",
         )],
         tests: &[],
     },
