@@ -353,6 +353,14 @@ async fn the_spool_outlasts_a_short_backlog_and_no_key_expires_meanwhile() {
 async fn a_new_master_goes_on_unless_it_lacks_writes_and_then_only_its_slots_are_copied() {
     following(2, |scene| async move {
         assert_eq!(scene.verify().await, []);
+        // One shard gets keys of both masters.
+        for key in (0..100).map(|number| format!("k{number}")) {
+            scene
+                .redis
+                .master_of(&key)
+                .data
+                .write(0, &format!("SET {key} v"));
+        }
         for _ in 0..6 {
             scene.fail_over();
             sleep(Duration::from_secs(2)).await;
