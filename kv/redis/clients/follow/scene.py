@@ -34,9 +34,12 @@ class Scene:
         self.kill_follower()
         command = [self.cluster.kvctl, "--ctrlers", f"127.0.0.1:{self.cluster.port}", "follow", *self.source, *flags]
         command += ["--anew"] if self.is_first else []
-        self.is_first = False
         with self.log.open("ab") as log:
             self.follower = subprocess.Popen(command, cwd=self.work, stdout=log, stderr=log)
+        if self.is_first:
+            # Until then the cluster may still know the end of the last one.
+            until("its first line", self.log.read_text)
+        self.is_first = False
 
     def kill_follower(self) -> None:
         if self.follower:
