@@ -179,3 +179,35 @@ assert!(matches!(&got, Reply::Array(parts) if parts.ends_with(&sent.clone().map(
 }
 }).await;
 }
+
+#[madsim::test]
+async fn the_message_of_a_transaction_is_sent_before_its_reply() {
+    super::counts::on(2, |cluster| async move {
+        let (mut publisher, mut subscriber) = (proxy(1).await, proxy(2).await);
+        let message = |words: [&'static str; 3]| Reply::Array(words.map(Reply::bulk).into());
+        let [low, high] = two_keys(&cluster).await;
+        // The home of the transaction is in one group, and then in the other.
+        for group in [1, 2] {
+            cluster.move_shard(0, group).await;
+            cluster.wait_settled().await;
+            ask(&mut subscriber, "subscribe a").await;
+            ask(&mut subscriber, "subscribe b").await;
+            for _ in 0..10 {
+                let lines = format!("multi;incr {low};incr {high};publish a 1;exec;publish b 2");
+                ask(&mut publisher, &lines).await;
+                for sent in [["message", "a", "1"], ["message", "b", "2"]] {
+                    assert_eq!(subscriber.reply().await.ok(), Some(message(sent)));
+                }
+            }
+            ask(
+                &mut publisher,
+                &format!("multi;incr {low};publish a 3;exec"),
+            )
+            .await;
+            let first = ask(&mut subscriber, "unsubscribe a").await;
+            assert_eq!(first, message(["message", "a", "3"]));
+            subscriber.reply().await.expect("the confirmation");
+        }
+    })
+    .await;
+}

@@ -93,6 +93,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
         tests: &["sim-tests/redis::tracking::a_change_that_arrives"],
     },
     Mutant {
+        id: "F36",
+        star: false,
+        what: "a transaction is answered before its messages have reached their shard",
+        seen: "the next message overtakes them, and a subscriber that leaves misses them",
+        edits: &[edit(
+            "kv-client::channels",
+            "*shard != home",
+            "*shard == home",
+        )],
+        tests: &["sim-tests/redis::order::the_message_of_a_transaction"],
+    },
+    Mutant {
         id: "F35",
         star: false,
         what: "a read does not wait for the change of an earlier write",

@@ -6,12 +6,15 @@ use crate::op::MAX_VALUE;
 use crate::router::Novelty;
 use crate::step::{Step, Stepped};
 use crate::txn::scratch::Scratch;
-use crate::txn::{Notice, Parts, TxnId, check_recorded, slices};
+use crate::txn::{Notice, Part, Parts, TxnId, check_recorded, slices};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
 use kv_redis::Keyspace;
+use kv_redis::channels::Note;
 use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::OwnedSemaphorePermit;
 use world::Boxed;
 use world::clock::{Duration, now, sleep, timeout};
@@ -22,6 +25,16 @@ const RELEASE: Duration = Duration::from_millis(100);
 const IN_LINE: Duration = Duration::from_millis(200);
 /// The least time that a slice is expected to take. One lock may have been lucky.
 const ROUND_TRIP: Duration = Duration::from_millis(4);
+
+/// The last channel that gets a message in each shard but the home. It is locked until then.
+fn channels(parts: &Parts, home: ShardId) -> Vec<(ShardId, Bytes)> {
+    let last = |(shard, part): (&ShardId, &Arc<Part>)| {
+        let mut notes = part.notes.iter();
+        let note = notes.rfind(|note| matches!(note, Note::Published(_)))?;
+        (*shard != home).then(|| (*shard, note.subject().clone()))
+    };
+    parts.iter().filter_map(last).collect()
+}
 
 impl Coordinator<'_> {
     /// Commits the changes of a copy. False: they have had no effect, and what was read may be
@@ -46,6 +59,7 @@ impl Coordinator<'_> {
             }
             let parts = scratch.take_parts_after(|shard| self.moments.age_ms(shard));
             let changes = parts.values().any(|part| part.subjects().next().is_some());
+            let messages = channels(&parts, id.home);
             let is_cut =
                 (scratch.weight_in_one_entry(&parts)).is_none_or(|weight| self.stages(weight));
             let is_staged = self.way != Way::Whole
@@ -76,6 +90,9 @@ impl Coordinator<'_> {
                     if self.patience.is_long() && (is_staged || self.way == Way::Sliced) {
                         Box::pin(self.until_applied()).await;
                     }
+                    if !messages.is_empty() {
+                        Box::pin(self.until_sent(messages)).await;
+                    }
                     return Ok(true);
                 }
                 // It may be committed, so no lock may be released.
@@ -90,6 +107,16 @@ impl Coordinator<'_> {
             self.abandon().await;
             result
         })
+    }
+
+    /// Waits until the shards of these channels have the messages of a commit. The caller's next
+    /// message would overtake them, and a subscriber that leaves next would miss them.
+    async fn until_sent(&self, channels: Vec<(ShardId, Bytes)>) {
+        // If a group stays down, time must be left to tell of the commit.
+        let left = self.patience.deadline().saturating_duration_since(now());
+        let client = self.client.with_timeout(left * 3 / 4);
+        let free = |(shard, channel)| client.await_keys(shard, vec![channel], self.secret);
+        join_all(channels.into_iter().map(free)).await;
     }
 
     /// Whether it cuts changes that one entry could take. That spares the other keys a long
