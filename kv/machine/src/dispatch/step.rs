@@ -44,8 +44,10 @@ impl KvMachine {
         let response = Response::Stepped(match step {
             Step::Nothing => Stepped::Nothing,
             Step::Run(writes) => {
-                // What is popped must not be forgotten, be it for a neighbour's long reply.
-                let keeps_all = step.ops().any(|op| op.words().is_some());
+                // What is popped must not be forgotten, be it for a neighbour's long reply. From
+                // level 4 on nothing is: a coordinator computes a longer one before its commit.
+                let keeps_all = step.ops().any(|op| op.words().is_some())
+                    || seq.is_some() && self.shards.level() >= 4;
                 let room = keeps_all.then_some(MAX_REPLY - FRAME);
                 let allowance = &mut Allowance { work: 0, room };
                 let (written, obstacle) =

@@ -233,3 +233,27 @@ fn a_new_grave_is_not_due_before_the_last_was_reaped() {
         "{due:?}"
     );
 }
+
+/// A session could not keep the reply for a repetition, so a coordinator has to compute it.
+#[test]
+fn from_level_4_on_a_step_with_a_session_leaves_the_long_reply_of_a_string_undone() {
+    for (level, is_done) in [(3, true), (4, false)] {
+        let mut one = One::at_level(level);
+        one.redis("setrange k 70000 x");
+        let (session, seq, acked) = (one.open(), 1, 0);
+        let response = one.client(&Command::Step {
+            shard: 0,
+            seq: Some(raft::session::Seq {
+                session,
+                seq,
+                acked,
+            }),
+            step: Step::Run(vec![Batch(vec![op("getdel k")])]).into(),
+        });
+        let Response::Stepped(Stepped::Ran(_, obstacle)) = response else {
+            panic!("{response:?}");
+        };
+        assert_eq!(obstacle, (!is_done).then_some(Obstacle::Heavy));
+        assert_eq!(one.read("exists k").0, Reply::Integer((!is_done).into()));
+    }
+}
