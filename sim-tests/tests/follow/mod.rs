@@ -1,6 +1,7 @@
 //! A cluster that follows a Redis, while the follower, the source and the cluster fail.
 
 mod application;
+mod features;
 mod source;
 
 use bytes::Bytes;
@@ -441,34 +442,6 @@ async fn a_follower_that_was_replaced_or_comes_after_the_end_writes_nothing() {
         assert!(
             matches!(&lock(&scene.ends)[2], Err(Stop::Refused(why)) if why.contains("has cut over"))
         );
-    })
-    .await;
-}
-
-#[madsim::test]
-async fn an_overdue_key_moves_and_is_read_until_following_is_cancelled() {
-    following(1, |scene| async move {
-        scene
-            .redis
-            .master(0)
-            .data
-            .write(0, &format!("SET overdue v PXAT {}", unix_ms() + 500));
-        assert_eq!(scene.verify().await, []);
-        let (client, shard) = (
-            scene.cluster.client(),
-            kv_client::slot::shard(b"overdue", 10),
-        );
-        for group in [1, 2, 1] {
-            scene.cluster.move_shard(shard, group).await;
-            scene.cluster.wait_settled().await;
-            scene.cluster.power_cut(Duration::from_secs(1)).await;
-            assert_eq!(client.get(b"overdue").await, Ok(Some("v".into())));
-        }
-        assert_eq!(follow::cancel(&client).await, Ok(true));
-        assert_eq!(client.get(b"overdue").await, Ok(None));
-        let has_ended = || async { *lock(&scene.ends) == [Ok(End::Cancelled)] };
-        eventually("the end of the follower", PATIENCE, has_ended).await;
-        assert_eq!(follow::cancel(&client).await, Ok(false));
     })
     .await;
 }

@@ -263,6 +263,8 @@ impl Restoring<'_> {
             let bytes = size(&records);
             records
                 .retain(|record| kv_redis::database::name(&record.key).starts_with(&self.prefix));
+            // A follower that found its old plan would replace the restored keys.
+            records.retain(|record| !crate::follow::is_record(&record.key));
             for Record { key, .. } in records.extract_if(.., |record| !gathered.admits(record)) {
                 let name = kv_redis::database::name(&key).escape_ascii();
                 (self.report)(Progress::Note(format!(

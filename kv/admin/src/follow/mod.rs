@@ -36,5 +36,6 @@ pub use link::{Dial, Login, Stream};
 pub use notice::{Notice, Stop, Tell};
 pub use run::follow;
 pub use source::Source;
+pub(crate) use state::is_record;
 pub use state::{End, is_paused};
 pub use verify::{Verified, verify};

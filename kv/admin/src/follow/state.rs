@@ -96,6 +96,13 @@ pub(super) fn lane_key(lane: usize) -> Bytes {
     database::key(database::CODE, &format!("follow:{lane}").into())
 }
 
+/// Whether a key is that of the plan or of a lane.
+pub(crate) fn is_record(key: &[u8]) -> bool {
+    let name = database::name(key);
+    let is_named = name == b"follow" || name.starts_with(b"follow:");
+    is_named && key == database::key(database::CODE, &Bytes::copy_from_slice(name))
+}
+
 /// That of the plan, and those of so many lanes.
 pub(super) fn all_keys(lanes: usize) -> Vec<Bytes> {
     (0..lanes).map(lane_key).chain([plan_key()]).collect()

@@ -1,7 +1,7 @@
 //! The bytes of transactions and feeds. Lines are added here, and never changed.
 
 use super::golden::hex;
-use kv_client::feed::{Call, Entry, Errand, Event, Position, Setting, Told, Topic};
+use kv_client::feed::{Call, Entry, Errand, Event, Pause, Position, Setting, Told, Topic};
 use kv_client::step::{Step, Stepped};
 use kv_client::txn::{Audience, Change, Claim, Found, Look, Notice, Part, Remaining, TxnId};
 use kv_machine::command::Command;
@@ -186,4 +186,12 @@ fn golden_feeds() {
         "01 0163016d01 016b 0204",
     );
     has(kv_redis::Op::from(message()), "01 17 0f 00 0163016d01");
+}
+
+#[test]
+fn golden_pause() {
+    let (stamp, is_over) = (5, true);
+    let pause = Pause { stamp, is_over };
+    has([Call::Pause, Call::SetPause(pause)], "0a 0b0501");
+    has(Told::Pause(pause), "09 0501");
 }

@@ -109,7 +109,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "self.pause(shard).lasts()",
             "false",
         )],
-        tests: &["sim-tests/follow::an_overdue_key"],
+        tests: &["sim-tests/follow::features::an_overdue_key"],
     },
     Mutant {
         id: "A25",
@@ -134,5 +134,29 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "true || self.hold.is_none_or(",
         )],
         tests: &["sim-tests/follow::a_cut_over_needs"],
+    },
+    Mutant {
+        id: "A27",
+        star: false,
+        what: "a restore brings the plan of a follower back",
+        seen: "a follower replaces the restored keys",
+        edits: &[edit(
+            "kv-admin::is_record",
+            "is_named && key",
+            "false && is_named && key",
+        )],
+        tests: &["sim-tests/follow::features::a_follower_refuses"],
+    },
+    Mutant {
+        id: "A28",
+        star: false,
+        what: "a cluster evicts while it follows",
+        seen: "it lacks keys of its source",
+        edits: &[edit(
+            "kv-machine::choose",
+            "!shards.is_paused(of.0)",
+            "true || shards.is_paused(of.0)",
+        )],
+        tests: &["sim-tests/follow::features::nothing_is_evicted"],
     },
 ];

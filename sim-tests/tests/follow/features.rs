@@ -1,0 +1,102 @@
+//! What following means for expiry, eviction and backups.
+
+use super::*;
+use crate::redis::say;
+use kv_admin::backup::{self, BackupOptions, RestoreOptions};
+use sim_tests::sim::RedisPort;
+use sim_tests::sim::backups::Shelf;
+
+#[madsim::test]
+async fn an_overdue_key_moves_and_is_read_until_following_is_cancelled() {
+    following(1, |scene| async move {
+        scene
+            .redis
+            .master(0)
+            .data
+            .write(0, &format!("SET overdue v PXAT {}", unix_ms() + 500));
+        assert_eq!(scene.verify().await, []);
+        let (client, shard) = (
+            scene.cluster.client(),
+            kv_client::slot::shard(b"overdue", 10),
+        );
+        for group in [1, 2, 1] {
+            scene.cluster.move_shard(shard, group).await;
+            scene.cluster.wait_settled().await;
+            scene.cluster.power_cut(Duration::from_secs(1)).await;
+            assert_eq!(client.get(b"overdue").await, Ok(Some("v".into())));
+        }
+        assert_eq!(follow::cancel(&client).await, Ok(true));
+        assert_eq!(client.get(b"overdue").await, Ok(None));
+        let has_ended = || async { *lock(&scene.ends) == [Ok(End::Cancelled)] };
+        eventually("the end of the follower", PATIENCE, has_ended).await;
+        assert_eq!(follow::cancel(&client).await, Ok(false));
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn nothing_is_evicted_until_following_has_ended() {
+    following(1, |scene| async move {
+        let (cluster, value) = (&scene.cluster, "v".repeat(400));
+        for n in 0..200 {
+            scene
+                .redis
+                .master(0)
+                .data
+                .write(0, &format!("SET cached{n} {value}"));
+        }
+        assert_eq!(scene.verify().await, []);
+        let limit = "config set maxmemory 20k maxmemory-policy allkeys-lru";
+        assert_eq!(say(cluster, RedisPort::Proxy, limit).await, Reply::ok());
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(scene.verify().await, []);
+        assert_eq!(follow::cancel(&cluster.client()).await, Ok(true));
+        let is_small = || async {
+            matches!(
+                say(cluster, RedisPort::Proxy, "dbsize").await,
+                Reply::Integer(..150)
+            )
+        };
+        eventually("the eviction", PATIENCE, is_small).await;
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_follower_refuses_the_restored_backup_of_a_cluster_that_followed() {
+    following(1, |scene| async move {
+        assert_eq!(scene.verify().await, []);
+        let (cluster, shelf) = (&scene.cluster, Shelf::default());
+        let options = BackupOptions {
+            deadline: PATIENCE,
+            max_hold: Duration::from_millis(200),
+            rate: None,
+        };
+        let taken = backup::take(&cluster.controller(), &shelf.disk, options, &drop).await;
+        taken.expect("a backup");
+        cluster.nodes.kill(scene.followers[0]);
+        let client = cluster.client();
+        assert_eq!(follow::cancel(&client).await, Ok(true));
+        assert_eq!(
+            say(cluster, RedisPort::Proxy, "flushall").await,
+            Reply::ok()
+        );
+        let options = RestoreOptions {
+            deadline: PATIENCE,
+            prefix: None,
+            keep_existing: false,
+            rate: None,
+        };
+        let restored = backup::restore(&client, &shelf.disk, &options, &drop).await;
+        assert!(restored.expect("a restore").keys.stored > 20);
+        cluster.nodes.start(scene.followers[1]);
+        let has_ended = || async { !lock(&scene.ends).is_empty() };
+        eventually("its refusal", PATIENCE, has_ended).await;
+        let end = lock(&scene.ends)[0].clone();
+        assert!(
+            matches!(&end, Err(Stop::Refused(why)) if why.contains("has keys")),
+            "{end:?}"
+        );
+    })
+    .await;
+}
