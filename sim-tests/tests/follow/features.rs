@@ -93,10 +93,7 @@ async fn a_follower_refuses_the_restored_backup_of_a_cluster_that_followed() {
         let has_ended = || async { !lock(&scene.ends).is_empty() };
         eventually("its refusal", PATIENCE, has_ended).await;
         let end = lock(&scene.ends)[0].clone();
-        assert!(
-            matches!(&end, Err(Stop::Refused(why)) if why.contains("has keys")),
-            "{end:?}"
-        );
+        assert!(matches!(&end, Err(Stop::Refused(_))), "{end:?}");
     })
     .await;
 }

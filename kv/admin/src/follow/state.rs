@@ -98,9 +98,8 @@ pub(super) fn lane_key(lane: usize) -> Bytes {
 
 /// Whether a key is that of the plan or of a lane.
 pub(crate) fn is_record(key: &[u8]) -> bool {
-    let name = database::name(key);
-    let is_named = name == b"follow" || name.starts_with(b"follow:");
-    is_named && key == database::key(database::CODE, &Bytes::copy_from_slice(name))
+    let (number, name) = database::split(key);
+    number == database::CODE && (name == b"follow" || name.starts_with(b"follow:"))
 }
 
 /// That of the plan, and those of so many lanes.

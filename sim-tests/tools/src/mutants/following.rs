@@ -142,8 +142,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a follower replaces the restored keys",
         edits: &[edit(
             "kv-admin::is_record",
-            "is_named && key",
-            "false && is_named && key",
+            "number == database::CODE",
+            "number == database::STAGED",
         )],
         tests: &["sim-tests/follow::features::a_follower_refuses"],
     },
