@@ -56,6 +56,7 @@ impl Request {
             Request::Next { .. }
                 | Request::Members
                 | Request::Membership(_)
+                | Request::ChangeMembers(MemberChange::RemoveLearner(_))
                 | Request::Write(_, Change::Addresses { .. })
         )
     }

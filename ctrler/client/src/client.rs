@@ -233,7 +233,12 @@ impl Client {
         change: MemberChange,
         deadline: Duration,
     ) -> Result<u64, ClientError> {
-        match self.read(Request::ChangeMembers(change), deadline).await? {
+        let older = change.older();
+        let mut answer = self.read(Request::ChangeMembers(change), deadline).await?;
+        if let (Response::Malformed(_), Some(older)) = (&answer, older) {
+            answer = self.read(Request::ChangeMembers(older), deadline).await?;
+        }
+        match answer {
             Response::Member(node) => Ok(node),
             other => Err(unexpected(other)),
         }

@@ -93,7 +93,9 @@ pub fn logged(
 pub fn members(group: u64, change: &MemberChange) -> String {
     let what = match change {
         MemberChange::Promote(node) => format!("promote node {node}"),
-        MemberChange::Remove(node) => format!("remove node {node}"),
+        MemberChange::Remove(node) | MemberChange::RemoveLearner(node) => {
+            format!("remove node {node}")
+        }
         MemberChange::Add { address, goal } => {
             let at = address.as_deref().unwrap_or("the same address");
             match goal {

@@ -31,6 +31,10 @@ impl Service for Guarded {
         self.inner.welcome(peer)
     }
 
+    fn closed(&self, peer: &Hello) {
+        self.inner.closed(peer);
+    }
+
     fn mail(&self, peer: &Hello, channel: u8, body: Bytes) {
         self.inner.mail(peer, channel, body);
     }

@@ -370,7 +370,13 @@ pub(super) async fn ask_leader(
     loop {
         for server in &record.group.servers {
             let left = retry.left().min(MEMBER_DEADLINE);
-            match ask(server, request, None, left).await {
+            let mut answer = ask(server, request, None, left).await;
+            if let (Ok(Response::Malformed(_)), Request::ChangeMembers(change)) = (&answer, request)
+                && let Some(older) = change.older()
+            {
+                answer = ask(server, &Request::ChangeMembers(older), None, left).await;
+            }
+            match answer {
                 Ok(Response::Invalid(why)) => return Err(Failure::no(why)),
                 Ok(Response::NotLeader(_)) => reason = format!("{server} does not lead"),
                 Ok(Response::Busy) => reason = format!("{server} is busy with an earlier change"),

@@ -116,14 +116,13 @@ impl Group<'_> {
     ) -> Result<(), Failure> {
         // If nobody answers, the change says why.
         let before = self.members().await.ok();
+        let asked = as_seen(&change, before.as_ref());
         let before = before.filter(|before| before.committed);
         let node = if self.group == 0 {
             let ctrlers = self.client.ctrlers();
-            ctrlers
-                .change_members(change.clone(), self.deadline)
-                .await?
+            ctrlers.change_members(asked, self.deadline).await?
         } else {
-            let request = Request::ChangeMembers(change.clone());
+            let request = Request::ChangeMembers(asked);
             match ask_leader(self.client, self.group, &request, self.deadline).await? {
                 Response::Member(node) => node,
                 other => return Err(Failure::no(unexpected(&other))),
@@ -185,6 +184,19 @@ impl Group<'_> {
         let voters: BTreeSet<String> = voters.filter_map(|m| m.address.clone()).collect();
         (recorded != voters)
             .then(|| "waiting until the controllers have recorded the new addresses".to_owned())
+    }
+}
+
+/// The removal of a learner must not remove the voter that it becomes meanwhile.
+fn as_seen(change: &MemberChange, members: Option<&Members>) -> MemberChange {
+    let mut all = members.into_iter().flat_map(|members| &members.members);
+    match *change {
+        MemberChange::Remove(node)
+            if all.any(|one| one.node == node && matches!(one.kind, MemberKind::Learner(_))) =>
+        {
+            MemberChange::RemoveLearner(node)
+        }
+        _ => change.clone(),
     }
 }
 
@@ -280,4 +292,36 @@ fn as_json(members: &Members) -> serde_json::Value {
         "committed": members.committed,
         "members": members.members.iter().map(member).collect::<Vec<_>>(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_was_seen_as_a_learner_is_removed_only_as_one() {
+        let member = |node, kind| Member {
+            node,
+            disk: 0,
+            address: None,
+            kind,
+            behind: None,
+            silent_ms: None,
+        };
+        let members = Members {
+            node: 1,
+            leader: None,
+            index: 0,
+            committed: true,
+            members: vec![
+                member(1, MemberKind::Voter),
+                member(2, MemberKind::Learner(None)),
+            ],
+        };
+        let asked = [1, 2].map(|node| as_seen(&MemberChange::Remove(node), Some(&members)));
+        assert_eq!(
+            asked,
+            [MemberChange::Remove(1), MemberChange::RemoveLearner(2)]
+        );
+    }
 }

@@ -69,4 +69,16 @@ pub enum MemberChange {
     Promote(NodeId),
     /// Removes a member.
     Remove(NodeId),
+    /// Removes a member unless it has got a vote meanwhile.
+    RemoveLearner(NodeId),
+}
+
+impl MemberChange {
+    /// What is asked of a server of 0.3.0 or before, if that differs.
+    pub fn older(&self) -> Option<MemberChange> {
+        match *self {
+            MemberChange::RemoveLearner(node) => Some(MemberChange::Remove(node)),
+            _ => None,
+        }
+    }
 }

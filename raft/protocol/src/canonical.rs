@@ -18,6 +18,7 @@ impl Core {
     pub fn canonical(&mut self) {
         self.rng = Rng::new(0);
         self.elapsed = 0;
+        self.suspicion = None;
         self.timeout = self.settings.election_ticks;
         for ticks_left in self.forwarded.values_mut() {
             *ticks_left = self.settings.election_ticks;

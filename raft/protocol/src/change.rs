@@ -39,6 +39,10 @@ impl Membership {
             ..self.clone()
         };
         let (node, goal) = match change {
+            Change::RemoveLearner(node) if self.voters.contains_key(node) => {
+                return Err(ChangeRefusal::Votes(*node));
+            }
+            Change::RemoveLearner(node) => return self.after(&Change::Remove(*node)),
             Change::Remove(node) if self.learners.contains_key(node) => {
                 next.learners.remove(node);
                 next.goals.remove(node);

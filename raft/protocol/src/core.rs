@@ -1,8 +1,8 @@
 //! The state of the consensus core, and one step of it.
 //!
 //! `step` dispatches each input to a handler. The handlers are in the modules of their subject:
-//! `election`, `voting`, `leader`, `replication`, `follower`, `reads`, `transfer`, `change`,
-//! `snapshot` and `writes`.
+//! `election`, `voting`, `suspicion`, `leader`, `replication`, `follower`, `reads`, `transfer`,
+//! `change`, `snapshot` and `writes`.
 
 use crate::input::{Input, Output, RoleChange, SnapshotMeta};
 use crate::leader_state::LeaderState;
@@ -125,6 +125,8 @@ pub struct Core {
     pub(crate) elapsed: u32,
     /// The current election timeout, drawn anew for each campaign (§5.2).
     pub(crate) timeout: u32,
+    /// Ticks since the connection of the leader has ended, unless it was heard since.
+    pub(crate) suspicion: Option<u32>,
     /// The votes or pre-votes received, while this node is a candidate or pre-candidate.
     pub(crate) votes: BTreeSet<NodeId>,
     /// Set exactly while this node leads.
@@ -176,6 +178,7 @@ impl Core {
             leader: None,
             elapsed: 0,
             timeout: 0,
+            suspicion: None,
             votes: BTreeSet::new(),
             leader_state: None,
             verified: 0,
@@ -213,6 +216,8 @@ impl Core {
             Input::Transfer(to) => self.transfer(to),
             Input::Decline(declines) => self.declines = declines,
             Input::Change(change) => self.change(change),
+            Input::Closed(node) => self.closed(node),
+            Input::Reopened(node) => self.reopened(node),
         }
         self.end_abstention();
         self.emit_write();

@@ -21,7 +21,8 @@ impl Core {
             return self.leader_tick();
         }
         self.elapsed = self.elapsed.saturating_add(1);
-        if self.elapsed < self.timeout {
+        self.suspicion = self.suspicion.map(|ticks| ticks + 1);
+        if self.elapsed < self.timeout && !self.has_its_turn() {
             let heartbeat = self.settings.heartbeat_ticks.max(1);
             if self.elapsed.is_multiple_of(heartbeat) {
                 self.resend_requests();
@@ -33,7 +34,7 @@ impl Core {
 
     /// Campaigns, unless something speaks against it.
     fn election_timeout(&mut self) {
-        self.elapsed = 0;
+        (self.elapsed, self.suspicion) = (0, None);
         self.draw_timeout();
         if self.role == Role::Candidate && !self.votes.contains(&self.id) {
             return why!(
@@ -219,7 +220,7 @@ impl Core {
             self.elapsed = 0;
         }
         self.role = Role::Follower;
-        self.leader = leader;
+        (self.leader, self.suspicion) = (leader, None);
         self.votes.clear();
         self.by_transfer = false;
         if let Some(leader_state) = self.leader_state.take() {

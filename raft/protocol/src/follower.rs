@@ -38,7 +38,7 @@ impl Core {
             why!(self, "{from} leads term {term} -> follow it");
             self.become_follower(term, Some(from));
         }
-        self.elapsed = 0;
+        (self.elapsed, self.suspicion) = (0, None);
         true
     }
 

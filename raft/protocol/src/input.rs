@@ -108,6 +108,11 @@ pub enum Input {
     Decline(bool),
     /// Change the members of the group. The same step answers with [`Output::changed`].
     Change(Change),
+    /// The connection that brought the latest messages of this member has ended. If it is the
+    /// leader, it may be dead, and an election begins early unless it is heard again.
+    Closed(NodeId),
+    /// The process behind the last [`Input::Closed`] of this member has connected again.
+    Reopened(NodeId),
 }
 
 /// One numbered write to the log and the hard state.
@@ -253,6 +258,8 @@ pub enum Change {
     },
     /// Removes a member.
     Remove(NodeId),
+    /// Removes a member unless it has got a vote. The request may come after its promotion.
+    RemoveLearner(NodeId),
 }
 
 /// A change that was appended. It is certain when `index` is committed in `term`.
@@ -277,6 +284,8 @@ pub enum ChangeRefusal {
     NoMember(NodeId),
     /// This voter is the only one.
     LastVoter,
+    /// This member was taken for a learner, and is a voter.
+    Votes(NodeId),
     /// The group has [`MAX_MEMBERS`](crate::MAX_MEMBERS).
     TooMany,
     /// This learner replaces the same voter already.

@@ -159,6 +159,7 @@ mod reads;
 mod replication;
 mod rng;
 mod snapshot;
+mod suspicion;
 mod transfer;
 mod types;
 mod voting;

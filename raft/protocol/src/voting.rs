@@ -35,11 +35,14 @@ impl Core {
         (last_term, last_index) >= (self.log.last_term(), self.log.last_index())
     }
 
-    /// True if this node leads, or heard from its leader within the shortest election timeout. Then
-    /// it does not help to depose that leader (thesis §4.2.3). A leader checks its own quorum.
+    /// True if this node leads, or heard from its leader within the shortest election timeout and
+    /// has not given it up. Then it does not help to depose that leader (thesis §4.2.3). A leader
+    /// checks its own quorum.
     fn leader_is_live(&self) -> bool {
         self.role == Role::Leader
-            || self.leader.is_some() && self.elapsed < self.settings.election_ticks
+            || self.leader.is_some()
+                && self.elapsed < self.settings.election_ticks
+                && !self.has_given_up()
     }
 
     /// Breaks the tie between two nodes that ask each other for pre-votes, for the same term and

@@ -2,6 +2,7 @@
 
 mod bootstrap;
 mod durability;
+mod failover;
 mod flow;
 mod malformed;
 mod membership;

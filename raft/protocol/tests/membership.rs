@@ -248,3 +248,21 @@ fn the_first_members_are_known_after_a_cut() {
     });
     assert_eq!(core.membership(), &crate::support::membership(3));
 }
+
+#[test]
+fn the_removal_of_a_learner_that_comes_after_its_promotion_is_refused() {
+    let mut cluster = cluster(3);
+    for (disk, goal) in [(4, Some(Goal::Replace(3))), (5, None)] {
+        change(&mut cluster, add(disk, goal)).expect("it is possible");
+        heartbeats(&mut cluster, 1);
+        heartbeats(&mut cluster, 1);
+    }
+    let late = change(&mut cluster, Change::RemoveLearner(4));
+    assert_eq!(late, Err(ChangeRefusal::Votes(4)));
+    for _ in 0..2 {
+        change(&mut cluster, Change::RemoveLearner(5)).expect("it may be repeated");
+        heartbeats(&mut cluster, 1);
+    }
+    assert_eq!(voters(&cluster), [1, 2, 4]);
+    assert!(cluster.core(1).membership().learners.is_empty());
+}

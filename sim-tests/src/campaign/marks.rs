@@ -66,6 +66,7 @@ pub const EXPECTED: &[&str] = &[
     "ctrler: a report older than the record",
     "ctrler: the last group leaves",
     "disk: other tasks run in the middle of a job",
+    "election: the connection of the leader has ended",
     "expiry: fields that have expired are removed",
     "expiry: pages of a deleted collection are deleted",
     "expiry: pages that were cut off are freed",

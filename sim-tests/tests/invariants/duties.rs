@@ -62,6 +62,16 @@ fn i29_nobody_helps_to_depose_a_live_leader() {
     holds(with(heard(0), request((1, 1), &["granted", "transfer"])));
     breaks("I29", with(heard(ELECTION - 1), granted()));
     breaks("I29", with(new_leader(), granted()));
+    let closed = |ago| {
+        with(
+            with(heard(0), [event(1, Event::Closed { leader: 3 })]),
+            ticks(ago),
+        )
+    };
+    holds(with(closed(2), granted()));
+    breaks("I29", with(closed(1), granted()));
+    let heard_again = with(closed(2), [event(1, Event::Heartbeat { term: 1 })]);
+    breaks("I29", with(heard_again, granted()));
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod backups;
 mod challenges;
 mod controllers;
 mod disks;
+mod failover;
 mod first_release;
 mod many_groups;
 mod members;

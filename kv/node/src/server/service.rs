@@ -81,6 +81,10 @@ impl Service for KvService {
         self.replica.welcome(peer)
     }
 
+    fn closed(&self, peer: &Hello) {
+        self.replica.closed(peer);
+    }
+
     fn mail(&self, peer: &Hello, channel: u8, body: Bytes) {
         if channel == raft::replica::CHANNEL {
             self.replica.mail(peer, body);

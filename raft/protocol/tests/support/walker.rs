@@ -123,6 +123,7 @@ impl Walk {
                 self.cluster.step(id, Input::Evict(index));
             }
             89..92 if self.rng.percent(self.rates.storm) => self.storm(up),
+            91 if self.rng.percent(50) => self.close(),
             89..92 => self.transfer(),
             92..95 => self.restart(),
             95..98 if self.rng.percent(self.rates.crash * 5) => {
@@ -228,6 +229,19 @@ impl Walk {
         if let Some(leader) = self.cluster.leader() {
             self.cluster.note(format!("> transfer {leader} {to:?}"));
             self.cluster.step(leader, Input::Transfer(to));
+        }
+    }
+
+    /// Any nodes lose the connection of the leader, which may well be alive.
+    fn close(&mut self) {
+        let Some(leader) = self.cluster.leader() else {
+            return;
+        };
+        for id in self.cluster.up() {
+            if self.rng.percent(70) {
+                self.cluster.note(format!("> closed {id} {leader}"));
+                self.cluster.step(id, Input::Closed(leader));
+            }
         }
     }
 

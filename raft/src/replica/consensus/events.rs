@@ -31,6 +31,17 @@ pub(crate) enum Event {
         /// The connection that has brought them.
         way_back: WayBack,
     },
+    /// A start of a member has connected.
+    Opened {
+        from: NodeId,
+        boot: u64,
+    },
+    /// A connection of such a start has ended, behind its messages.
+    Closed {
+        from: NodeId,
+        boot: u64,
+        way_back: WayBack,
+    },
     Propose {
         /// In its envelope, without its log time.
         command: Payload,

@@ -217,7 +217,9 @@ impl Consensus {
                 way_back,
             } => {
                 self.shared.raft.heard(from);
-                self.peers.answer_on(from, way_back);
+                if let Some(incoming) = self.peers.incoming(from) {
+                    incoming.heard(way_back);
+                }
                 for message in messages {
                     if message.carries_entries() && self.log_is_full() {
                         world::mark!("append: dropped unread, the log in memory is full");
@@ -229,6 +231,20 @@ impl Consensus {
                 }
             }
             Event::Propose { command, waiter } => self.proposals.push_back((command, waiter)),
+            Event::Opened { from, boot } => {
+                if (self.peers.incoming(from)).is_some_and(|incoming| incoming.opened(boot)) {
+                    self.step(Input::Reopened(from));
+                }
+            }
+            Event::Closed {
+                from,
+                boot,
+                way_back,
+            } => {
+                if (self.peers.incoming(from)).is_some_and(|of| of.closed(boot, &way_back)) {
+                    self.step(Input::Closed(from));
+                }
+            }
             Event::Read(query) => self.queries.push(query),
             Event::StepAside { done } => self.step_aside(done),
             Event::Transfer { to, done } => self.transfer(to, done),

@@ -70,6 +70,7 @@ pub(crate) fn change(
                 goal: Some(Goal::Vote),
             },
             MemberChange::Remove(node) => Change::Remove(node),
+            MemberChange::RemoveLearner(node) => Change::RemoveLearner(node),
         };
         let (done, result) = oneshot::channel();
         match shared.raft.ask(Event::Change { change, done }).await {
@@ -328,6 +329,9 @@ pub(crate) fn explain(
         ChangeRefusal::Busy => return ChangeError::Busy,
         ChangeRefusal::NoMember(node) => format!("group {group} has no such member: node {node}"),
         ChangeRefusal::LastVoter => "it is the only member with a vote".to_owned(),
+        ChangeRefusal::Votes(node) => format!(
+            "node {node} has got a vote meanwhile: repeat the command to remove it all the same"
+        ),
         ChangeRefusal::TooMany => format!(
             "group {group} has {} members already, the most that are allowed",
             raft_protocol::MAX_MEMBERS

@@ -1,6 +1,7 @@
 //! Connections to the other members. Each has one for consensus messages, and one for snapshots,
 //! so that a snapshot never delays a heartbeat. A follower answers on its leader's connection.
 
+use super::incoming::Incoming;
 use super::pacing::Pacing;
 use super::serving::take_mail;
 use super::wire::{Sender, encode_messages};
@@ -33,8 +34,7 @@ pub(crate) struct Peers {
 struct Peer {
     consensus: Link,
     bulk: Link,
-    /// The connection of its latest messages.
-    way_back: WayBack,
+    incoming: Incoming<WayBack>,
     outbox: Vec<Message>,
     outbox_bytes: usize,
 }
@@ -90,7 +90,7 @@ impl Peers {
                 Peer {
                     consensus,
                     bulk: link(shared, *node, address),
-                    way_back: WayBack::default(),
+                    incoming: Incoming::default(),
                     outbox: Vec::new(),
                     outbox_bytes: 0,
                 }
@@ -135,11 +135,9 @@ impl Peers {
         peer.outbox.push(envelope.message);
     }
 
-    /// Takes in that messages of a member have come on a connection.
-    pub(crate) fn answer_on(&mut self, from: NodeId, way_back: WayBack) {
-        if let Some(peer) = self.peers.get_mut(&from) {
-            peer.way_back = way_back;
-        }
+    /// The connections that a member has made to this one.
+    pub(crate) fn incoming(&mut self, from: NodeId) -> Option<&mut Incoming<WayBack>> {
+        self.peers.get_mut(&from).map(|peer| &mut peer.incoming)
     }
 
     /// Takes in a message of a member.
@@ -207,7 +205,7 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer, last: &mut Option<Encoded>
         let batch = encode_messages(&messages, sender, spoken);
         (messages, spoken, batch)
     });
-    let went_back = goes_back && peer.way_back.mail(CHANNEL, batch.clone());
+    let went_back = goes_back && peer.incoming.latest().mail(CHANNEL, batch.clone());
     if went_back {
         world::mark!("mail: an answer takes the connection of its question");
     }

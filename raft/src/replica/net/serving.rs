@@ -24,6 +24,10 @@ impl<M: Machine> Service for Replica<M> {
         Replica::welcome(self, peer)
     }
 
+    fn closed(&self, peer: &Hello) {
+        Replica::closed(self, peer);
+    }
+
     fn mail(&self, peer: &Hello, channel: u8, body: Bytes) {
         if channel == CHANNEL {
             Replica::mail(self, peer, body);
@@ -47,7 +51,24 @@ impl<M: Machine> Replica<M> {
     /// Checks the hello of a connection to this server; for [`Service::welcome`]. Returns the hello
     /// with which to answer, or why the connection is refused.
     pub fn welcome(&self, peer: &Hello) -> Result<Hello, String> {
-        handshake::welcome(&self.shared, peer)
+        let own = handshake::welcome(&self.shared, peer)?;
+        if handshake::on_record(&self.shared, peer) {
+            let (from, boot) = (peer.node, peer.boot);
+            self.shared.raft.send_or_drop(Event::Opened { from, boot });
+        }
+        Ok(own)
+    }
+
+    /// Takes in that a connection to this server has ended; for [`Service::closed`]. If the inbox
+    /// is full, the death of a leader is noticed by the election timeout alone.
+    pub fn closed(&self, peer: &Hello) {
+        if handshake::on_record(&self.shared, peer) {
+            self.shared.raft.send_or_drop(Event::Closed {
+                from: peer.node,
+                boot: peer.boot,
+                way_back: peer.origin.way_back.clone(),
+            });
+        }
     }
 
     /// Takes a batch of messages that arrived on [`CHANNEL`]. It is dropped if the inbox is full,

@@ -46,6 +46,10 @@ impl StepTrace {
         match input {
             Input::Tick if LISTENING => self.tick(core, options),
             Input::Receive { from, message } if LISTENING => self.receives(core, *from, message),
+            Input::Closed(leader) if LISTENING && core.facts().leader == Some(*leader) => {
+                world::mark!("election: the connection of the leader has ended");
+                observe(self.site, Event::Closed { leader: *leader });
+            }
             _ => {}
         }
     }

@@ -23,6 +23,9 @@ const CALL_BACKOFF: Duration = Duration::from_millis(100);
 /// Longest pause of a link that is kept connected. Much shorter than an election timeout.
 const KEPT_BACKOFF: Duration = Duration::from_millis(250);
 
+/// Its pause after a connection has broken. The peer takes a longer one for a sign of death.
+const BROKEN_PAUSE: Duration = Duration::from_millis(10);
+
 /// A connection that lasted this long counts as a success: the next attempt follows at once.
 const SUCCESS: Duration = Duration::from_secs(1);
 
@@ -35,9 +38,15 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut backoff = BACKOFF.0;
     let mut ended: Option<Instant> = None;
     let mut refusals = LogBackoff::default();
-    while wait(&shared, ended, backoff).await {
+    let mut if_kept = KEPT_BACKOFF;
+    while wait(&shared, ended, (backoff, if_kept)).await {
         let Some(attempt) = attempt(&shared).await else {
             break;
+        };
+        if_kept = if attempt.is_ok() {
+            BROKEN_PAUSE
+        } else {
+            KEPT_BACKOFF
         };
         let lasted = match attempt {
             Ok(connected) => {
@@ -68,8 +77,12 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Waits until a connection is wanted and the pause since `ended` is over. False when the link is
-/// no longer used.
-async fn wait(shared: &Shared, ended: Option<Instant>, backoff: Duration) -> bool {
+/// no longer used. `if_kept` limits the pause of a link that is kept connected.
+async fn wait(
+    shared: &Shared,
+    ended: Option<Instant>,
+    (backoff, if_kept): (Duration, Duration),
+) -> bool {
     let mut timer: Option<(Instant, Pin<Box<Sleep>>)> = None;
     poll_fn(|cx| {
         let mut state = shared.lock();
@@ -80,7 +93,7 @@ async fn wait(shared: &Shared, ended: Option<Instant>, backoff: Duration) -> boo
         let pause = if !state.calls.is_empty() {
             backoff.min(CALL_BACKOFF)
         } else if state.kept {
-            backoff.min(KEPT_BACKOFF)
+            backoff.min(if_kept)
         } else if state.wanted {
             backoff
         } else {

@@ -218,6 +218,8 @@ pub trait Service: Send + Sync + 'static {
     fn welcome(&self, peer: &Hello) -> Result<Hello, String>;
     /// Receives a one-way message. Must not block.
     fn mail(&self, peer: &Hello, channel: u8, body: Bytes);
+    /// Takes in that a connection has ended, after its last mail. Must not block.
+    fn closed(&self, _peer: &Hello) {}
     /// Serves a request. `deadline` is the time that the caller will still wait.
     ///
     /// Futures are first polled in the order in which their requests arrived, and then run

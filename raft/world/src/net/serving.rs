@@ -124,10 +124,9 @@ impl Serving {
 
     /// Serves until the connection ends and returns the reason.
     pub(super) async fn run(mut self) -> WireError {
-        match poll_fn(|cx| self.poll(cx)).await {
-            Ok(never) => match never {},
-            Err(e) => e,
-        }
+        let Err(end) = poll_fn(|cx| self.poll(cx)).await;
+        self.service.closed(&self.peer);
+        end
     }
 
     /// Whether a limit forbids accepting another request.

@@ -138,6 +138,8 @@ events! {
 
     /// A heartbeat arrives.
     "heartbeat" => Heartbeat { term: u64 },
+    /// The connection of its leader has ended.
+    "closed" => Closed { leader: u64 },
     /// A follower answers an append or a heartbeat.
     "reply" => Reply { from: u64 },
     /// It has decided about a request for a vote or a pre-vote.

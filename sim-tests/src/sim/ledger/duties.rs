@@ -28,6 +28,10 @@ pub(super) struct Duties {
     pub(super) knows_leader: bool,
     /// Term and time of the newest heartbeat.
     heartbeat: Option<(u64, u64)>,
+    /// The interval of heartbeats.
+    interval: u64,
+    /// When the connection of the leader has ended, if no heartbeat came since.
+    closed: Option<u64>,
     /// As pre-candidate: when it last sent a request, or granted one.
     asked: Option<u64>,
     /// When its role or the members last changed.
@@ -45,10 +49,12 @@ pub(super) struct Duties {
 }
 
 impl Duties {
-    /// Whether a heartbeat of this term came within the shortest election timeout.
+    /// Whether a heartbeat of this term came within the shortest election timeout, and the leader
+    /// has not missed one since the end of its connection.
     pub(super) fn hears_leader_of(&self, term: u64) -> bool {
         self.heartbeat
             .is_some_and(|(of, at)| of == term && self.now - at < self.election)
+            && self.closed.is_none_or(|at| self.now - at <= self.interval)
     }
 
     pub(super) fn is_pre_candidate(&self) -> bool {
@@ -67,7 +73,10 @@ impl Node {
                 duties.knows_leader = leader != 0;
                 duties.asked = (role == Role::PreCandidate as u64).then_some(now);
             }
-            Event::Heartbeat { term } => duties.heartbeat = duties.heartbeat.max(Some((term, now))),
+            Event::Heartbeat { term } if Some((term, now)) >= duties.heartbeat => {
+                (duties.heartbeat, duties.closed) = (Some((term, now)), None);
+            }
+            Event::Closed { .. } => duties.closed = duties.closed.or(Some(now)),
             Event::Members { .. } => duties.changed = now,
             Event::Reply { from } => drop(duties.replies.insert(from, now)),
             Event::PreVote { .. } => duties.asked = duties.asked.and(Some(now)),
@@ -88,7 +97,7 @@ impl Node {
                 election,
                 heartbeat,
             } => {
-                duties.election = election;
+                (duties.election, duties.interval) = (election, heartbeat);
                 self.has_counted(group, me);
                 self.hears_quorum(group, me);
                 self.tick(group, me, heartbeat);

@@ -1,4 +1,4 @@
-//! Transfers of leadership (thesis §3.10).
+//! Transfers of leadership (thesis §3.10), and early elections.
 
 use super::mutant::{Mutant, edit};
 
@@ -85,5 +85,65 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "its state file hangs, and the group accepts no write",
         edits: &[edit("raft::step_aside_tick", "self.watch_apply();", "")],
         tests: &["sim-tests/raft_scenarios::stops::a_leader_whose_state"],
+    },
+    Mutant {
+        id: "M40",
+        star: false,
+        what: "a leader is given up as soon as its connection ends",
+        seen: "a firewall deposes a healthy leader",
+        edits: &[edit(
+            "raft-protocol::has_given_up",
+            "self.suspicion > Some(self.settings.heartbeat_ticks)",
+            "self.suspicion.is_some()",
+        )],
+        tests: &["raft-protocol/failover::nobody_helps"],
+    },
+    Mutant {
+        id: "M41",
+        star: false,
+        what: "all voters ask at the same tick after the death of the leader",
+        seen: "they split the vote",
+        edits: &[edit(
+            "raft-protocol::has_its_turn",
+            "before.count() as u32",
+            "before.count().min(0) as u32",
+        )],
+        tests: &["raft-protocol/failover::each_lower"],
+    },
+    Mutant {
+        id: "M42",
+        star: false,
+        what: "a word of the leader does not end the suspicion",
+        seen: "a firewall deposes a healthy leader",
+        edits: &[edit(
+            "raft-protocol::on_leader_contact",
+            "(self.elapsed, self.suspicion) = (0, None);",
+            "self.elapsed = 0;",
+        )],
+        tests: &["raft-protocol/failover::a_leader_that_is_heard"],
+    },
+    Mutant {
+        id: "M43",
+        star: false,
+        what: "the end of an older connection makes the leader a suspect",
+        seen: "a healthy leader is deposed",
+        edits: &[edit(
+            "raft::closed",
+            "self.latest == *connection",
+            "self.latest == *connection || true",
+        )],
+        tests: &["raft/lib::replica::net::incoming"],
+    },
+    Mutant {
+        id: "M44",
+        star: false,
+        what: "the late removal of a learner removes a voter",
+        seen: "a group of three has two voters",
+        edits: &[edit(
+            "raft-protocol::after",
+            "Change::RemoveLearner(node) if self.voters.contains_key(node)",
+            "Change::RemoveLearner(node) if false && self.voters.contains_key(node)",
+        )],
+        tests: &["raft-protocol/membership::the_removal_of_a_learner"],
     },
 ];
