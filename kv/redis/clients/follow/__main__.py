@@ -1,6 +1,7 @@
 """`kvctl follow` on real servers, into two groups of three. REDIS_SERVER names another program than redis-server."""
 
 import argparse
+import os
 import random
 import subprocess
 import sys
@@ -171,6 +172,45 @@ def refusals(scene: Scene) -> None:
     scene.cluster.ctl("follow", "cancel")
 
 
+def users(scene: Scene) -> None:
+    """In a cluster with users, an admin follows and cuts over, and a user who may write all keys does not."""
+
+    def log_in(name: str) -> None:
+        os.environ.update(KV_USER=name, KV_PASSWORD_FILE=str(scene.work / name))
+
+    def user(*words: object) -> None:
+        scene.cluster.ctl("user", *words).check_returncode()
+        # Every server learns of it within a second.
+        time.sleep(2)
+
+    source = scene.server()
+    source.client.set("k", "v", ex=1000)
+    source.client.function_load(LIBRARY % 8)
+    scene.source = [f"127.0.0.1:{source.port}"]
+    user("add", "root", "--grant", "admin", "--generate", scene.work / "root")
+    log_in("root")
+    user("add", "shop", "--grant", "write=", "--generate", scene.work / "shop")
+    log_in("shop")
+    scene.follow()
+    scene.ends(1, "admin")
+    log_in("root")
+    scene.log.write_text("")
+    scene.is_first = True
+    scene.follow()
+    scene.verify()
+    log_in("shop")
+    for words in (["cancel"], ["finish", *scene.source, "--block-writes"]):
+        if scene.cluster.ctl("follow", *words).returncode != 1:
+            sys.exit(f"a user without the right may {words[0]}")
+    source.client.set("later", "v")
+    log_in("root")
+    scene.finish()
+    user("add", "default", "--grant", "admin", "--no-password")
+    del os.environ["KV_USER"], os.environ["KV_PASSWORD_FILE"]
+    scene.holdfast.connection_pool.disconnect()
+    scene.compare([source], 1)
+
+
 def rate(scene: Scene) -> None:
     """How fast a follower catches up. It judges nothing."""
     source = scene.server("repl-backlog-size 512mb")
@@ -209,7 +249,7 @@ def catch_up(scene: Scene, name: str, sent: list[Command]) -> None:
     print(f"{name}: {took:.1f} s, {len(sent) / took:.0f} commands a second", flush=True)
 
 
-PARTS = {part.__name__: part for part in (refusals, sentinel, cluster, sidekiq, faults, rate, large)}
+PARTS = {part.__name__: part for part in (refusals, sentinel, cluster, sidekiq, faults, users, rate, large)}
 
 
 def main() -> None:
