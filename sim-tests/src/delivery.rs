@@ -51,7 +51,12 @@ pub fn check(sent: &[Sent], heard: &Heard) -> Result<(), String> {
                 && is_done_by(other, message.called)
         };
         if let Some(missing) = (0..sent.len()).find(|n| is_owed(&sent[*n]) && !seen.contains(n)) {
-            return Err(format!("message {missing} is missing before {number}"));
+            let later = heard.messages.contains(&missing);
+            let fate = if later { "comes later" } else { "never comes" };
+            let channel = message.channel;
+            return Err(format!(
+                "message {missing} is missing before {number} in channel {channel}, and {fate}"
+            ));
         }
     }
     Ok(())

@@ -211,3 +211,29 @@ async fn the_message_of_a_transaction_is_sent_before_its_reply() {
     })
     .await;
 }
+
+#[madsim::test]
+async fn a_server_whose_group_has_not_joined_sends_its_messages_the_same_way() {
+    let cluster = at_level(4, 1).await;
+    let test = async move {
+        sleep(Duration::from_secs(1)).await;
+        let (mut publisher, mut subscriber) = (proxy(2).await, proxy(1).await);
+        ask(&mut subscriber, "psubscribe *").await;
+        let rooms = Vec::from_iter((0..20).map(|room| format!("room{room}")));
+        let plain = String::from_iter(rooms.iter().map(|room| format!("publish {room} m;")));
+        let script = "eval for\tn=0,19\tdo\tredis.call('publish','room'..n,'m')\tend 0";
+        for lines in [&format!("multi;{plain}exec"), script] {
+            ask(&mut publisher, lines).await;
+            for room in &rooms {
+                let got = subscriber.reply().await.expect("a message");
+                let end = [Reply::bulk(room.clone()), Reply::bulk("m")];
+                assert!(
+                    matches!(&got, Reply::Array(parts) if parts.ends_with(&end)),
+                    "{got:?}"
+                );
+            }
+        }
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}

@@ -113,7 +113,7 @@ impl RedisPorts {
         let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::server));
         let acl = Acl::new(asking.clone());
         let tracking = Tracking::new(client.clone(), self.options.memory.unwrap_or(u64::MAX));
-        let topology = Topology::new(service.clone(), asking, limits);
+        let topology = Topology::new(service.clone(), asking.clone(), limits);
         let (running, hub) = (
             self.running,
             Hub::new(self.options.memory.unwrap_or(u64::MAX)),
@@ -131,6 +131,7 @@ impl RedisPorts {
             &self.options,
         );
         let mut reading = Box::pin(async { join(hub.run(client.clone()), tracking.run()).await.0 });
+        let following = Box::pin(shared.routing.level.follow(&service, asking));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {
                 let port = Port::new(
@@ -152,6 +153,7 @@ impl RedisPorts {
             () = run(Kind::Cluster, self.cluster) => return,
             () = run(Kind::Proxy, self.proxy) => return,
             never = &mut reading => match never {},
+            never = following => match never {},
             // Last, so that connections which the kernel has completed are accepted and not reset.
             () = running.stops() => {}
         }

@@ -23,6 +23,7 @@ mod eviction;
 mod info;
 mod instruments;
 mod keys;
+mod levels;
 mod listeners;
 mod names;
 mod options;

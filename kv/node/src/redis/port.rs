@@ -33,7 +33,7 @@ pub(super) struct Shared {
     pub(super) tracking: Arc<Tracking>,
     pub(super) acl: Acl,
     pub(super) scripts: Scripts,
-    routing: Arc<Routing>,
+    pub(super) routing: Arc<Routing>,
     /// Bytes for long transactions that are being carried out.
     executing: Arc<Semaphore>,
 }

@@ -362,6 +362,11 @@ impl Store {
         self.port.service.wakeup.level()
     }
 
+    /// That, and the level of the cluster.
+    pub(super) fn levels(&self) -> super::levels::Levels {
+        self.port.routing.level.beside(self.level())
+    }
+
     /// The limits of a transaction.
     pub(super) fn capacity(&self) -> Capacity {
         self.port.service.capacity

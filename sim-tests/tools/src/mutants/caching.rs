@@ -93,6 +93,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
         tests: &["sim-tests/redis::tracking::a_change_that_arrives"],
     },
     Mutant {
+        id: "F35",
+        star: false,
+        what: "a read does not wait for the change of an earlier write",
+        seen: "a key is invalidated without need",
+        edits: &[edit(
+            "kv-node::expect",
+            "|= bucket.heard <= since",
+            "&= bucket.heard <= since",
+        )],
+        tests: &["kv-node/lib::redis::tracking::recent"],
+    },
+    Mutant {
         id: "F36",
         star: false,
         what: "a transaction is answered before its messages have reached their shard",
@@ -105,16 +117,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         tests: &["sim-tests/redis::order::the_message_of_a_transaction"],
     },
     Mutant {
-        id: "F35",
+        id: "F37",
         star: false,
-        what: "a read does not wait for the change of an earlier write",
-        seen: "a key is invalidated without need",
+        what: "a server sends messages by the level of its own group",
+        seen: "one that has not joined takes other shards, and a channel loses its order",
         edits: &[edit(
-            "kv-node::expect",
-            "|= bucket.heard <= since",
-            "&= bucket.heard <= since",
+            "kv-node::correct",
+            "op.corrected(self.cluster)",
+            "op.corrected(self.cluster.min(self.group))",
         )],
-        tests: &["kv-node/lib::redis::tracking::recent"],
+        tests: &["sim-tests/redis::order::a_server_whose_group_has_not_joined"],
     },
     Mutant {
         id: "Y31",

@@ -23,6 +23,7 @@ pub(super) use entries::{Carried, Entries, NOT_COMMITTED};
 pub(super) use job::{Done, Job, Plain};
 pub(super) use queries::Queries;
 
+use super::levels::ClusterLevel;
 use crate::server::service::KvService;
 use ctrler_client::config::GroupId;
 use kv_client::Client;
@@ -46,6 +47,7 @@ pub(super) struct Routing {
     pub(super) entries: Entries,
     pub(super) queries: Queries,
     pub(super) batches: Arc<Batches>,
+    pub(super) level: ClusterLevel,
 }
 
 impl Routing {
@@ -58,6 +60,7 @@ impl Routing {
             entries,
             queries,
             batches,
+            level: ClusterLevel::default(),
         })
     }
 }

@@ -31,8 +31,7 @@ pub(super) struct Host<'a, 'source> {
     pub(super) denied: &'a OnceLock<Denial>,
     pub(super) trace: Option<&'a super::trace::Trace>,
     pub(super) footprint: Option<&'a crate::redis::tracking::Footprint>,
-    /// The feature level of this server's group.
-    pub(super) level: u32,
+    pub(super) levels: crate::redis::levels::Levels,
     pub(super) database: u8,
     pub(super) writes: bool,
     /// The time of day of the whole run, microseconds since 1970.
@@ -122,7 +121,7 @@ impl Host<'_, '_> {
     /// The operation of a request, or else its reply.
     fn admit_call(&mut self, row: &Command, request: &[Bytes]) -> Result<Op, Reply> {
         let op = match row.action {
-            Action::Parse(parser) => self.op(row, parser, request)?.corrected(self.level),
+            Action::Parse(parser) => self.levels.correct(self.op(row, parser, request)?),
             Action::Answer(answer) => return Err(answer(row.args(request))),
             Action::Local(Local::Time) => {
                 self.keys.shows_time = true;

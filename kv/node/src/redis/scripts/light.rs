@@ -183,6 +183,8 @@ impl LightRuns {
             steps: steps.into_iter().map(step).collect::<Option<_>>()?,
             rights: grants.map_or_else(Rights::all, Rights::granted),
             level,
+            // Its effects count only in a group of that level.
+            cluster_level: level.max(4),
             listings: Default::default(),
             inquiries: Default::default(),
             runs: self.runs.clone(),

@@ -207,6 +207,7 @@ impl Scripts {
             steps,
             rights: caller.rights.clone(),
             level: caller.store.level(),
+            cluster_level: caller.store.levels().cluster,
             listings: Listings::default(),
             inquiries: Default::default(),
             runs: self.runs.clone(),

@@ -7,6 +7,7 @@ use super::library;
 use super::listings::Listings;
 use super::runs::Runs;
 use super::trace::Trace;
+use crate::redis::levels::Levels;
 use crate::redis::routing::Done;
 use crate::redis::tracking::Footprint;
 use bytes::Bytes;
@@ -29,6 +30,8 @@ pub(super) struct Program {
     pub(super) inquiries: Inquiries,
     /// The feature level of this server's group.
     pub(super) level: u32,
+    /// That of the cluster.
+    pub(super) cluster_level: u32,
     pub(super) runs: Arc<Runs>,
     pub(super) fate: Fate,
 }
@@ -250,7 +253,10 @@ impl Program {
                     denied: &self.fate.denied,
                     trace: self.fate.trace.as_ref(),
                     footprint: self.fate.footprint.as_deref(),
-                    level: self.level,
+                    levels: Levels {
+                        group: self.level,
+                        cluster: self.cluster_level,
+                    },
                     database,
                     writes,
                     unix_us,

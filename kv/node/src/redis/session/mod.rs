@@ -335,7 +335,7 @@ impl Session {
 
     fn parse(&self, parser: table::Parser, request: &[Bytes]) -> Result<kv_redis::Op, Reply> {
         let op = parser.parse(request, Clock { unix_ms: unix_ms() })?;
-        let op = op.corrected(self.port.store.level());
+        let op = self.port.store.levels().correct(op);
         Ok(op.for_client(self.protocol, random_u64))
     }
 

@@ -1,0 +1,56 @@
+//! The feature levels by which a server makes operations of commands.
+
+use crate::server::service::KvService;
+use kv_machine::command::LEVEL;
+use kv_redis::Op;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
+use world::clock::sleep;
+
+/// The pause between two questions to the controllers.
+const POLL: Duration = Duration::from_millis(500);
+
+/// What a server knows at one moment.
+#[derive(Clone, Copy)]
+pub(super) struct Levels {
+    pub(super) group: u32,
+    pub(super) cluster: u32,
+}
+
+impl Levels {
+    /// All servers must send the messages of a channel through the same shard, or those have no
+    /// order. So a message goes by the level of the cluster.
+    pub(super) fn correct(self, op: Op) -> Op {
+        match op.message() {
+            Some(_) => op.corrected(self.cluster),
+            None => op.corrected(self.group),
+        }
+    }
+}
+
+/// The level of the cluster. A group that has not joined, or has an older member, stays below it.
+#[derive(Default)]
+pub(super) struct ClusterLevel(AtomicU32);
+
+impl ClusterLevel {
+    pub(super) fn beside(&self, group: u32) -> Levels {
+        let cluster = self.0.load(Relaxed).max(group);
+        Levels { group, cluster }
+    }
+
+    /// Asks the controllers until it is the highest.
+    pub(super) async fn follow(
+        &self,
+        own: &KvService,
+        ctrlers: ctrler_client::Client,
+    ) -> Infallible {
+        while self.beside(own.wakeup.level()).cluster < LEVEL {
+            if let Ok(Some(level)) = ctrlers.level(4 * POLL).await {
+                self.0.fetch_max(level, Relaxed);
+            }
+            sleep(POLL).await;
+        }
+        std::future::pending().await
+    }
+}
