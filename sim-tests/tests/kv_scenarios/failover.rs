@@ -4,7 +4,8 @@ use sim_tests::sim::{KvCluster, KvOptions, trace};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
+use world::clock::now;
 use world::net::Kind;
 use world::net::inject::{FrameInfo, Verdict, set_judge};
 use world::random::random_u64;
@@ -37,7 +38,7 @@ async fn pauses(replicas: u64, is_silent: bool) -> Vec<Duration> {
                 true => at.nodes.vanish(leader),
                 false => at.nodes.crash(leader),
             }
-            let since = Instant::now();
+            let since = now();
             client.put(b"k", b"after").await.expect("a write");
             pauses.push(since.elapsed());
             at.nodes.start(leader);
