@@ -17,6 +17,7 @@ const ALL: &[(&str, &str, &[&str])] = &[
     ("world", "raft/world", &[SIM, REAL, LIB]),
     ("raft", "raft", &[SIM, REAL, LIB]),
     ("ctrler-client", "ctrler/client", &[LIB]),
+    ("ctrler-planner", "ctrler/planner", &[TESTS]),
     ("ctrler", "ctrler", &[SIM, REAL, LIB]),
     ("kv-thresholds", "kv/thresholds", &[]),
     ("kv-redis", "kv/redis", &[TESTS, LIB]),

@@ -39,6 +39,7 @@ mod mutant;
 mod net;
 mod own;
 mod own_kv;
+mod planner;
 mod reads;
 mod redis;
 mod replication;
@@ -90,6 +91,16 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         "in the campaign, no dropped family is written again",
         &["D06"],
     ),
+    (
+        "no server runs the planner",
+        &[
+            "B06", "B07", "B08", "B09", "B10", "B11", "B12", "B13", "B14", "B15", "B16", "B17",
+            "B18", "B19", "B20", "B21", "B22", "B23", "B24", "B25", "B26", "B27", "B28", "B29",
+            "B30",
+        ],
+    ),
+    ("the bug costs at most an election", &["M41", "M43"]),
+    ("the campaign removes no learner", &["M44"]),
     ("the campaign never restores", &["A13", "A14", "A15"]),
     (
         "the campaign follows no Redis",
@@ -125,6 +136,7 @@ const FAMILIES: &[&[Mutant]] = &[
     shards::MUTANTS,
     rounds::MUTANTS,
     controller::MUTANTS,
+    planner::MUTANTS,
     known_bugs::MUTANTS,
     own::MUTANTS,
     found::MUTANTS,

@@ -1,0 +1,154 @@
+//! The next decisions, the most urgent first.
+
+mod balance;
+mod growth;
+mod leaders;
+mod repair;
+
+use crate::record::{Action, Decision, Reason, Record};
+use crate::survey::{CONTROLLERS, GroupId, Server, Survey};
+use crate::watch::Watch;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Most decisions of one plan, and most copies under way in a cluster.
+const MOST: usize = 3;
+
+/// What an operator has chosen.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// For how long a member may be absent.
+    pub replace_after: Duration,
+    /// The voters of a new group.
+    pub replicas: usize,
+    /// Spares form a group when the quotas are nearly used up.
+    pub grows: bool,
+}
+
+/// What is to be done, and what cannot be yet.
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    /// In the order in which they must be committed.
+    pub decisions: Vec<Decision>,
+    /// The groups that need something, and what stands against it.
+    pub waits: BTreeMap<GroupId, Wait>,
+}
+
+/// Why something is not done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// Over a third of all voters are not heard.
+    Outage,
+    /// The group has no leader, is not the recorded one, or changes its members already.
+    Unsettled,
+    /// Enough copies are under way.
+    Copies,
+    /// The last attempts have failed, or the address was admitted within the hour.
+    Resting,
+    /// The machine is drained for a while.
+    Maintenance,
+    /// Clients may know too few of the controllers' addresses.
+    Unconfirmed,
+    /// Too few spares have been steady for a minute.
+    NoSpare,
+    /// Their disks are too small, and would lower the quota.
+    SmallDisk,
+    /// They would put more voters into one zone or machine.
+    Crowded,
+}
+
+/// A plan in the making.
+struct Planning<'a> {
+    survey: &'a Survey,
+    watch: &'a Watch,
+    settings: Settings,
+    /// With the decisions so far.
+    record: Record,
+    plan: Plan,
+}
+
+/// Decides. `watch` has observed `survey`.
+pub fn plan(survey: &Survey, watch: &Watch, record: &Record, settings: Settings) -> Plan {
+    let (record, plan) = (record.clone(), Plan::default());
+    let mut planning = Planning {
+        survey,
+        watch,
+        settings,
+        record,
+        plan,
+    };
+    planning.end_copies();
+    planning.repair();
+    if !survey.is_outage() {
+        planning.drain_leaders();
+        if !survey.builds_differ {
+            planning.grow();
+            planning.balance();
+            planning.spread_leaders();
+        }
+    }
+    planning.plan
+}
+
+impl<'a> Planning<'a> {
+    /// Without an effect if the plan is full, or concerns the group already: the survey does not
+    /// show that yet.
+    fn decide(&mut self, group: GroupId, action: Action, reason: Reason) {
+        let decisions = &mut self.plan.decisions;
+        if decisions.len() < MOST && decisions.iter().all(|other| other.group != group) {
+            let (after, at) = (self.record.decisions, self.survey.now);
+            let decision = Decision {
+                after,
+                at,
+                group,
+                action,
+                reason,
+            };
+            self.record.apply(&decision);
+            decisions.push(decision);
+        }
+    }
+
+    fn is_within(&self, time: Duration, since: Option<Duration>) -> bool {
+        since.is_some_and(|since| self.survey.now < since + time)
+    }
+
+    /// The spares that a group may get.
+    fn spares(&self, group: GroupId) -> Vec<&'a Server> {
+        let all = self.survey.spares.iter();
+        all.filter(|spare| spare.is_controller == (group == CONTROLLERS))
+            .map(|spare| &spare.server)
+            .filter(|server| {
+                self.watch.is_steady(server.disk)
+                    && !self.record.assigned.contains(&server.disk)
+                    && self.record.drain(server, self.survey.now).is_none()
+            })
+            .collect()
+    }
+}
+
+/// The most of these servers in one zone, and on one machine.
+fn crowding<'a>(servers: impl Iterator<Item = &'a Server> + Clone) -> [usize; 2] {
+    let places: [fn(&Server) -> &str; 2] = [|one| &one.zone, |one| &one.machine];
+    places.map(|place| {
+        let beside = |one| {
+            servers
+                .clone()
+                .filter(|other| place(other) == place(one))
+                .count()
+        };
+        servers.clone().map(beside).max().unwrap_or(0)
+    })
+}
+
+/// The spare that shares least with these voters. Large disks are left for who needs them.
+fn furthest<'a>(spares: Vec<&'a Server>, voters: &[&Server]) -> Option<&'a Server> {
+    spares.into_iter().min_by_key(|spare| {
+        let in_zone = voters.iter().filter(|one| one.zone == spare.zone).count();
+        let on_machine = voters
+            .iter()
+            .filter(|one| one.machine == spare.machine)
+            .count();
+        (in_zone, on_machine, spare.capacity, spare.disk)
+    })
+}

@@ -1,0 +1,72 @@
+//! Forms a new group. It begins as one spare: a bootstrap of three waits for ever if one dies.
+
+use super::{Planning, Wait, furthest};
+use crate::record::{Action, Copy, REST, Reason};
+use crate::survey::{GroupId, Member};
+
+/// The share of all quotas from which a cluster grows, in percent.
+const FULL: u64 = 70;
+
+impl Planning<'_> {
+    pub(super) fn grow(&mut self) {
+        match self.record.forming {
+            Some((id, since)) if !self.is_within(REST, Some(since)) => {
+                self.decide(id, Action::Discard, Reason::Stuck);
+            }
+            Some((id, _)) => {
+                if let Err(wait) = self.complete(id) {
+                    self.plan.waits.entry(id).or_insert(wait);
+                }
+            }
+            None => self.found(),
+        }
+    }
+
+    fn found(&mut self) {
+        let (survey, id) = (self.survey, self.record.last_group + 1);
+        let used: u64 = survey.shards.values().map(|shard| shard.bytes).sum();
+        let quota: u64 = survey.groups.values().map(|group| group.quota).sum();
+        // The quota of the last new group may be missing in it.
+        let is_known = survey
+            .groups
+            .get(&self.record.last_group)
+            .is_none_or(|last| last.is_settled);
+        let is_full = is_known && quota > 0 && used >= quota / 100 * FULL;
+        // Unasked, it leaves a spare for a repair.
+        let (reason, kept) = match self.record.wanted_groups {
+            0 if self.settings.grows && is_full => (Reason::Full, 1),
+            0 => return,
+            _ => (Reason::Asked, 0),
+        };
+        let spares = self.spares(id);
+        if reason == Reason::Full && self.is_within(REST, self.record.discarded) {
+            self.plan.waits.insert(id, Wait::Resting);
+        } else if spares.len() < self.settings.replicas + kept {
+            self.plan.waits.insert(id, Wait::NoSpare);
+        } else if let Some(first) = furthest(spares, &[]) {
+            self.decide(id, Action::Found(first.clone()), reason);
+        }
+    }
+
+    fn complete(&mut self, id: GroupId) -> Result<(), Wait> {
+        let group = self.survey.groups.get(&id).ok_or(Wait::Unsettled)?;
+        self.may_copy(id, group)?;
+        if !group.voters().all(Member::is_heard) {
+            return Err(Wait::Unsettled);
+        }
+        let voters = Vec::from_iter(group.voters().map(|one| &one.server));
+        let action = if voters.len() >= self.settings.replicas {
+            Action::Join
+        } else {
+            let server = furthest(self.spares(id), &voters)
+                .ok_or(Wait::NoSpare)?
+                .clone();
+            Action::Begin(Copy {
+                server,
+                replaces: None,
+            })
+        };
+        self.decide(id, action, Reason::Next);
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! Replaces voters that are gone, emptied or drained.
+
+use super::{MOST, Planning, Wait, crowding, furthest};
+use crate::record::{Action, Copy, Drain, REST, Reason};
+use crate::survey::{CONTROLLERS, Contact, Group, GroupId, Member, Role, Server};
+
+impl Planning<'_> {
+    /// A copy goes on although its voter has returned. Or one that flaps would use up all spares.
+    pub(super) fn end_copies(&mut self) {
+        for (id, Copy { server, replaces }) in self.record.copies.clone() {
+            let group = self.survey.groups.get(&id);
+            let Some(group) = group.filter(|it| it.leader.is_some() && !it.is_changing) else {
+                continue;
+            };
+            let role = group.with_disk(server.disk).map(|member| member.role);
+            let has_place = replaces.is_none_or(|old| group.voters().any(|one| one.node == old));
+            if role == Some(Role::Voter) {
+                self.decide(id, Action::Finish, Reason::Next);
+            } else if self.watch.is_gone(server.disk, self.settings.replace_after) {
+                self.decide(id, Action::Abandon, Reason::Gone);
+            } else if !has_place || role == Some(Role::Learner) {
+                // An operator has come between.
+                self.decide(id, Action::Abandon, Reason::Stuck);
+            }
+        }
+    }
+
+    pub(super) fn repair(&mut self) {
+        let mut needs = Vec::new();
+        for (id, group) in &self.survey.groups {
+            if self.survey.is_outage() && !group.voters().all(Member::is_heard) {
+                self.plan.waits.insert(*id, Wait::Outage);
+            } else if !self.survey.is_outage() && !self.record.copies.contains_key(id) {
+                let all = group
+                    .voters()
+                    .filter_map(|one| Some((*id, group, one, self.need(one)?)));
+                needs.extend(all);
+            }
+        }
+        needs.sort_by_key(|(id, group, _, reason)| {
+            (
+                *reason == Reason::Drained,
+                *id != CONTROLLERS,
+                group.margin(),
+            )
+        });
+        for (id, group, voter, reason) in needs {
+            if self.record.copies.contains_key(&id) {
+                continue;
+            }
+            match self.successor((id, group), voter, reason) {
+                Ok(server) => {
+                    self.plan.waits.remove(&id);
+                    let replaces = Some(voter.node);
+                    self.decide(id, Action::Begin(Copy { server, replaces }), reason);
+                }
+                Err(wait) => _ = self.plan.waits.entry(id).or_insert(wait),
+            }
+        }
+    }
+
+    /// Why a voter should be replaced.
+    fn need(&self, voter: &Member) -> Option<Reason> {
+        let (server, record) = (&voter.server, &self.record);
+        let is_drained = record.drain(server, self.survey.now) == Some(Drain::ForGood);
+        match &voter.contact {
+            Contact::Emptied(empty)
+                if !is_drained
+                    && self.watch.has_stayed(empty.disk)
+                    && !record.assigned.contains(&empty.disk)
+                    // A wrong mount would be copied to at every restart.
+                    && !self.is_within(REST, record.readmitted.get(&empty.address).copied()) =>
+            {
+                Some(Reason::Emptied)
+            }
+            _ if self.watch.is_gone(server.disk, self.settings.replace_after) => Some(Reason::Gone),
+            _ => is_drained.then_some(Reason::Drained),
+        }
+    }
+
+    /// Whether a group may begin a copy.
+    pub(super) fn may_copy(&self, id: GroupId, group: &Group) -> Result<(), Wait> {
+        if !group.is_at_rest() || self.record.copies.contains_key(&id) {
+            Err(Wait::Unsettled)
+        } else if self.is_within(REST, self.record.resting.get(&id).copied()) {
+            Err(Wait::Resting)
+        } else if self.record.copies.len() >= MOST {
+            Err(Wait::Copies)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn successor(
+        &self,
+        (id, group): (GroupId, &Group),
+        voter: &Member,
+        reason: Reason,
+    ) -> Result<Server, Wait> {
+        self.may_copy(id, group)?;
+        if let Some(Drain::Until(_)) = self.record.drain(&voter.server, self.survey.now) {
+            return Err(Wait::Maintenance);
+        }
+        let voters = group.voters().map(|one| &one.server);
+        let mut spares = match &voter.contact {
+            Contact::Emptied(empty) if reason == Reason::Emptied => vec![empty],
+            _ if id == CONTROLLERS
+                && 2 * (self.record.unconfirmed + 1) >= voters.clone().count() =>
+            {
+                return Err(Wait::Unconfirmed);
+            }
+            _ => self.spares(id),
+        };
+        let mut keep = |fits: &dyn Fn(&Server) -> bool, otherwise| {
+            spares.retain(|spare| fits(spare));
+            spares.first().map(drop).ok_or(otherwise)
+        };
+        keep(&|_| true, Wait::NoSpare)?;
+        let least = voters.clone().map(|one| one.capacity).min();
+        keep(&|spare| Some(spare.capacity) >= least, Wait::SmallDisk)?;
+        let others = Vec::from_iter(voters.clone().filter(|one| one.disk != voter.server.disk));
+        let before = crowding(voters);
+        let is_spread = |spare: &Server| {
+            let after = crowding(others.iter().copied().chain([spare]));
+            after[0] <= before[0] && after[1] <= before[1]
+        };
+        keep(&is_spread, Wait::Crowded)?;
+        furthest(spares, &others).cloned().ok_or(Wait::NoSpare)
+    }
+}

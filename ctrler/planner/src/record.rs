@@ -1,0 +1,186 @@
+//! What was decided, and what operators have asked for.
+
+use crate::survey::{CONTROLLERS, DiskId, GroupId, NodeId, Server, ShardId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// For how long a group, an address or a shard is left alone.
+pub(crate) const REST: Duration = Duration::from_secs(3600);
+/// Copies that fail in a row, after which a group rests.
+const FAILURES: u32 = 2;
+
+/// The replicated state of the planner. Its times are log times.
+#[derive(Clone, Debug, Default)]
+pub struct Record {
+    /// The machines that an operator drains.
+    pub drains: BTreeMap<String, Drain>,
+    /// The new groups that an operator has asked for, and that were not begun yet.
+    pub wanted_groups: u32,
+    /// The highest number that a group has ever had.
+    pub last_group: GroupId,
+    /// Controllers that have got another address since an operator has confirmed them.
+    pub unconfirmed: usize,
+    pub(crate) decisions: u64,
+    pub(crate) copies: BTreeMap<GroupId, Copy>,
+    /// No disk is assigned twice.
+    pub(crate) assigned: BTreeSet<DiskId>,
+    failures: BTreeMap<GroupId, u32>,
+    /// When the rest of each group has begun.
+    pub(crate) resting: BTreeMap<GroupId, Duration>,
+    /// When an empty disk was last admitted at each address.
+    pub(crate) readmitted: BTreeMap<String, Duration>,
+    /// The group that has not joined yet, and when it has last come further.
+    pub(crate) forming: Option<(GroupId, Duration)>,
+    pub(crate) discarded: Option<Duration>,
+    pub(crate) transferred: Option<Duration>,
+    pub(crate) moved: BTreeMap<ShardId, Duration>,
+}
+
+/// What is to become of the servers of a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Drain {
+    /// They are replaced.
+    ForGood,
+    /// Until then they do not lead, and are not replaced.
+    Until(Duration),
+}
+
+/// A server on its way to a vote.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Copy {
+    /// Which one.
+    pub server: Server,
+    /// The voter whose place it takes. `None`: the group grows.
+    pub replaces: Option<NodeId>,
+}
+
+/// An entry for the log of the controllers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decision {
+    /// The number of decisions that its author has seen.
+    pub after: u64,
+    /// When it was made.
+    pub at: Duration,
+    /// The group that it concerns.
+    pub group: GroupId,
+    /// What is done.
+    pub action: Action,
+    /// Why.
+    pub reason: Reason,
+}
+
+/// What is done to a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// A server becomes a learner, and then a voter.
+    Begin(Copy),
+    /// That has succeeded.
+    Finish,
+    /// That is given up. [`requests`](crate::requests) removes the learner.
+    Abandon,
+    /// This spare becomes its first member.
+    Found(Server),
+    /// It is complete, and joins.
+    Join,
+    /// It is given up before it has joined. Its number is not used again.
+    Discard,
+    /// Its leader hands over to this member.
+    Transfer(NodeId),
+    /// It gets these shards, without a pin.
+    Place(Vec<ShardId>),
+}
+
+/// Why something is done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// A server was not heard for too long.
+    Gone,
+    /// A member has lost its directory.
+    Emptied,
+    /// Its machine is drained.
+    Drained,
+    /// An operator has asked for a group.
+    Asked,
+    /// The quotas are nearly used up.
+    Full,
+    /// It is the next step of what was begun.
+    Next,
+    /// What was begun does not come further.
+    Stuck,
+    /// Machines or groups carry unequal shares.
+    Uneven,
+}
+
+impl Record {
+    /// Takes in a committed decision. False: another one has come between, and it has no effect.
+    pub fn apply(&mut self, decision: &Decision) -> bool {
+        let Decision {
+            after,
+            at,
+            group,
+            ref action,
+            reason,
+        } = *decision;
+        if after != self.decisions {
+            return false;
+        }
+        self.decisions += 1;
+        match action {
+            Action::Begin(copy) => {
+                self.assigned.insert(copy.server.disk);
+                if reason == Reason::Emptied {
+                    self.readmitted.retain(|_, since| at < *since + REST);
+                    self.readmitted.insert(copy.server.address.clone(), at);
+                } else if group == CONTROLLERS {
+                    // Also one that is abandoned: it may get its vote before it is removed.
+                    self.unconfirmed += 1;
+                }
+                self.copies.insert(group, copy.clone());
+            }
+            Action::Finish => {
+                self.copies.remove(&group);
+                self.failures.remove(&group);
+                if self.is_forming(group) {
+                    self.forming = Some((group, at));
+                }
+            }
+            Action::Abandon => {
+                self.copies.remove(&group);
+                let failures = self.failures.remove(&group).unwrap_or(0) + 1;
+                if failures < FAILURES {
+                    self.failures.insert(group, failures);
+                } else {
+                    self.resting.insert(group, at);
+                }
+            }
+            Action::Found(server) => {
+                self.assigned.insert(server.disk);
+                self.wanted_groups = self.wanted_groups.saturating_sub(1);
+                (self.last_group, self.forming) = (group, Some((group, at)));
+            }
+            Action::Join => self.forming = None,
+            Action::Discard => {
+                self.copies.remove(&group);
+                (self.forming, self.discarded) = (None, Some(at));
+            }
+            Action::Transfer(_) => self.transferred = Some(at),
+            Action::Place(shards) => self.moved.extend(shards.iter().map(|shard| (*shard, at))),
+        }
+        true
+    }
+
+    /// The copies under way.
+    pub fn copies(&self) -> &BTreeMap<GroupId, Copy> {
+        &self.copies
+    }
+
+    pub(crate) fn is_forming(&self, group: GroupId) -> bool {
+        self.forming.is_some_and(|(forming, _)| forming == group)
+    }
+
+    /// The drain of a server's machine, unless it is over.
+    pub(crate) fn drain(&self, server: &Server, now: Duration) -> Option<Drain> {
+        let drain = self.drains.get(&server.machine).copied();
+        drain.filter(|drain| !matches!(drain, Drain::Until(end) if *end <= now))
+    }
+}

@@ -1,0 +1,170 @@
+//! The cluster as one round of questions has found it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The number of a group.
+pub type GroupId = u64;
+/// The number of a member in its group.
+pub type NodeId = u64;
+/// The identity of a data directory.
+pub type DiskId = u128;
+/// The number of a shard.
+pub type ShardId = u32;
+
+/// The group of the controllers.
+pub const CONTROLLERS: GroupId = 0;
+
+/// The answers of one round.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// The log time of the controllers.
+    pub now: Duration,
+    /// The controllers, and the groups that have joined or are being formed.
+    pub groups: BTreeMap<GroupId, Group>,
+    /// The servers that answer, and are no members.
+    pub spares: Vec<Spare>,
+    /// The shards that have an owner.
+    pub shards: BTreeMap<ShardId, Shard>,
+    /// An upgrade is under way.
+    pub builds_differ: bool,
+}
+
+/// What a server has registered. It stays known when the server is dead.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Server {
+    /// Its data directory.
+    pub disk: DiskId,
+    /// Where it is reached.
+    pub address: String,
+    /// Servers of one zone may fail together.
+    pub zone: String,
+    /// So may those of one machine.
+    pub machine: String,
+    /// Bytes of its disk.
+    pub capacity: u64,
+}
+
+/// A server that waits to become a member.
+#[derive(Clone, Debug)]
+pub struct Spare {
+    /// Which one.
+    pub server: Server,
+    /// It runs the program of the controllers.
+    pub is_controller: bool,
+}
+
+/// A replica group, or the controllers.
+#[derive(Clone, Debug, Default)]
+pub struct Group {
+    /// By its leader's account, or else the last one known.
+    pub members: Vec<Member>,
+    /// Differs for each of its memberships.
+    pub membership: u64,
+    /// The member that has answered as its leader.
+    pub leader: Option<NodeId>,
+    /// Its bootstrap id is the recorded one. Otherwise emptied servers have formed another group.
+    pub is_genuine: bool,
+    /// A change of its members is not committed, or the controllers lack its new addresses.
+    pub is_changing: bool,
+    /// Its leader sends a snapshot, or holds for a backup.
+    pub is_busy: bool,
+    /// It is in the newest configuration, and has finished its moves.
+    pub is_settled: bool,
+    /// Bytes that it may store. 0: it takes no shards, since it has not joined or is leaving.
+    pub quota: u64,
+}
+
+/// A member of a group.
+#[derive(Clone, Debug)]
+pub struct Member {
+    /// Its number.
+    pub node: NodeId,
+    /// Its server.
+    pub server: Server,
+    /// Whether it votes.
+    pub role: Role,
+    /// Whether it is heard.
+    pub contact: Contact,
+}
+
+/// What a member is to its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It votes.
+    Voter,
+    /// It gets a vote when it has caught up.
+    Joining,
+    /// It stays without one.
+    Learner,
+}
+
+/// What is heard of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Contact {
+    /// Its leader hears it, and it has the log.
+    InStep,
+    /// Its leader or the surveyor hears it.
+    Heard,
+    /// Neither does.
+    Lost,
+    /// Neither does, and this server with an empty disk answers at its address.
+    Emptied(Server),
+}
+
+/// A shard.
+#[derive(Clone, Copy, Debug)]
+pub struct Shard {
+    /// Its group in the newest configuration.
+    pub owner: GroupId,
+    /// An operator has put it there.
+    pub is_pinned: bool,
+    /// Its size.
+    pub bytes: u64,
+    /// Its requests of the last five minutes, at all members and at its former owner.
+    pub requests: u64,
+}
+
+impl Member {
+    pub(crate) fn is_heard(&self) -> bool {
+        matches!(self.contact, Contact::InStep | Contact::Heard)
+    }
+}
+
+impl Group {
+    /// Its members with a vote.
+    pub fn voters(&self) -> impl Iterator<Item = &Member> + Clone {
+        self.members.iter().filter(|one| one.role == Role::Voter)
+    }
+
+    pub(crate) fn with_disk(&self, disk: DiskId) -> Option<&Member> {
+        self.members.iter().find(|one| one.server.disk == disk)
+    }
+
+    pub(crate) fn leading(&self) -> Option<&Member> {
+        self.voters().find(|one| Some(one.node) == self.leader)
+    }
+
+    /// Whether it can begin a change of its members.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let is_joining = |one: &Member| one.role == Role::Joining;
+        self.leader.is_some()
+            && self.is_genuine
+            && !self.is_changing
+            && !self.members.iter().any(is_joining)
+    }
+
+    /// How many more of its voters may fail.
+    pub(crate) fn margin(&self) -> isize {
+        let heard = self.voters().filter(|one| one.is_heard()).count();
+        heard as isize - (self.voters().count() / 2 + 1) as isize
+    }
+}
+
+impl Survey {
+    /// Whether over a third of the voters are not heard. The network has failed then, not they.
+    pub(crate) fn is_outage(&self) -> bool {
+        let voters = || self.groups.values().flat_map(Group::voters);
+        3 * voters().filter(|one| !one.is_heard()).count() > voters().count()
+    }
+}

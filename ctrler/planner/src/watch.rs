@@ -1,0 +1,101 @@
+//! For how long one leader has seen each server absent or steady. It counts only time that it has
+//! watched, so a leader that is new, or was paused or cut off, takes nobody for dead.
+
+use crate::record::Record;
+use crate::survey::{Contact, DiskId, Survey};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The time between two surveys.
+pub const INTERVAL: Duration = Duration::from_secs(2);
+/// A server that was well for so long is trusted. One that crashes again and again never is.
+const STEADY: Duration = Duration::from_secs(60);
+/// The least number of surveys that must have missed a server.
+const MISSES: u32 = 5;
+/// An empty disk has to stay at an address for so long.
+const EMPTY: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Counts {
+    absent: Duration,
+    misses: u32,
+    /// Without a break, and until now.
+    well: Duration,
+    is_absent: bool,
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub struct Watch(BTreeMap<DiskId, Counts>);
+
+impl Watch {
+    /// Takes in a survey that has come `elapsed` after the last one.
+    pub fn observe(&mut self, survey: &Survey, record: &Record, elapsed: Duration) {
+        let (time, before) = (elapsed.min(2 * INTERVAL), std::mem::take(&mut self.0));
+        let of = |disk| before.get(&disk).copied().unwrap_or_default();
+        let well = |disk| match before.get(&disk).map(|old| old.well + time) {
+            Some(well) if well >= STEADY => Counts {
+                well,
+                ..Counts::default()
+            },
+            well => Counts {
+                well: well.unwrap_or_default(),
+                is_absent: false,
+                ..of(disk)
+            },
+        };
+        let unsure = |disk| Counts {
+            well: Duration::ZERO,
+            is_absent: false,
+            ..of(disk)
+        };
+        let is_outage = survey.is_outage();
+        let absent = |disk| match before.get(&disk) {
+            Some(old) if !is_outage => Counts {
+                absent: old.absent + time,
+                misses: old.misses + 1,
+                well: Duration::ZERO,
+                is_absent: true,
+            },
+            _ => Counts::default(),
+        };
+        // What the survey says of these comes below.
+        for disk in record.copies.values().map(|copy| copy.server.disk) {
+            self.0.insert(disk, absent(disk));
+        }
+        for disk in survey.spares.iter().map(|spare| spare.server.disk) {
+            self.0.insert(disk, well(disk));
+        }
+        for group in survey.groups.values() {
+            for member in &group.members {
+                let disk = member.server.disk;
+                let counts = match &member.contact {
+                    Contact::InStep => well(disk),
+                    Contact::Heard => unsure(disk),
+                    // Its leader may hear it.
+                    _ if group.leader.is_none() && !is_outage => unsure(disk),
+                    _ => absent(disk),
+                };
+                self.0.insert(disk, counts);
+                if let Contact::Emptied(empty) = &member.contact {
+                    self.0.insert(empty.disk, well(empty.disk));
+                }
+            }
+        }
+    }
+
+    /// Whether a server is absent now, and was so for this long in all since it was last steady.
+    pub(crate) fn is_gone(&self, disk: DiskId, after: Duration) -> bool {
+        let is_gone = |of: &Counts| of.is_absent && of.absent >= after && of.misses >= MISSES;
+        self.0.get(&disk).is_some_and(is_gone)
+    }
+
+    pub(crate) fn is_steady(&self, disk: DiskId) -> bool {
+        self.0.get(&disk).is_some_and(|of| of.well >= STEADY)
+    }
+
+    /// Whether an empty disk at the address of a member is no passing mistake.
+    pub(crate) fn has_stayed(&self, disk: DiskId) -> bool {
+        self.0.get(&disk).is_some_and(|of| of.well >= EMPTY)
+    }
+}

@@ -1,0 +1,6 @@
+//! The planner in a model of a cluster.
+
+mod balance;
+mod model;
+mod repair;
+mod schedules;

@@ -1,0 +1,339 @@
+//! A cluster without data or logs, which checks every decision and every change of its members.
+
+use ctrler_planner::*;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+pub const ZONES: [&str; 3] = ["a", "b", "c"];
+pub const QUOTA: u64 = 1 << 40;
+/// Surveys that make a minute, and a bit more.
+pub const MINUTE: u32 = 32;
+/// Surveys that a learner needs to catch up.
+const COPYING: u32 = 3;
+
+#[derive(Clone)]
+pub struct Model {
+    /// The truth, but for who is heard.
+    pub cluster: Survey,
+    pub down: BTreeSet<DiskId>,
+    /// The empty disks that run in place of these.
+    pub emptied: BTreeMap<DiskId, Server>,
+    /// The planner reaches no group but its own.
+    pub is_cut_off: bool,
+    /// Requests are put here, and not carried out.
+    pub late: Option<Vec<(GroupId, Request)>>,
+    pub watch: Watch,
+    pub record: Record,
+    pub settings: Settings,
+    pub log: Vec<Decision>,
+    pub waits: BTreeMap<GroupId, Wait>,
+    /// What each learner replaces, and for how many surveys it has copied.
+    learners: BTreeMap<DiskId, (Option<NodeId>, u32)>,
+    last: u64,
+}
+
+/// The most voters in one zone.
+pub fn crowding(group: &Group) -> usize {
+    let within = |zone: &&str| {
+        group
+            .voters()
+            .filter(|one| one.server.zone == *zone)
+            .count()
+    };
+    ZONES.iter().map(within).max().unwrap_or(0)
+}
+
+impl Model {
+    /// Three controllers and some groups, each with a voter in every zone. All are steady.
+    pub fn new(groups: u64, spares: &[&str], controllers: &[&str]) -> Model {
+        let replace_after = Duration::from_secs(10);
+        let mut model = Model {
+            cluster: Survey::default(),
+            down: BTreeSet::new(),
+            emptied: BTreeMap::new(),
+            is_cut_off: false,
+            late: None,
+            watch: Watch::default(),
+            record: Record::default(),
+            settings: Settings {
+                replace_after,
+                replicas: 3,
+                grows: false,
+            },
+            log: Vec::new(),
+            waits: BTreeMap::new(),
+            learners: BTreeMap::new(),
+            last: 0,
+        };
+        model.record.last_group = groups;
+        for id in 0..=groups {
+            let servers = ZONES.map(|zone| model.server(zone));
+            model.found(id, &servers).quota = if id == CONTROLLERS { 0 } else { QUOTA };
+        }
+        spares.iter().for_each(|zone| _ = model.spare(zone, false));
+        controllers
+            .iter()
+            .for_each(|zone| _ = model.spare(zone, true));
+        model.run(MINUTE);
+        model
+    }
+
+    /// A new one, on a machine of its own.
+    fn server(&mut self, zone: &str) -> Server {
+        self.last += 1;
+        let (disk, name) = (self.last.into(), self.last.to_string());
+        Server {
+            disk,
+            address: name.clone(),
+            zone: zone.into(),
+            machine: name,
+            capacity: 100,
+        }
+    }
+
+    pub fn spare(&mut self, zone: &str, is_controller: bool) -> &mut Server {
+        let server = self.server(zone);
+        self.cluster.spares.push(Spare {
+            server,
+            is_controller,
+        });
+        &mut self.cluster.spares.last_mut().expect("just added").server
+    }
+
+    fn found(&mut self, id: GroupId, servers: &[Server]) -> &mut Group {
+        let members = servers
+            .iter()
+            .map(|server| member(server, Role::Voter))
+            .collect();
+        let group = Group {
+            members,
+            is_genuine: true,
+            is_settled: true,
+            ..Group::default()
+        };
+        self.cluster.groups.entry(id).or_insert(group)
+    }
+
+    pub fn group(&mut self, id: GroupId) -> &mut Group {
+        self.cluster.groups.get_mut(&id).expect("a group")
+    }
+
+    /// The server of the voter with this rank.
+    pub fn voter(&self, group: GroupId, rank: usize) -> Server {
+        let voter = self.cluster.groups[&group].voters().nth(rank);
+        voter.expect("a voter").server.clone()
+    }
+
+    pub fn kill(&mut self, group: GroupId, rank: usize) {
+        self.down.insert(self.voter(group, rank).disk);
+    }
+
+    pub fn kill_copies(&mut self) {
+        self.down
+            .extend(self.record.copies().values().map(|copy| copy.server.disk));
+    }
+
+    pub fn empty(&mut self, group: GroupId, rank: usize) {
+        let old = self.voter(group, rank);
+        let disk = self.server("").disk;
+        self.down.insert(old.disk);
+        self.emptied.insert(old.disk, Server { disk, ..old });
+    }
+
+    /// Starts all that are down and have their disks.
+    pub fn revive(&mut self) {
+        self.down.retain(|disk| self.emptied.contains_key(disk));
+    }
+
+    /// Lets so much log time pass that every rest is over.
+    pub fn skip_an_hour(&mut self) {
+        self.cluster.now += Duration::from_secs(3600);
+    }
+
+    pub fn copies(&self) -> usize {
+        self.log
+            .iter()
+            .filter(|one| matches!(one.action, Action::Begin(_)))
+            .count()
+    }
+
+    pub fn is_whole(&self, id: GroupId) -> bool {
+        let works = |one: &Member| one.role == Role::Voter && !self.down.contains(&one.server.disk);
+        self.cluster.groups[&id].members.iter().all(works)
+    }
+
+    pub fn run(&mut self, surveys: u32) {
+        (0..surveys).for_each(|_| self.step(INTERVAL));
+    }
+
+    pub fn survey(&self) -> Survey {
+        let mut survey = self.cluster.clone();
+        survey
+            .spares
+            .retain(|spare| !self.down.contains(&spare.server.disk) && !self.is_cut_off);
+        for (id, group) in &mut survey.groups {
+            let is_far = self.is_cut_off && *id != CONTROLLERS;
+            group.leader.take_if(|_| is_far);
+            for Member {
+                server,
+                role,
+                contact,
+                ..
+            } in &mut group.members
+            {
+                let empty = self.emptied.get(&server.disk);
+                *contact = match empty.filter(|empty| !self.down.contains(&empty.disk)) {
+                    _ if is_far => Contact::Lost,
+                    Some(empty) => Contact::Emptied(empty.clone()),
+                    None if self.down.contains(&server.disk) => Contact::Lost,
+                    None if *role == Role::Joining => Contact::Heard,
+                    None => Contact::InStep,
+                };
+            }
+        }
+        survey
+    }
+
+    /// One survey, with all that follows from it.
+    pub fn step(&mut self, elapsed: Duration) {
+        self.cluster.now += elapsed;
+        self.elect_and_promote();
+        if self.cluster.groups[&CONTROLLERS].leader.is_none() {
+            self.watch = Watch::default();
+            return;
+        }
+        let survey = self.survey();
+        self.watch.observe(&survey, &self.record, elapsed);
+        let Plan { decisions, waits } = plan(&survey, &self.watch, &self.record, self.settings);
+        assert!(decisions.len() <= 3, "{decisions:?}");
+        self.waits = waits;
+        for decision in decisions {
+            assert!(self.commit(decision), "it is the only planner");
+        }
+        for (id, request) in requests(&survey, &self.record) {
+            match &mut self.late {
+                Some(late) => late.push((id, request)),
+                None => self.carry_out(id, request),
+            }
+        }
+    }
+
+    pub fn commit(&mut self, decision: Decision) -> bool {
+        let (id, had_copy) = (
+            decision.group,
+            self.record.copies().contains_key(&decision.group),
+        );
+        if !self.record.apply(&decision) {
+            return false;
+        }
+        assert!(self.record.copies().len() <= 3, "too many copies");
+        if let Some(disk) = assigned(&decision) {
+            assert!(!had_copy, "two changes in group {id}");
+            let is_new = self.log.iter().all(|other| assigned(other) != Some(disk));
+            assert!(is_new, "disk {disk} is assigned twice");
+        }
+        match &decision.action {
+            Action::Found(server) => {
+                self.cluster.spares.retain(|spare| spare.server != *server);
+                self.found(id, std::slice::from_ref(server));
+            }
+            Action::Join => self.group(id).quota = QUOTA,
+            Action::Discard => drop(self.cluster.groups.remove(&id)),
+            Action::Transfer(to) => self.group(id).leader = Some(*to),
+            Action::Place(shards) => {
+                for shard in shards {
+                    self.cluster.shards.get_mut(shard).expect("a shard").owner = id;
+                }
+            }
+            Action::Begin(_) | Action::Finish | Action::Abandon => {}
+        }
+        self.log.push(decision);
+        true
+    }
+
+    /// Does what the leader of a group does with a request.
+    pub fn carry_out(&mut self, id: GroupId, request: Request) {
+        let Some(group) = self
+            .cluster
+            .groups
+            .get_mut(&id)
+            .filter(|it| it.leader.is_some())
+        else {
+            return;
+        };
+        match request {
+            Request::Add(Copy { server, replaces }, seen) => {
+                let is_decided = self
+                    .log
+                    .iter()
+                    .any(|one| assigned(one) == Some(server.disk));
+                assert!(is_decided, "a request without a decision");
+                if seen != group.membership || self.down.contains(&server.disk) {
+                    return;
+                }
+                group.members.push(member(&server, Role::Joining));
+                self.cluster.spares.retain(|spare| spare.server != server);
+                self.learners.insert(server.disk, (replaces, 0));
+            }
+            Request::RemoveLearner(node) => {
+                group
+                    .members
+                    .retain(|one| one.node != node || one.role == Role::Voter);
+            }
+        }
+        group.membership += 1;
+    }
+
+    fn elect_and_promote(&mut self) {
+        let is_up = |one: &&Member| !self.down.contains(&one.server.disk);
+        for group in self.cluster.groups.values_mut() {
+            let (voters, spread) = (group.voters().count(), crowding(group));
+            let up = Vec::from_iter(group.voters().filter(is_up).map(|one| one.node));
+            let stays = group.leader.filter(|leader| up.contains(leader));
+            group.leader = stays
+                .or(up.first().copied())
+                .filter(|_| 2 * up.len() > voters);
+            let joining = group
+                .members
+                .iter()
+                .filter(is_up)
+                .find(|one| one.role == Role::Joining);
+            let Some(Member { node, server, .. }) =
+                joining.filter(|_| group.leader.is_some()).cloned()
+            else {
+                continue;
+            };
+            let (replaces, copied) = self.learners.get_mut(&server.disk).expect("a learner");
+            *copied += 1;
+            if *copied >= COPYING {
+                group
+                    .members
+                    .retain(|one| Some(one.node) != *replaces && one.node != node);
+                group.members.push(member(&server, Role::Voter));
+                group.leader = group
+                    .leader
+                    .filter(|old| Some(*old) != *replaces)
+                    .or(Some(node));
+                group.membership += 1;
+                let is_as_good = group.voters().count() == voters && crowding(group) <= spread;
+                assert!(replaces.is_none() || is_as_good, "{group:?}");
+            }
+        }
+    }
+}
+
+fn member(server: &Server, role: Role) -> Member {
+    Member {
+        node: server.disk as NodeId,
+        server: server.clone(),
+        role,
+        contact: Contact::InStep,
+    }
+}
+
+fn assigned(decision: &Decision) -> Option<DiskId> {
+    match &decision.action {
+        Action::Begin(Copy { server, .. }) | Action::Found(server) => Some(server.disk),
+        _ => None,
+    }
+}
