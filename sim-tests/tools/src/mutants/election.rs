@@ -45,15 +45,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "redpanda #19",
         edits: &[edit(
             "raft-protocol::become_follower",
-            "        self.role = Role::Follower;
-        self.leader = leader;
-        self.votes.clear();",
+            "        self.role = Role::Follower;",
             "        if self.role != Role::Follower && self.hard.vote.take().is_some() {
             self.hard_state_changed();
         }
-        self.role = Role::Follower;
-        self.leader = leader;
-        self.votes.clear();",
+        self.role = Role::Follower;",
         )],
         tests: &["raft-protocol/paper::a_candidate_that_hears"],
     },
