@@ -45,6 +45,8 @@ pub fn finish<'a>(
     tell: Tell<'a>,
 ) -> Boxed<'a, Result<Option<Duration>, Stop>> {
     Box::pin(async move {
+        // Whoever may not end the pause is refused here, before either side has changed.
+        state::pauses(client).await?;
         if let Some(Plan {
             end: Some(End::Finished),
             stamp,

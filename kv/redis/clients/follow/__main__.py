@@ -189,7 +189,7 @@ def users(scene: Scene) -> None:
     scene.source = [f"127.0.0.1:{source.port}"]
     user("add", "root", "--grant", "admin", "--generate", scene.work / "root")
     log_in("root")
-    user("add", "shop", "--grant", "write=", "--generate", scene.work / "shop")
+    user("add", "shop", "--grant", "write", "--generate", scene.work / "shop")
     log_in("shop")
     scene.follow()
     scene.ends(1, "admin")
@@ -200,8 +200,9 @@ def users(scene: Scene) -> None:
     scene.verify()
     log_in("shop")
     for words in (["cancel"], ["finish", *scene.source, "--block-writes"]):
-        if scene.cluster.ctl("follow", *words).returncode != 1:
-            sys.exit(f"a user without the right may {words[0]}")
+        done = scene.cluster.ctl("follow", *words)
+        if done.returncode != 1:
+            sys.exit(f"{words[0]} without the right ends with {done.returncode}: {done.stdout}{done.stderr}")
     source.client.set("later", "v")
     log_in("root")
     scene.finish()
