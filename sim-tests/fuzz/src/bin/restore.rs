@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use fuzz::{Keys, request};
-use kv_client::execute::LIGHT_WORK;
 use kv_redis::{Kind, MAX_VALUE, Reply, dump};
+use kv_thresholds::Threshold;
 
 fuzz::target!(seeds, read);
 
@@ -43,7 +43,7 @@ fn read(input: &[u8]) -> bool {
     };
     let again = dump::read_collection(&dump::write_collection(&content), 8 * MAX_VALUE);
     assert_eq!(again.as_ref(), Ok(&content));
-    let mut keys = Keys::new(LIGHT_WORK);
+    let mut keys = Keys::new(Threshold::LightWork.get() as u64);
     let reply = keys.run(&[request("RESTORE k 0"), vec![payload]].concat());
     keys.run(&request("DUMP k"));
     for line in uses(content.kind()) {
@@ -75,7 +75,7 @@ const PACKED: &[&[u8]] = &[
 
 fn seeds() -> Vec<Vec<u8>> {
     let dumped = MADE.iter().map(|lines| {
-        let mut keys = Keys::new(LIGHT_WORK);
+        let mut keys = Keys::new(Threshold::LightWork.get() as u64);
         for line in lines.lines() {
             keys.run(&request(line));
         }
