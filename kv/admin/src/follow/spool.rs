@@ -62,6 +62,7 @@ pub(super) fn failed(error: io::Error) -> Stop {
 /// Deletes the files of a directory of the spool, the head first.
 fn empty(disk: &Disk, dir: &str) -> io::Result<()> {
     disk.create_dir(dir)?;
+    disk.sync_dir("")?;
     let mut files = disk.list(dir)?;
     files.sort_by_key(|name| name != "head");
     for name in files {
