@@ -22,6 +22,8 @@ use world::net::STARTS;
 
 /// Name of the file, at the root of the data directory.
 pub const FILE: &str = "IDENTITY";
+/// In the place of the group of a spare that has not been given one.
+pub const SPARE: u64 = u64::MAX;
 /// A longer file is not an identity file.
 const MAX_FILE_BYTES: usize = 1 << 20;
 /// The directory of the log's segments.
@@ -199,6 +201,7 @@ pub(crate) fn name_of(group: u64, node: u64) -> String {
     };
     match group {
         0 => format!("{who} of the controllers"),
+        SPARE if node == 0 => "a spare".to_owned(),
         group => format!("{who} of group {group}"),
     }
 }

@@ -43,6 +43,7 @@ impl Membership {
                 return Err(ChangeRefusal::Votes(*node));
             }
             Change::RemoveLearner(node) => return self.after(&Change::Remove(*node)),
+            Change::Since(_, change) => return self.after(change),
             Change::Remove(node) if self.learners.contains_key(node) => {
                 next.learners.remove(node);
                 next.goals.remove(node);
@@ -126,6 +127,9 @@ impl Core {
     fn begin_change(&mut self, change: &Change) -> Result<Changed, ChangeRefusal> {
         if self.role != Role::Leader {
             return Err(ChangeRefusal::NotLeader(self.leader));
+        }
+        if matches!(change, Change::Since(seen, _) if self.log.membership_index() > *seen) {
+            return Err(ChangeRefusal::Outdated);
         }
         let term = self.hard.term;
         let membership = self.log.membership();

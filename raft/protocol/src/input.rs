@@ -260,6 +260,8 @@ pub enum Change {
     Remove(NodeId),
     /// Removes a member unless it has got a vote. The request may come after its promotion.
     RemoveLearner(NodeId),
+    /// Makes a change unless the members have changed behind this committed index.
+    Since(Index, Box<Change>),
 }
 
 /// A change that was appended. It is certain when `index` is committed in `term`.
@@ -286,6 +288,8 @@ pub enum ChangeRefusal {
     LastVoter,
     /// This member was taken for a learner, and is a voter.
     Votes(NodeId),
+    /// The members are not those that the author of the change has seen.
+    Outdated,
     /// The group has [`MAX_MEMBERS`](crate::MAX_MEMBERS).
     TooMany,
     /// This learner replaces the same voter already.

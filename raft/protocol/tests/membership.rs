@@ -266,3 +266,16 @@ fn the_removal_of_a_learner_that_comes_after_its_promotion_is_refused() {
     assert_eq!(voters(&cluster), [1, 2, 4]);
     assert!(cluster.core(1).membership().learners.is_empty());
 }
+
+#[test]
+fn an_admission_that_comes_after_another_change_is_refused() {
+    let mut cluster = cluster(3);
+    let seen = cluster.core(1).membership_index();
+    let late = || Change::Since(seen, Box::new(add(4, None)));
+    for step in [late(), Change::RemoveLearner(4)] {
+        change(&mut cluster, step).expect("it is possible");
+        heartbeats(&mut cluster, 1);
+    }
+    assert_eq!(change(&mut cluster, late()), Err(ChangeRefusal::Outdated));
+    assert!(cluster.core(1).membership().learners.is_empty());
+}

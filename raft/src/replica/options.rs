@@ -17,6 +17,10 @@ pub struct Options {
     pub node: NodeId,
     /// The address "host:port" of each initial member, this one included.
     pub peers: BTreeMap<NodeId, String>,
+    /// Servers of one zone may fail together. Empty: none is named.
+    pub zone: String,
+    /// So may those of one machine. `None`: the host in its address.
+    pub machine: Option<String>,
     /// Length of a tick, the unit of the two settings below.
     pub tick: Duration,
     /// See [`Settings::election_ticks`].
@@ -86,6 +90,8 @@ impl Options {
             group,
             node,
             peers,
+            zone: String::new(),
+            machine: None,
             tick: Duration::from_millis(25),
             election_ticks: 20,
             heartbeat_ticks: 3,

@@ -12,6 +12,7 @@ mod listen;
 mod log;
 mod memory;
 mod security;
+mod site;
 mod units;
 
 pub use flags::{
@@ -22,6 +23,7 @@ pub use listen::{parse_listen, warn_of_wildcards, wildcard_hint};
 pub use log::{LogFormat, init_tracing, set_log_format};
 pub use memory::{memory, tune_allocator};
 pub use security::{TlsFlags, is_loopback, modes, watch_tls};
+pub use site::SiteFlags;
 pub use units::{parse_duration, parse_redis_timeout, parse_size};
 
 use bytes::Bytes;

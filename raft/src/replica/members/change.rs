@@ -48,10 +48,12 @@ const STARTING_PAUSE: Duration = Duration::from_millis(100);
 const ADMIT: Duration = Duration::from_secs(2);
 
 /// Changes the members on behalf of an operator. Returns the member that the change concerns, once
-/// the change is committed.
+/// the change is committed. `seen`: the disk to add, and the index of the members, as its author
+/// has seen them.
 pub(crate) fn change(
     shared: &Arc<Shared>,
     change: MemberChange,
+    seen: Option<(DiskId, u64)>,
 ) -> Boxed<'_, Result<NodeId, ChangeError>> {
     Box::pin(async move {
         let (leader, _) = shared.raft.leader();
@@ -71,6 +73,13 @@ pub(crate) fn change(
             },
             MemberChange::Remove(node) => Change::Remove(node),
             MemberChange::RemoveLearner(node) => Change::RemoveLearner(node),
+        };
+        let change = match (seen, &change) {
+            (Some((expected, _)), Change::Add { disk, address, .. }) if *disk != expected => {
+                return Err(ChangeError::Refused(format!("{address} has another disk")));
+            }
+            (Some((_, index)), _) => Change::Since(index, Box::new(change)),
+            (None, _) => change,
         };
         let (done, result) = oneshot::channel();
         match shared.raft.ask(Event::Change { change, done }).await {
@@ -332,6 +341,7 @@ pub(crate) fn explain(
         ChangeRefusal::Votes(node) => format!(
             "node {node} has got a vote meanwhile: repeat the command to remove it all the same"
         ),
+        ChangeRefusal::Outdated => format!("the members of group {group} have changed meanwhile"),
         ChangeRefusal::TooMany => format!(
             "group {group} has {} members already, the most that are allowed",
             raft_protocol::MAX_MEMBERS

@@ -5,9 +5,12 @@ use crate::identity::Identity;
 use crate::machine::Machine;
 use crate::replica::error::ChangeError;
 use crate::replica::handle::Replica;
-use raft_api::{MemberChange, Members};
-use raft_protocol::NodeId;
+use crate::replica::options::Options;
+use raft_api::{Goal, MemberChange, Members};
+use raft_protocol::{DiskId, NodeId};
 use std::collections::BTreeMap;
+use world::clock::Instant;
+use world::disk::Disk;
 
 impl<M: Machine> Replica<M> {
     /// The present identity of this member.
@@ -77,7 +80,35 @@ impl<M: Machine> Replica<M> {
     /// A member that is added starts as a learner. Whoever leads takes the further steps: see
     /// [`Replica::members`].
     pub async fn change_members(&self, change: MemberChange) -> Result<NodeId, ChangeError> {
-        change::change(&self.shared, change).await
+        change::change(&self.shared, change, None).await
+    }
+
+    /// Adds a learner, if the server at the address has this disk and the members are still those
+    /// of the [index](Members::index) `seen`. So a request that comes late has no effect.
+    pub async fn admit(
+        &self,
+        (disk, address): (DiskId, String),
+        goal: Goal,
+        seen: u64,
+    ) -> Result<NodeId, ChangeError> {
+        let (address, goal) = (Some(address), Some(goal));
+        let change = MemberChange::Add { address, goal };
+        change::change(&self.shared, change, Some((disk, seen))).await
+    }
+
+    /// The options with which this member was started, and its disk.
+    pub fn setup(&self) -> (&Options, &Disk) {
+        (&self.shared.options, &self.shared.disk)
+    }
+
+    /// Where this member is reached.
+    pub fn own_address(&self) -> &str {
+        self.shared.members.own_address()
+    }
+
+    /// When a follower last answered while this member sent it a snapshot.
+    pub fn snapshot_heard(&self) -> Option<Instant> {
+        self.shared.transfers.receiver_heard()
     }
 
     /// The members of the group, as this one knows them.
