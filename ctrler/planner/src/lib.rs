@@ -1,5 +1,5 @@
-//! Decides how a cluster repairs and balances itself. Pure: no clock, socket or randomness. No
-//! server runs it yet.
+//! Decides how a cluster repairs and balances itself. Pure: no clock, socket or randomness.
+//! `ctrler::autopilot` runs it.
 //!
 //! ```text
 //!   Survey ─▶ Watch ─▶ plan ─▶ Decision ─ commit ─▶ Record ─▶ requests ─▶ the groups

@@ -23,6 +23,8 @@ pub struct Settings {
     pub replicas: usize,
     /// Spares form a group when the quotas are nearly used up.
     pub grows: bool,
+    /// Spares beyond this number form groups.
+    pub keeps: Option<usize>,
 }
 
 /// What is to be done, and what cannot be yet.

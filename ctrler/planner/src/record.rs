@@ -1,16 +1,20 @@
 //! What was decided, and what operators have asked for.
 
 use crate::survey::{CONTROLLERS, DiskId, GroupId, NodeId, Server, ShardId};
-use std::collections::{BTreeMap, BTreeSet};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// For how long a group, an address or a shard is left alone.
 pub(crate) const REST: Duration = Duration::from_secs(3600);
 /// Copies that fail in a row, after which a group rests.
 const FAILURES: u32 = 2;
+/// Most disks that are remembered as assigned. An older one has long been a member, or is no more.
+const ASSIGNED: usize = 1024;
 
-/// The replicated state of the planner. Its times are log times.
-#[derive(Clone, Debug, Default)]
+/// The replicated state of the planner. Its times are log times. The controllers store it, so the
+/// order of its fields is a format.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Record {
     /// The machines that an operator drains.
     pub drains: BTreeMap<String, Drain>,
@@ -23,7 +27,7 @@ pub struct Record {
     pub(crate) decisions: u64,
     pub(crate) copies: BTreeMap<GroupId, Copy>,
     /// No disk is assigned twice.
-    pub(crate) assigned: BTreeSet<DiskId>,
+    pub(crate) assigned: VecDeque<DiskId>,
     failures: BTreeMap<GroupId, u32>,
     /// When the rest of each group has begun.
     pub(crate) resting: BTreeMap<GroupId, Duration>,
@@ -37,7 +41,7 @@ pub struct Record {
 }
 
 /// What is to become of the servers of a machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Drain {
     /// They are replaced.
     ForGood,
@@ -46,7 +50,7 @@ pub enum Drain {
 }
 
 /// A server on its way to a vote.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copy {
     /// Which one.
     pub server: Server,
@@ -103,6 +107,8 @@ pub enum Reason {
     Asked,
     /// The quotas are nearly used up.
     Full,
+    /// There are more spares than are to be kept.
+    Surplus,
     /// It is the next step of what was begun.
     Next,
     /// What was begun does not come further.
@@ -127,7 +133,7 @@ impl Record {
         self.decisions += 1;
         match action {
             Action::Begin(copy) => {
-                self.assigned.insert(copy.server.disk);
+                self.assign(copy.server.disk);
                 if reason == Reason::Emptied {
                     self.readmitted.retain(|_, since| at < *since + REST);
                     self.readmitted.insert(copy.server.address.clone(), at);
@@ -154,7 +160,7 @@ impl Record {
                 }
             }
             Action::Found(server) => {
-                self.assigned.insert(server.disk);
+                self.assign(server.disk);
                 self.wanted_groups = self.wanted_groups.saturating_sub(1);
                 (self.last_group, self.forming) = (group, Some((group, at)));
             }
@@ -164,9 +170,29 @@ impl Record {
                 (self.forming, self.discarded) = (None, Some(at));
             }
             Action::Transfer(_) => self.transferred = Some(at),
-            Action::Place(shards) => self.moved.extend(shards.iter().map(|shard| (*shard, at))),
+            Action::Place(shards) => {
+                self.moved.retain(|_, since| at < *since + REST);
+                self.moved.extend(shards.iter().map(|shard| (*shard, at)));
+            }
         }
         true
+    }
+
+    fn assign(&mut self, disk: DiskId) {
+        if self.assigned.len() == ASSIGNED {
+            self.assigned.pop_front();
+        }
+        self.assigned.push_back(disk);
+    }
+
+    /// Whether a disk has been given to a group.
+    pub fn is_assigned(&self, disk: DiskId) -> bool {
+        self.assigned.contains(&disk)
+    }
+
+    /// The new group that has not joined yet.
+    pub fn forming(&self) -> Option<GroupId> {
+        self.forming.map(|(group, _)| group)
     }
 
     /// The copies under way.

@@ -1,5 +1,6 @@
 //! The cluster as one round of questions has found it.
 
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ pub struct Survey {
 }
 
 /// What a server has registered. It stays known when the server is dead.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
     /// Its data directory.
     pub disk: DiskId,
@@ -71,6 +72,8 @@ pub struct Group {
     pub is_busy: bool,
     /// It is in the newest configuration, and has finished its moves.
     pub is_settled: bool,
+    /// The controllers have a record of it.
+    pub has_joined: bool,
     /// Bytes that it may store. 0: it takes no shards, since it has not joined or is leaving.
     pub quota: u64,
 }

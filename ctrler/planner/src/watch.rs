@@ -90,7 +90,14 @@ impl Watch {
         self.0.get(&disk).is_some_and(is_gone)
     }
 
-    pub(crate) fn is_steady(&self, disk: DiskId) -> bool {
+    /// For how long a server that is absent now has been so.
+    pub fn absence(&self, disk: DiskId) -> Option<Duration> {
+        let counts = self.0.get(&disk).filter(|of| of.is_absent);
+        counts.map(|of| of.absent)
+    }
+
+    /// Whether a server has been well for a minute.
+    pub fn is_steady(&self, disk: DiskId) -> bool {
         self.0.get(&disk).is_some_and(|of| of.well >= STEADY)
     }
 

@@ -59,6 +59,7 @@ impl Model {
                 replace_after,
                 replicas: 3,
                 grows: false,
+                keeps: None,
             },
             log: Vec::new(),
             waits: BTreeMap::new(),

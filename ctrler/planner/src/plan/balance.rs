@@ -5,7 +5,7 @@
 
 use super::Planning;
 use crate::record::{Action, REST, Reason};
-use crate::survey::{Contact, GroupId, Shard, ShardId};
+use crate::survey::{GroupId, Shard, ShardId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -95,7 +95,8 @@ impl Planning<'_> {
         let group = &self.survey.groups[&id];
         group.is_settled
             && group.is_at_rest()
-            && group.voters().all(|one| one.contact == Contact::InStep)
+            // For that minute, a new leader has measured the load too.
+            && group.voters().all(|one| self.watch.is_steady(one.server.disk))
             && !self.record.copies.contains_key(&id)
     }
 

@@ -10,7 +10,7 @@ const FULL: u64 = 70;
 impl Planning<'_> {
     pub(super) fn grow(&mut self) {
         match self.record.forming {
-            Some((id, since)) if !self.is_within(REST, Some(since)) => {
+            Some((id, since)) if !self.is_within(REST, Some(since)) || self.has_joined(id) => {
                 self.decide(id, Action::Discard, Reason::Stuck);
             }
             Some((id, _)) => {
@@ -20,6 +20,11 @@ impl Planning<'_> {
             }
             None => self.found(),
         }
+    }
+
+    /// An operator may have given the number of a new group to another one.
+    fn has_joined(&self, id: GroupId) -> bool {
+        (self.survey.groups.get(&id)).is_some_and(|group| group.has_joined)
     }
 
     fn found(&mut self) {
@@ -32,14 +37,16 @@ impl Planning<'_> {
             .get(&self.record.last_group)
             .is_none_or(|last| last.is_settled);
         let is_full = is_known && quota > 0 && used >= quota / 100 * FULL;
+        let spares = self.spares(id);
+        let is_surplus = |kept| spares.len() >= self.settings.replicas + kept;
         // Unasked, it leaves a spare for a repair.
         let (reason, kept) = match self.record.wanted_groups {
+            0 if self.settings.keeps.is_some_and(is_surplus) => (Reason::Surplus, 0),
             0 if self.settings.grows && is_full => (Reason::Full, 1),
             0 => return,
             _ => (Reason::Asked, 0),
         };
-        let spares = self.spares(id);
-        if reason == Reason::Full && self.is_within(REST, self.record.discarded) {
+        if reason != Reason::Asked && self.is_within(REST, self.record.discarded) {
             self.plan.waits.insert(id, Wait::Resting);
         } else if spares.len() < self.settings.replicas + kept {
             self.plan.waits.insert(id, Wait::NoSpare);

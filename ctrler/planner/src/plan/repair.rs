@@ -116,7 +116,9 @@ impl Planning<'_> {
             spares.first().map(drop).ok_or(otherwise)
         };
         keep(&|_| true, Wait::NoSpare)?;
-        let least = voters.clone().map(|one| one.capacity).min();
+        // Disks that are sold as equal differ a little.
+        let least = voters.clone().map(|one| one.capacity - one.capacity / 64);
+        let least = least.min();
         keep(&|spare| Some(spare.capacity) >= least, Wait::SmallDisk)?;
         let others = Vec::from_iter(voters.clone().filter(|one| one.disk != voter.server.disk));
         let before = crowding(voters);
