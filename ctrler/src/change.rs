@@ -230,6 +230,59 @@ pub fn unpin(latest: &Version, shard: ShardId) -> Result<Effect, String> {
     })
 }
 
+/// Moves shards to a group without a pin, if the latest configuration is the one that was `seen`.
+pub fn place(
+    latest: &Version,
+    shards: &[ShardId],
+    group: GroupId,
+    seen: ConfigNum,
+) -> Result<Effect, String> {
+    if latest.num != seen {
+        return Err(format!("configuration {seen} is not the latest"));
+    }
+    if let Some(shard) = shards.iter().find(|shard| latest.pins.contains(shard)) {
+        return Err(format!("shard {shard} is pinned"));
+    }
+    give_back(latest, &shards.iter().copied().collect(), group)
+}
+
+/// Moves shards to a group, and removes their pins.
+pub fn give_back(
+    latest: &Version,
+    shards: &BTreeSet<ShardId>,
+    group: GroupId,
+) -> Result<Effect, String> {
+    if shards.is_empty() {
+        return Ok(Effect::default());
+    } else if !latest.members.contains_key(&group) {
+        return Err(not_a_member(group, latest));
+    }
+    let (mut next, mut owners) = (latest.next(), latest.shards.clone());
+    for shard in shards {
+        check_shard(latest, *shard)?;
+        owners[*shard as usize] = Some(group);
+        next.pins.remove(shard);
+    }
+    next.assign(owners);
+    Ok(Effect {
+        version: Some(next),
+        ..Effect::default()
+    })
+}
+
+/// Leaves every shard with a member that holds it. A balance by count would undo one by load.
+pub fn keeping_places(latest: &Version, mut effect: Effect) -> Effect {
+    if let Some(next) = &mut effect.version {
+        let owner = |(holder, new): (&Option<GroupId>, &Option<GroupId>)| {
+            let stays = holder.filter(|holder| next.members.contains_key(holder));
+            stays.or(*new)
+        };
+        let owners = latest.holders.iter().zip(&next.shards).map(owner).collect();
+        next.assign(owners);
+    }
+    effect
+}
+
 fn check_shard(latest: &Version, shard: ShardId) -> Result<(), String> {
     let count = latest.shards.len();
     match (shard as usize) < count {

@@ -1,6 +1,7 @@
 //! The program `ctrler`: its flags, its start and its health checks. `kvctl up` runs it too, in
 //! child processes.
 
+use crate::report;
 use crate::server::{self, ServerOptions};
 use clap::Parser;
 use ctrler_client::api::{CHANNEL, Request, Response};
@@ -26,17 +27,28 @@ use world::net::BoxFuture;
 pub struct Args {
     /// Number of this server among its peers, from 1
     #[arg(long, env = "CTRLER_ID", value_name = "ID", value_parser = startup::parse_id)]
-    #[arg(required_unless_present = "join")]
+    #[arg(required_unless_present_any = ["join", "spare"])]
     pub id: Option<u64>,
     /// All controllers, this one included, at addresses that servers and clients can reach
     #[arg(long, env = "CTRLER_PEERS", value_name = "ID=HOST:PORT,…")]
-    #[arg(required_unless_present = "join")]
+    #[arg(required_unless_present_any = ["join", "spare"])]
     pub peers: Option<Peers>,
     /// Instead of --id and --peers: wait until `kvctl member add` or `replace` makes this server a
     /// member. HOST:PORT is where members and clients reach it
     #[arg(long, env = "CTRLER_JOIN", value_name = "HOST:PORT", value_parser = startup::parse_address)]
     #[arg(conflicts_with_all = ["id", "peers"])]
     pub join: Option<String>,
+    /// Instead of --id and --peers: wait until the autopilot needs another controller. HOST:PORT is
+    /// where servers and clients reach it
+    #[arg(long, env = "CTRLER_SPARE", value_name = "HOST:PORT", value_parser = startup::parse_address)]
+    #[arg(conflicts_with_all = ["id", "peers", "join"], requires = "ctrlers")]
+    pub spare: Option<String>,
+    /// With --spare: addresses of the controllers
+    #[arg(long, env = "CTRLER_CTRLERS", value_name = "HOST:PORT,…")]
+    pub ctrlers: Option<startup::Addresses>,
+    /// Where it runs.
+    #[command(flatten)]
+    pub site: startup::SiteFlags<true>,
     /// Directory for the data of this server alone; created if absent
     #[arg(long, env = "CTRLER_DATA", value_name = "DIR")]
     pub data: PathBuf,
@@ -104,14 +116,19 @@ pub async fn start(
     serve: impl AsyncFnOnce(ServerOptions, Disk, BoxFuture<()>) -> Result<(), String>,
 ) -> Result<(), String> {
     startup::set_log_format(args.log_format);
-    let (id, peers) = startup::place(args.id, args.peers, args.join)?;
+    let (group, flag) = match (&args.spare, &args.join) {
+        (Some(_), _) => (raft::identity::SPARE, "--spare"),
+        (_, Some(_)) => (0, "--join"),
+        _ => (0, "--peers"),
+    };
+    let (id, peers) = startup::place(args.id, args.peers, args.join.or(args.spare))?;
     let listen = peers.listen(id, args.listen.as_deref())?;
     let tls = args.tls.install()?;
     if args.health || args.ready {
         let (answer, protocol) =
             startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
         return match ctrler_client::status_wire::from_bytes(&answer, protocol) {
-            _ if !args.ready => Ok(()),
+            _ if !args.ready || group != 0 && is_waiting(&listen).await => Ok(()),
             Some(Response::Status(page)) => startup::ready(&page),
             _ => Err(format!(
                 "{listen} answers, but not as a controller of this version"
@@ -120,7 +137,6 @@ pub async fn start(
     }
     startup::tune_allocator(args.memory);
     startup::init_tracing()?;
-    let flag = if id == 0 { "--join" } else { "--peers" };
     startup::warn_of_wildcards(flag, peers.0.values());
     let listens = [&listen];
     startup::watch_tls(tls, 0, &peers.0[&id], listens)?;
@@ -129,13 +145,24 @@ pub async fn start(
         .connection_memory
         .map(|mib| mib.saturating_mul(1 << 20));
     let mut replica =
-        Options::new(0, id, peers.0).fit(startup::memory(args.memory), connections)?;
+        Options::new(group, id, peers.0).fit(startup::memory(args.memory), connections)?;
     replica.limits = startup::limits(replica.limits, args.max_clients)?;
+    (replica.zone, replica.machine) = args.site.names();
     let disk = Disk::real(args.data).map_err(|e| e.to_string())?;
     let options = ServerOptions {
         replica,
         listen,
         shards: args.shards,
+        ctrlers: args.ctrlers.map_or_else(Vec::new, |given| given.0),
     };
     serve(options, disk, Box::pin(shutdown)).await
+}
+
+/// Whether the server that listens there is a spare without a group, or waits for its admission.
+pub async fn is_waiting(listen: &str) -> bool {
+    let answer = startup::health(listen, report::CHANNEL, report::Request::Sight.to_bytes()).await;
+    let answer = answer
+        .ok()
+        .and_then(|(body, _)| report::Response::from_bytes(&body));
+    matches!(answer, Some(report::Response::Sight(sight)) if sight.is_empty)
 }

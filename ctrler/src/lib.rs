@@ -29,11 +29,14 @@
 //! ```
 //!
 //! [`report`] is what any server, also a member of a group, says of its own health.
+//! The [`autopilot`] repairs and balances the cluster, and [`cancel`] ends moves that are stuck.
 //!
 //! Requests, answers and the types of a configuration are in the package `ctrler-client`, which
 //! programs can use without compiling a server.
 
 pub mod access;
+pub mod autopilot;
+pub mod cancel;
 pub mod change;
 #[cfg(feature = "command")]
 pub mod command;

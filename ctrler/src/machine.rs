@@ -4,17 +4,25 @@
 //! |---|---|
 //! | `a` group | from which membership the addresses in its record are ([`MembershipIndex`]) |
 //! | `b` | the cluster's id and number of shards ([`ClusterInfo`]) |
+//! | `d` number | an entry of the autopilot's log |
 //! | `l` | the feature level, if it is above 1 |
 //! | `n` | the number of the latest configuration |
 //! | `c`…, `j`… | configurations; see [`crate::history`] |
+//! | `p` | the state of the autopilot |
 //! | `r` group | the record of a group ([`ctrler_client::config::Record`]) |
 //! | `s`… | client sessions |
 //! | `u` | the users ([`Users`]), once they have been changed |
+//! | `x` shard num | a move that is to be [cancelled](crate::cancel) |
 //!
 //! Queries are [`Request`]s. Replies to commands and queries are [`Response`]s.
 
+mod autopilot;
+mod cancels;
 mod command;
 
+pub use autopilot::{Placement, Update};
+pub(crate) use autopilot::{Stored, autopilot_query};
+pub(crate) use cancels::fates_query;
 pub use command::{ClusterInfo, Command, CommandV1};
 
 use crate::change::{self, Effect, Records};
@@ -73,6 +81,8 @@ pub struct Controller {
     memberships: BTreeMap<GroupId, MembershipIndex>,
     level: u32,
     users: Users,
+    autopilot: Stored,
+    cancels: crate::cancel::Cancels,
 }
 
 struct Cluster {
@@ -92,6 +102,8 @@ impl Default for Controller {
             memberships: BTreeMap::new(),
             level: 1,
             users: Users::default(),
+            autopilot: Stored::default(),
+            cancels: BTreeMap::new(),
         }
     }
 }
@@ -127,6 +139,7 @@ impl Machine for Controller {
         if let Some(row) = rows.get(USERS)? {
             self.users = decode_row(&row).ok_or_else(|| damaged("users", 0, "does not decode"))?;
         }
+        (self.autopilot, self.cancels) = (autopilot::load(rows)?, cancels::load(rows)?);
         let latest = history::get(rows, num)?;
         self.remember(info, latest);
         Ok(())
@@ -173,6 +186,8 @@ impl Machine for Controller {
                 Ok(reply(&Response::Done(self.latest())))
             }
             CommandV1::Users { after, users } => self.replace_users(rows, after, users),
+            CommandV1::Autopilot(update) => Ok(encode(&self.update_autopilot(rows, *update)?)),
+            CommandV1::Cancel(step) => Ok(encode(&self.cancel(rows, &step)?)),
             CommandV1::Open => {
                 self.sessions.expire(rows, at, EXPIRE_AT_ONCE)?;
                 Ok(reply(&match self.sessions.open(rows, at)? {
@@ -205,6 +220,12 @@ impl Machine for Controller {
                 true => wire::Response::Unchanged.to_bytes(),
                 false => wire::Response::Users(self.users.clone()).to_bytes(),
             });
+        }
+        if let Some(entries) = query.strip_prefix(autopilot::QUERY).and_then(decode) {
+            return self.read_autopilot(rows, entries);
+        }
+        if let Some(num) = query.strip_prefix(cancels::QUERY).and_then(decode) {
+            return self.fates(rows, num);
         }
         let Some(request) = decode::<Request>(query) else {
             return Ok(reply(&malformed("a query")));
@@ -318,11 +339,11 @@ impl Controller {
     }
 
     fn change(&mut self, rows: &mut Rows, change: &Change) -> Result<Response, StoreError> {
-        let Some(Cluster { info, latest, .. }) = &self.cluster else {
+        let Some(Cluster { latest, .. }) = &self.cluster else {
             return Ok(Response::Busy);
         };
         observe(self.site, Event::Change);
-        let (info, records) = (*info, &self.records);
+        let records = &self.records;
         let effect = match change {
             Change::Join(groups) => change::join(latest, records, groups),
             Change::Leave(groups) => change::leave(latest, records, groups),
@@ -346,15 +367,24 @@ impl Controller {
                 change::addresses(records, known, *group, info, *at)
             }
         };
+        let mut effect = match effect {
+            Ok(effect) => effect,
+            Err(reason) => return Ok(Response::Invalid(reason)),
+        };
+        if self.autopilot.places && !matches!(change, Change::Move(..)) {
+            effect = change::keeping_places(latest, effect);
+        }
+        self.store(rows, effect)?;
+        Ok(Response::Done(self.latest()))
+    }
+
+    fn store(&mut self, rows: &mut Rows, effect: Effect) -> Result<(), StoreError> {
         let Effect {
             version,
             joined,
             records,
             membership,
-        } = match effect {
-            Ok(effect) => effect,
-            Err(reason) => return Ok(Response::Invalid(reason)),
-        };
+        } = effect;
         for (group, record) in records {
             rows.put(&key_of(b'r', group), &encode_row(&record))?;
             self.records.insert(group, record);
@@ -363,15 +393,15 @@ impl Controller {
             rows.put(&key_of(b'a', group), &encode_row(&at))?;
             self.memberships.insert(group, at);
         }
-        if let Some(next) = version {
+        if let (Some(next), Some(Cluster { info, latest, .. })) = (version, &self.cluster) {
             for (group, info) in &joined {
                 history::put_join(rows, next.num, *group, info)?;
             }
             history::put(rows, Some(latest), &next)?;
             rows.put(LATEST, &encode_row(&next.num))?;
-            self.remember(info, next);
+            self.remember(*info, next);
         }
-        Ok(Response::Done(self.latest()))
+        Ok(())
     }
 
     /// Updates the cache after the rows.

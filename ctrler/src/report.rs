@@ -7,10 +7,12 @@ mod activity;
 mod history;
 mod reporter;
 mod round_trips;
+mod sight;
 
 pub use activity::{Activity, Latencies};
 pub use history::{PERIOD, WINDOW};
 pub use reporter::Reporter;
+pub use sight::{Rate, Sight, Sizes, Store};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -36,6 +38,12 @@ pub enum Request {
     },
     /// Asks for the [`Quota`] of its group.
     Quota,
+    /// Asks for a [`Sight`].
+    Sight,
+    /// Asks a member for the keys that it has served most often lately.
+    Hottest,
+    /// Asks a member for the largest among some keys of a shard, from a cursor of a scan on.
+    Largest(u32, u64),
 }
 
 /// The answer to a [`Request`].
@@ -50,6 +58,12 @@ pub enum Response {
     Report(Box<Report>),
     /// To Quota. `None`: its group has none.
     Quota(Option<Quota>),
+    /// To Sight.
+    Sight(Box<Sight>),
+    /// To Hottest: those that the caller may read.
+    Hottest(Vec<(Bytes, Rate)>),
+    /// To Largest, likewise. `None`: it does not serve the shard.
+    Largest(Option<Sizes>),
 }
 
 /// The bytes of rows that a group may have, and has.
@@ -107,6 +121,9 @@ pub struct Report {
     /// That of its group. It has a request of its own: released builds read no longer report.
     #[serde(skip)]
     pub quota: Option<Quota>,
+    /// Where it runs, and the load of its shards. Likewise.
+    #[serde(skip)]
+    pub sight: Option<Box<Sight>>,
 }
 
 /// A lock of a transaction. The order is that of age.
@@ -187,16 +204,21 @@ impl Response {
 }
 
 impl Report {
-    /// Asks a server for a report, with its quota.
+    /// Asks a server for a report, with its quota and its sight.
     pub async fn ask(link: &Link, request: &Request, deadline: Duration) -> Option<Report> {
         let call = async |request: &Request| link.call(CHANNEL, request.to_bytes(), deadline).await;
-        let (report, quota) = tokio::join!(call(request), call(&Request::Quota));
+        let sight = Sight::ask(link, deadline);
+        let (report, quota, sight) = tokio::join!(call(request), call(&Request::Quota), sight);
         let quota = match quota.ok().and_then(|reply| Response::from_bytes(&reply)) {
             Some(Response::Quota(quota)) => quota,
             _ => None,
         };
         let report = Report::from_reply(&report.ok()?)?;
-        Some(Report { quota, ..report })
+        Some(Report {
+            quota,
+            sight: sight.map(Box::new),
+            ..report
+        })
     }
 
     /// The report in the body of a reply, if it is one.

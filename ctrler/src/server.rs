@@ -2,6 +2,7 @@
 
 mod bootstrap;
 mod guarded;
+pub(crate) mod leading;
 mod level;
 mod measuring;
 mod users;
@@ -10,6 +11,7 @@ mod watched;
 pub use watched::{Watch, Watched};
 
 use crate::access::Guard;
+use crate::autopilot::{Desk, spare::Spare};
 use crate::machine::{Command, CommandV1, Controller, LEVEL};
 use crate::report::{self, Reporter};
 use bytes::Bytes;
@@ -42,6 +44,8 @@ pub struct ServerOptions {
     pub listen: String,
     /// The number of shards, if this start bootstraps the cluster. Ignored otherwise.
     pub shards: u32,
+    /// For a [spare](crate::autopilot::spare): the addresses of the controllers.
+    pub ctrlers: Vec<String>,
 }
 
 /// Runs a controller until `shutdown` resolves, or until it fails. The simulation runs this
@@ -66,12 +70,23 @@ pub fn run_watched(
 
 /// Not generic and boxed, so the controller is compiled here and not again by each caller.
 fn run_with_restarts(
-    options: ServerOptions,
+    mut options: ServerOptions,
     disk: Disk,
     mut shutdown: Boxed<'static, ()>,
     watch: Watch<Controller>,
 ) -> Boxed<'static, Result<(), Fatal>> {
     Box::pin(async move {
+        let spare = Spare {
+            listen: &options.listen,
+            ctrlers: &options.ctrlers,
+            is_controller: true,
+            disk: &disk,
+        };
+        tokio::select! {
+            biased;
+            assigned = spare.wait(&mut options.replica) => assigned?,
+            () = &mut shutdown => return Ok(()),
+        }
         loop {
             match start(options.clone(), disk.clone(), &mut shutdown, &watch).await {
                 Err(end) if end.is_restart() => info!("{end}"),
@@ -117,7 +132,14 @@ async fn start(
         replica.caught_up().await;
     }
 
-    let _shown = watch.show(replica.clone(), server.usage(), guard.clone());
+    let desk = Arc::new(Desk::new(replica.clone()));
+    let _shown = watch.show_with(
+        replica.clone(),
+        server.usage(),
+        guard.clone(),
+        Some(desk.clone()),
+    );
+    let mut piloting = desk.run();
     let mut following = Box::pin(users::follow(guard.clone(), replica.clone()));
     let listening = watch
         .port()
@@ -133,7 +155,11 @@ async fn start(
         reads,
         watch: Stopwatch::default(),
     };
-    let mut serving = server.serve(Arc::new(Guarded { guard, inner }));
+    let mut serving = server.serve(Arc::new(Guarded {
+        guard,
+        inner,
+        desk: desk.clone(),
+    }));
     let mut bootstrap = Box::pin(bootstrap::run(replica.clone(), options.shards, reads));
     let mut bootstrapped = false;
     let ended = loop {
@@ -157,11 +183,13 @@ async fn start(
             reason = &mut following => break Err(Fatal::Other(reason)),
             () = &mut serving => break Err(Fatal::Other("the port was closed".into())),
             never = &mut sampling => match never {},
+            never = &mut piloting => match never {},
         }
     };
     // It may be changing the identity, and the replica waits for that.
     drop(bootstrap);
     drop(following);
+    drop(piloting);
     // Closes all connections. Callers with a request in progress do not know its outcome, and
     // retry.
     drop(serving);

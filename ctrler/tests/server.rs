@@ -80,6 +80,7 @@ impl Controllers {
             },
             listen: self.peers[&id].clone(),
             shards: 10,
+            ctrlers: Vec::new(),
         };
         let (stop, stopped) = oneshot::channel();
         let shutdown = async move {
@@ -233,6 +234,7 @@ fn a_taken_port_is_reported_before_anything_is_written() {
             replica: Options::new(0, 1, [(1, address.clone())].into()),
             listen: address.clone(),
             shards: 10,
+            ctrlers: Vec::new(),
         };
         let disk = SimDisk::new("c", 1, SimDiskOptions::default());
         let error = server::run(options, disk.disk(), std::future::pending())

@@ -30,7 +30,8 @@ fn run(Flags { ctrler, monitoring }: Flags) -> i32 {
     let serve = async |mut options: ServerOptions, disk, shutdown| {
         monitoring.tune(&mut options.replica);
         let watch = Watch::default();
-        let ctrlers = options.replica.peers.values().cloned().collect();
+        let peers = options.replica.peers.values();
+        let ctrlers = peers.chain(&options.ctrlers).cloned().collect();
         let subject = Subject::new(Seen::Controller(watch.clone()), &options.replica, ctrlers);
         let run = |shutdown| server::run_watched(options, disk, shutdown, watch);
         http::beside(monitoring.http, subject, shutdown, run).await

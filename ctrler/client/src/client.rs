@@ -256,6 +256,21 @@ impl Client {
         self.conn.servers()
     }
 
+    /// For Holdfast's own programs: see [`crate::leader`]. `None`: a controller is of a release
+    /// without the channel.
+    #[doc(hidden)]
+    pub async fn call_leader<T: serde::de::DeserializeOwned>(
+        &self,
+        (channel, request): (u8, &impl serde::Serialize),
+        changes: bool,
+        deadline: Duration,
+    ) -> Result<Option<T>, ClientError> {
+        let call = (channel, world::codec::encode_versioned(request));
+        let answer = self.conn.call_leader(call, changes, deadline).await?;
+        self.conn.learn();
+        Ok(answer)
+    }
+
     /// The address of every controller, with its status or why it did not answer.
     pub async fn status(&self, deadline: Duration) -> Vec<(String, Result<ReplicaStatus, String>)> {
         self.status_at(self.conn.servers(), deadline).await

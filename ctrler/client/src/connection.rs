@@ -1,6 +1,7 @@
 //! Sends one request to the controllers until one of them answers it. Tries them in turn, follows
 //! hints to the leader, and records whether an attempt may have been executed without an answer.
 
+mod leader;
 mod level;
 mod users;
 

@@ -10,6 +10,8 @@ mod client;
 pub mod config;
 mod connection;
 mod error;
+#[doc(hidden)]
+pub mod leader;
 pub mod level;
 mod session;
 #[doc(hidden)]

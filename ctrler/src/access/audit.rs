@@ -2,6 +2,7 @@
 
 use super::Caller;
 use bytes::Bytes;
+use ctrler_client::leader::Reply;
 use ctrler_client::users::Users;
 use raft::measure::{Kind, Measures, Operation, Outcome, Port};
 use raft::protocol::Goal;
@@ -87,6 +88,14 @@ pub fn logged(
         drop(entry);
         answer
     })
+}
+
+/// For [`logged`], on a channel whose answers are [`Reply`]s.
+pub fn is_done(answer: &[u8]) -> Option<bool> {
+    match world::codec::decode_versioned(answer)? {
+        Reply::Unknown => None,
+        reply => Some(reply == Reply::Done(())),
+    }
 }
 
 /// A change of the members of a group, in words.

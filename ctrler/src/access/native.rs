@@ -1,6 +1,7 @@
 //! The guard's rules for a server's own port, where the hello is the login.
 
 use super::{Caller, Denied, Guard, audit};
+use ctrler_client::leader::Reply;
 use ctrler_client::users::Right;
 use world::net::credentials::{DENIED, Login};
 use world::net::{BoxFuture, Hello};
@@ -11,6 +12,16 @@ pub enum Refusal {
     Busy,
     /// For this reason.
     Denied(String),
+}
+
+impl Refusal {
+    /// The same on a channel whose answers are [`Reply`]s.
+    pub fn into_reply(self) -> Reply<()> {
+        match self {
+            Refusal::Busy => Reply::Busy,
+            Refusal::Denied(why) => Reply::Invalid(why),
+        }
+    }
 }
 
 impl From<Denied> for Refusal {

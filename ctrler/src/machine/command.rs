@@ -1,6 +1,7 @@
 //! The commands in the controllers' log.
 
-use super::USERS_LEVEL;
+use super::{USERS_LEVEL, Update};
+use crate::cancel;
 use bytes::Bytes;
 use ctrler_client::api::Change;
 use ctrler_client::users::Users;
@@ -42,6 +43,11 @@ pub enum CommandV1 {
         /// The new table.
         users: Users,
     },
+    /// Replaces the state of the autopilot. The reply is a `Result<bool, String>`; `false`: another
+    /// update has come between. Level 4.
+    Autopilot(Box<Update>),
+    /// A step in the cancellation of moves. The reply is a `Result<bool, String>`. Level 4.
+    Cancel(cancel::Step),
 }
 
 impl CommandV1 {
@@ -50,6 +56,7 @@ impl CommandV1 {
         match self {
             CommandV1::Write(_, Change::Addresses { .. }) => 2,
             CommandV1::Users { .. } => USERS_LEVEL,
+            CommandV1::Autopilot(_) | CommandV1::Cancel(_) => 4,
             _ => 1,
         }
     }

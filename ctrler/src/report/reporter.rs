@@ -2,7 +2,7 @@
 
 use super::history::{History, PERIOD};
 use super::round_trips::RoundTrips;
-use super::{Activity, Arriving, Backups, OldLock, Report, Request, Response, Tls};
+use super::{Activity, Arriving, Backups, OldLock, Report, Request, Response, Sight, Tls};
 use bytes::Bytes;
 use raft::{Machine, Replica};
 use std::convert::Infallible;
@@ -77,7 +77,8 @@ impl<M: Machine> Reporter<M> {
                 }))
             }
             Some(Request::Quota) => Response::Quota(None),
-            None => Response::Unknown,
+            Some(Request::Sight) => Response::Sight(Box::new(Sight::of(&self.replica).await)),
+            Some(Request::Hottest | Request::Largest(..)) | None => Response::Unknown,
         };
         response.to_bytes()
     }

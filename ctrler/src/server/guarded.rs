@@ -1,21 +1,24 @@
 //! Stands before a controller's service: takes a call only from somebody who may send it, and logs
 //! who changes the cluster.
 
-use super::{CtrlerService, MAX_DEADLINE, users};
+use super::{CtrlerService, MAX_DEADLINE, leading, users};
 use crate::access::{Guard, Refusal, audit};
-use crate::report;
+use crate::autopilot::{self, Desk};
+use crate::{cancel, report};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Change, Request, Response};
 use ctrler_client::level;
 use ctrler_client::users::wire;
 use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
-use world::codec::{decode, encode};
+use world::codec::{decode, decode_versioned, encode};
 use world::net::{BoxFuture, Hello, Service};
 
 pub(super) struct Guarded {
     pub(super) guard: Guard,
     pub(super) inner: CtrlerService,
+    pub(super) desk: Arc<Desk>,
 }
 
 impl Service for Guarded {
@@ -57,7 +60,7 @@ impl Service for Guarded {
                 users::answer(replica, by, &body, deadline).await.to_bytes()
             });
         }
-        let answer = self.inner.call(peer, channel, deadline, body);
+        let answer = self.serve(peer, channel, deadline, body);
         match change {
             Some(change) => audit::logged(peer, change, answer, move |a| is_done(channel, a)),
             None => answer,
@@ -66,6 +69,27 @@ impl Service for Guarded {
 }
 
 impl Guarded {
+    fn serve(
+        &self,
+        peer: &Hello,
+        channel: u8,
+        deadline: Duration,
+        body: Bytes,
+    ) -> BoxFuture<Bytes> {
+        if channel == autopilot::CHANNEL
+            && let Some(request) = decode_versioned(&body)
+        {
+            let (desk, by) = (self.desk.clone(), audit::who(peer));
+            return Box::pin(async move { desk.answer(request, by).await });
+        }
+        if channel == cancel::CHANNEL
+            && let Some(request) = decode_versioned(&body)
+        {
+            return Box::pin(leading::cancel(self.inner.replica.clone(), request));
+        }
+        self.inner.call(peer, channel, deadline, body)
+    }
+
     /// Checks that the caller may send this. Returns it in words if it changes the cluster.
     fn check(&self, peer: &Hello, channel: u8, body: &[u8]) -> Result<Option<String>, Refusal> {
         let guard = &self.guard;
@@ -85,6 +109,22 @@ impl Guarded {
                 _ => guard.check_user(peer)?,
             },
             report::CHANNEL => guard.check_user(peer)?,
+            autopilot::CHANNEL => match decode_versioned(body) {
+                Some(autopilot::Request::Overview(_)) | None => guard.check_user(peer)?,
+                Some(request) => return guard.check_admin(peer).map(|()| request.audited()),
+            },
+            cancel::CHANNEL => match decode_versioned(body) {
+                Some(cancel::Request::Fates(_)) | None => guard.check_user(peer)?,
+                Some(cancel::Request::Step(step)) => {
+                    guard.check_admin(peer)?;
+                    if !step.is_kept {
+                        let (shards, num) = (step.shards, step.num);
+                        return Ok(Some(format!("cancel: moves of {shards:?} in {num}")));
+                    }
+                    let checked = guard.check_member(peer, step.keeper);
+                    checked.map_err(Refusal::Denied)?;
+                }
+            },
             _ => guard.check_admin(peer)?,
         }
         Ok(None)
@@ -98,6 +138,7 @@ fn refusal(channel: u8, why: Refusal) -> Bytes {
         (level::CHANNEL, Refusal::Denied(why)) => level::Response::Invalid(why).to_bytes(),
         (wire::CHANNEL, Refusal::Busy) => wire::Response::Busy.to_bytes(),
         (wire::CHANNEL, Refusal::Denied(why)) => wire::Response::Invalid(why).to_bytes(),
+        (autopilot::CHANNEL | cancel::CHANNEL, why) => why.into_reply().to_bytes(),
         (_, Refusal::Busy) => encode(&Response::Busy),
         (_, Refusal::Denied(why)) => encode(&Response::Invalid(why)),
     }
@@ -158,6 +199,9 @@ fn is_done(channel: u8, answer: &[u8]) -> Option<bool> {
             level::Response::Unknown => None,
             answer => Some(matches!(answer, level::Response::Level(_))),
         };
+    }
+    if matches!(channel, autopilot::CHANNEL | cancel::CHANNEL) {
+        return audit::is_done(answer);
     }
     match decode(answer)? {
         Response::Unknown => None,

@@ -1,6 +1,7 @@
 //! Shows a running server to what watches it from the same process, such as its HTTP port.
 
 use crate::access::Guard;
+use crate::autopilot::{Desk, Overview};
 use raft::{Machine, Replica};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -15,6 +16,14 @@ pub struct Watched<M: Machine> {
     pub usage: Usage,
     /// Its users.
     pub guard: Guard,
+    desk: Option<Arc<Desk>>,
+}
+
+impl<M: Machine> Watched<M> {
+    /// What the autopilot does, if this is the leader of the controllers.
+    pub async fn autopilot(&self) -> Option<Overview> {
+        self.desk.as_ref()?.overview(0).await.ok()
+    }
 }
 
 /// The place where a server shows itself. Clones share it.
@@ -55,10 +64,21 @@ impl<M: Machine> Watch<M> {
 
     /// Shows a server until the result is dropped.
     pub fn show(&self, replica: Replica<M>, usage: Usage, guard: Guard) -> impl Drop + use<M> {
+        self.show_with(replica, usage, guard, None)
+    }
+
+    pub(super) fn show_with(
+        &self,
+        replica: Replica<M>,
+        usage: Usage,
+        guard: Guard,
+        desk: Option<Arc<Desk>>,
+    ) -> impl Drop + use<M> {
         *lock(&self.server) = Some(Arc::new(Watched {
             replica,
             usage,
             guard,
+            desk,
         }));
         Shown(self.clone())
     }

@@ -31,6 +31,7 @@ impl Older {
                     replica,
                     listen,
                     shards,
+                    ctrlers: Vec::new(),
                 };
                 return ctrler::server::run(options, disk, shutdown).await;
             }

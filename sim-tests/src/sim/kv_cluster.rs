@@ -112,6 +112,7 @@ impl KvOptions {
                     replica,
                     listen,
                     shards,
+                    ctrlers: Vec::new(),
                 };
                 Box::pin(ctrler::server::run(options, disk, shutdown))
             } else {
@@ -182,7 +183,7 @@ impl Setup {
 pub struct KvCluster {
     /// The machines that the servers run on.
     pub nodes: Nodes,
-    options: KvOptions,
+    pub(super) options: KvOptions,
     keys: Arc<Mutex<BTreeMap<(GroupId, u64), Key>>>,
     setup: Setup,
 }

@@ -75,6 +75,6 @@ impl ControllerConn {
 }
 
 /// Whether this is how a release answers that does not know the channel.
-fn is_of_older_build(reply: &[u8]) -> bool {
+pub(super) fn is_of_older_build(reply: &[u8]) -> bool {
     matches!(decode(reply), Some(api::Response::Malformed(_)))
 }

@@ -1,0 +1,81 @@
+//! Repairs, grows and balances the cluster. `kv/docs/autopilot.md` is its manual, and the crate
+//! [`ctrler_planner`] makes its decisions.
+//!
+//! ```text
+//!   operators, spares ─▶ desk ─┐                ┌─▶ groups: admit, remove a learner, hand over
+//!                              ├─▶ the log ─▶ pilot
+//!   servers ─▶ survey ─▶ plan ─┘
+//! ```
+//!
+//! The leader of the controllers runs it. A decision is committed before anybody acts on it, and
+//! only behind the state that its author has read.
+
+mod agent;
+mod desk;
+mod overview;
+mod pilot;
+pub mod spare;
+mod state;
+mod survey;
+mod words;
+
+pub use agent::{Change, answer_as_member};
+pub use ctrler_planner::Server;
+pub(crate) use desk::Desk;
+pub use overview::{Draining, Entry, Outlook, Overview, Spare, Waiting};
+pub use state::{Mode, Order, Settings, Tuning};
+
+use ctrler_client::{Client, ClientError};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The channel of a server's port that takes [`Request`]s.
+pub const CHANNEL: u8 = 8;
+
+/// A call on [`CHANNEL`]. The order of variants and fields is the wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// To the leader of the controllers: asks for the [`Overview`], with so many entries.
+    Overview(u32),
+    /// To the same: carries out an order, once for each number.
+    Order(u64, Order),
+    /// To the same: a spare asks for a group. `true`: it is a controller.
+    Offer(Server, bool),
+    /// To the leader of the group with this number.
+    Change(u64, Change),
+}
+
+impl Request {
+    /// The request in words, if it changes the cluster.
+    pub fn audited(&self) -> Option<String> {
+        match self {
+            Request::Overview(_) | Request::Offer(..) => None,
+            Request::Order(_, order) => Some(format!("autopilot: {}", words::order(order))),
+            Request::Change(group, change) => Some(change.audited(*group)),
+        }
+    }
+}
+
+pub(crate) fn older_build() -> ClientError {
+    ClientError::Invalid(
+        "a controller runs an older build: upgrade all servers, then run `kvctl upgrade finish`"
+            .into(),
+    )
+}
+
+/// Reads the overview with so many of the last entries. `None`: the controllers have no autopilot.
+pub async fn overview(
+    ctrlers: &Client,
+    entries: u32,
+    deadline: Duration,
+) -> Result<Option<Overview>, ClientError> {
+    let request = Request::Overview(entries);
+    (ctrlers.call_leader((CHANNEL, &request), false, deadline)).await
+}
+
+/// Gives an order. It is carried out at most once.
+pub async fn order(ctrlers: &Client, order: Order, deadline: Duration) -> Result<(), ClientError> {
+    let request = Request::Order(world::random::random_u64(), order);
+    let done = ctrlers.call_leader((CHANNEL, &request), true, deadline);
+    done.await?.ok_or_else(older_build)
+}

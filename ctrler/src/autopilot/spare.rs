@@ -1,0 +1,144 @@
+//! A server that waits for a group.
+//!
+//! Its directory has an identity without one. When the autopilot gives it a group, that is synced
+//! first. The server then runs as with `--join`, or as the only member of a new group.
+
+use super::{CHANNEL, Request};
+use crate::report::{self, Sight};
+use bytes::Bytes;
+use ctrler_client::config::GroupId;
+use ctrler_client::{Client, api};
+use raft::identity::{self, Identity, SPARE};
+use raft::replica::{Fatal, Options};
+use serde::{Deserialize, Serialize};
+use std::future::ready;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tracing::{info, warn};
+use world::Boxed;
+use world::clock::{now, sleep};
+use world::codec::encode;
+use world::disk::Disk;
+use world::log_backoff::LogBackoff;
+use world::net::{BoxFuture, Hello, Server, Service};
+use world::sync::lock;
+
+/// The time between two questions to the controllers.
+const POLL: Duration = Duration::from_secs(1);
+/// Time limit of one.
+const DEADLINE: Duration = Duration::from_secs(3);
+
+/// The answer to [`Request::Offer`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Assignment {
+    Wait,
+    /// It waits for its admission to this group.
+    Member(GroupId),
+    /// It begins this group.
+    Founder(GroupId),
+    /// It was given up before it heard of its group. No disk is assigned twice.
+    Spent,
+}
+
+/// A server that may be a spare.
+pub struct Spare<'a> {
+    /// Where it listens.
+    pub listen: &'a str,
+    /// The addresses of the controllers.
+    pub ctrlers: &'a [String],
+    /// It runs their program.
+    pub is_controller: bool,
+    /// Its directory.
+    pub disk: &'a Disk,
+}
+
+impl<'a> Spare<'a> {
+    /// If the options have the group [`SPARE`], waits until the directory has a real one, and puts
+    /// that into them.
+    pub fn wait(self, options: &'a mut Options) -> Boxed<'a, Result<(), Fatal>> {
+        Box::pin(async move {
+            let own = options.peers.get(&0).filter(|_| options.group == SPARE);
+            let Some(address) = own.cloned() else {
+                return Ok(());
+            };
+            let disk = self.disk.clone();
+            let own = match self.disk.job(move || identity::read(&disk)).await {
+                Ok(own) if own.group != SPARE => own,
+                _ => self.serve(options, &address).await?,
+            };
+            (options.group, options.node) = (own.group, own.id());
+            options.peers = [(own.id(), address)].into();
+            Ok(())
+        })
+    }
+
+    async fn serve(&self, options: &Options, address: &str) -> Result<Identity, Fatal> {
+        let server = Server::bind(self.listen, options.limits.clone()).await;
+        let server = server.map_err(|error| Fatal::Other(error.to_string()))?;
+        let disk = self.disk.clone();
+        let opened = self.disk.job(move || identity::open(&disk, SPARE, 0));
+        let (own, _lock) = opened.await?;
+        info!(listen = %server.local_addr(), "spare started");
+        let place = (own.disk, address);
+        let sight = Sight::of_spare((options, self.disk), place, self.is_controller).await;
+        let waiting = Arc::new(Waiting(Mutex::new(sight)));
+        tokio::select! {
+            biased;
+            assigned = self.ask(own, &waiting) => assigned,
+            () = server.serve(waiting.clone()) => Err(Fatal::Other("the port was closed".into())),
+        }
+    }
+
+    async fn ask(&self, mut own: Identity, waiting: &Waiting) -> Result<Identity, Fatal> {
+        let ctrlers = Client::new(self.ctrlers.to_vec(), Arc::new(Hello::server));
+        let mut warnings = LogBackoff::default();
+        while own.group == SPARE {
+            sleep(POLL).await;
+            let server = lock(&waiting.0).server.clone();
+            let request = Request::Offer(server, self.is_controller);
+            let answer = ctrlers.call_leader((CHANNEL, &request), false, DEADLINE);
+            match answer
+                .await
+                .and_then(|it| it.ok_or_else(super::older_build))
+            {
+                Ok(Assignment::Wait) => continue,
+                Ok(Assignment::Member(group)) => own.group = group,
+                Ok(Assignment::Founder(group)) => (own.group, own.node) = (group, 1),
+                // The directory has never been more than empty.
+                Ok(Assignment::Spent) => own.disk = world::random::random_u128(),
+                Err(error) => {
+                    if warnings.is_due(now()) {
+                        warn!(%error, "the controllers do not know of this spare");
+                    }
+                    continue;
+                }
+            }
+            let (disk, new) = (self.disk.clone(), own.clone());
+            self.disk.job(move || identity::save(&disk, &new)).await?;
+            lock(&waiting.0).server.disk = own.disk;
+        }
+        info!(group = own.group, "this spare has got a group");
+        Ok(own)
+    }
+}
+
+/// The port of a spare. It has no data, and knows no users.
+struct Waiting(Mutex<Sight>);
+
+impl Service for Waiting {
+    fn welcome(&self, _: &Hello) -> Result<Hello, String> {
+        Ok(Hello::server())
+    }
+
+    fn mail(&self, _: &Hello, _: u8, _: Bytes) {}
+
+    fn call(&self, _: &Hello, channel: u8, _: Duration, body: Bytes) -> BoxFuture<Bytes> {
+        Box::pin(ready(match (channel, report::Request::from_bytes(&body)) {
+            (report::CHANNEL, Some(report::Request::Sight)) => {
+                report::Response::Sight(Box::new(lock(&self.0).clone())).to_bytes()
+            }
+            // Controllers and members have the same bytes for it.
+            _ => encode(&api::Response::Malformed("a spare without a group".into())),
+        }))
+    }
+}

@@ -1,0 +1,225 @@
+//! What the controllers store for the autopilot, and how orders change it. The order of variants
+//! and fields is a format.
+
+use ctrler_client::config::{GroupId, MAX_GROUPS};
+use ctrler_planner::{DiskId, Drain, Record, Server};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// Orders whose numbers are kept, so that a repeated one has no effect.
+const ORDERS: usize = 64;
+
+/// What the autopilot may do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mode {
+    /// Nothing.
+    #[default]
+    Off,
+    /// It logs what it would do.
+    Dry,
+    /// It acts.
+    On,
+}
+
+/// What an operator has chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// What it may do.
+    pub mode: Mode,
+    /// For how long a member may be absent.
+    pub replace_after: Duration,
+    /// Spares form a group when the quotas are nearly used up.
+    pub grows: bool,
+    /// Spares beyond this number form groups.
+    pub keeps: Option<u32>,
+}
+
+/// A change of the [`Settings`]. What is `None` stays.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tuning {
+    /// See [`Settings::mode`].
+    pub mode: Mode,
+    /// See [`Settings::replace_after`].
+    pub replace_after: Option<Duration>,
+    /// See [`Settings::grows`].
+    pub grows: Option<bool>,
+    /// See [`Settings::keeps`].
+    pub keeps: Option<Option<u32>>,
+    /// It has no effect if there was an order before.
+    pub if_unset: bool,
+}
+
+/// What an operator asks for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// Other settings.
+    Tune(Tuning),
+    /// Drains a machine for so long, or for good.
+    Drain(String, Option<Duration>),
+    /// Ends the drain of a machine.
+    Undrain(String),
+    /// So many more groups.
+    AddGroups(u32),
+    /// None of those that are not begun.
+    NoGroups,
+    /// Servers and clients have been given the present addresses of the controllers.
+    Confirm,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct State {
+    pub(super) settings: Settings,
+    pub(super) record: Record,
+    /// What the members of each group have said of themselves. The dead cannot tell their zone.
+    pub(super) servers: BTreeMap<GroupId, Vec<Server>>,
+    /// The first member of the last new group.
+    pub(super) founder: Option<DiskId>,
+    orders: VecDeque<u64>,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            mode: Mode::Off,
+            replace_after: Duration::from_secs(600),
+            grows: false,
+            keeps: None,
+        }
+    }
+}
+
+impl Mode {
+    /// Its name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Mode::Off => "off",
+            Mode::Dry => "dry",
+            Mode::On => "on",
+        }
+    }
+}
+
+impl State {
+    /// Carries out an order at a log time. False: there is nothing to store. `spares`: the machines
+    /// of those.
+    pub(super) fn obey(
+        &mut self,
+        (number, order): (u64, &Order),
+        now: Duration,
+        spares: &[String],
+    ) -> Result<bool, String> {
+        let is_set = !self.orders.is_empty();
+        if self.orders.contains(&number) || is_set && matches!(order, Order::Tune(t) if t.if_unset)
+        {
+            return Ok(false);
+        }
+        let (settings, record) = (&mut self.settings, &mut self.record);
+        (record.drains).retain(|_, drain| !matches!(drain, Drain::Until(end) if *end <= now));
+        match order {
+            Order::Tune(new) => {
+                *settings = Settings {
+                    mode: new.mode,
+                    replace_after: new.replace_after.unwrap_or(settings.replace_after),
+                    grows: new.grows.unwrap_or(settings.grows),
+                    keeps: new.keeps.unwrap_or(settings.keeps),
+                }
+            }
+            Order::Drain(..) | Order::AddGroups(_) if settings.mode == Mode::Off => {
+                return Err("the autopilot is off: first run `kvctl autopilot on`".into());
+            }
+            Order::Drain(machine, time) => {
+                let members = self.servers.values().flatten().map(|one| &one.machine);
+                let mut known = Vec::from_iter(members.chain(spares));
+                known.sort();
+                known.dedup();
+                if !known.contains(&machine) && !record.drains.contains_key(machine) {
+                    return Err(match known.is_empty() {
+                        true => "the autopilot has not looked at the servers yet: try again".into(),
+                        false => format!(
+                            "no server runs on {machine:?}: expected a machine such as {:?}",
+                            &known[..known.len().min(12)]
+                        ),
+                    });
+                }
+                let until = |time| Drain::Until(now.saturating_add(time));
+                (record.drains).insert(machine.clone(), time.map_or(Drain::ForGood, until));
+            }
+            Order::Undrain(machine) => {
+                let ended = record.drains.remove(machine);
+                ended.ok_or_else(|| format!("the machine {machine:?} is not drained"))?;
+            }
+            Order::AddGroups(count) => {
+                let wanted = record.wanted_groups.saturating_add(*count);
+                if wanted as usize > MAX_GROUPS {
+                    return Err(format!("{wanted} new groups: the limit is {MAX_GROUPS}"));
+                }
+                record.wanted_groups = wanted;
+            }
+            Order::NoGroups => record.wanted_groups = 0,
+            Order::Confirm => record.unconfirmed = 0,
+        }
+        if self.orders.len() == ORDERS {
+            self.orders.pop_front();
+        }
+        self.orders.push_back(number);
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use world::codec::encode_versioned;
+
+    fn tune(mode: Mode, if_unset: bool) -> Order {
+        Order::Tune(Tuning {
+            mode,
+            if_unset,
+            ..Tuning::default()
+        })
+    }
+
+    #[test]
+    fn an_order_counts_once_and_a_script_does_not_undo_an_operator() {
+        let mut state = State::default();
+        let mut obey = |number, order| state.obey((number, &order), Duration::ZERO, &[]);
+        assert!(obey(1, Order::AddGroups(1)).is_err());
+        assert_eq!(obey(2, tune(Mode::On, true)), Ok(true));
+        assert_eq!(obey(3, Order::AddGroups(2)), Ok(true));
+        assert_eq!(obey(3, Order::AddGroups(2)), Ok(false));
+        assert!(obey(4, Order::Drain("typo".into(), None)).is_err());
+        assert_eq!(obey(5, tune(Mode::Off, false)), Ok(true));
+        assert_eq!(obey(6, tune(Mode::On, true)), Ok(false));
+        let (mode, wanted) = (state.settings.mode, state.record.wanted_groups);
+        assert_eq!((mode, wanted), (Mode::Off, 2));
+    }
+
+    #[test]
+    fn the_state_keeps_its_bytes() {
+        let server = Server {
+            disk: 5,
+            address: "a".into(),
+            zone: "z".into(),
+            machine: "m".into(),
+            capacity: 6,
+        };
+        let mut state = State::default();
+        state.servers.insert(1, vec![server]);
+        let orders = [
+            tune(Mode::On, false),
+            Order::Drain("m".into(), None),
+            Order::AddGroups(7),
+        ];
+        for (number, order) in (1..).zip(&orders) {
+            assert_eq!(state.obey((number, order), Duration::ZERO, &[]), Ok(true));
+        }
+        let parts: [&[u8]; 4] = [
+            &[0, 2, 216, 4, 0, 0, 0],
+            &[1, 1, b'm', 0, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0],
+            &[1, 1, 1, 5, 1, b'a', 1, b'z', 1, b'm', 6],
+            &[0, 3, 1, 2, 3],
+        ];
+        assert_eq!(encode_versioned(&state), parts.concat());
+    }
+}

@@ -1,0 +1,122 @@
+//! Decisions, orders and waits in words.
+
+use super::{Entry, Order, Waiting};
+use ctrler_client::config::GroupId;
+use ctrler_planner::{Action, Decision, Reason, Record, Survey, Wait};
+use world::clock::unix_ms;
+
+pub(super) fn order(order: &Order) -> String {
+    match order {
+        Order::Tune(tuning) => format!("set to {}", tuning.mode.name()),
+        Order::Drain(machine, None) => format!("drain {machine:?}"),
+        Order::Drain(machine, Some(time)) => format!("drain {machine:?} for {time:?}"),
+        Order::Undrain(machine) => format!("end the drain of {machine:?}"),
+        Order::AddGroups(1) => "add a group".into(),
+        Order::AddGroups(count) => format!("add {count} groups"),
+        Order::NoGroups => "add no more groups".into(),
+        Order::Confirm => "confirm the addresses of the controllers".into(),
+    }
+}
+
+pub(super) fn ordered(given: &Order, by: &str) -> Entry {
+    Entry {
+        unix_ms: unix_ms(),
+        group: None,
+        action: "order".into(),
+        reason: "asked".into(),
+        text: format!("{}: ordered by {by}", order(given)),
+        is_dry: false,
+    }
+}
+
+/// `record` is that before the decision.
+pub(super) fn decided(decision: &Decision, survey: &Survey, record: &Record) -> Entry {
+    let group = decision.group;
+    let member = |node| {
+        let mut all = survey
+            .groups
+            .get(&group)
+            .into_iter()
+            .flat_map(|of| &of.members);
+        let address = all
+            .find(|one| one.node == node)
+            .map(|one| &one.server.address);
+        format!("node {node} at {}", address.map_or("?", String::as_str))
+    };
+    let copy = record.copies().get(&group);
+    let copy = copy.map_or("?", |copy| &copy.server.address);
+    let (action, what) = match &decision.action {
+        Action::Begin(new) => match (new.replaces, &new.server.address) {
+            (Some(old), new) => ("replace", format!("replace {} by {new}", member(old))),
+            (None, new) => ("add", format!("add {new}")),
+        },
+        Action::Finish => ("finish", format!("{copy} has the data and a vote")),
+        Action::Abandon => ("abandon", format!("give up {copy}")),
+        Action::Found(first) => ("found", format!("begin with {}", first.address)),
+        Action::Join => ("join", "it is complete, and joins".into()),
+        Action::Discard => ("discard", "give the new group up".into()),
+        Action::Transfer(to) => ("transfer", format!("let {} lead", member(*to))),
+        Action::Place(shards) => {
+            let from = shards.first().and_then(|shard| survey.shards.get(shard));
+            let mut shards = shards.clone();
+            shards.sort();
+            let from = from.map_or(0, |shard| shard.owner);
+            (
+                "place",
+                format!("take the shards {shards:?} from group {from}"),
+            )
+        }
+    };
+    let (reason, why) = match (decision.reason, &decision.action) {
+        (Reason::Gone, _) => ("gone", ", because it is gone"),
+        (Reason::Emptied, _) => ("emptied", ", because it has lost its directory"),
+        (Reason::Drained, _) => ("drained", ", because a machine is drained"),
+        (Reason::Asked, _) => ("asked", ", because a group was asked for"),
+        (Reason::Full, _) => ("full", ", because the quotas are nearly used up"),
+        (Reason::Surplus, _) => ("surplus", ", because there are spares left over"),
+        (Reason::Next, _) => ("next", ""),
+        (Reason::Stuck, _) => ("stuck", ", because it cannot finish"),
+        (Reason::Uneven, Action::Transfer(_)) => ("uneven", ", to spread the leaders"),
+        (Reason::Uneven, _) => ("uneven", ", to even out size and load"),
+    };
+    let name = match group {
+        0 => "controllers".to_owned(),
+        group => format!("group {group}"),
+    };
+    Entry {
+        unix_ms: unix_ms(),
+        group: Some(group),
+        action: action.into(),
+        reason: reason.into(),
+        text: format!("{name}: {what}{why}"),
+        is_dry: false,
+    }
+}
+
+pub(super) fn waiting(group: GroupId, wait: Wait) -> Waiting {
+    let (cause, text) = match wait {
+        Wait::Outage => ("outage", "over a third of all members are not heard"),
+        Wait::Unsettled => ("unsettled", "it has no leader, or is changing its members"),
+        Wait::Copies => ("copies", "three other groups are getting a member"),
+        Wait::Resting => (
+            "resting",
+            "the last attempts have failed, so it rests for an hour",
+        ),
+        Wait::Maintenance => ("maintenance", "the member's machine is drained for a while"),
+        Wait::Unconfirmed => (
+            "unconfirmed",
+            "the controllers' addresses are not confirmed",
+        ),
+        Wait::NoSpare => ("no-spare", "too few spares have been up for a minute"),
+        Wait::SmallDisk => ("small-disk", "the spares' disks are smaller than its own"),
+        Wait::Crowded => (
+            "crowded",
+            "a spare would put more members in one zone or machine",
+        ),
+    };
+    Waiting {
+        group,
+        cause: cause.into(),
+        text: text.into(),
+    }
+}

@@ -1,0 +1,144 @@
+//! All that the autopilot needs of a server, in one answer. Spares give it too.
+
+use super::{CHANNEL, Request, Response};
+use bytes::Bytes;
+use ctrler_client::config::{ConfigNum, GroupId, ShardId};
+use ctrler_planner::{DiskId, Server};
+use raft::replica::Options;
+use raft::{Machine, Replica};
+use raft_api::Members;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use world::disk::Disk;
+use world::net::Link;
+
+/// A snapshot counts as under way for this long after its receiver has answered.
+const SENDING: Duration = Duration::from_secs(10);
+
+/// Who a server is, and how it sees its group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sight {
+    /// Where it runs.
+    pub server: Server,
+    /// Its release, and the highest feature level that it reads.
+    pub build: (String, u32),
+    /// It runs the program of the controllers.
+    pub is_controller: bool,
+    /// `None`: it is a spare.
+    pub group: Option<GroupId>,
+    /// Its directory has never been that of a member.
+    pub is_empty: bool,
+    /// Nothing of its own keeps it from voting.
+    pub is_sound: bool,
+    /// It sends a snapshot, or holds for a backup.
+    pub is_busy: bool,
+    /// If it leads: its term, and its members.
+    pub leads: Option<(u64, Members)>,
+    /// Only a member of a replica group has one.
+    pub store: Option<Store>,
+}
+
+/// What a member knows of its shards.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Store {
+    /// The bootstrap id of its group.
+    pub uid: Option<u128>,
+    /// The configuration that it is in.
+    pub config: ConfigNum,
+    /// The bytes of rows that its group may have.
+    pub quota: Option<u64>,
+    /// If it leads: the bytes of the rows of each shard.
+    pub bytes: BTreeMap<ShardId, u64>,
+    /// What it has lately done in each.
+    pub rates: BTreeMap<ShardId, Rate>,
+}
+
+/// Keys per minute, estimated from samples. Every member counts a write, and one a read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rate {
+    /// Those that are read.
+    pub reads: u64,
+    /// Those that are changed.
+    pub writes: u64,
+}
+
+/// One step of the search for large keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sizes {
+    /// The largest, with their bytes.
+    pub keys: Vec<(Bytes, u64)>,
+    /// The cursor of the next step.
+    pub next: Option<u64>,
+}
+
+impl Rate {
+    /// Adds what a member has counted.
+    pub fn add(&mut self, of: Rate, leads: bool) {
+        self.reads = self.reads.saturating_add(of.reads);
+        self.writes = self
+            .writes
+            .saturating_add(if leads { of.writes } else { 0 });
+    }
+
+    /// Reads and writes.
+    pub fn all(self) -> u64 {
+        self.reads.saturating_add(self.writes)
+    }
+}
+
+impl Sight {
+    /// That of a spare.
+    pub(crate) async fn of_spare(
+        (options, disk): (&Options, &Disk),
+        (id, address): (DiskId, &str),
+        is_controller: bool,
+    ) -> Sight {
+        let own = disk.clone();
+        let usage = disk.job(move || own.usage()).await;
+        let host = || address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let server = Server {
+            disk: id,
+            address: address.to_owned(),
+            zone: options.zone.clone(),
+            machine: options.machine.clone().unwrap_or_else(|| host().to_owned()),
+            capacity: usage.ok().and_then(|usage| usage.size).unwrap_or(u64::MAX),
+        };
+        Sight {
+            server,
+            build: (env!("CARGO_PKG_VERSION").to_owned(), options.level),
+            is_controller,
+            group: None,
+            is_empty: true,
+            is_sound: true,
+            is_busy: false,
+            leads: None,
+            store: None,
+        }
+    }
+
+    /// That of a member, without its store.
+    pub async fn of<M: Machine>(replica: &Replica<M>) -> Sight {
+        let own = replica.identity();
+        let place = (own.disk, replica.own_address());
+        let sight = Sight::of_spare(replica.setup(), place, own.group == 0).await;
+        let (status, heard) = (replica.status(), replica.snapshot_heard());
+        Sight {
+            group: Some(own.group),
+            is_empty: !own.bootstrapped,
+            is_sound: status.not_voting.is_none() && !replica.is_catching_up(),
+            is_busy: heard.is_some_and(|then| then.elapsed() < SENDING),
+            leads: (replica.is_leader()).then(|| (status.term, replica.members())),
+            ..sight
+        }
+    }
+
+    /// Asks a server. `None`: it does not answer, or is of a release that has none.
+    pub async fn ask(link: &Link, deadline: Duration) -> Option<Sight> {
+        let reply = link.call(CHANNEL, Request::Sight.to_bytes(), deadline);
+        match Response::from_bytes(&reply.await.ok()?)? {
+            Response::Sight(sight) => Some(*sight),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Answers the calls that only the leader serves: see [`ctrler_client::leader`].
+
+use super::level;
+use crate::cancel::{Fates, Request};
+use crate::machine::{Command, CommandV1, Controller, fates_query};
+use bytes::Bytes;
+use ctrler_client::leader::{Refusal, Reply};
+use raft::replica::{ProposeError, Replica};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+use world::codec::decode;
+
+/// Time limit of a read or a command. The caller soon asks another controller.
+const DEADLINE: Duration = Duration::from_millis(900);
+
+pub(crate) fn reply<T: Serialize>(answer: Result<T, Refusal>) -> Bytes {
+    match answer {
+        Ok(answer) => Reply::Done(answer).to_bytes(),
+        Err(refusal) => refusal.to_bytes(),
+    }
+}
+
+fn check_leader(replica: &Replica<Controller>) -> Result<(), Refusal> {
+    let elsewhere = || Reply::NotLeader(level::leader(replica));
+    replica.is_leader().then_some(()).ok_or_else(elsewhere)
+}
+
+/// A linearizable read.
+pub(crate) async fn read<T: DeserializeOwned>(
+    replica: &Replica<Controller>,
+    query: Bytes,
+) -> Result<T, Refusal> {
+    check_leader(replica)?;
+    let reply = replica.read(query, DEADLINE).await.ok();
+    reply.and_then(|reply| decode(&reply)).ok_or(Reply::Busy)
+}
+
+/// Commits a command of level 4 whose reply is a `Result<bool, String>`.
+pub(crate) async fn commit(
+    replica: &Replica<Controller>,
+    command: CommandV1,
+) -> Result<(), Refusal> {
+    check_leader(replica)?;
+    // An older controller could not read it, and would stop.
+    if let level @ ..4 = level::applied(replica).await.ok_or(Reply::Busy)? {
+        return Err(Reply::Invalid(format!(
+            "that needs feature level 4, and the cluster has {level}: upgrade all servers, then \
+             run `kvctl upgrade finish`"
+        )));
+    }
+    match replica.propose(Command::encode(command), DEADLINE).await {
+        Ok(reply) => match decode::<Result<bool, String>>(&reply) {
+            Some(Ok(true)) => Ok(()),
+            Some(Err(why)) => Err(Reply::Invalid(why)),
+            Some(Ok(false)) | None => Err(Reply::Busy),
+        },
+        Err(error @ ProposeError::TooLarge { .. }) => Err(Reply::Invalid(error.to_string())),
+        Err(ProposeError::Unknown(_) | ProposeError::Stopped) => Err(Reply::Unknown),
+        Err(_) => Err(Reply::Busy),
+    }
+}
+
+/// Answers a call about cancelled moves.
+pub(super) async fn cancel(replica: Replica<Controller>, request: Request) -> Bytes {
+    match request {
+        Request::Fates(num) => reply::<Fates>(read(&replica, fates_query(num)).await),
+        Request::Step(step) => reply(commit(&replica, CommandV1::Cancel(step)).await),
+    }
+}
