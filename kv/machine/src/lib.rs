@@ -25,7 +25,7 @@ pub use features::moves::plan;
 pub use formats::{
     absence, backup, chunk, command, keys, query, quota, record, reply, rounds, value, wire,
 };
-pub use shared::{awaited, brake, door, kept, limits, line, wakeup};
+pub use shared::{awaited, brake, door, heat, kept, limits, line, wakeup};
 
 /// Feeds: what a shard keeps for watchers and subscribers.
 pub mod feed {

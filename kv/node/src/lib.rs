@@ -13,3 +13,11 @@ mod gather;
 pub mod mover;
 pub mod redis;
 pub mod server;
+
+/// Whether a user may be shown the name of a key, as it is stored.
+pub fn may_see(rights: &ctrler::access::Rights, key: &[u8]) -> bool {
+    let (database, name) = kv_redis::database::split(key);
+    database < kv_redis::database::COUNT
+        && redis::acl::check_native(rights, "read", false).is_ok()
+        && rights.may(ctrler_client::users::Right::Read, name)
+}

@@ -96,3 +96,23 @@ fn rounds_there_and_back() {
     let scenario = Scenario::new("A B A", &[1]).in_rounds();
     whole([scenario], &["last round", "update", "freeze", "sweep"]);
 }
+
+#[test]
+fn a_move_is_cancelled_at_any_time() {
+    let all = [("A B A", 1), ("A B C", 0), ("A B . B", 0), ("A B B A", 0)];
+    let all = all.map(|(history, writes)| Scenario::new(history, &[writes]).cancelling(&[2]));
+    whole(
+        all,
+        &["cancel", "redirect", "last round", "sweep", "shut down"],
+    );
+}
+
+#[test]
+#[ignore = "long tier"]
+fn any_moves_are_cancelled_in_every_history_of_four_configurations() {
+    let all = histories(1, 4);
+    let all = all
+        .iter()
+        .map(|it| Scenario::new(it, &[0]).cancelling(&[2, 3]));
+    whole(all, &["cancel", "redirect", "last round", "shut down"]);
+}

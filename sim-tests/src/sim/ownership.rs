@@ -5,14 +5,14 @@
 //!   accept, or refuses one that it does. A shard that is to leave is served until its new owner
 //!   asks for it.
 //! - I12: no group gives up its copy of a shard before a newer one is served, and that has the
-//!   same size.
+//!   same size. Only a copy that is still arriving may go, once its old owner has kept the shard.
 //! - I13: a copy that was handed off is not served again. Copies that are served one after another
 //!   have ever higher incarnations, whichever groups hold them.
 //! - I15: a group enters configuration n + 1 after n.
 
 use super::trace;
 use kv_client::api::ShardState;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use world::Site;
 use world::observe::{Event, Ownership};
 
@@ -23,6 +23,7 @@ const KEPT: usize = 64;
 #[derive(Clone, Copy)]
 struct Change {
     index: u64,
+    state: u64,
     accepts: bool,
     incarnation: u64,
     /// Bytes of its keys and values at that index.
@@ -35,6 +36,8 @@ struct Owners {
     changes: BTreeMap<(u64, u64), Vec<Change>>,
     /// Shard -> the highest incarnation ever served, and the group that served it.
     newest: BTreeMap<u64, (u64, u64)>,
+    /// The cancelled moves: shard and configuration.
+    kept: BTreeSet<(u64, u64)>,
     /// Server -> the last entry that it has applied.
     applied: BTreeMap<Site, u64>,
     /// Group -> the log index at which it entered each configuration, from 1.
@@ -84,6 +87,7 @@ impl Owners {
         let shard = now.shard;
         let change = Change {
             index: now.index,
+            state: now.state,
             accepts: now.accepts,
             incarnation: now.incarnation,
             bytes: now.bytes,
@@ -103,7 +107,16 @@ impl Owners {
                 "I11: group {group} stops serving shard {shard} before its new owner asks for it"
             );
         }
-        if now.state == ShardState::Absent as u64 {
+        let was = |state: ShardState| changes.last().is_some_and(|it| it.state == state as u64);
+        if was(ShardState::Leaving) && now.state == ShardState::Serving as u64 {
+            assert!(
+                served,
+                "I13: group {group} serves shard {shard} again after its freeze"
+            );
+            self.kept.insert((shard, now.config));
+        }
+        let is_cancelled = was(ShardState::Arriving) && self.kept.contains(&(shard, now.config));
+        if now.state == ShardState::Absent as u64 && !is_cancelled {
             let newest = self.newest.get(&shard).map(|(incarnation, _)| *incarnation);
             assert!(
                 newest > changes.last().map(|last| last.incarnation),

@@ -1,7 +1,7 @@
 //! Hands each command to its feature.
 
 use super::machine::KvMachine;
-use crate::features::moves::config;
+use crate::features::moves::{cancel, config};
 use crate::formats::command::Command;
 use crate::formats::reply::Reply;
 use crate::formats::sets::Sets;
@@ -105,6 +105,13 @@ impl KvMachine {
             Command::FreezePlain { shard, num } => self.freeze_plain(rows, at, shard, num)?,
             Command::FreezeOlder { shard, num, turn } => {
                 self.freeze_older(rows, at, (shard, num), turn)?
+            }
+            Command::Cancel { shard, num, keeper } => {
+                self.cancel(rows, at, (shard, num), keeper)?
+            }
+            Command::Redirect { shard, num, from } => {
+                let ack = cancel::redirect(&mut self.shards, (shard, num), from)?;
+                self.stored(rows, at, shard, ack)?
             }
             Command::Evict(victims) => {
                 self.journaling(rows, |machine, rows| machine.evict(rows, at, &victims))?

@@ -97,6 +97,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Look { .. }
         | Query::Record(_)
         | Query::Feed(_) => Some(Answer::Response(Response::Busy)),
+        Query::Largest(..) => Some(Answer::Largest(None)),
         Query::Deadline | Query::Date => Some(Answer::Deadline(None)),
         Query::Pull { .. } | Query::Copy { .. } => Some(Answer::Pull(PullReply::NotYet)),
         Query::PendingWork
@@ -106,6 +107,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Size { .. }
         | Query::Backups
         | Query::Unlisted
+        | Query::RowBytes
         | Query::Weigh
         | Query::Victims(_)
         | Query::Arrivals

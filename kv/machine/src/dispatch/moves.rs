@@ -1,12 +1,12 @@
 //! What a move means for the other features, and what their changes mean for a move.
 
 use super::machine::KvMachine;
-use crate::features::moves::{answers, config, handover, journal, receive, salvage};
+use crate::features::moves::{answers, cancel, config, handover, journal, receive, salvage};
 use crate::formats::chunk::{self, Chunk};
 use crate::formats::command::{Ack, Enter, refused};
 use crate::formats::rounds::{Delta, Turn};
 use crate::formats::state::Cursor;
-use ctrler_client::config::{ConfigNum, ShardId};
+use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
 
@@ -150,6 +150,34 @@ impl KvMachine {
             (shard, num),
         )?;
         if ack == Ack::Done {
+            self.moves
+                .shard_changed(&self.shards, &self.keys, at, shard);
+        }
+        Ok(ack)
+    }
+
+    pub(super) fn cancel(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        (shard, num): (ShardId, ConfigNum),
+        keeper: GroupId,
+    ) -> Result<Ack, StoreError> {
+        let (shards, tombstones) = (&mut self.shards, &mut self.tombstones);
+        if keeper == shards.group() {
+            let ack = cancel::keep(shards, tombstones, rows, (shard, num))?;
+            return self.stored(rows, at, shard, ack);
+        }
+        let ack = cancel::abandon(
+            shards,
+            &mut self.keys,
+            tombstones,
+            rows,
+            (shard, num),
+            keeper,
+        )?;
+        if ack == Ack::Done {
+            self.space.arrived(&self.shards, rows, shard, 0)?;
             self.moves
                 .shard_changed(&self.shards, &self.keys, at, shard);
         }

@@ -2,6 +2,7 @@
 
 use super::level_1;
 use super::machine::KvMachine;
+use crate::features::keys::listing;
 use crate::features::keys::reading::{self, only_string, within};
 use crate::features::level_1::convert;
 use crate::features::moves::answers;
@@ -137,6 +138,14 @@ impl KvMachine {
                 Answer::Shards(shards)
             }
             Query::Size { shard } => Answer::Size(self.shards.row_bytes(rows, shard)),
+            Query::RowBytes => {
+                let size =
+                    |(shard, _): (&ShardId, _)| (*shard, self.shards.row_bytes(rows, *shard));
+                Answer::RowBytes(self.shards.all_served().map(size).collect())
+            }
+            Query::Largest(shard, from) => {
+                Answer::Largest(listing::largest(&self.shards, rows, now_ms, (shard, from))?)
+            }
             Query::Usage => Answer::Usage(self.space.usage(rows)),
             Query::Look {
                 shard,

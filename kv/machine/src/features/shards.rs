@@ -41,6 +41,8 @@ pub(crate) struct Shards {
     first_level: u32,
     meta: Meta,
     layout: Layout,
+    /// The shards that stay here against the configuration: their moves were cancelled.
+    kept: Vec<ShardId>,
     /// The time of day, milliseconds since 1970. It is kept from the first command on that names
     /// one, and 0 until then.
     unix_ms: u64,
@@ -68,6 +70,7 @@ impl Shards {
             first_level: LEAST_LEVEL,
             meta: Meta::default(),
             layout: Layout::default(),
+            kept: Vec::new(),
             unix_ms: 0,
             copies: BTreeMap::new(),
             paused: BTreeSet::new(),
@@ -97,7 +100,7 @@ impl Shards {
             None => Layout::default(),
         };
         self.wakeup.set_level(self.meta.level);
-        self.wakeup.set_shards(self.total());
+        self.follow_layout();
         self.unix_ms = number(rows, keys::TIME_OF_DAY)?;
         Ok(())
     }
@@ -211,7 +214,10 @@ impl Shards {
                 }
                 here.peer
             }
-            None => self.layout.owners.get(shard as usize).copied().flatten(),
+            None => {
+                let owner = self.layout.owners.get(shard as usize).copied().flatten();
+                self.layout.real(shard, owner)
+            }
         };
         observe(
             self.site,
@@ -351,10 +357,38 @@ impl Shards {
         layout: Layout,
     ) -> Result<(), StoreError> {
         self.layout = layout;
-        self.wakeup.set_shards(self.total());
+        self.follow_layout();
         rows.put(keys::LAYOUT, &self.layout.to_row())?;
         self.meta.config = num;
         self.put_meta(rows)
+    }
+
+    /// Takes in that a group has kept a shard that the configuration gives to another.
+    pub(crate) fn put_holder(
+        &mut self,
+        rows: &mut Rows,
+        shard: ShardId,
+        holder: GroupId,
+    ) -> Result<(), StoreError> {
+        let mut layout = self.layout.clone();
+        layout.holders[shard as usize] = Some(holder);
+        self.put_config(rows, self.meta.config, layout)
+    }
+
+    fn follow_layout(&mut self) {
+        self.wakeup.set_shards(self.total());
+        let (own, all) = (
+            Some(self.group),
+            self.layout.owners.iter().zip(&self.layout.holders),
+        );
+        let kept = (0..)
+            .zip(all)
+            .filter(|(_, (o, h))| **h == own && o.is_some() && **o != own);
+        self.kept = kept.map(|(shard, _)| shard).collect();
+    }
+
+    pub(crate) fn kept(&self) -> &[ShardId] {
+        &self.kept
     }
 
     /// Advances the time of day. It never goes back.

@@ -215,6 +215,25 @@ pub enum Command {
     },
     /// Deletes keys of databases that evict, unless they have changed or are locked. Level 4.
     Evict(Vec<Victim>),
+    /// [Cancels](ctrler::cancel) a move. The group `keeper` goes on serving the shard, unless it is
+    /// frozen. Once that is recorded, the new owner drops its copy. Level 4.
+    Cancel {
+        /// The shard.
+        shard: ShardId,
+        /// The configuration in which it moves.
+        num: ConfigNum,
+        /// The group that it leaves.
+        keeper: GroupId,
+    },
+    /// Fetches an Arriving shard from another group, because its last move was cancelled. Level 4.
+    Redirect {
+        /// The shard.
+        shard: ShardId,
+        /// The configuration in which it arrives.
+        num: ConfigNum,
+        /// The group that has kept it.
+        from: GroupId,
+    },
 }
 
 /// The configurations after `from` up to `to`. In all of them, this group owns and holds the same
@@ -288,6 +307,7 @@ impl Command {
             Command::Step { step, .. } => step.ops().map(op_level).fold(step.level(), u32::max),
             Command::FreezePlain { .. } | Command::Notices(_) => 4,
             Command::FreezeOlder { .. } | Command::List { .. } | Command::Evict(_) => 4,
+            Command::Cancel { .. } | Command::Redirect { .. } => 4,
             Command::Feed(errand) => errand.level(),
             Command::Notice { notice, .. } => notice.level(),
             Command::Dated { command, .. } => command.level().max(3),
@@ -328,6 +348,8 @@ impl Command {
             | Command::Freeze { .. }
             | Command::FreezePlain { .. }
             | Command::FreezeOlder { .. }
+            | Command::Cancel { .. }
+            | Command::Redirect { .. }
             | Command::List { .. }
             | Command::Install { .. }
             | Command::Turn(_)

@@ -8,7 +8,7 @@ use super::rounds::{Delta, Position, Turn};
 use super::state::Cursor;
 use super::txn::{Backlog, Chore};
 use bytes::Bytes;
-use ctrler::report::Arriving;
+use ctrler::report::{Arriving, Sizes};
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_client::api::{Outcome, Response, ShardStatus};
 use kv_client::feed::Errand;
@@ -16,6 +16,7 @@ use kv_client::question::{Answered, Questions, Stock};
 use kv_client::txn::scratch::Scratch;
 use kv_client::txn::{Claim, Parts, TxnId};
 use serde::{Deserialize, Serialize, Serializer};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use world::codec::encode;
 
@@ -163,6 +164,10 @@ pub enum Query {
     Weigh,
     /// Which keys are to be evicted, besides those that were. Answered with a [`Chosen`].
     Victims(Box<Chosen>),
+    /// The bytes of the rows of each served shard. Answered with a map.
+    RowBytes,
+    /// The largest among some keys of a shard, from a cursor on. Answered with an `Option<Sizes>`.
+    Largest(ShardId, u64),
     /// Questions of a leader. Answered with [`Answer::Each`].
     #[serde(skip)]
     Each(Arc<Asked>),
@@ -259,6 +264,10 @@ pub enum Answer {
     Stocks(Vec<Stock>),
     /// To `Victims`.
     Chosen(Box<Chosen>),
+    /// To `RowBytes`.
+    RowBytes(BTreeMap<ShardId, u64>),
+    /// To `Largest`.
+    Largest(Option<Sizes>),
 }
 
 fn answers<S: Serializer>(
@@ -311,7 +320,9 @@ contents!(
     Parts(Option<Parts>),
     Feeds(Summary),
     Stocks(Vec<Stock>),
-    Chosen(Box<Chosen>)
+    Chosen(Box<Chosen>),
+    RowBytes(BTreeMap<ShardId, u64>),
+    Largest(Option<Sizes>)
 );
 
 /// A shard, and the earliest deadline of its keys, milliseconds.
@@ -373,6 +384,8 @@ pub struct PendingWork {
     pub holds: bool,
     /// Copies that were handed off and still have rows: shard and incarnation.
     pub dead: Vec<(ShardId, ConfigNum)>,
+    /// The shards whose moves were cancelled, and that no configuration has moved since.
+    pub kept: Vec<ShardId>,
 }
 
 /// A shard to fetch.

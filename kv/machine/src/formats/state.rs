@@ -31,8 +31,20 @@ pub struct Meta {
 pub struct Layout {
     /// Owner of each shard, by its number.
     pub owners: Vec<Option<GroupId>>,
-    /// The group that has its data: the last owner. `None`: it never had one.
+    /// The group that has its data: the last owner, unless the move there was cancelled. `None`: it
+    /// never had one.
     pub holders: Vec<Option<GroupId>>,
+}
+
+impl Layout {
+    /// The group that serves a shard if the next configuration gives it this owner. That is
+    /// another one while a cancelled move lasts.
+    pub fn real(&self, shard: ShardId, owner: Option<GroupId>) -> Option<GroupId> {
+        match self.owners.get(shard as usize) {
+            Some(same @ Some(_)) if *same == owner => self.holders[shard as usize],
+            _ => owner,
+        }
+    }
 }
 
 /// A run of consecutive shards with the same owner.

@@ -131,6 +131,11 @@ impl Door {
         own.map(|(_, until)| *until = now() + limit).is_some()
     }
 
+    /// Whether changes wait at it.
+    pub fn is_closed(&self) -> bool {
+        lock(&self.closed).is_some_and(|(_, until)| now() < until)
+    }
+
     /// Opens the door, if it is closed for this backup.
     pub fn open(&self, id: u128) {
         let mut closed = lock(&self.closed);

@@ -5,6 +5,7 @@ pub mod awaited;
 pub mod bells;
 pub mod brake;
 pub mod door;
+pub mod heat;
 pub mod kept;
 pub mod limits;
 pub mod line;

@@ -6,6 +6,7 @@ use super::awaited::Awaited;
 use super::bells::Bells;
 use super::brake::Brake;
 use super::door::Door;
+use super::heat::Heat;
 use super::kept::Kept;
 use super::limits::Limits;
 use super::line::Line;
@@ -30,6 +31,8 @@ pub struct Wakeup {
     pub expired_fields: raft::measure::Counter,
     /// Keys that were evicted.
     pub evicted: raft::measure::Counter,
+    /// How often shards and keys are used.
+    pub heat: Heat,
     kept: Kept,
     door: Door,
     brake: Brake,

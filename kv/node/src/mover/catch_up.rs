@@ -8,7 +8,7 @@
 
 use super::wire::MoveReply;
 use super::{Mover, plan};
-use ctrler_client::config::{ConfigNum, GroupId};
+use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_machine::command::{Ack, Command};
 use std::time::Duration;
 use tracing::info;
@@ -56,6 +56,10 @@ impl Mover {
             return self.wakeup.level() < 3
                 || self.propose(Command::EndFeeds).await == Ok(Ack::Done);
         };
+        // The lost members may have kept a shard that would be frozen here.
+        if !commands.is_empty() && !self.cancel_moves().await {
+            return false;
+        }
         for command in commands {
             let _ = self.propose(command).await;
         }
@@ -67,7 +71,7 @@ impl Mover {
     pub(super) async fn is_lost(
         &self,
         answer: &Result<MoveReply, String>,
-        from: GroupId,
+        (shard, from): (ShardId, GroupId),
         num: ConfigNum,
     ) -> bool {
         if !self.replica.is_catching_up() {
@@ -81,9 +85,22 @@ impl Mover {
                 record.is_ok_and(|record| plan::recorded(&record, num))
             }
         };
+        let gone = gone && !self.may_be_kept((shard, from), num).await;
         if gone {
             world::mark!("mover: a shard that had arrived is lost");
         }
         gone
+    }
+
+    /// Whether the group `from` may say that a shard is gone because of a cancelled move.
+    async fn may_be_kept(&self, (shard, from): (ShardId, GroupId), num: ConfigNum) -> bool {
+        // Read first: a group reports what it has kept before it settles.
+        let record = self.peers.record(from, true).await;
+        let has_settled = record.is_ok_and(|record| plan::recorded(&record, num));
+        let Ok(fates) = ctrler::cancel::read(&self.ctrlers, num, CONTROL).await else {
+            return true;
+        };
+        fates.sources.get(&shard).is_some_and(|real| *real != from)
+            || (fates.cancels.get(&shard)).is_some_and(|cancel| cancel.is_kept || !has_settled)
     }
 }

@@ -14,6 +14,7 @@
 //! A move is not slowed down in favour of clients.
 
 mod addresses;
+mod cancels;
 mod catch_up;
 pub mod handler;
 mod level;

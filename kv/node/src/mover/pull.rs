@@ -26,7 +26,7 @@ impl Work {
         for asked in plan::requests(shard, &position, self.mover.wakeup.level()) {
             let request = asked.clone();
             let answer = self.mover.peers.ask(self.me(), from, num, request).await;
-            if self.mover.is_lost(&answer, from, num).await {
+            if self.mover.is_lost(&answer, (shard, from), num).await {
                 warn!(
                     group = self.mover.group,
                     shard,

@@ -103,11 +103,18 @@ impl Work {
 
     /// Waits for the next configuration, and enters it; the first one at the level of the cluster.
     async fn next(&self, after: ConfigNum) {
+        self.mover.until_kept_are_reported().await;
+        // The controllers do not know what a cancelled move has left here, and may skip too much.
+        let mut skips = true;
         loop {
             if self.recorded().await {
                 let group = self.mover.group;
                 // The usual error is that there is no next configuration yet.
-                if let Ok(config) = self.mover.ctrlers.next(group, after, CONTROL).await
+                let next = match skips {
+                    true => self.mover.ctrlers.next(group, after, CONTROL).await,
+                    false => self.mover.ctrlers.query(Some(after + 1), CONTROL).await,
+                };
+                if let Ok(config) = next
                     && let Some(command) = plan::entering(after, &config)
                     && (after > 0 || self.mover.take_cluster_level().await)
                 {
@@ -115,6 +122,10 @@ impl Work {
                         Ok(Ack::Done) => {
                             info!(group, after, config = config.num, "entered");
                             return;
+                        }
+                        Ok(Ack::Refused(_)) if config.num > after + 1 => {
+                            skips = false;
+                            continue;
                         }
                         // An earlier attempt has entered it. The pending work then replaces this
                         // task.
@@ -136,6 +147,7 @@ impl Work {
 
     /// Reports to the controllers that all migrations through a configuration are complete.
     async fn report(&self, through: ConfigNum, holds: bool) {
+        self.mover.until_kept_are_reported().await;
         let mut pause = Pause::new();
         let group = self.mover.group;
         loop {

@@ -8,14 +8,14 @@ use crate::access;
 use crate::mover::wire::{MoveCall, MoveReply};
 use bytes::Bytes;
 use ctrler::access::{Caller, Guard, Refusal, Rights, audit, sessions};
-use ctrler::report;
+use ctrler::{autopilot, report};
 use ctrler_client::level;
 use ctrler_client::users::Right;
 use kv_client::api::{CHANNEL, FORWARD_CHANNEL, GROUP_CHANNEL, Request, Response};
 use kv_machine::wire::backups as backup;
 use std::future::ready;
 use std::time::Duration;
-use world::codec::{decode, encode};
+use world::codec::{decode, decode_versioned, encode};
 use world::net::{BoxFuture, Hello, Service};
 
 pub(super) struct Guarded {
@@ -55,7 +55,15 @@ impl Service for Guarded {
             raft::replica::CHANNEL => Ok(pass(body)),
             CHANNEL | FORWARD_CHANNEL => self.client(peer, body, pass),
             GROUP_CHANNEL => self.check_mover(peer, &body).map(|()| pass(body)),
-            level::CHANNEL | report::CHANNEL => self.guard.check_user(peer).map(|()| pass(body)),
+            level::CHANNEL => self.guard.check_user(peer).map(|()| pass(body)),
+            report::CHANNEL => self.report(peer, body, pass),
+            autopilot::CHANNEL => self.guard.check_admin(peer).map(|()| {
+                let request = decode_versioned::<autopilot::Request>(&body);
+                match request.and_then(|request| request.audited()) {
+                    Some(change) => audit::logged(peer, change, pass(body), audit::is_done),
+                    None => pass(body),
+                }
+            }),
             backup::CHANNEL
                 if backup::Request::from_bytes(&body) == Some(backup::Request::Look) =>
             {
@@ -119,6 +127,29 @@ impl Guarded {
         };
         let checked = self.guard.check_member(peer, call.from.group);
         checked.map_err(Refusal::Denied)
+    }
+
+    /// Lets `pass` serve a request for a report, and keeps only the keys that the caller may read.
+    fn report(
+        &self,
+        peer: &Hello,
+        body: Bytes,
+        pass: impl Fn(Bytes) -> BoxFuture<Bytes>,
+    ) -> Result<BoxFuture<Bytes>, Refusal> {
+        use report::{Request, Response};
+        let Some(Request::Hottest | Request::Largest(..)) = Request::from_bytes(&body) else {
+            return self.guard.check_user(peer).map(|()| pass(body));
+        };
+        let (rights, answer) = (self.guard.rights(Caller::of(peer))?, pass(body));
+        Ok(Box::pin(async move {
+            let mut response = Response::from_bytes(&answer.await).unwrap_or(Response::Unknown);
+            match &mut response {
+                Response::Hottest(keys) => keys.retain(|(key, _)| crate::may_see(&rights, key)),
+                Response::Largest(Some(of)) => of.keys.retain(|of| crate::may_see(&rights, &of.0)),
+                _ => {}
+            }
+            response.to_bytes()
+        }))
     }
 
     /// Judges a client's request, and lets `pass` serve it.
@@ -228,6 +259,7 @@ fn refusal(channel: u8, why: Refusal) -> Bytes {
         (level::CHANNEL, Refusal::Denied(why)) => level::Response::Invalid(why).to_bytes(),
         (backup::CHANNEL, Refusal::Busy) => backup::Response::NotNow.to_bytes(),
         (backup::CHANNEL, Refusal::Denied(why)) => backup::Response::Failed(why).to_bytes(),
+        (autopilot::CHANNEL, why) => why.into_reply().to_bytes(),
         (_, Refusal::Busy) => encode(&Response::Busy),
         (_, Refusal::Denied(why)) => encode(&Response::Invalid(why)),
     }

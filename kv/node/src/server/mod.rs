@@ -18,6 +18,7 @@ use crate::mover::{Mover, Peers};
 use crate::redis::{LightRuns, RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
 use ctrler::access::Guard;
+use ctrler::autopilot::spare::Spare;
 use ctrler::report::Reporter;
 use ctrler::server::Watch;
 use ctrler_client::Client;
@@ -53,8 +54,8 @@ const STAMP_DEADLINE: Duration = Duration::from_secs(5);
 /// Options of a kv server.
 #[derive(Clone)]
 pub struct ServerOptions {
-    /// Options of its replica. The group must be at least 1. With the level of an older build, the
-    /// server tells its group that it knows no higher one.
+    /// Options of its replica. The group must be at least 1, or that of a [`Spare`]. With the
+    /// level of an older build, the server tells its group that it knows no higher one.
     pub replica: Options,
     /// The address to listen on.
     pub listen: String,
@@ -86,12 +87,23 @@ pub fn run_watched(
 
 /// Not generic and boxed, so the server is compiled here and not again by each caller.
 fn run_with_restarts(
-    options: ServerOptions,
+    mut options: ServerOptions,
     disk: Disk,
     mut shutdown: Boxed<'static, ()>,
     watch: Watch<KvMachine>,
 ) -> Boxed<'static, Result<(), Fatal>> {
     Box::pin(async move {
+        let spare = Spare {
+            listen: &options.listen,
+            ctrlers: &options.ctrlers,
+            is_controller: false,
+            disk: &disk,
+        };
+        tokio::select! {
+            biased;
+            assigned = spare.wait(&mut options.replica) => assigned?,
+            () = &mut shutdown => return Ok(()),
+        }
         loop {
             match start(options.clone(), disk.clone(), &mut shutdown, &watch).await {
                 Err(end) if end.is_restart() => info!(group = options.replica.group, "{end}"),
@@ -237,6 +249,8 @@ impl Member {
         let mut following = Box::pin(mover.follow_era());
         let mut rising = Box::pin(mover.follow_level(self.reads));
         let mut sizing = Box::pin(mover.follow_disks());
+        let mut cancelling = Box::pin(mover.follow_cancels());
+        let mut counting = Box::pin(count_uses(self.wakeup.clone()));
         let mut guarding = Box::pin(follow_users(self.guard.clone(), ctrlers.clone()));
         let mut learning = Box::pin(remember_controllers(replica, ctrlers, flags));
         let mut expiring = Box::pin(expiry::run(
@@ -270,6 +284,8 @@ impl Member {
                 () = &mut following => return "the look-up of the era ended".to_owned(),
                 () = &mut rising => return "the look-up of the level ended".to_owned(),
                 () = &mut sizing => return "the setting of the quota ended".to_owned(),
+                () = &mut cancelling => return "the cancelling of moves ended".to_owned(),
+                () = &mut counting => return "the counting of uses ended".to_owned(),
                 () = &mut serving => return "the port was closed".to_owned(),
                 () = &mut redis => return "a Redis port was closed".to_owned(),
                 reason = &mut guarding => return reason,
@@ -367,6 +383,16 @@ async fn stamp(replica: Replica<KvMachine>, ctrlers: Client, group: GroupId) -> 
         world::clock::sleep(STAMP_PAUSE).await;
     }
     Ok(())
+}
+
+/// Ends the periods in which the uses of shards and keys are counted. Never returns.
+async fn count_uses(wakeup: Arc<Wakeup>) {
+    let mut began = world::clock::now();
+    loop {
+        wakeup.heat.turn(began.elapsed(), wakeup.shards());
+        began = world::clock::now();
+        world::clock::sleep(kv_machine::heat::PERIOD).await;
+    }
 }
 
 /// Keeps the users up to date. Returns only if the disk fails, with the reason.

@@ -22,6 +22,7 @@ use super::served::Served;
 use crate::mover::handler::MoveHandler;
 use bytes::Bytes;
 use ctrler::access::Guard;
+use ctrler::autopilot;
 use ctrler::report::{self, Reporter};
 use ctrler_client::config::GroupId;
 use ctrler_client::level;
@@ -114,6 +115,7 @@ impl Service for KvService {
             kv_machine::wire::backups::CHANNEL => {
                 Box::pin(async move { service.backups.respond(body, deadline).await })
             }
+            autopilot::CHANNEL => autopilot::answer_as_member(service.replica, body),
             report::CHANNEL => Box::pin(async move { service.report(&body).await }),
             other => Box::pin(async move {
                 encode(&Response::Malformed(format!(

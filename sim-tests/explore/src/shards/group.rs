@@ -6,7 +6,7 @@
 use super::scenario::{id, info};
 use super::session::{Answer, Session};
 use bytes::Bytes;
-use kv_client::api::ShardState;
+use kv_client::api::{ShardState, ShardStatus};
 use kv_machine::command::{Ack, Command};
 use kv_machine::keyspace::View;
 use kv_machine::plan::{self, MigrationTask};
@@ -49,6 +49,8 @@ pub struct Copy {
 pub struct Facts {
     pub pending_work: PendingWork,
     pub tasks: Vec<MigrationTask>,
+    /// The copies, as the mover sees them.
+    pub statuses: Vec<ShardStatus>,
     /// By shard.
     pub copies: Vec<Option<Copy>>,
     /// Number of rows that belong to no present copy and to none that is to be swept.
@@ -350,6 +352,7 @@ impl Groups {
             tasks: plan::plan(&pending_work),
             stray: rows.filter(|(key, _)| !accounted(key)).count(),
             pending_work,
+            statuses: page.shards,
             copies,
         })
     }

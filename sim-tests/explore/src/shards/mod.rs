@@ -18,6 +18,8 @@
 //! **In rounds**, a delta has a few rows, and writes come between any two. Every round may be the
 //! last, and the journal may be dropped by a freeze at any time after the new owner has asked.
 //!
+//! **A cancellation** may reach the old owner at any time, also after the freeze.
+//!
 //! **In every state** the newest complete copy of a shard holds every write that took effect, once
 //! and in order, and a read finds the same (I9, I12, I13); at most one group accepts a shard (I11);
 //! a shard that is served, or handed off but not yet asked for, is accepted (I21); every row

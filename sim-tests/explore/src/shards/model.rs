@@ -25,6 +25,8 @@ pub struct Core {
     pub down: [bool; GROUPS],
     /// The newest configuration.
     pub newest: u8,
+    /// By configuration: the group that has kept shard 0, or 0. The controllers know it at once.
+    pub keepers: [u8; 8],
     /// Writes of each session that took effect and were answered.
     pub executed: [u8; SHARDS],
     /// Writes of each session whose answer the client has received.
@@ -102,6 +104,7 @@ impl Model {
                 true => 1,
                 false => script.last(),
             },
+            keepers: [0; 8],
             executed: [0; SHARDS],
             acked: [0; SHARDS],
         };
@@ -217,6 +220,9 @@ impl Model {
                     return Ok(None);
                 }
                 core.groups[group] = applied.next;
+                if let Command::Cancel { num, keeper, .. } = *self.groups.command(order) {
+                    core.keepers[num as usize] = keeper as u8;
+                }
             }
             Action::Report(msg) => {
                 if let Msg::Report {
@@ -349,7 +355,8 @@ fn first_state(
 ) -> Result<StateId, String> {
     let mut commands = Vec::new();
     if scenario.rounds {
-        commands.push(Command::Level { level: 3 });
+        let level = if scenario.cancels.is_empty() { 3 } else { 4 };
+        commands.push(Command::Level { level });
     }
     if script.takes_part(group) {
         commands.push(Command::Enter(Enter::new(&script.configs[1])));

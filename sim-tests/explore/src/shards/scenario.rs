@@ -28,6 +28,9 @@ pub struct Scenario {
     pub two_chunks: bool,
     /// The groups are at level 3, and shards move in rounds of a few rows at a time.
     pub rounds: bool,
+    /// An operator asks at any time to cancel the moves of shard 0 in these configurations, which
+    /// are below 8 and not the last. The groups are at level 4.
+    pub cancels: Vec<ConfigNum>,
 }
 
 impl Scenario {
@@ -41,6 +44,7 @@ impl Scenario {
             one_by_one: false,
             two_chunks: false,
             rounds: false,
+            cancels: Vec::new(),
         }
     }
 
@@ -63,6 +67,12 @@ impl Scenario {
         self
     }
 
+    /// The same scenario with moves in rounds, of which these may be cancelled.
+    pub fn cancelling(mut self, configs: &[ConfigNum]) -> Scenario {
+        self.cancels = configs.to_vec();
+        self.in_rounds()
+    }
+
     /// Its name in reports.
     pub fn name(&self) -> String {
         let mut name = format!("{} · writes {:?}", self.history, self.writes);
@@ -71,6 +81,10 @@ impl Scenario {
             (self.one_by_one, "configurations one by one"),
             (self.two_chunks, "two chunks"),
             (self.rounds, "in rounds"),
+            (
+                !self.cancels.is_empty(),
+                &format!("cancels in {:?}", self.cancels),
+            ),
         ] {
             if set {
                 name = format!("{name} · {request}");
@@ -126,6 +140,12 @@ impl Script {
     /// configurations.
     pub fn read(scenario: &Scenario) -> Result<Script, String> {
         let owners = owners(scenario)?;
+        let possible = 2..(owners.len() as ConfigNum - 1).min(8);
+        if let Some(num) = scenario.cancels.iter().find(|num| !possible.contains(num)) {
+            return Err(format!(
+                "a cancel in {num}: expected a configuration in {possible:?}"
+            ));
+        }
         let mut script = Script {
             configs: vec![Config {
                 shards: owners[0].clone(),

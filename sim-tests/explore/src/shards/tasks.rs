@@ -5,6 +5,7 @@ use super::group::StateId;
 use super::message::{Duties, Msg, MsgId, NetId};
 use super::model::{Core, Model};
 use super::scenario::{all, id, info, place};
+use ctrler::cancel::{Cancel, fates};
 use kv_machine::command::Command;
 use kv_machine::plan::{self, MigrationTask, Step};
 use kv_machine::query::PullReply;
@@ -45,6 +46,9 @@ impl Model {
             }
             let duties = self.duties(core.groups[group])?;
             work.push(duties.messages.clone());
+            if !self.scenario.cancels.is_empty() {
+                work.push(self.cancellations(core, group)?.into());
+            }
             for (to, num, releases) in &duties.by_record {
                 if plan::recorded(&self.record(core, *to), *num) {
                     work.push(releases.clone());
@@ -67,6 +71,24 @@ impl Model {
         }
         new.extend_from_slice(&old);
         Ok(self.messages.set(new))
+    }
+
+    /// The commands that follow for a group from what the controllers know of cancelled moves.
+    fn cancellations(&mut self, core: &Core, group: usize) -> Result<Vec<MsgId>, String> {
+        let facts = self.groups.facts(core.groups[group]);
+        let cancel = |num: &u64| {
+            let (keeper, is_kept) = match core.keepers[*num as usize] {
+                0 => (id(group), false),
+                keeper => (keeper.into(), true),
+            };
+            ((0, *num), Cancel { keeper, is_kept })
+        };
+        let cancels = self.scenario.cancels.iter().map(cancel).collect();
+        let owner = |shard, num| Ok(self.script.configs[num as usize].shards[shard as usize]);
+        let num = facts.pending_work.config;
+        let fates = fates::<String>(&cancels, num, owner)?;
+        let commands = plan::cancelling((id(group), num), &facts.statuses, &fates, false);
+        commands.iter().map(|c| self.send_order(group, c)).collect()
     }
 
     /// The commands that a question leads to if it arrives in this state.

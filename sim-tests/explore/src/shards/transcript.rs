@@ -173,6 +173,8 @@ fn show(command: &Command) -> String {
             format!("write {} of shard {shard}, acked {}", seq.seq, seq.acked)
         }
         Command::Freeze { shard, num } => format!("Freeze {shard} of {num}"),
+        Command::Cancel { shard, num, keeper } => format!("Cancel {shard} of {num} at {keeper}"),
+        Command::Redirect { shard, num, from } => format!("Redirect {shard} of {num} to {from}"),
         Command::Release { shard, num } => format!("Release {shard} of {num}"),
         Command::Sweep { shard, incarnation } => format!("Sweep {shard} of {incarnation}"),
         other => format!("{other:?}"),

@@ -229,6 +229,8 @@ impl Walk {
                 }
                 Command::Update { .. } => "update",
                 Command::Release { .. } => "release",
+                Command::Cancel { .. } => "cancel",
+                Command::Redirect { .. } => "redirect",
                 Command::Sweep { .. } => "sweep",
                 _ => "other",
             },

@@ -96,7 +96,10 @@ impl Feeds {
 
     /// An empty report about a shard.
     pub(crate) fn report(&self, shard: ShardId) -> Report<'_> {
-        Report::new(self.copies.get(&shard))
+        Report {
+            heat: Some(&self.wakeup.heat),
+            ..Report::new(self.copies.get(&shard))
+        }
     }
 
     fn pause(&self, shard: ShardId) -> Pause {

@@ -4,6 +4,7 @@ use super::queue::Grown;
 use super::table::Feed;
 use crate::formats::keys::Due;
 use crate::formats::value::Head;
+use crate::shared::heat::Heat;
 use bytes::Bytes;
 use kv_client::feed::{Entry, Event, TransactionId};
 use kv_client::txn::Audience;
@@ -19,6 +20,8 @@ pub(crate) type Addressed = (Vec<u64>, Entry, Option<Grown>);
 #[derive(Default)]
 pub struct Report<'a> {
     pub(crate) hearers: Hearers<'a>,
+    /// Counts the keys that clients change.
+    pub(crate) heat: Option<&'a Heat>,
     pub(crate) transaction: Option<TransactionId>,
     pub(crate) entries: Vec<Addressed>,
     /// The collections that have changed, for commands that block.

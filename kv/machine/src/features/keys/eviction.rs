@@ -90,11 +90,12 @@ impl Keys {
 
     pub(crate) fn note_reads<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) {
         let mut usage = self.usage.borrow_mut();
-        if let databases @ 1.. = u32::from(usage.of_reads) {
-            let used = keys
-                .into_iter()
-                .filter(|key| databases >> database::of(key) & 1 == 1);
-            used.for_each(|key| usage.touch(key));
+        let databases = u32::from(usage.of_reads);
+        for key in keys {
+            self.wakeup.heat.note(key, false);
+            if databases > 0 && databases >> database::of(key) & 1 == 1 {
+                usage.touch(key);
+            }
         }
     }
 

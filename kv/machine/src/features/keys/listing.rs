@@ -8,16 +8,21 @@ use crate::formats::lists::bit;
 use crate::formats::target::Target;
 use crate::formats::value;
 use bytes::Bytes;
+use ctrler::report::Sizes;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Response, Sieve};
 use kv_redis::{Now, Reply, database};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
+use std::cmp::Reverse;
 
 /// A step of a scan ends after this many bytes of rows.
 const SCAN_BYTES: usize = 1 << 20;
 /// Most deadlines that one query counts in shards that have no counter of them (level 2).
 const COUNTED_DEADLINES: usize = 16 << 10;
+
+/// Keys that one step of the search for large ones names.
+const LARGEST: usize = 32;
 
 /// Rows with their keys, and the place of the next one.
 type Step = (Vec<(Bytes, Bytes)>, Option<Place>);
@@ -41,6 +46,32 @@ pub(super) fn step(
     found.append(&mut rows.range(&behind, &until, usize::MAX, usize::MAX)?);
     let is_last = rows.range(&until, &end, 1, 1)?.is_empty();
     Ok((found, next.filter(|_| !is_last)))
+}
+
+/// The largest keys in one step through a shard. `None`: that is not served here.
+pub(crate) fn largest(
+    shards: &Shards,
+    rows: &Rows,
+    now_ms: u64,
+    (shard, from): (ShardId, u64),
+) -> Result<Option<Sizes>, StoreError> {
+    let here = shards.get(shard).filter(|here| here.accepts());
+    let Some((here, from)) = here.zip(Place::from_cursor(from)) else {
+        return Ok(None);
+    };
+    let now = shards.target(shard, here, here.time(now_ms), 0).now;
+    let prefix = [&keys::copy(shard, here.generation())[..], &[DATA]].concat();
+    let (found, next) = step(rows, &prefix, from, Threshold::ScanKeys.get())?;
+    let mut keys = Vec::with_capacity(found.len());
+    for (row, value) in found {
+        let head = value::head(rows, &value)?;
+        let key = keys::key_in(&row[keys::COPY_LEN..]).filter(|_| head.lives(now));
+        keys.extend(key.map(|key| (row.slice_ref(key), head.size(key))));
+    }
+    keys.sort_by_key(|(_, bytes)| Reverse(*bytes));
+    keys.truncate(LARGEST);
+    let next = next.map(Place::cursor);
+    Ok(Some(Sizes { keys, next }))
 }
 
 impl Keys {

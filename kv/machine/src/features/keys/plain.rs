@@ -54,6 +54,9 @@ impl Keys {
         let stock = self.copies.get_mut(&target.shard);
         let counters = &mut stock.expect("ownership was judged").counters;
         let has_resized = set_plainly(rows, target, (counters, &mut self.row), set)?;
+        if has_resized.is_some() {
+            self.wakeup.heat.note(set.key, true);
+        }
         if has_resized == Some(true) {
             self.unstored.insert(target.shard);
         }

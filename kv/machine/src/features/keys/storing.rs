@@ -54,6 +54,9 @@ impl Changes<'_> {
                     self.store_existence(&touched, counters)?;
                     self.store_pages(&mut touched, counters, report)?;
                 }
+                if let Some(heat) = report.heat {
+                    heat.note(client_key(&touched.data), true);
+                }
                 if report.is_heard() {
                     touched.report(&self.target, report);
                 }

@@ -37,6 +37,7 @@ impl Moves {
             leaving: leaving.collect(),
             settled: self.settled(),
             holds: !shards.is_empty(),
+            kept: shards.kept().to_vec(),
             dead: tombstones.prefixes().take(PENDING_WORK_ENTRIES).collect(),
         }
     }

@@ -65,7 +65,8 @@ impl Moves {
         }
         // All shards are checked before anything is changed.
         let mut changes = Vec::new();
-        for (shard, owner) in owners.iter().enumerate() {
+        let real = Vec::from_iter((0..).zip(&owners).map(|(s, o)| shards.layout().real(s, *o)));
+        for (shard, owner) in real.iter().enumerate() {
             match judge(shards, shard as ShardId, *owner, &uids) {
                 Ok(None) => {}
                 Ok(Some(change)) => changes.push((shard as ShardId, change)),
@@ -73,7 +74,7 @@ impl Moves {
             }
         }
         let old = &shards.layout().holders;
-        let holders = owners.iter().enumerate();
+        let holders = real.iter().enumerate();
         let holders = holders
             .map(|(s, owner)| owner.or(old.get(s).copied().flatten()))
             .collect();

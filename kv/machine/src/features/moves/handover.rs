@@ -110,16 +110,28 @@ pub(crate) fn release(
     if !here.frozen {
         return refused("not even frozen");
     }
-    let (incarnation, generation) = (here.incarnation, here.generation());
-    let bytes = keys.counters(shard).bytes;
     drop_journal(shards, tombstones, rows, shard)?;
     txns.forget(shard);
     sessions.forget(shard);
+    discard(shards, keys, tombstones, rows, shard)?;
+    Ok(Ack::Done)
+}
+
+/// Makes a shard Absent. The rows of its copy are deleted later.
+pub(super) fn discard(
+    shards: &mut Shards,
+    keys: &mut Keys,
+    tombstones: &mut Tombstones,
+    rows: &mut Rows,
+    shard: ShardId,
+) -> Result<(), StoreError> {
+    let (incarnation, generation) = (shards[shard].incarnation, shards[shard].generation());
+    let bytes = keys.counters(shard).bytes;
     shards.remove(rows, shard)?;
     keys.remove(rows, shard)?;
     tombstones.bury(rows, shard, generation, bytes)?;
     if generation != incarnation {
         tombstones.bury(rows, shard, incarnation, 0)?;
     }
-    Ok(Ack::Done)
+    Ok(())
 }

@@ -4,6 +4,7 @@
 //! When one is done, its caller stores the row of the shard and calls [`Moves::shard_changed`].
 
 pub(crate) mod answers;
+pub(crate) mod cancel;
 pub(crate) mod config;
 pub(crate) mod handover;
 pub(crate) mod journal;

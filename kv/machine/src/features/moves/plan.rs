@@ -6,7 +6,9 @@ use crate::formats::query::{PendingWork, PullReply, Query};
 use crate::formats::rounds::{LOST_CHANGES, Next, Position};
 use crate::formats::state::Cursor;
 use crate::formats::wire::moves::{GroupRef, MAX_SHARDS, MoveCall, MoveReply, MoveRequest};
+use ctrler::cancel::{Cancel, Fates};
 use ctrler_client::config::{Config, ConfigNum, GroupId, Record, ShardId};
+use kv_client::api::{ShardState, ShardStatus};
 use std::collections::BTreeMap;
 
 /// Most shards that are fetched from one group at a time.
@@ -120,6 +122,33 @@ pub fn missing(pending_work: &PendingWork, newest: ConfigNum) -> Option<Vec<Comm
     let served = pending_work.leaving.iter().filter(|d| !d.frozen);
     let freeze = |shard| Command::Freeze { shard, num };
     Some(served.map(|d| freeze(d.shard)).collect())
+}
+
+/// The commands that follow from the cancellations of configuration `num`, for a group with these
+/// copies. One that `is_catching_up` may have frozen a shard without knowing it.
+pub fn cancelling(
+    (group, num): (GroupId, ConfigNum),
+    copies: &[ShardStatus],
+    fates: &Fates,
+    is_catching_up: bool,
+) -> Vec<Command> {
+    let command = |copy: &ShardStatus| {
+        let (shard, source) = (copy.shard, fates.sources.get(&copy.shard).copied());
+        let cancel = fates.cancels.get(&shard).filter(|cancel| match copy.state {
+            ShardState::Leaving if cancel.keeper != group || copy.frozen => false,
+            ShardState::Leaving => cancel.is_kept || !is_catching_up,
+            ShardState::Arriving => cancel.is_kept,
+            _ => false,
+        });
+        match (cancel, source) {
+            (Some(&Cancel { keeper, .. }), _) => Some(Command::Cancel { shard, num, keeper }),
+            (None, Some(from)) if copy.state == ShardState::Arriving && copy.peer != source => {
+                Some(Command::Redirect { shard, num, from })
+            }
+            _ => None,
+        }
+    };
+    copies.iter().filter_map(command).collect()
 }
 
 /// The answer to a Pull whose rows had arrived, and were lost with the majority of the group. What

@@ -120,6 +120,16 @@ fn later_commands() -> Vec<Command> {
         notice(Notice::Proceed),
         notice(Notice::Prolong),
         Command::Evict(Vec::new()),
+        Command::Cancel {
+            shard: home,
+            num: 1,
+            keeper: 1,
+        },
+        Command::Redirect {
+            shard: home,
+            num: 1,
+            from: 2,
+        },
     ];
     let calls = [
         Call::Join(Topic::Names),

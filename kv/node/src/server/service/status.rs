@@ -8,7 +8,7 @@ use ctrler_client::level::{self, Build};
 use kv_client::ShardSize;
 use kv_client::api::{KvStatus, Response, ShardState, ShardStatus};
 use kv_machine::inspect::inspect;
-use kv_machine::query::Query;
+use kv_machine::query::{PendingWork, Query};
 use kv_machine::quota::Usage;
 use kv_machine::txn::Backlog;
 
@@ -53,14 +53,47 @@ impl KvService {
 
     /// Answers a call about this server's health.
     pub(super) async fn report(&self, body: &[u8]) -> Bytes {
-        if report::Request::from_bytes(body) == Some(report::Request::Quota) {
-            let usage: Option<Usage> = inspect(&self.replica, Query::Usage).await;
-            let quota = usage.and_then(|Usage { quota, used }| {
-                let (node, limit) = quota.limit()?;
-                Some(report::Quota { used, limit, node })
+        use report::{Request, Response};
+        let response = match Request::from_bytes(body) {
+            Some(Request::Quota) => Response::Quota(self.quota().await),
+            Some(Request::Sight) => Response::Sight(Box::new(self.sight().await)),
+            Some(Request::Hottest) => Response::Hottest(self.wakeup.heat.rates().keys),
+            Some(Request::Largest(shard, from)) => {
+                let sizes = inspect::<Option<_>>(&self.replica, Query::Largest(shard, from));
+                Response::Largest(sizes.await.flatten())
+            }
+            _ => return self.health(body).await,
+        };
+        response.to_bytes()
+    }
+
+    async fn quota(&self) -> Option<report::Quota> {
+        let Usage { quota, used } = inspect(&self.replica, Query::Usage).await?;
+        let (node, limit) = quota.limit()?;
+        Some(report::Quota { used, limit, node })
+    }
+
+    async fn sight(&self) -> report::Sight {
+        let mut sight = report::Sight::of(&self.replica).await;
+        sight.is_busy |= self.wakeup.door().is_closed();
+        let bytes = match sight.leads {
+            Some(_) => inspect(&self.replica, Query::RowBytes).await,
+            None => Some(Default::default()),
+        };
+        let work: Option<PendingWork> = inspect(&self.replica, Query::PendingWork).await;
+        if let Some((bytes, work)) = bytes.zip(work) {
+            sight.store = Some(report::Store {
+                uid: work.uid,
+                config: work.config,
+                quota: self.quota().await.map(|quota| quota.limit),
+                bytes,
+                rates: self.wakeup.heat.rates().shards,
             });
-            return report::Response::Quota(quota).to_bytes();
         }
+        sight
+    }
+
+    async fn health(&self, body: &[u8]) -> Bytes {
         let backups = async {
             let history: kv_machine::backup::History =
                 inspect(&self.replica, Query::Backups).await?;

@@ -33,6 +33,9 @@ pub struct Options {
     /// Shards are copied in rounds while they are served, as at level 3
     #[arg(long)]
     rounds: bool,
+    /// With --rounds: the moves of shard 0 in these configurations may be cancelled
+    #[arg(long, value_delimiter = ',', requires = "rounds")]
+    cancel: Vec<u64>,
     /// Seconds after which to stop, for each history
     #[arg(long, default_value_t = 600)]
     secs: u64,
@@ -60,6 +63,7 @@ pub fn run(options: &Options) -> ExitCode {
             one_by_one: options.one_by_one,
             two_chunks: options.two_chunks,
             rounds: options.rounds,
+            cancels: options.cancel.clone(),
             ..Scenario::new(history, &vec![options.writes; shards])
         };
         match explore(&scenario, limits, |report| println!("  {report}")) {
