@@ -10,6 +10,7 @@ use ctrler::server::Watch;
 use ctrler_client::{Client, level};
 use kv_client::api::{CHANNEL, KvStatus, Request, Response};
 use kv_machine::level_1::LEVEL_1;
+use raft::identity::SPARE;
 use raft::replica::Options;
 use startup::{Addresses, Peers};
 use std::ffi::OsString;
@@ -38,20 +39,29 @@ const READY_DEADLINE: Duration = Duration::from_secs(1);
 pub struct Args {
     /// Number of the replica group, from 1; never reuse one for another group
     #[arg(long, env = "KV_GROUP", value_name = "GID", value_parser = startup::parse_id)]
-    pub group: u64,
+    #[arg(required_unless_present = "spare")]
+    pub group: Option<u64>,
     /// Number of this server among its peers, from 1
     #[arg(long, env = "KV_ID", value_name = "ID", value_parser = startup::parse_id)]
-    #[arg(required_unless_present = "join")]
+    #[arg(required_unless_present_any = ["join", "spare"])]
     pub id: Option<u64>,
     /// All members of the group, this one included, at addresses that members and clients can reach
     #[arg(long, env = "KV_PEERS", value_name = "ID=HOST:PORT,…")]
-    #[arg(required_unless_present = "join")]
+    #[arg(required_unless_present_any = ["join", "spare"])]
     pub peers: Option<Peers>,
     /// Instead of --id and --peers: wait until `kvctl member add` or `replace` makes this server a
     /// member. HOST:PORT is where members and clients reach it
     #[arg(long, env = "KV_JOIN", value_name = "HOST:PORT", value_parser = startup::parse_address)]
     #[arg(conflicts_with_all = ["id", "peers"])]
     pub join: Option<String>,
+    /// Instead of --group, --id and --peers: wait until the autopilot has a group for this server.
+    /// HOST:PORT is where members and clients reach it
+    #[arg(long, env = "KV_SPARE", value_name = "HOST:PORT", value_parser = startup::parse_address)]
+    #[arg(conflicts_with_all = ["group", "id", "peers", "join"])]
+    pub spare: Option<String>,
+    /// Where it runs.
+    #[command(flatten)]
+    pub site: startup::SiteFlags<false>,
     /// Addresses of the controllers
     #[arg(long, env = "KV_CTRLERS", value_name = "HOST:PORT,…")]
     pub ctrlers: Addresses,
@@ -147,17 +157,18 @@ fn run(args: Args) -> i32 {
 
 async fn start(args: Args) -> Result<(), String> {
     startup::set_log_format(args.log_format);
-    let (id, peers) = startup::place(args.id, args.peers, args.join)?;
+    let (group, is_spare) = (args.group.unwrap_or(SPARE), args.spare.is_some());
+    let (id, peers) = startup::place(args.id, args.peers, args.join.or(args.spare))?;
     let listen = peers.listen(id, args.listen.as_deref())?;
     let tls = args.tls.install()?;
     if args.health || args.ready {
         let (answer, protocol) =
             startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
         return match kv_client::status_wire::from_bytes(&answer, protocol) {
-            _ if !args.ready => Ok(()),
+            _ if !args.ready || is_spare && ctrler::command::is_waiting(&listen).await => Ok(()),
             Some(Response::Status(page)) => {
                 is_converted(&listen).await?;
-                ready(args.group, &page, args.ctrlers.0).await
+                ready(page.replica.group, &page, args.ctrlers.0).await
             }
             _ => Err(format!(
                 "{listen} answers, but not as a kv server of this version"
@@ -166,7 +177,11 @@ async fn start(args: Args) -> Result<(), String> {
     }
     startup::tune_allocator(args.memory);
     startup::init_tracing()?;
-    let flag = if id == 0 { "--join" } else { "--peers" };
+    let flag = match id {
+        0 if is_spare => "--spare",
+        0 => "--join",
+        _ => "--peers",
+    };
     startup::warn_of_wildcards(flag, peers.0.values());
     startup::warn_of_wildcards("--ctrlers", &args.ctrlers.0);
     startup::warn_of_wildcards("--redis-announce", &args.redis_announce);
@@ -176,15 +191,17 @@ async fn start(args: Args) -> Result<(), String> {
         .chain(&args.redis)
         .chain(&args.redis_proxy)
         .chain(&args.monitoring.http);
-    startup::watch_tls(tls, args.group, &peers.0[&id], listens)?;
+    let checked = startup::watch_tls(tls, group, &peers.0[&id], listens);
+    checked.map_err(|why| why.replace(&format!("group {SPARE}"), "any group, as a spare needs"))?;
     let shutdown = startup::shutdown(args.exit_with_stdin)?;
     let connections = args
         .connection_memory
         .map(|mib| mib.saturating_mul(1 << 20));
     let memory = startup::memory(args.memory);
-    let mut replica = Options::new(args.group, id, peers.0).fit(memory, connections)?;
+    let mut replica = Options::new(group, id, peers.0).fit(memory, connections)?;
     replica.limits = startup::limits(replica.limits, args.max_clients)?;
     replica.store.open_files += startup::spare_files(&replica.limits);
+    (replica.zone, replica.machine) = args.site.names();
     args.monitoring.tune(&mut replica);
     let disk = Disk::real(args.data).map_err(|e| e.to_string())?;
     let options = ServerOptions {

@@ -2,9 +2,11 @@
 
 use crate::page::{Page, Start};
 use bytes::Bytes;
+use ctrler::access::Rights;
 use ctrler::machine::Controller;
 use ctrler::server::Watch;
 use kv_machine::KvMachine;
+use raft::identity::SPARE;
 use raft::measure::Counter;
 use raft::replica::Options;
 use std::net::SocketAddr;
@@ -20,7 +22,8 @@ pub(crate) enum Seen {
 /// The server of this process, from before its start to its end.
 pub(crate) struct Subject {
     pub(crate) seen: Seen,
-    pub(crate) group: u64,
+    /// Its group by its flags.
+    group: u64,
     /// Its number by its flags: 0 with `--join`.
     pub(crate) node: u64,
     /// The controllers that its flags name.
@@ -61,8 +64,27 @@ impl Subject {
         };
     }
 
-    /// The data of the page. All that the flags name may have been replaced since.
+    /// Its group. `None`: it is a spare that has none, or has not opened its directory.
+    pub(crate) fn group(&self) -> Option<u64> {
+        let running = match &self.seen {
+            Seen::Member(watch) => watch.get().map(|server| server.replica.setup().0.group),
+            Seen::Controller(watch) => watch.get().map(|_| 0),
+        };
+        running.or(Some(self.group).filter(|group| *group != SPARE))
+    }
+
+    /// The data of the page.
     pub(crate) async fn page_data(&self) -> Option<Bytes> {
+        self.page.data(self.start()?).await
+    }
+
+    /// The hottest and the largest keys that a viewer may see.
+    pub(crate) async fn page_keys(&self, rights: &Rights) -> Option<Bytes> {
+        self.page.keys(self.start()?, rights).await
+    }
+
+    /// All that the flags name may have been replaced since.
+    fn start(&self) -> Option<Start> {
         let (mut ctrlers, mut peers) = (self.ctrlers.clone(), self.peers.clone());
         match &self.seen {
             Seen::Member(watch) => {
@@ -78,8 +100,8 @@ impl Subject {
         }
         ctrlers.sort();
         ctrlers.dedup();
-        let own = (self.group, peers);
-        self.page.data(Start { ctrlers, own }).await
+        let own = (self.group()?, peers);
+        Some(Start { ctrlers, own })
     }
 
     /// The server was told to stop.

@@ -8,7 +8,7 @@
 //! | [`foreign`] | what a Redis writes for its replicas and into its files |
 //! | [`upgrade`] | raises the feature level |
 //! | [`survey`], [`diagnosis`] | asks all servers how they are, and judges the answers |
-//! | [`served`], [`table`] | text for people |
+//! | [`overview`], [`served`], [`table`] | text for people, and JSON |
 //!
 //! The package `kv` re-exports what is meant for others.
 
@@ -17,6 +17,7 @@ pub mod diagnosis;
 pub mod follow;
 pub mod foreign;
 mod member;
+pub mod overview;
 pub mod served;
 pub mod survey;
 pub mod table;

@@ -1,5 +1,6 @@
 //! The commands of kvctl, their arguments and their help texts.
 
+pub mod autopilot;
 pub mod backup;
 mod data;
 mod doctor;
@@ -18,6 +19,7 @@ pub use members::{MemberCommand, Wait};
 pub use users::{NewPassword, UserCommand};
 
 use super::values::{parse_servers, parse_share, parse_time, parse_value_size, whole_seconds};
+use autopilot::{AutopilotCommand, Cancel, Drain, GroupCommand};
 use backup::{Backup, Restore};
 use clap::builder::FalseyValueParser;
 use clap::{Args, Subcommand};
@@ -207,6 +209,20 @@ pub enum Command {
     Move(With<Move>),
     /// Let a shard that `move` pinned follow joins and leaves again; it may move at once
     Unpin(With<Unpin>),
+    /// Cancel moves that cannot finish, so that their shards stay with their old groups
+    ///
+    /// That is possible while the old group still serves the shard. The new one need not answer.
+    #[command(after_help = "Examples:\n  kvctl cancel 7\n  kvctl cancel --to 3")]
+    Cancel(With<Cancel>),
+    /// Let the cluster repair, grow and balance itself
+    #[command(subcommand)]
+    Autopilot(AutopilotCommand),
+    /// Let the autopilot replace all members on a machine, and wait until it can be switched off
+    #[command(after_help = "Examples:\n  kvctl drain 10.0.0.3\n  kvctl drain node-7 --for 30m")]
+    Drain(With<Drain>),
+    /// Add groups that are made of spares
+    #[command(subcommand)]
+    Group(GroupCommand),
     /// Hand leadership of a group over to another member
     ///
     /// Clients wait for some milliseconds. A server that is stopped with SIGTERM hands over by
@@ -295,6 +311,10 @@ impl Command {
             Command::Move(with) => &with.common,
             Command::Unpin(with) => &with.common,
             Command::Transfer(with) => &with.common,
+            Command::Cancel(with) => &with.common,
+            Command::Autopilot(command) => command.common(),
+            Command::Drain(with) => &with.common,
+            Command::Group(GroupCommand::Add(with)) => &with.common,
             Command::Member(MemberCommand::List(with)) => &with.common,
             Command::Member(MemberCommand::Add(with)) => &with.common,
             Command::Member(MemberCommand::Promote(with) | MemberCommand::Remove(with)) => {
@@ -464,6 +484,12 @@ pub struct Status {
     /// Repeat until Ctrl-C, every 2 s unless TIME says otherwise
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "2", value_parser = parse_time)]
     pub watch: Option<Duration>,
+    /// Print the size and the load of each shard instead, the busiest first
+    #[arg(long)]
+    pub shards: bool,
+    /// Print the hottest and the largest keys instead; that reads the head of every key
+    #[arg(long, conflicts_with = "shards")]
+    pub keys: bool,
 }
 
 /// `bench`

@@ -2,7 +2,7 @@
 
 mod destination;
 mod rotation;
-mod utc;
+pub(crate) mod utc;
 
 pub use super::args::backup as args;
 

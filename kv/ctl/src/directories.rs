@@ -19,7 +19,9 @@ pub fn check_directories<'a>(plan: &'a Plan, data: &'a Path) -> Boxed<'a, Result
 }
 
 async fn rehearse_all(plan: &Plan, data: &Path) -> Result<(), Vec<String>> {
-    let servers = plan.servers();
+    let mut servers = plan.servers();
+    // The plan does not say what has become of a spare.
+    servers.retain(|server| server.node > 0);
     let mut refusals = Vec::new();
     let mut first: Option<(u128, &str)> = None;
     for server in &servers {

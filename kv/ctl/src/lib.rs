@@ -2,9 +2,11 @@
 //! processes, is in the program itself; only its plan of servers is here.
 
 pub mod args;
+mod autopilot;
 pub mod backup;
 pub mod batch;
 pub mod bench;
+mod cancel;
 pub mod certs;
 mod check;
 pub mod data;
@@ -256,6 +258,12 @@ async fn dispatch(
         Command::Unpin(with) => groups::unpin(&client, common.deadline(), &with.own, io).await,
         Command::Transfer(with) => {
             transfer::transfer(&client, common.deadline(), &with.own, io).await
+        }
+        Command::Cancel(with) => cancel::cancel(&client, &common, &with.own, io).await,
+        Command::Autopilot(command) => autopilot::run(&client, command, io).await,
+        Command::Drain(with) => autopilot::drain(&client, &with.own, io).await,
+        Command::Group(args::autopilot::GroupCommand::Add(with)) => {
+            autopilot::add_groups(&client, &with.own, io).await
         }
         Command::Member(command) => members::run(&client, common.deadline(), command, io).await,
         Command::User(command) => {

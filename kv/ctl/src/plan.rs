@@ -7,6 +7,7 @@ pub use settings::Settings;
 use super::args::GroupSpec;
 use super::table::count;
 use clap::Args;
+use raft::identity::SPARE;
 use serde::{Deserialize, Serialize};
 use startup::within;
 use std::path::PathBuf;
@@ -15,6 +16,8 @@ use std::path::PathBuf;
 const MAX_MEMBERS: u16 = 9;
 /// Most groups.
 const MAX_GROUPS: u16 = 100;
+/// Most spares. Spare N has the port PORT + 10 N.
+const MAX_SPARES: u16 = 99;
 /// Distance from a member's port to its port for clients of Redis Cluster.
 const REDIS: u16 = 1000;
 /// Distance to its port for any client of Redis.
@@ -43,6 +46,10 @@ pub struct Up {
     /// Number of shards [default: 10, or as in DIR]
     #[arg(long, env = "KV_UP_SHARDS", value_name = "N", value_parser = within(ctrler_client::config::SHARDS))]
     pub shards: Option<u32>,
+    /// Number of spares [default: 0, or as in DIR]. With any, there is also a spare controller, the
+    /// autopilot is turned on, and a server that is killed with -9 stays down, to be replaced
+    #[arg(long, env = "KV_UP_SPARES", value_name = "N", value_parser = within(0..=MAX_SPARES))]
+    pub spares: Option<u16>,
     /// First port, for controller 1; controller N uses PORT + N - 1, member M of group G uses
     /// PORT + 10 G + M, and for clients of Redis 1000 and 2000 more [default: 7000, or as in DIR]
     #[arg(long, env = "KV_UP_PORT", value_name = "PORT", value_parser = within(1..=u16::MAX))]
@@ -71,6 +78,13 @@ pub struct Plan {
     pub shards: u32,
     /// First port; see [`Up::port`].
     pub port: u16,
+    /// Number of spares, besides that of the controllers. Earlier releases read no plan with any.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub spares: u16,
+}
+
+fn is_zero(number: &u16) -> bool {
+    *number == 0
 }
 
 /// Version of the plan's format.
@@ -81,9 +95,9 @@ const VERSION: u32 = 1;
 pub struct Server {
     /// Its name, such as "kv-1-2"; its directory and log file are named after it.
     pub name: String,
-    /// Its replica group; 0 for controllers.
+    /// Its replica group; 0 for controllers and their spare, [`SPARE`] for other spares.
     pub group: u64,
-    /// Its number in the group.
+    /// Its number in the group; 0 for a spare.
     pub node: u64,
     /// Its address, "HOST:PORT".
     pub address: String,
@@ -105,7 +119,7 @@ impl Server {
 
 impl Plan {
     /// The plan for these flags. `made`: the plan in the directory, if there is one. Only its
-    /// number of groups can grow; the error says which flag differs.
+    /// numbers of groups and spares can grow; the error says which flag differs.
     pub fn make(up: &Up, made: Option<Plan>) -> Result<Plan, String> {
         let Some(made) = made else {
             let plan = Plan {
@@ -115,6 +129,7 @@ impl Plan {
                 ctrlers: up.ctrlers.unwrap_or(3),
                 shards: up.shards.unwrap_or(ctrler_client::config::DEFAULT_SHARDS),
                 port: up.port.unwrap_or(7000),
+                spares: up.spares.unwrap_or(0),
             };
             return plan.check();
         };
@@ -142,6 +157,14 @@ impl Plan {
             }
         }
         let mut plan = made;
+        if let Some(asked) = up.spares.filter(|asked| *asked < plan.spares) {
+            return Err(format!(
+                "{} has {} spares, not {asked}, and they may have become members: leave the flag out",
+                up.data.display(),
+                plan.spares
+            ));
+        }
+        plan.spares = up.spares.unwrap_or(plan.spares);
         match up.groups {
             // The new groups join when the cluster starts.
             Some(asked) if asked > plan.groups => plan.groups = asked,
@@ -197,6 +220,7 @@ impl Plan {
                 u32::from(self.ctrlers),
                 1..=u32::from(MAX_MEMBERS),
             ),
+            ("spares", u32::from(self.spares), 0..=u32::from(MAX_SPARES)),
             ("shards", self.shards, ctrler_client::config::SHARDS),
             ("port", u32::from(self.port), 1..=u32::from(u16::MAX)),
         ];
@@ -211,7 +235,7 @@ impl Plan {
         }
         let last = u32::from(self.port)
             + u32::from(REDIS_PROXY)
-            + 10 * u32::from(self.groups)
+            + 10 * u32::from(self.groups.max(self.spares))
             + u32::from(self.replicas);
         match u16::try_from(last) {
             Ok(_) => Ok(self),
@@ -249,7 +273,7 @@ impl Plan {
             .collect()
     }
 
-    /// All servers: the controllers, then the groups in order.
+    /// All servers: the controllers, then the groups in order, then the spares.
     pub fn servers(&self) -> Vec<Server> {
         let ctrlers = self.ctrler_addresses();
         let mut servers = Vec::new();
@@ -293,6 +317,33 @@ impl Plan {
                 server.redis = Some(redis);
                 servers.push(server);
             }
+        }
+        servers.extend(self.spare_servers());
+        // Each counts as a machine, so that one can be drained.
+        for server in servers.iter_mut().filter(|_| self.spares > 0) {
+            server.args.push(format!("--machine={}", server.name));
+        }
+        servers
+    }
+
+    fn spare_servers(&self) -> Vec<Server> {
+        let (at, ctrlers) = (
+            |more| format!("127.0.0.1:{}", self.port + more),
+            self.ctrlers().join(","),
+        );
+        let mut servers = Vec::new();
+        for number in 1..=self.spares {
+            let [own, cluster, proxy] = [0, REDIS, REDIS_PROXY].map(|more| at(10 * number + more));
+            let args = ["serve-kv", "--spare", &own, "--ctrlers", &ctrlers];
+            let args = [&args[..], &["--redis", &cluster, "--redis-proxy", &proxy]].concat();
+            let spare = server(format!("spare-{number}"), SPARE, 0, &own, &args);
+            let redis = Some([cluster, proxy]);
+            servers.push(Server { redis, ..spare });
+        }
+        if self.spares > 0 {
+            let own = at(MAX_MEMBERS);
+            let args = ["serve-ctrler", "--spare", &own, "--ctrlers", &ctrlers];
+            servers.push(server("spare-ctrl".into(), 0, 0, &own, &args));
         }
         servers
     }

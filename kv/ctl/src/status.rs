@@ -4,6 +4,7 @@ mod builds;
 mod ctrlers;
 mod exposure;
 mod json;
+mod load;
 mod locks;
 mod moves;
 mod text;
@@ -13,6 +14,7 @@ use super::members::Group;
 use super::served::not_served;
 use super::{Failure, Io, ask, unexpected};
 use builds::Builds;
+use ctrler::autopilot::{Overview, overview};
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
 use exposure::Exposure;
 use futures_util::future::join_all;
@@ -45,6 +47,7 @@ struct Picture {
     learners: BTreeMap<GroupId, Vec<Member>>,
     builds: Builds,
     exposure: Exposure,
+    autopilot: Option<Overview>,
 }
 
 pub(super) async fn status(
@@ -85,6 +88,9 @@ async fn once(
     args: &Status,
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
+    if args.shards || args.keys {
+        return load::print(common, args, io).await;
+    }
     let picture = look(client, common).await;
     let printed = match args.json.json {
         true => io.json(&json::to_json(&picture)),
@@ -138,11 +144,12 @@ fn leads(page: &KvStatus) -> bool {
 async fn look(client: &Client, common: &Common) -> Picture {
     let deadline = common.deadline();
     let short = MEMBER_DEADLINE.min(deadline);
-    let ((ctrlers, outdated), config, records, level) = tokio::join!(
+    let ((ctrlers, outdated), config, records, level, autopilot) = tokio::join!(
         ctrlers::look(client.ctrlers(), &common.ctrlers.0, short),
         client.ctrlers().query(None, deadline),
         client.ctrlers().records(deadline),
         client.ctrlers().level(deadline),
+        overview(client.ctrlers(), super::autopilot::RECENT, short),
     );
     let config = config.map_err(|error| error.to_string());
     let records = records.unwrap_or_default();
@@ -209,6 +216,7 @@ async fn look(client: &Client, common: &Common) -> Picture {
         builds,
         exposure,
         learners,
+        autopilot: autopilot.ok().flatten(),
         ctrlers,
         outdated,
         config,

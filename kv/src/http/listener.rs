@@ -109,9 +109,9 @@ async fn connection(socket: Socket, peer: SocketAddr, subject: Arc<Subject>) {
         // No route takes a body.
         let (request, subject) = (request.into_parts().0, subject.clone());
         async move {
-            Ok::<_, Infallible>(match login::refusal(&subject, &request, peer.ip()).await {
-                Some(refusal) => refusal,
-                None => route(&subject, &request).await,
+            Ok::<_, Infallible>(match login::admit(&subject, &request, peer.ip()).await {
+                Ok(rights) => route(&subject, &request, &rights).await,
+                Err(denied) => login::refusal(&subject, &denied),
             })
         }
     });

@@ -4,7 +4,7 @@ use super::routes::{Response, TEXT, respond};
 use crate::subject::{Seen, Subject};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ctrler::access::{Caller, Denied};
+use ctrler::access::{Caller, Denied, Rights};
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
@@ -13,12 +13,23 @@ use std::net::IpAddr;
 /// Probes need no login.
 const OPEN: [&str; 2] = ["/livez", "/readyz"];
 
-/// The refusal of a request, unless its sender may see the state of the cluster. Every user may.
-pub(super) async fn refusal(subject: &Subject, request: &Parts, from: IpAddr) -> Option<Response> {
-    if OPEN.contains(&request.uri.path()) {
-        return None;
+/// The rights of a request's sender, if that may see the state of the cluster. Every user may.
+pub(super) async fn admit(
+    subject: &Subject,
+    request: &Parts,
+    from: IpAddr,
+) -> Result<Rights, Denied> {
+    match OPEN.contains(&request.uri.path()) {
+        true => Ok(Rights::none()),
+        false => check(subject, request, from).await,
     }
-    let denied = check(subject, request, from).await.err()?;
+}
+
+pub(super) fn refusal(subject: &Subject, denied: &Denied) -> Response {
+    if subject.group().is_none() {
+        let text = "the server is a spare: any member of a group has this page\n";
+        return respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, text);
+    }
     let status = match denied {
         Denied::NotYet | Denied::Unchecked => StatusCode::SERVICE_UNAVAILABLE,
         Denied::Throttled => StatusCode::TOO_MANY_REQUESTS,
@@ -30,10 +41,10 @@ pub(super) async fn refusal(subject: &Subject, request: &Parts, from: IpAddr) ->
         let headers = refusal.headers_mut();
         headers.insert(header::WWW_AUTHENTICATE, challenge);
     }
-    Some(refusal)
+    refusal
 }
 
-async fn check(subject: &Subject, request: &Parts, from: IpAddr) -> Result<(), Denied> {
+async fn check(subject: &Subject, request: &Parts, from: IpAddr) -> Result<Rights, Denied> {
     let guard = match &subject.seen {
         Seen::Member(watch) => watch.get().map(|server| server.guard.clone()),
         Seen::Controller(watch) => watch.get().map(|server| server.guard.clone()),
@@ -48,8 +59,8 @@ async fn check(subject: &Subject, request: &Parts, from: IpAddr) -> Result<(), D
     };
     match rights {
         // A server that does not know the users yet shows only its own figures, which say why.
-        Err(Denied::NotYet) if request.uri.path() == "/metrics" => Ok(()),
-        rights => rights.map(drop),
+        Err(Denied::NotYet) if request.uri.path() == "/metrics" => Ok(Rights::none()),
+        rights => rights,
     }
 }
 

@@ -21,7 +21,10 @@ pub(super) async fn obstacles(subject: &Subject) -> Vec<String> {
     if subject.is_stopping() {
         return vec!["the server is stopping".into()];
     }
-    let starting = || vec!["the server is still opening its data directory".into()];
+    let starting = || match subject.group() {
+        Some(_) => vec!["the server is still opening its data directory".into()],
+        None => vec!["the server is a spare, and serves no group yet".into()],
+    };
     match &subject.seen {
         Seen::Member(watch) => {
             let Some(server) = watch.get() else {

@@ -5,6 +5,7 @@ use crate::metrics::{self, Format};
 use crate::page;
 use crate::subject::Subject;
 use bytes::Bytes;
+use ctrler::access::Rights;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
@@ -15,7 +16,7 @@ pub(super) type Response = hyper::Response<Full<Bytes>>;
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 const HTML: &str = "text/html; charset=utf-8";
 
-pub(super) async fn route(subject: &Subject, request: &Parts) -> Response {
+pub(super) async fn route(subject: &Subject, request: &Parts, rights: &Rights) -> Response {
     if request.method != Method::GET && request.method != Method::HEAD {
         let mut refusal = respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "expected GET\n");
         let allowed = HeaderValue::from_static("GET, HEAD");
@@ -30,6 +31,10 @@ pub(super) async fn route(subject: &Subject, request: &Parts) -> Response {
             document
         }
         page::DATA => match subject.page_data().await {
+            Some(data) => respond(StatusCode::OK, "application/json", data),
+            None => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, "stopping\n"),
+        },
+        page::KEYS => match subject.page_keys(rights).await {
             Some(data) => respond(StatusCode::OK, "application/json", data),
             None => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, "stopping\n"),
         },

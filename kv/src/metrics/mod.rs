@@ -1,6 +1,7 @@
 //! `/metrics`: names what a server has measured. Nothing is counted here, and a scrape only reads.
 //! `kv/docs/monitoring.md` lists all names.
 
+mod autopilot;
 mod process;
 mod replica;
 mod requests;
@@ -44,6 +45,9 @@ pub(crate) async fn scrape(subject: &Subject, format: Format) -> String {
         }
         Seen::Controller(watch) => {
             let server = watch.get();
+            if let Some(server) = &server {
+                autopilot::add(&mut sheet, server.autopilot().await);
+            }
             common(
                 &mut sheet,
                 subject,
@@ -54,7 +58,7 @@ pub(crate) async fn scrape(subject: &Subject, format: Format) -> String {
             )
         }
     };
-    sheet.into_text(subject.group, node, format)
+    sheet.into_text(subject.group(), node, format)
 }
 
 /// Adds what both programs have, and returns the server's number. `is_full`: the quota refuses

@@ -148,10 +148,14 @@ impl Sheet {
     }
 
     /// The text, in which every value has the labels `group` and `node`.
-    pub(super) fn into_text(self, group: u64, node: u64, format: Format) -> String {
-        let labels = [("group", group), ("node", node)];
+    pub(super) fn into_text(self, group: Option<u64>, node: u64, format: Format) -> String {
+        // A spare has no group.
+        let labels = group
+            .map(|group| [("group", group), ("node", node)])
+            .into_iter()
+            .flatten();
         let labels = labels.map(|(name, number)| (name.into(), number.to_string().into()));
-        let mut registry = Registry::with_labels(labels.into_iter());
+        let mut registry = Registry::with_labels(labels);
         registry.register_collector(Box::new(self));
         let mut text = String::new();
         // Writing to a string does not fail.

@@ -1,6 +1,6 @@
 // Elements and the text forms of numbers. Whatever a server says enters the page as a text node.
 
-const SVG_TAGS = new Set(["svg", "path", "line", "circle", "text"]);
+const SVG_TAGS = new Set(["svg", "path", "line", "circle", "text", "rect", "title"]);
 const byId = (id) => document.getElementById(id);
 
 // An element. Attributes and children that are undefined, null or false are left out.

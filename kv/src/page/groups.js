@@ -108,7 +108,8 @@ function memberRow(server, troubled) {
     "tr",
     { class: server.role === "down" && "down" },
     h("td", {}, String(server.node ?? "?")),
-    h("td", { class: "address", title: server.address }, server.address),
+    h("td", { class: "address", title: [server.address, ...server.site ?? []].filter(Boolean).join(" · ") },
+      server.address, server.site?.[0] ? h("span", { class: "muted" }, ` ${server.site[0]}`) : null),
     h("td", { class: server.role === "leader" && "leads" }, dot(server, troubled), server.role),
     cell(server.role === "leader" ? NOTHING : amount(server.lag)),
     server.error === null ? [

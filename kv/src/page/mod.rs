@@ -10,8 +10,9 @@ mod view;
 use crate::diagnosis::{Expectations, diagnose};
 use base64::Engine;
 use bytes::Bytes;
+use ctrler::access::Rights;
 use ctrler_client::config::GroupId;
-use kv_admin::survey::Surveyor;
+use kv_admin::survey::{Keys, Surveyor};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -21,6 +22,11 @@ use world::net::Hello;
 /// The path of the data. Its form is the page's own, and may change.
 pub(crate) const DATA: &str = "/cluster.json";
 
+/// The same for the hottest and largest keys.
+pub(crate) const KEYS: &str = "/keys.json";
+
+/// Longest search for large keys, and the time for which its result is served.
+const SEARCH: Duration = Duration::from_secs(10);
 /// Shortest time between two surveys.
 const LEAST_PAUSE: Duration = Duration::from_secs(2);
 /// In a large cluster it is this much for each server: 50 connections a second.
@@ -35,6 +41,8 @@ const SCRIPT: &str = concat!(
     include_str!("plots.js"),
     include_str!("shards.js"),
     include_str!("groups.js"),
+    include_str!("autopilot.js"),
+    include_str!("load.js"),
     include_str!("page.js"),
 );
 
@@ -67,7 +75,7 @@ pub(crate) fn policy() -> String {
 
 /// The data of one server's page. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Page(Arc<Mutex<State>>);
+pub(crate) struct Page(Arc<Mutex<State>>, Arc<Mutex<Option<(Keys, Instant)>>>);
 
 #[derive(Default)]
 struct State {
@@ -98,6 +106,26 @@ impl Page {
         // In a task of its own: viewers that go away must not begin one survey after the other.
         let refresh = world::sync::spawn(async move { state.refresh(start).await });
         refresh.await.ok()
+    }
+
+    /// The JSON at [`KEYS`]. All viewers share one search, and each sees the keys that it may read.
+    pub(crate) async fn keys(&self, start: Start, rights: &Rights) -> Option<Bytes> {
+        let mut last = self.1.clone().lock_owned().await;
+        let search = world::sync::spawn(async move {
+            if last.as_ref().is_none_or(|(_, until)| now() >= *until) {
+                let mut surveyor = Surveyor::new(start.ctrlers, Hello::server, CTRLERS_DEADLINE);
+                let keys = surveyor
+                    .take()
+                    .await
+                    .keys(Hello::server, Some(SEARCH))
+                    .await;
+                *last = Some((keys, now() + SEARCH));
+            }
+            last.clone()
+        });
+        let (keys, _) = search.await.ok()??;
+        let view = kv_admin::overview::keys_json(&keys, |key| kv_node::may_see(rights, key));
+        Some(view.to_string().into())
     }
 }
 

@@ -12,6 +12,7 @@ function showAll() {
   showFindings();
   showPlots();
   showShards();
+  showAutopilot();
   showGroups();
 }
 

@@ -22,7 +22,9 @@ function allShards() {
 function describeShard({ number, owner, move, unserved, pinned }) {
   const place = move ? `moving from group ${move.from} to group ${move.to}`
     : owner ? `group ${owner}` : "no owner";
-  return `Shard ${number}: ${place}${pinned ? ", pinned" : ""}${unserved ? ", not served" : ""}`;
+  const { width, bars } = state.data.loads;
+  const load = width === 1 && !unserved ? `, ${bytes(bars[number][0])}, ${amount(bars[number][1])} keys/s` : "";
+  return `Shard ${number}: ${place}${pinned ? ", pinned" : ""}${unserved ? ", not served" : ""}${load}`;
 }
 
 function showShards() {
@@ -39,6 +41,7 @@ function showShards() {
     shards.some((shard) => shard.unserved && !shard.move) && h("span", { class: "key unserved" }, "not served"),
     state.data.config !== null && `configuration ${state.data.config}`,
   ]);
+  showLoads(shards);
   showMoves();
 }
 

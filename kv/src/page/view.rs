@@ -3,6 +3,7 @@
 use crate::diagnosis::Finding;
 use ctrler::report::{Activity, Latencies, PERIOD};
 use ctrler_client::config::GroupId;
+use kv_admin::overview::{autopilot_json, per_second};
 use kv_admin::survey::{Group, Move, Phase, Server, Survey, Timeline};
 use kv_admin::table::ranges;
 use kv_client::api::{ShardState, ShardStatus};
@@ -31,8 +32,32 @@ pub(super) fn view(
         "moves": survey.moves.iter().map(moving).collect::<Vec<_>>(),
         "groups": groups.collect::<Vec<_>>(),
         "findings": findings,
+        "autopilot": survey.autopilot.as_ref().map(autopilot_json),
+        "loads": loads(survey),
         "plots": timeline.map(plots),
     })
+}
+
+/// Most bars of a chart of the shards.
+const BARS: usize = 256;
+
+/// The bytes and the requests per second of the shards. Of each run of `width`, the most.
+fn loads(survey: &Survey) -> Value {
+    let count = survey
+        .config
+        .as_ref()
+        .map_or(0, |config| config.shards.len());
+    let width = count.div_ceil(BARS).max(1);
+    let mut bars = vec![(0, 0.0); count.div_ceil(width)];
+    for (shard, load) in survey.loads() {
+        if let Some((bytes, rate)) = bars.get_mut(shard as usize / width) {
+            (*bytes, *rate) = (
+                load.bytes.max(*bytes),
+                per_second(load.rate.all()).max(*rate),
+            );
+        }
+    }
+    json!({ "width": width, "bars": bars })
 }
 
 /// Each owner with the number of shards in a row that it has.
@@ -105,6 +130,7 @@ fn server(server: &Server, leads: bool, leader: Option<&Server>) -> Value {
     json!({
         "address": server.address,
         "node": server.node(),
+        "site": server.sight().map(|of| [&of.server.zone, &of.server.machine]),
         "role": role,
         "lag": server.lag(),
         "silent_ms": server.member.as_ref().and_then(|member| member.silent_ms),

@@ -18,6 +18,7 @@ mod secured;
 
 mod addresses;
 mod alone;
+mod autopilot;
 mod backups;
 mod bad_input;
 mod collections;

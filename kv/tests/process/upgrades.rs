@@ -42,6 +42,7 @@ impl Mixed {
                 ctrlers: 1,
                 shards: 10,
                 port: ports.base,
+                spares: 0,
             },
             dir: TempDir::new(),
             _ports: ports,

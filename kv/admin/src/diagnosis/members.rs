@@ -18,7 +18,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         findings.extend(leader(survey, group));
         findings.extend(size(group).filter(|_| !survey.is_local()));
         for server in &group.servers {
-            let found = down(group, server).or_else(|| vote(group, server));
+            let found = down(survey, group, server).or_else(|| vote(group, server));
             let found = found.or_else(|| lag(group, server));
             findings.extend(found.map(|finding| finding.about([(group, server)])));
         }
@@ -91,7 +91,7 @@ fn reserve(group: &Group) -> String {
     }
 }
 
-fn down(group: &Group, server: &Server) -> Option<Finding> {
+fn down(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     let why = server.answer.as_ref().err()?;
     if why.contains(RENEW) {
         let problem = format!("{} cannot be asked: {why}.", group.name_of(server));
@@ -109,9 +109,10 @@ fn down(group: &Group, server: &Server) -> Option<Finding> {
     let remedy = "Start it again. If its machine is gone for good, start a server with --join on \
                   another one, and let it take the place:";
     let mend = (remedy, replace(group, server));
+    let outlook = super::autopilot::outlook(survey, group, server).unwrap_or_default();
     Some(Finding::new(
         Check::Down,
-        &(problem + &reserve(group)),
+        &(problem + &reserve(group) + &outlook),
         mend,
     ))
 }

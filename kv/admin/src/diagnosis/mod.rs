@@ -1,6 +1,7 @@
 //! What is wrong with a cluster, and what mends it: a pure function of a survey. `kvctl doctor`
 //! prints the findings, and the page shows them. `kv/docs/doctor.md` lists the checks.
 
+mod autopilot;
 mod builds;
 mod data;
 mod machines;
@@ -64,6 +65,8 @@ pub enum Check {
     Backup,
     /// Following a Redis, until the cut-over
     Follow,
+    /// Repairs that the autopilot cannot make, and a lack of spares
+    Autopilot,
 }
 
 /// How urgent a finding is.
@@ -110,6 +113,7 @@ pub fn diagnose(survey: &Survey, expected: Expectations) -> Vec<Finding> {
     findings.extend(security::check(survey));
     findings.extend(builds::check(survey));
     findings.extend(data::check(survey, expected));
+    findings.extend(autopilot::check(survey));
     findings.sort_by_key(|finding| (finding.severity, finding.check));
     findings
 }

@@ -357,3 +357,30 @@ fn a_group_that_stays_behind_for_a_silent_member_is_named() {
         "{problem}"
     );
 }
+
+#[test]
+fn an_autopilot_that_is_on_needs_spares_and_says_why_it_waits() {
+    use ctrler::autopilot::{Mode, Overview, Waiting};
+    let running = |mode, cause: &str| {
+        let mut overview = Overview::default();
+        overview.settings.mode = mode;
+        overview.outlook.waits.push(Waiting {
+            group: 2,
+            cause: cause.into(),
+            text: "too few".into(),
+        });
+        move |survey: &mut Survey| survey.autopilot = Some(overview)
+    };
+    silent(running(Mode::Dry, "no-spare"));
+    only(
+        (Autopilot, Warning),
+        "no spare",
+        running(Mode::On, "copies"),
+    );
+    let finding = only(
+        (Autopilot, Warning),
+        "group 2: too few",
+        running(Mode::On, "no-spare"),
+    );
+    assert!(finding.command.starts_with("kv --spare"), "{finding:?}");
+}

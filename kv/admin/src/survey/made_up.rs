@@ -39,6 +39,7 @@ pub fn healthy(groups: u64, shards: u32) -> Survey {
         }),
         moves: Vec::new(),
         moves_still: Duration::ZERO,
+        autopilot: None,
     }
 }
 

@@ -3,16 +3,19 @@
 
 mod activity;
 mod ask;
+mod keys;
 #[doc(hidden)]
 pub mod made_up;
 mod moves;
 mod surveyor;
 
 pub use activity::Timeline;
+pub use keys::{Keys, Load};
 pub use moves::{Move, Phase};
 pub use surveyor::Surveyor;
 
-use ctrler::report::{Backups, Report};
+use ctrler::autopilot::Overview;
+use ctrler::report::{Backups, Report, Sight};
 use ctrler_client::config::{Config, GroupId, ShardId};
 use ctrler_client::level::Build;
 use kv_client::api::ShardStatus;
@@ -39,6 +42,8 @@ pub struct Survey {
     pub moves: Vec<Move>,
     /// For how long the surveyor has seen none of them advance.
     pub moves_still: Duration,
+    /// What the autopilot does. `None`: the controllers have none, or do not say.
+    pub autopilot: Option<Overview>,
 }
 
 /// A replica group; 0 is that of the controllers.
@@ -175,6 +180,11 @@ impl Server {
     /// The report in its answer.
     pub fn report(&self) -> Option<&Report> {
         self.said()?.report.as_ref()
+    }
+
+    /// Where it runs, and the load of its shards.
+    pub fn sight(&self) -> Option<&Sight> {
+        self.report()?.sight.as_deref()
     }
 
     /// The build in its answer.

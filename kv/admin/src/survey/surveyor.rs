@@ -17,6 +17,8 @@ use world::net::{Hello, HelloSource};
 /// Most servers that are asked at once; the others wait. The connections of a server's page must
 /// not take the open files that its log needs.
 const MAX_ASKED: usize = 32;
+/// Entries of the autopilot's log that a survey has.
+const DECISIONS: u32 = 8;
 
 /// The answers of a group's servers, by address.
 type Answers = BTreeMap<String, Result<Heard, String>>;
@@ -81,7 +83,11 @@ impl Surveyor {
     /// Asks the controllers, and then every server.
     pub async fn take(&mut self) -> Survey {
         let (ctrlers, deadline) = (self.ctrlers.clone(), self.deadline);
-        let (read, level) = tokio::join!(self.read_controllers(), ctrlers.level(deadline));
+        let (read, level, autopilot) = tokio::join!(
+            self.read_controllers(),
+            ctrlers.level(deadline),
+            ctrler::autopilot::overview(&ctrlers, DECISIONS, deadline)
+        );
         let unix_ms = unix_ms();
         if let Some(timeline) = &mut self.timeline {
             timeline.advance(unix_ms);
@@ -106,6 +112,7 @@ impl Surveyor {
             level: level.ok().flatten(),
             groups,
             moves,
+            autopilot: autopilot.ok().flatten(),
             moves_still: now().saturating_duration_since(self.progress.1),
         }
     }

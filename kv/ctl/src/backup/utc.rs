@@ -25,7 +25,7 @@ fn fields(unix_ms: u64) -> [u64; 6] {
 }
 
 /// "2024-02-29 13:05:09 UTC"
-pub(super) fn readable(unix_ms: u64) -> String {
+pub(crate) fn readable(unix_ms: u64) -> String {
     let [year, month, day, hour, minute, second] = fields(unix_ms);
     format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
 }

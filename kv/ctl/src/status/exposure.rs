@@ -23,6 +23,11 @@ impl Exposure {
         self.0.get(address)
     }
 
+    /// Where a server runs.
+    pub(super) fn site(&self, address: &str) -> Option<&ctrler::autopilot::Server> {
+        Some(&self.0.get(address)?.sight.as_ref()?.server)
+    }
+
     /// Whether a server uses TLS: "off", "prefer" or "require".
     pub(super) fn mode(&self, address: &str) -> Option<&'static str> {
         Some(match self.0.get(address)?.tls {

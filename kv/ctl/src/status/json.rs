@@ -55,11 +55,12 @@ pub(super) fn to_json(picture: &Picture) -> Value {
         "upgrade_finish_due": picture.builds.is_finish_due(),
         "ctrlers": ctrlers.collect::<Vec<_>>(),
         "groups": groups,
+        "autopilot": picture.autopilot.as_ref().map(kv_admin::overview::autopilot_json),
     })
 }
 
 fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, picture: &Picture) -> Value {
-    let build = picture.builds.of(at);
+    let (build, site) = (picture.builds.of(at), picture.exposure.site(at));
     match page {
         Err(error) => json!({ "address": at, "error": error }),
         Ok(p) => json!({
@@ -70,6 +71,8 @@ fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, picture: &Pictur
             "reads_level": build.map(|build| build.reads),
             "tls": picture.exposure.mode(at),
             "beyond_loopback": picture.exposure.is_exposed(at),
+            "zone": site.map(|site| &site.zone).filter(|zone| !zone.is_empty()),
+            "machine": site.map(|site| &site.machine),
             "role": role(p),
             "term": p.term,
             "leader": p.leader,

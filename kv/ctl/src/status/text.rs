@@ -2,8 +2,9 @@
 
 use super::{Picture, Said, leads, role, speaker};
 use crate::served::headline;
-use crate::table::{Table, count, folded, ranges, shards, size};
-use crate::{Io, query};
+use crate::table::{Table, count, folded, ranges, shards, shown_bytes, size};
+use crate::{Io, autopilot, query};
+use ctrler::autopilot::{Mode, Overview};
 use ctrler_client::config::GroupId;
 use kv_client::api::{KvStatus, ShardState, ShardStatus};
 use raft::replica::ReplicaStatus;
@@ -37,6 +38,11 @@ pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
     }
     for (group, members) in &picture.groups {
         print_group(*group, members, picture, io)?;
+    }
+    let is_used = |of: &&Overview| of.settings.mode != Mode::Off || !of.spares.is_empty();
+    if let Some(overview) = picture.autopilot.as_ref().filter(is_used) {
+        writeln!(io.out)?;
+        autopilot::text::print(overview, io)?;
     }
     Ok(())
 }
@@ -181,12 +187,27 @@ fn print_members<T>(
         Some((node, at.as_str()))
     });
     let answered: Vec<_> = answered.collect();
+    notes.extend(sites(&answered, picture));
     notes.extend(picture.exposure.lines(&answered));
     notes.extend(picture.builds.lines(answered.into_iter()));
     for note in notes {
         print_note(&note, io)?;
     }
     Ok(())
+}
+
+/// The zones and machines of members, if their flags name any.
+fn sites(members: &[(u64, &str)], picture: &Picture) -> Option<String> {
+    let site = |(node, at): &(u64, &str)| {
+        let site = picture.exposure.site(at)?;
+        let is_named = !at.starts_with(&format!("{}:", site.machine));
+        let zone = (!site.zone.is_empty()).then(|| format!(" in {}", site.zone));
+        let machine = is_named.then(|| format!(" on {}", site.machine));
+        let place = String::from_iter(zone.into_iter().chain(machine));
+        (!place.is_empty()).then(|| format!("node {node}{}", shown_bytes(place.as_bytes())))
+    };
+    let all = Vec::from_iter(members.iter().filter_map(site));
+    (!all.is_empty()).then(|| all.join("; "))
 }
 
 fn print_note(note: &str, io: &mut Io<'_>) -> Result<()> {

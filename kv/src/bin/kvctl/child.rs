@@ -2,6 +2,7 @@
 
 use kv::ctl::plan::Server;
 use std::io::{self, PipeReader, Read};
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
@@ -28,6 +29,9 @@ const HEALTHY: Duration = Duration::from_secs(30);
 /// Time limit for a child to stop cleanly before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The signal of `kill -9`.
+const SIGKILL: i32 = 9;
+
 /// What a watcher reports. Texts are to be printed.
 pub enum News {
     /// The server with this number runs, with this process id.
@@ -44,10 +48,10 @@ pub enum News {
 ///
 /// If the first start fails, so does the whole cluster ([`News::Failed`]). Once the server has run,
 /// a failed start is reported and repeated: its cause (a full disk, too many processes) may pass,
-/// and the other servers keep running.
+/// and the other servers keep running. With `has_spares`, one that is killed stays down.
 pub async fn watch(
     number: usize,
-    server: Server,
+    (server, has_spares): (Server, bool),
     dir: Disk,
     news: mpsc::Sender<News>,
     mut stop: oneshot::Receiver<()>,
@@ -66,6 +70,18 @@ pub async fn watch(
                 let Some(ended) = wait(child, &server.name, &news, &mut stop).await else {
                     return;
                 };
+                if has_spares
+                    && ended
+                        .as_ref()
+                        .is_ok_and(|end| end.signal() == Some(SIGKILL))
+                {
+                    let text = format!(
+                        "{} (pid {pid}) was killed, and stays down; see `kvctl autopilot status`",
+                        server.name
+                    );
+                    let _ = news.send(News::Ended(number, text)).await;
+                    return;
+                }
                 if since.elapsed() >= HEALTHY {
                     pause = BACKOFF.0;
                 }
@@ -160,6 +176,9 @@ fn start(server: &Server, dir: &Disk) -> io::Result<(Child, Log)> {
         command.env_remove(format!("CTRLER_TLS_{name}"));
     }
     command.env_remove("KV_PASSWORD");
+    for name in ["KV_SPARE", "CTRLER_SPARE"] {
+        command.env_remove(name);
+    }
     // A process group of its own: Ctrl-C in the terminal reaches only this process, which then
     // stops the children in order. Lists of processes show them under the name of their program.
     #[cfg(unix)]

@@ -74,8 +74,9 @@ impl Secure {
         };
         let (ca, localhost) = (self.certs.join("ca.crt"), ["localhost".to_owned()]);
         for server in servers {
+            let group = Some(server.group).filter(|group| *group != raft::identity::SPARE);
             let address = std::slice::from_ref(&server.address);
-            let holder = Holder::server(Some(server.group), address, &localhost);
+            let holder = Holder::server(group, address, &localhost);
             let (certificate, key) = ensure(&server.name, holder)?;
             let flags = [("ca", &ca), ("cert", &certificate), ("key", &key)];
             let flag = |(name, path): (&str, &PathBuf)| format!("--tls-{name}={}", path.display());

@@ -4,6 +4,7 @@ use crate::child::{News, watch};
 use crate::output::say;
 use crate::secure::{self, Secure};
 use crate::upgrade;
+use ctrler::autopilot::{self, Mode, Order, Tuning};
 use ctrler_client::config::{Group, GroupId};
 use ctrler_client::{Client, ClientError};
 use kv::ctl::Failure;
@@ -27,6 +28,8 @@ const MAX_PLAN: usize = 4096;
 const QUESTION: Duration = Duration::from_secs(5);
 /// A start that takes longer prints what it waits for.
 const SLOW_START: Duration = Duration::from_secs(10);
+/// With spares: for how long a member may be gone.
+const REPLACE_AFTER: Duration = Duration::from_secs(10);
 /// Pause between two looks.
 const POLL: Duration = Duration::from_millis(100);
 
@@ -68,7 +71,13 @@ pub async fn up(up: &Up) -> Result<(), Failure> {
     for (number, server) in servers.iter().enumerate() {
         let (stop, stopped) = oneshot::channel::<()>();
         stops.push(stop);
-        let watcher = watch(number, server.clone(), dir.clone(), sender.clone(), stopped);
+        let watcher = watch(
+            number,
+            (server.clone(), plan.spares > 0),
+            dir.clone(),
+            sender.clone(),
+            stopped,
+        );
         watchers.push(world::sync::spawn(watcher));
     }
     drop(sender);
@@ -231,10 +240,10 @@ async fn live(
     }
 }
 
-/// Whether a member of a group answers. Controllers are not asked.
+/// Whether a member of a group answers. Controllers and spares are not asked.
 async fn answers(server: &Server) -> bool {
     let address = std::slice::from_ref(&server.address);
-    server.group == 0 || leader_status(address, QUESTION).await.is_some()
+    server.group == 0 || server.node == 0 || leader_status(address, QUESTION).await.is_some()
 }
 
 /// Prints the table of servers.
@@ -267,6 +276,11 @@ fn say_how(plan: &Plan, secure: Option<&Secure>) {
     for note in plan.frailty() {
         say(note);
     }
+    if plan.spares > 0 {
+        say(
+            "To see a repair: when `kvctl autopilot status` calls the spares ready, `kill -9` a member.",
+        );
+    }
     let port = |address: &String| {
         address
             .rsplit_once(':')
@@ -297,10 +311,24 @@ async fn join(plan: Plan, secure: Option<Secure>) -> Result<(), Failure> {
     let groups = new_groups(&plan, &client).await;
     join_surely(&client, groups, QUESTION, |why| say(why)).await?;
     let config = until_answered(|| client.query(None, QUESTION)).await;
-    for (group, info) in &config.groups {
-        serves(*group, &info.servers, config.num).await;
+    // Members may have been replaced since their group joined.
+    for (group, record) in until_answered(|| client.records(QUESTION)).await {
+        if config.groups.contains_key(&group) {
+            serves(group, &record.group.servers, config.num).await;
+        }
     }
     upgrade::finish(&client).await;
+    if plan.spares > 0 {
+        let tuning = Tuning {
+            mode: Mode::On,
+            replace_after: Some(REPLACE_AFTER),
+            if_unset: true,
+            ..Tuning::default()
+        };
+        if let Err(why) = autopilot::order(&client, Order::Tune(tuning), 6 * QUESTION).await {
+            say(format_args!("note: the autopilot is not turned on: {why}"));
+        }
+    }
     if let Some(secure) = secure {
         let added = secure.add_admin(&client, 6 * QUESTION).await;
         added.map_err(|why| Failure::no(format!("cannot add the first user: {why}")))?;

@@ -1,0 +1,83 @@
+//! What the autopilot waits for, and what it would lack at the next failure.
+
+use super::words::{list, time};
+use super::{Check, Finding};
+use crate::survey::{Group, Server, Survey};
+use ctrler::autopilot::{Mode, Overview, Waiting};
+
+const SPARE: &str = "kv --spare HOST:PORT --zone ZONE --ctrlers HOST:PORT,… --data DIR";
+const CONTROLLER: &str = "ctrler --spare HOST:PORT --zone ZONE --ctrlers HOST:PORT,… --data DIR";
+const CONFIRM: (&str, &str) = (
+    "Put the addresses that `kvctl member list 0` prints into --ctrlers of all servers and \
+     clients, and then:",
+    "kvctl autopilot confirm",
+);
+
+fn running(survey: &Survey) -> Option<&Overview> {
+    let overview = survey.autopilot.as_ref();
+    overview.filter(|overview| overview.settings.mode == Mode::On)
+}
+
+pub(super) fn check(survey: &Survey) -> Vec<Finding> {
+    let Some(overview) = running(survey) else {
+        return Vec::new();
+    };
+    let waits = &overview.outlook.waits;
+    let mut findings = Vec::from_iter(waits.iter().filter_map(waiting));
+    let is_named = |cause: &str| waits.iter().any(|wait| wait.cause == cause);
+    if overview.spares.iter().all(|one| one.is_controller) && !is_named("no-spare") {
+        let problem =
+            "there is no spare, so the autopilot cannot replace the next member that fails.";
+        findings.push(Finding::new(
+            Check::Autopilot,
+            problem,
+            ("Start one:", SPARE),
+        ));
+    }
+    if overview.unconfirmed > 0 && !is_named("unconfirmed") {
+        let problem = "the autopilot has replaced a controller, and may not replace a majority.";
+        findings.push(Finding::new(Check::Autopilot, problem, CONFIRM));
+    }
+    findings
+}
+
+/// `None`: it passes by itself, or an operator wants it.
+fn waiting(wait: &Waiting) -> Option<Finding> {
+    let (name, spare) = match wait.group {
+        0 => ("the controllers".to_owned(), CONTROLLER),
+        group => (format!("group {group}"), SPARE),
+    };
+    let mend = match wait.cause.as_str() {
+        "copies" | "maintenance" | "unsettled" => return None,
+        "no-spare" => ("Start a spare:", spare),
+        "small-disk" => ("Start a spare with a larger disk:", spare),
+        "crowded" => (
+            "Start a spare in the zone of the member that is to go:",
+            spare,
+        ),
+        "unconfirmed" => CONFIRM,
+        "outage" => ("Mend the network, or start the servers:", "kvctl status"),
+        _ => ("See what has failed:", "kvctl autopilot log"),
+    };
+    let problem = format!("the autopilot does nothing for {name}: {}.", wait.text);
+    Some(Finding {
+        group: Some(wait.group),
+        ..Finding::new(Check::Autopilot, &problem, mend)
+    })
+}
+
+/// What the autopilot does about a member that does not answer, as a sentence after another.
+pub(super) fn outlook(survey: &Survey, group: &Group, server: &Server) -> Option<String> {
+    let overview = running(survey)?;
+    let copies = overview.copies.iter().filter(|(id, _)| *id == group.id);
+    let new = list(copies.map(|(_, address)| address.clone()));
+    let mut missing = overview.outlook.missing.iter();
+    let (.., absence) = missing.find(|(_, address, _)| *address == server.address)?;
+    Some(
+        match overview.settings.replace_after.checked_sub(*absence) {
+            _ if !new.is_empty() => format!(" The autopilot is copying the data to {new}."),
+            Some(left) => format!(" The autopilot looks for a spare in {}.", time(left)),
+            None => return None,
+        },
+    )
+}

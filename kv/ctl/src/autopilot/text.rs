@@ -1,0 +1,125 @@
+//! The autopilot in words.
+
+use crate::Io;
+use crate::backup::utc;
+use crate::table::{Table, count, folded, shown_bytes, size};
+use ctrler::autopilot::{Entry, Mode, Overview};
+use ctrler_client::config::GroupId;
+use kv_admin::diagnosis::time;
+
+/// A text of a server, which a terminal must not obey.
+fn plain(text: &str) -> String {
+    shown_bytes(text.as_bytes())
+}
+
+pub(super) fn groups(all: &[GroupId]) -> String {
+    let name = |group: &GroupId| match group {
+        0 => "controllers".to_owned(),
+        group => format!("group {group}"),
+    };
+    all.iter().map(name).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn headline(overview: &Overview) -> String {
+    let settings = overview.settings;
+    let mut line = format!("autopilot {}", settings.mode.name());
+    if settings.mode != Mode::Off {
+        line += &format!(": replaces a member after {}", time(settings.replace_after));
+        if let Some(kept) = settings.keeps {
+            line += &format!("; forms groups beyond {}", count(kept as usize, "spare"));
+        }
+        if settings.grows {
+            line += "; grows at 70 % of the quotas";
+        }
+    }
+    line
+}
+
+pub(super) fn entry(entry: &Entry) -> String {
+    let (at, text) = (
+        utc::readable(entry.unix_ms.max(0) as u64),
+        plain(&entry.text),
+    );
+    format!(
+        "{at}  {}{text}",
+        if entry.is_dry { "(dry run) " } else { "" }
+    )
+}
+
+/// What it does, and what it waits for.
+pub(super) fn doings(overview: &Overview) -> Vec<String> {
+    let copies = overview.copies.iter();
+    let copies = copies.map(|(id, to)| format!("{}: copying to {}", groups(&[*id]), plain(to)));
+    let waits = overview.outlook.waits.iter();
+    let waits = waits.map(|of| format!("{}: waiting, {}", groups(&[of.group]), plain(&of.text)));
+    copies.chain(waits).collect()
+}
+
+pub(crate) fn print(overview: &Overview, io: &mut Io<'_>) -> std::io::Result<()> {
+    writeln!(io.out, "{}", folded("", &headline(overview)))?;
+    let mut table = Table::new(&["SPARE", "PROGRAM", "ZONE", "MACHINE", "DISK", "STATE"]);
+    for spare in &overview.spares {
+        let server = &spare.server;
+        table.row(vec![
+            plain(&server.address),
+            if spare.is_controller { "ctrler" } else { "kv" }.into(),
+            plain(if server.zone.is_empty() {
+                "-"
+            } else {
+                &server.zone
+            }),
+            plain(&server.machine),
+            match server.capacity {
+                u64::MAX => "?".into(),
+                bytes => size(bytes),
+            },
+            plain(spare.obstacle.as_deref().unwrap_or("ready")),
+        ]);
+    }
+    let mut lines = Vec::new();
+    match overview.spares.is_empty() {
+        true => lines.push("no spares".to_owned()),
+        false => table.print(io.out, "  ")?,
+    }
+    lines.extend(
+        overview
+            .outlook
+            .missing
+            .iter()
+            .map(|(id, address, absence)| {
+                format!(
+                    "{}: {} is missing for {}",
+                    groups(&[*id]),
+                    plain(address),
+                    time(*absence)
+                )
+            }),
+    );
+    lines.extend(doings(overview));
+    for drain in &overview.drains {
+        let end = drain
+            .ends_in
+            .map(|left| format!(" for another {}", time(left)));
+        lines.push(format!(
+            "{} is drained{}",
+            plain(&drain.machine),
+            end.unwrap_or_default()
+        ));
+    }
+    lines.extend(
+        overview
+            .forming
+            .map(|group| format!("group {group} is being formed")),
+    );
+    if let wanted @ 1.. = overview.wanted_groups {
+        lines.push(format!(
+            "asked for: {}",
+            count(wanted as usize, "new group")
+        ));
+    }
+    if overview.unconfirmed > 0 {
+        lines.push("a controller was replaced; see `kvctl doctor`".to_owned());
+    }
+    lines.extend(overview.log.iter().map(entry));
+    (lines.iter()).try_for_each(|line| writeln!(io.out, "{}", folded("  ", line)))
+}
