@@ -1,7 +1,9 @@
 //! Scenarios of whole clusters: controllers, groups and clients. Those of one Raft group are in
 //! `raft_scenarios`.
 
+mod autopilot;
 mod backups;
+mod cancels;
 mod challenges;
 mod controllers;
 mod disks;

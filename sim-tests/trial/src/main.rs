@@ -7,6 +7,8 @@
 //! cargo trial failover --kills 100 --term
 //! cargo trial catch-up --gib 5
 //! cargo trial cpu
+//! cargo trial repair
+//! cargo trial shards
 //! ```
 //!
 //! The servers and the attackers are child processes of this program and use the loopback
@@ -16,7 +18,10 @@ mod attacks;
 mod catch_up;
 mod cpu;
 mod failover;
+mod fleet;
+mod repair;
 mod server;
+mod shards;
 mod witness;
 
 /// The allocator of the servers' own programs.
@@ -78,6 +83,25 @@ fn run() -> i32 {
             #[arg(long, default_value_t = 1.0)]
             gib: f64,
         },
+        /// Kills a member for good, and then a controller: prints when the autopilot has replaced
+        /// each
+        Repair {
+            /// MiB of values in each of the two groups
+            #[arg(long, default_value_t = 100)]
+            mib: usize,
+            /// The controller that is killed is their leader
+            #[arg(long)]
+            leader: bool,
+        },
+        /// Compares a cluster of many shards with one of ten
+        Shards {
+            /// Their number
+            #[arg(default_value_t = 256)]
+            many: u32,
+            /// Seconds of each load
+            #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u64).range(1..=3600))]
+            seconds: u64,
+        },
         /// Puts into a group of three, 1 024 at a time: prints the servers' processor time per put
         Cpu {
             /// Seconds of load
@@ -98,6 +122,10 @@ fn run() -> i32 {
             }
             Args::Failover { kills, term } => failover::run(kills, term).await,
             Args::CatchUp { gib } => catch_up::run(gib).await,
+            Args::Repair { mib, leader } => repair::run(mib, leader).await,
+            Args::Shards { many, seconds } => {
+                shards::run(many, std::time::Duration::from_secs(seconds)).await
+            }
             Args::Cpu { seconds } => cpu::run(seconds).await,
         }
     })

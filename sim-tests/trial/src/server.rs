@@ -38,6 +38,21 @@ impl Target {
 /// A child process. Dropping it kills the process.
 pub struct Process(Child);
 
+impl Process {
+    /// Its processor time so far, in the kernel and outside of it.
+    pub fn processor_time(&self) -> Result<Duration, String> {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.0.id()));
+        let stat = stat.map_err(|e| format!("the server has ended: {e}"))?;
+        // Fields 14 and 15, in hundredths of a second. Field 2 may contain spaces.
+        let (_, fields) = stat.rsplit_once(") ").ok_or("no name in its stat")?;
+        let time = |field: &str| match field.parse::<u64>() {
+            Ok(ticks) => Ok(Duration::from_millis(10 * ticks)),
+            Err(error) => Err(format!("{stat:?}: {error}")),
+        };
+        fields.split(' ').skip(11).take(2).map(time).sum()
+    }
+}
+
 impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.0.kill();
@@ -239,17 +254,10 @@ impl Cluster {
 
     /// Processor time of all members so far, in the kernel and outside of it.
     pub fn processor_time(&self) -> Result<Duration, String> {
-        let mut time = Duration::ZERO;
-        for member in 0..self.members.len() {
-            // Fields 14 and 15, in hundredths of a second. Field 2 may contain spaces.
-            let stat = self.proc_file(member, "stat")?;
-            let (_, fields) = stat.rsplit_once(") ").ok_or("no name in its stat")?;
-            for field in fields.split(' ').skip(11).take(2) {
-                let ticks: u64 = field.parse().map_err(|e| format!("{stat:?}: {e}"))?;
-                time += Duration::from_millis(10 * ticks);
-            }
-        }
-        Ok(time)
+        let of = |(process, _): &(Option<Process>, _)| {
+            process.as_ref().ok_or("it was killed")?.processor_time()
+        };
+        self.members.iter().map(of).sum()
     }
 
     /// Resident memory of a member in MiB; the first is 0.
@@ -274,7 +282,7 @@ impl Cluster {
 }
 
 /// Starts a child process. It logs to the file `log`, or only its errors to this program's stderr.
-fn start(role: &str, args: &[String], log: Option<PathBuf>) -> Result<Process, String> {
+pub fn start(role: &str, args: &[String], log: Option<PathBuf>) -> Result<Process, String> {
     let program = std::env::current_exe().map_err(|e| e.to_string())?;
     let mut command = Command::new(program);
     command.args(args).env(ROLE, role).stdin(Stdio::null());

@@ -92,7 +92,7 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         &["D06"],
     ),
     (
-        "no server runs the planner",
+        "the campaign does not turn the autopilot on",
         &[
             "B06", "B07", "B08", "B09", "B10", "B11", "B12", "B13", "B14", "B15", "B16", "B17",
             "B18", "B19", "B20", "B21", "B22", "B23", "B24", "B25", "B26", "B27", "B28", "B29",

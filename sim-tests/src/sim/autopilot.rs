@@ -1,0 +1,99 @@
+//! Spares, and what an operator does with the autopilot.
+
+use super::kv_cluster::KvCluster;
+use super::nodes::{Key, Program};
+use ctrler::autopilot::{self, Mode, Order, Overview, Tuning};
+use kv_admin::survey::{Survey, Surveyor};
+use raft::identity::SPARE;
+use raft::replica::Options;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+use world::net::Hello;
+
+/// Limit for a request to the controllers.
+const LONG: Duration = Duration::from_secs(60);
+
+/// Where the spare with this number is reached.
+pub fn spare_address(number: u8) -> String {
+    format!("10.0.200.{number}:7000")
+}
+
+impl KvCluster {
+    /// Starts a spare on a new machine.
+    pub fn start_spare(&self, number: u8, zone: &str, is_controller: bool) -> Key {
+        let mut replica = Options::new(SPARE, 0, [(0, spare_address(number))].into());
+        (self.options.adjust)(&mut replica);
+        (replica.zone, replica.machine) = (zone.to_owned(), None);
+        let (ctrlers, shards) = (self.ctrlers(), self.options.shards);
+        let program: Program = Arc::new(move |disk, shutdown| {
+            let (replica, ctrlers, listen) =
+                (replica.clone(), ctrlers.clone(), "0.0.0.0:7000".into());
+            if is_controller {
+                let options = ctrler::server::ServerOptions {
+                    replica,
+                    listen,
+                    shards,
+                    ctrlers,
+                };
+                return ctrler::server::run(options, disk, shutdown);
+            }
+            let options = kv_node::server::ServerOptions {
+                replica,
+                listen,
+                ctrlers,
+                redis: Default::default(),
+            };
+            kv_node::server::run(options, disk, shutdown)
+        });
+        let (name, ip) = (format!("spare-{number}"), Ipv4Addr::new(10, 0, 200, number));
+        let key = self
+            .nodes
+            .add(&name, ip, self.options.disk.clone(), program);
+        self.nodes.start(key);
+        key
+    }
+
+    /// Gives the autopilot an order.
+    pub async fn order(&self, order: Order) {
+        let cluster = self.clone();
+        let given = async move { autopilot::order(&cluster.controller(), order, LONG).await };
+        self.nodes.at_desk(given).await.expect("the order is taken");
+    }
+
+    /// Sets the mode, and for how many seconds a member may be gone.
+    pub async fn autopilot(&self, mode: Mode, seconds: u64) {
+        let tuning = Tuning {
+            mode,
+            replace_after: Some(Duration::from_secs(seconds)),
+            ..Tuning::default()
+        };
+        self.order(Order::Tune(tuning)).await;
+    }
+
+    /// What the autopilot says, with its whole log.
+    pub async fn overview(&self) -> Overview {
+        let cluster = self.clone();
+        let read = async move { autopilot::overview(&cluster.controller(), 1000, LONG).await };
+        let overview = self
+            .nodes
+            .at_desk(read)
+            .await
+            .expect("the controllers answer");
+        overview.expect("they have an autopilot")
+    }
+
+    /// The actions of the decisions that have taken effect, the oldest first.
+    pub async fn decisions(&self) -> Vec<String> {
+        let log = self.overview().await.log.into_iter();
+        let real = log.filter(|entry| !entry.is_dry && entry.group.is_some());
+        real.map(|entry| entry.action).collect()
+    }
+
+    /// What all servers say.
+    pub async fn survey(&self) -> Survey {
+        let ctrlers = self.ctrlers();
+        let take = async { Surveyor::new(ctrlers, Hello::operator, LONG).take().await };
+        self.nodes.at_desk(take).await
+    }
+}

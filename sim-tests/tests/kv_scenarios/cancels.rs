@@ -1,0 +1,143 @@
+//! A move to a group that is down is cancelled, and later configurations go on without that group.
+
+use ctrler::cancel::{self, Step};
+use kv_client::api::ShardState;
+use sim_tests::sim::faults::between;
+use sim_tests::sim::kv_cluster::small;
+use sim_tests::sim::nodes::eventually;
+use sim_tests::sim::{KvCluster, KvOptions, Load, Mix};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const LONG: Duration = Duration::from_secs(60);
+
+/// Group 1 has all shards, pinned. Groups 2 and 3 have none.
+async fn start() -> (KvCluster, Load) {
+    let options = KvOptions {
+        ctrlers: 1,
+        groups: 3,
+        shards: 2,
+        adjust: Arc::new(small),
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1]).await;
+    for shard in 0..2 {
+        cluster.move_shard(shard, 1).await;
+    }
+    cluster.join(&[2, 3]).await;
+    cluster.settled().await;
+    let mix = Mix {
+        clients: 2,
+        keys: 20,
+        padding: 1500,
+        ..Mix::default()
+    };
+    let load = Load::start(&cluster, mix);
+    load.recorder().progress(100).await;
+    (cluster, load)
+}
+
+async fn cancel(cluster: &KvCluster, num: u64) {
+    let (at, shards) = (cluster.clone(), [0].into());
+    let step = Step {
+        num,
+        keeper: 1,
+        shards,
+        is_kept: false,
+    };
+    let taken = async move { cancel::take(&at.controller(), step, LONG).await };
+    cluster.nodes.at_desk(taken).await.expect("it is asked for");
+}
+
+async fn until_served(cluster: &KvCluster, shard: u32, group: u64) {
+    eventually("the shard is served", LONG, || async {
+        let status = cluster.status(group, cluster.leader(group).await).await;
+        let mut copies = status.into_iter().flat_map(|status| status.shards);
+        copies.any(|copy| (copy.shard, copy.state) == (shard, ShardState::Serving))
+    })
+    .await;
+}
+
+async fn finish(cluster: KvCluster, load: Load) {
+    cluster.start_group(2);
+    cluster.settled().await;
+    cluster.swept(&[1, 2, 3]).await;
+    assert_eq!(load.finish().await.errors(), [""; 0]);
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
+async fn a_cancelled_move_lets_the_next_one_pass() {
+    let (cluster, load) = start().await;
+    cluster.kill_group(2);
+    let stuck = cluster.move_shard(0, 2).await;
+    cluster.move_shard(1, 3).await;
+    sleep(Duration::from_secs(2)).await;
+    for _ in 0..2 {
+        cancel(&cluster, stuck).await;
+    }
+    until_served(&cluster, 1, 3).await;
+    let config = cluster.config().await;
+    assert_eq!(
+        (config.num, config.shards),
+        (stuck + 2, vec![Some(1), Some(3)])
+    );
+    assert_eq!(config.pins, [1].into());
+    finish(cluster, load).await;
+}
+
+#[madsim::test]
+async fn the_next_owner_fetches_a_shard_where_it_has_stayed() {
+    let (cluster, load) = start().await;
+    cluster.kill_group(2);
+    let stuck = cluster.move_shard(0, 2).await;
+    cluster.move_shard(0, 3).await;
+    cancel(&cluster, stuck).await;
+    until_served(&cluster, 0, 3).await;
+    finish(cluster, load).await;
+}
+
+#[madsim::test]
+async fn a_cancellation_races_with_the_copy() {
+    let (cluster, load) = start().await;
+    for _ in 0..6 {
+        let num = cluster.move_shard(0, 2).await;
+        sleep(between(0, 400)).await;
+        cluster.kill_group(2);
+        cancel(&cluster, num).await;
+        sleep(between(0, 2000)).await;
+        cluster.start_group(2);
+        cluster.settled().await;
+    }
+    finish(cluster, load).await;
+}
+
+/// The survivor has not heard of the cancellation, and the new owner has long settled.
+#[madsim::test]
+async fn a_recovered_group_keeps_what_its_lost_members_have_kept() {
+    let (cluster, load) = start().await;
+    load.finish().await;
+    let (at, key) = (cluster.clone(), cluster.key_of(0, 0));
+    let put = async move { at.client().put(&key, b"kept").await };
+    cluster.nodes.run(put).await.expect("a write");
+    cluster.kill_group(2);
+    let stuck = cluster.move_shard(0, 2).await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.nodes.kill(cluster.key(1, 1));
+    cancel(&cluster, stuck).await;
+    sleep(Duration::from_secs(5)).await;
+    cluster.start_group(2);
+    cluster.settled().await;
+    cluster.kill_group(1);
+    cluster.recover(1, 1).await;
+    // The checks of ownership cannot follow a group that goes back in its log.
+    sim_tests::sim::trace::start();
+    cluster.nodes.start(cluster.key(1, 1));
+    let (at, key) = (cluster.clone(), cluster.key_of(0, 0));
+    let found = cluster
+        .nodes
+        .run(async move { at.client().get(&key).await });
+    assert_eq!(found.await.expect("a read").as_deref(), Some(&b"kept"[..]));
+    cluster.nodes.finish().await;
+}
