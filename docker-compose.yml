@@ -1,4 +1,4 @@
-# Three controllers and two replica groups of three, which join on their own.
+# Three controllers, two replica groups of three, which join on their own, and a spare. The autopilot is on.
 #
 #   docker compose up --build -d
 #   docker compose run --rm kvctl put greeting hello
@@ -13,6 +13,9 @@
 #
 # Member M of group G has port 90GM for any client of Redis, 80GM for clients of Redis Cluster on the host, and
 # 100GM for HTTP: http://127.0.0.1:10011/ shows the cluster. The controllers have HTTP on 10000 to 10002.
+#
+# Spare N has the ports 70N0, 80N0, 90N0 and 100N0. With COMPOSE_PROFILES=3 or 4, there are so many spares that the
+# autopilot forms a third and a fourth group. Put that into .env, and never lower it: those groups have data.
 #
 # kv/deploy/compose.secure.yml adds TLS and a password.
 
@@ -65,6 +68,11 @@ x-kv-health: &kv-health
   timeout: 5s
   retries: 6
   start_period: 60s
+
+x-spare: &spare
+  <<: *after-image
+  command: ["kv"]
+  healthcheck: *kv-health
 
 services:
   ctrler1:
@@ -179,6 +187,104 @@ services:
     volumes: ["kv2-3:/data"]
     healthcheck: *kv-health
 
+  spare1:
+    <<: *spare
+    ports: ["127.0.0.1:7010:7010", "127.0.0.1:8010:8010", "127.0.0.1:9010:9010", "127.0.0.1:10010:10010"]
+    networks: { default: { aliases: [spare1.localhost] } }
+    environment:
+      <<: *ctrlers
+      KV_SPARE: spare1.localhost:7010
+      KV_DATA: /data
+      KV_REDIS: 0.0.0.0:8010
+      KV_REDIS_PROXY: 0.0.0.0:9010
+      KV_REDIS_ANNOUNCE: 127.0.0.1:8010
+      KV_HTTP: 0.0.0.0:10010
+    volumes: ["spare1:/data"]
+  spare2:
+    <<: *spare
+    profiles: ["3", "4"]
+    ports: ["127.0.0.1:7020:7020", "127.0.0.1:8020:8020", "127.0.0.1:9020:9020", "127.0.0.1:10020:10020"]
+    networks: { default: { aliases: [spare2.localhost] } }
+    environment:
+      <<: *ctrlers
+      KV_SPARE: spare2.localhost:7020
+      KV_DATA: /data
+      KV_REDIS: 0.0.0.0:8020
+      KV_REDIS_PROXY: 0.0.0.0:9020
+      KV_REDIS_ANNOUNCE: 127.0.0.1:8020
+      KV_HTTP: 0.0.0.0:10020
+    volumes: ["spare2:/data"]
+  spare3:
+    <<: *spare
+    profiles: ["3", "4"]
+    ports: ["127.0.0.1:7030:7030", "127.0.0.1:8030:8030", "127.0.0.1:9030:9030", "127.0.0.1:10030:10030"]
+    networks: { default: { aliases: [spare3.localhost] } }
+    environment:
+      <<: *ctrlers
+      KV_SPARE: spare3.localhost:7030
+      KV_DATA: /data
+      KV_REDIS: 0.0.0.0:8030
+      KV_REDIS_PROXY: 0.0.0.0:9030
+      KV_REDIS_ANNOUNCE: 127.0.0.1:8030
+      KV_HTTP: 0.0.0.0:10030
+    volumes: ["spare3:/data"]
+  spare4:
+    <<: *spare
+    profiles: ["3", "4"]
+    ports: ["127.0.0.1:7040:7040", "127.0.0.1:8040:8040", "127.0.0.1:9040:9040", "127.0.0.1:10040:10040"]
+    networks: { default: { aliases: [spare4.localhost] } }
+    environment:
+      <<: *ctrlers
+      KV_SPARE: spare4.localhost:7040
+      KV_DATA: /data
+      KV_REDIS: 0.0.0.0:8040
+      KV_REDIS_PROXY: 0.0.0.0:9040
+      KV_REDIS_ANNOUNCE: 127.0.0.1:8040
+      KV_HTTP: 0.0.0.0:10040
+    volumes: ["spare4:/data"]
+  spare5:
+    <<: *spare
+    profiles: ["4"]
+    ports: ["127.0.0.1:7050:7050", "127.0.0.1:8050:8050", "127.0.0.1:9050:9050", "127.0.0.1:10050:10050"]
+    networks: { default: { aliases: [spare5.localhost] } }
+    environment:
+      <<: *ctrlers
+      KV_SPARE: spare5.localhost:7050
+      KV_DATA: /data
+      KV_REDIS: 0.0.0.0:8050
+      KV_REDIS_PROXY: 0.0.0.0:9050
+      KV_REDIS_ANNOUNCE: 127.0.0.1:8050
+      KV_HTTP: 0.0.0.0:10050
+    volumes: ["spare5:/data"]
+  spare6:
+    <<: *spare
+    profiles: ["4"]
+    ports: ["127.0.0.1:7060:7060", "127.0.0.1:8060:8060", "127.0.0.1:9060:9060", "127.0.0.1:10060:10060"]
+    networks: { default: { aliases: [spare6.localhost] } }
+    environment:
+      <<: *ctrlers
+      KV_SPARE: spare6.localhost:7060
+      KV_DATA: /data
+      KV_REDIS: 0.0.0.0:8060
+      KV_REDIS_PROXY: 0.0.0.0:9060
+      KV_REDIS_ANNOUNCE: 127.0.0.1:8060
+      KV_HTTP: 0.0.0.0:10060
+    volumes: ["spare6:/data"]
+  spare7:
+    <<: *spare
+    profiles: ["4"]
+    ports: ["127.0.0.1:7070:7070", "127.0.0.1:8070:8070", "127.0.0.1:9070:9070", "127.0.0.1:10070:10070"]
+    networks: { default: { aliases: [spare7.localhost] } }
+    environment:
+      <<: *ctrlers
+      KV_SPARE: spare7.localhost:7070
+      KV_DATA: /data
+      KV_REDIS: 0.0.0.0:8070
+      KV_REDIS_PROXY: 0.0.0.0:9070
+      KV_REDIS_ANNOUNCE: 127.0.0.1:8070
+      KV_HTTP: 0.0.0.0:10070
+    volumes: ["spare7:/data"]
+
   # One address for all clients of Redis.
   redis:
     <<: *after-image
@@ -186,29 +292,21 @@ services:
     build: kv/deploy/balancer
     ports: ["127.0.0.1:${HOLDFAST_REDIS_PORT:-6379}:6379"]
 
-  # Runs once per `up` and skips groups that have ever joined. A group that left stays out until
-  # `docker compose run --rm kvctl join GID=…` adds it again.
+  # Runs once per `up`. It skips groups that have ever joined, and an autopilot that was ever set. A group that left
+  # stays out until `docker compose run --rm kvctl join GID=…` adds it again. It does not wait for healthy servers,
+  # because one that was replaced never is.
   join:
-    <<: *node
+    <<: *after-image
     restart: on-failure
     command:
-      - kvctl
-      - --timeout=120
-      - join
-      - --if-absent
-      - 1=kv1-1.localhost:7011,kv1-2.localhost:7012,kv1-3.localhost:7013
-      - 2=kv2-1.localhost:7021,kv2-2.localhost:7022,kv2-3.localhost:7023
+      - sh
+      - -ec
+      - |
+        kvctl --timeout=120 join --if-absent \
+            1=kv1-1.localhost:7011,kv1-2.localhost:7012,kv1-3.localhost:7013 \
+            2=kv2-1.localhost:7021,kv2-2.localhost:7022,kv2-3.localhost:7023
+        kvctl --timeout=120 autopilot on --if-unset --keep-spares 1
     environment: *ctrlers
-    depends_on:
-      ctrler1: { condition: service_healthy }
-      ctrler2: { condition: service_healthy }
-      ctrler3: { condition: service_healthy }
-      kv1-1: { condition: service_healthy }
-      kv1-2: { condition: service_healthy }
-      kv1-3: { condition: service_healthy }
-      kv2-1: { condition: service_healthy }
-      kv2-2: { condition: service_healthy }
-      kv2-3: { condition: service_healthy }
 
   # For single commands: docker compose run --rm kvctl get KEY
   kvctl:
@@ -228,3 +326,10 @@ volumes:
   kv2-1:
   kv2-2:
   kv2-3:
+  spare1:
+  spare2:
+  spare3:
+  spare4:
+  spare5:
+  spare6:
+  spare7:

@@ -47,10 +47,10 @@ services:
       - -ec
       - |
         give() { install -o holdfast -m 600 "/authority/$$1" "$$2.new"; mv "$$2.new" "$$2"; }
-        issue() { # NAME GROUP PORT [FLAG…]
-            name=$$1 group=$$2 port=$$3
-            shift 3
-            kvctl certs issue "$$name" --if-absent --group "$$group" --address "$$name.localhost:$$port" \
+        issue() { # NAME PORT [FLAG…]
+            name=$$1 port=$$2
+            shift 2
+            kvctl certs issue "$$name" --if-absent --address "$$name.localhost:$$port" \
                 --host "$$name" --host localhost --host 127.0.0.1 "$$@"
             kvctl certs renew "$$name"
             give ca.crt "/tls/$$name/ca.crt"
@@ -59,10 +59,11 @@ services:
         }
         kvctl certs init --if-absent
         for n in 1 2 3; do
-            issue ctrler$$n 0 $$((6999 + n))
-            issue kv1-$$n 1 701$$n --host redis
-            issue kv2-$$n 2 702$$n --host redis
+            issue ctrler$$n $$((6999 + n)) --group 0
+            issue kv1-$$n 701$$n --group 1 --host redis
+            issue kv2-$$n 702$$n --group 2 --host redis
         done
+        for n in 1 2 3 4 5 6 7; do issue spare$$n 70$${n}0 --host redis; done
         chown holdfast /client
         give ca.crt /client/ca.crt
     volumes:
@@ -77,6 +78,13 @@ services:
       - tls-kv2-1:/tls/kv2-1
       - tls-kv2-2:/tls/kv2-2
       - tls-kv2-3:/tls/kv2-3
+      - tls-spare1:/tls/spare1
+      - tls-spare2:/tls/spare2
+      - tls-spare3:/tls/spare3
+      - tls-spare4:/tls/spare4
+      - tls-spare5:/tls/spare5
+      - tls-spare6:/tls/spare6
+      - tls-spare7:/tls/spare7
 
   ctrler1:
     # It starts before `certs`.
@@ -91,6 +99,13 @@ services:
   kv2-1: { depends_on: *after-certs, environment: *kv, volumes: ["tls-kv2-1:/tls:ro"] }
   kv2-2: { depends_on: *after-certs, environment: *kv, volumes: ["tls-kv2-2:/tls:ro"] }
   kv2-3: { depends_on: *after-certs, environment: *kv, volumes: ["tls-kv2-3:/tls:ro"] }
+  spare1: { depends_on: *after-certs, environment: *kv, volumes: ["tls-spare1:/tls:ro"] }
+  spare2: { depends_on: *after-certs, environment: *kv, volumes: ["tls-spare2:/tls:ro"] }
+  spare3: { depends_on: *after-certs, environment: *kv, volumes: ["tls-spare3:/tls:ro"] }
+  spare4: { depends_on: *after-certs, environment: *kv, volumes: ["tls-spare4:/tls:ro"] }
+  spare5: { depends_on: *after-certs, environment: *kv, volumes: ["tls-spare5:/tls:ro"] }
+  spare6: { depends_on: *after-certs, environment: *kv, volumes: ["tls-spare6:/tls:ro"] }
+  spare7: { depends_on: *after-certs, environment: *kv, volumes: ["tls-spare7:/tls:ro"] }
 
   redis:
     environment: { HOLDFAST_TLS: "1" }
@@ -104,10 +119,7 @@ services:
       <<: *kv
       KV_CTRLERS: ctrler1.localhost:7000,ctrler2.localhost:7001,ctrler3.localhost:7002
     volumes: ["tls-ctrler1:/tls:ro", "client:/client"]
-    depends_on:
-      ctrler1: { condition: service_healthy }
-      ctrler2: { condition: service_healthy }
-      ctrler3: { condition: service_healthy }
+    depends_on: *after-certs
 
   join:
     <<: *client
@@ -128,3 +140,10 @@ volumes:
   tls-kv2-1:
   tls-kv2-2:
   tls-kv2-3:
+  tls-spare1:
+  tls-spare2:
+  tls-spare3:
+  tls-spare4:
+  tls-spare5:
+  tls-spare6:
+  tls-spare7:

@@ -253,3 +253,27 @@ tests:
       - { expr: *firing, eval_time: 5m, exp_samples: [] }
       - { expr: *firing, eval_time: 25m, exp_samples: [{ labels: '{alertname="HoldfastDiskLow"}', value: 1 }] }
       - { expr: *firing, eval_time: 110m, exp_samples: [] }
+
+  - name: a repair that waits, first for the end of a maintenance
+    interval: 1m
+    input_series:
+      - series: 'holdfast_autopilot_waits{job="holdfast",instance="a",group="0",node="1",cause="maintenance"}'
+        values: 1x30 stale
+      - series: 'holdfast_autopilot_waits{job="holdfast",instance="a",group="0",node="1",cause="no-spare"}'
+        values: 0x30 1x20 0x10
+    promql_expr_test:
+      - { expr: *firing, eval_time: 40m, exp_samples: [] }
+      - { expr: *firing, eval_time: 48m, exp_samples: [{ labels: '{alertname="HoldfastAutopilotWaits"}', value: 1 }] }
+      - { expr: *firing, eval_time: 55m, exp_samples: [] }
+
+  - name: no spare, until the autopilot is turned off
+    interval: 1m
+    input_series:
+      - series: 'holdfast_autopilot_spares{job="holdfast",instance="a",group="0",node="1",program="kv"}'
+        values: 1x9 0x120
+      - series: 'holdfast_autopilot_mode{job="holdfast",instance="a",group="0",node="1",mode="on"}'
+        values: 1x90 0x40
+    promql_expr_test:
+      - { expr: *firing, eval_time: 60m, exp_samples: [] }
+      - { expr: *firing, eval_time: 80m, exp_samples: [{ labels: '{alertname="HoldfastNoSpare"}', value: 1 }] }
+      - { expr: *firing, eval_time: 100m, exp_samples: [] }

@@ -157,6 +157,24 @@ groups:
           summary: "The last backup is older than a day, or there is none"
           runbook: "Run `kvctl backup DIR`, and find out why the scheduled one did not."
 
+      - alert: HoldfastAutopilotWaits
+        expr: max by (job, cause) (holdfast_autopilot_waits{cause!="maintenance"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The autopilot cannot repair or form a group: {{ $labels.cause }}"
+          runbook: "`kvctl doctor` says what it lacks."
+
+      - alert: HoldfastNoSpare
+        expr: |
+          max by (job) (holdfast_autopilot_spares{program="kv"}) == 0
+          and on (job) holdfast_autopilot_mode{mode="on"} == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The autopilot has no spare"
+          runbook: "Start a server with `--spare` and an empty directory."
+
       - alert: HoldfastUpgradeUnfinished
         expr: |
           count by (job) (group by (job, version) (holdfast_build_info)) > 1

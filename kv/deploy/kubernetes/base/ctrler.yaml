@@ -59,6 +59,12 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: { app.kubernetes.io/component: ctrler, holdfast/group: "0" }
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/component: ctrler, holdfast/group: "0" }
       containers:
         - name: server
           command: [ctrler]
@@ -74,6 +80,13 @@ spec:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
             - name: CTRLER_PEERS
               value: 1=ctrler-1.ctrler.holdfast.svc:7000,2=ctrler-2.ctrler.holdfast.svc:7000,3=ctrler-3.ctrler.holdfast.svc:7000
+            - name: CTRLER_MACHINE
+              valueFrom:
+                fieldRef: { fieldPath: spec.nodeName }
+            # Kubernetes copies this label from the node, from 1.35 on. Without it the zone is empty.
+            - name: CTRLER_ZONE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
             - { name: CTRLER_DATA, value: /data/server }
             - { name: CTRLER_HTTP, value: ":10000" }
             - { name: CTRLER_LOG_FORMAT, value: json }

@@ -1,4 +1,4 @@
-# Lets the groups join, and skips those that ever have.
+# Lets the groups join, and turns the autopilot on. It skips what was ever done.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -22,12 +22,13 @@ spec:
       containers:
         - name: kvctl
           command:
-            - kvctl
-            - --timeout=120
-            - join
-            - --if-absent
-            - 1=kv1-1.kv1.holdfast.svc:7000,kv1-2.kv1.holdfast.svc:7000,kv1-3.kv1.holdfast.svc:7000
-            - 2=kv2-1.kv2.holdfast.svc:7000,kv2-2.kv2.holdfast.svc:7000,kv2-3.kv2.holdfast.svc:7000
+            - sh
+            - -ec
+            - |
+              kvctl --timeout=120 join --if-absent \
+                  1=kv1-1.kv1.holdfast.svc:7000,kv1-2.kv1.holdfast.svc:7000,kv1-3.kv1.holdfast.svc:7000 \
+                  2=kv2-1.kv2.holdfast.svc:7000,kv2-2.kv2.holdfast.svc:7000,kv2-3.kv2.holdfast.svc:7000
+              kvctl --timeout=120 autopilot on --if-unset --keep-spares 1
           image: holdfast
           imagePullPolicy: IfNotPresent
           securityContext:

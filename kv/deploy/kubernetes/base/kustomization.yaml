@@ -1,4 +1,4 @@
-# Three controllers and two groups of three, for Kubernetes 1.28 or newer: kubectl apply -k DIRECTORY
+# Three controllers, two groups of three and a spare, for Kubernetes 1.28 or newer: kubectl apply -k DIRECTORY
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 # The servers' addresses and certificates name it too.
@@ -8,6 +8,7 @@ resources:
   - ctrler.yaml
   - kv1.yaml
   - kv2.yaml
+  - spare.yaml
   - join.yaml
   - backup.yaml
 labels:

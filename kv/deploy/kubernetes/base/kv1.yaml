@@ -59,6 +59,12 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: { app.kubernetes.io/component: kv, holdfast/group: "1" }
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/component: kv, holdfast/group: "1" }
       containers:
         - name: server
           command: [kv]
@@ -77,6 +83,13 @@ spec:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
             - name: KV_PEERS
               value: 1=kv1-1.kv1.holdfast.svc:7000,2=kv1-2.kv1.holdfast.svc:7000,3=kv1-3.kv1.holdfast.svc:7000
+            - name: KV_MACHINE
+              valueFrom:
+                fieldRef: { fieldPath: spec.nodeName }
+            # Kubernetes copies this label from the node, from 1.35 on. Without it the zone is empty.
+            - name: KV_ZONE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
             - { name: KV_DATA, value: /data/server }
             - { name: KV_HTTP, value: ":10000" }
             - { name: KV_LOG_FORMAT, value: json }

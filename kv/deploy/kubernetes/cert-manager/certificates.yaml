@@ -63,3 +63,16 @@ spec:
   usages: [digital signature, server auth, client auth]
   privateKey: { algorithm: ECDSA, size: 256 }
   issuerRef: { name: authority }
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: spare
+spec:
+  commonName: spare
+  secretName: spare-tls
+  # It names no group, so it serves for any.
+  dnsNames: ["*.spare.holdfast.svc"]
+  usages: [digital signature, server auth, client auth]
+  privateKey: { algorithm: ECDSA, size: 256 }
+  issuerRef: { name: authority }

@@ -1,7 +1,7 @@
 # The same cluster with TLS, and the user `admin`. It needs these Secrets:
 #
-#   ctrler-tls, kv1-tls, kv2-tls   ca.crt, tls.crt, tls.key
-#   admin                          password
+#   ctrler-tls, kv1-tls, kv2-tls, spare-tls   ca.crt, tls.crt, tls.key
+#   admin                                     password
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -10,5 +10,6 @@ patches:
   - path: ctrler.yaml
   - path: kv1.yaml
   - path: kv2.yaml
+  - path: spare.yaml
   - path: join.yaml
   - path: backup.yaml
