@@ -84,8 +84,11 @@ pub fn plan(survey: &Survey, watch: &Watch, record: &Record, settings: Settings)
     if !survey.is_outage() {
         planning.drain_leaders();
         if !survey.builds_differ {
+            let was_growing = planning.is_growing();
             planning.grow();
-            planning.balance();
+            if !was_growing && !planning.is_growing() {
+                planning.balance();
+            }
             planning.spread_leaders();
         }
     }

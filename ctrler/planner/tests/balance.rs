@@ -162,6 +162,19 @@ fn a_cluster_grows_from_one_group_to_sixteen_and_keeps_a_spare() {
 }
 
 #[test]
+fn groups_that_are_formed_in_a_row_all_get_their_share_within_minutes() {
+    let mut model = Model::new(1, &ZONES.repeat(15), &[]);
+    model.settings.keeps = Some(0);
+    fill(&mut model, 1, 0);
+    model.run(300);
+    let shares = sums(&model, |_| 1);
+    assert_eq!(shares.len(), 16);
+    let mean = u64::from(SHARDS) / 16;
+    let is_even = |share: &u64| share.abs_diff(mean) <= mean / 4;
+    assert!(shares.iter().all(is_even), "{shares:?}");
+}
+
+#[test]
 fn a_shard_that_is_too_hot_for_any_group_stays() {
     let mut model = Model::new(4, &[], &[]);
     fill(&mut model, 4, 0);

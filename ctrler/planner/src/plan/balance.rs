@@ -16,8 +16,8 @@ const BEGIN: (f64, f64) = (0.75, 1.25);
 const END: (f64, f64) = (0.9, 1.1);
 /// For how long after a move they count as going on.
 const GOING_ON: Duration = Duration::from_secs(600);
-/// The bytes and the requests that are added to those of each shard, so that an idle cluster
-/// balances by count.
+/// The least bytes and requests of the mean shard. What is missing is added to every shard, so that
+/// an idle cluster balances by count.
 const LEAST: (f64, f64) = (1e6, 300.0);
 /// The share of its quota that a target must stay below.
 const ROOM: f64 = 0.8;
@@ -30,13 +30,15 @@ struct Load {
     bytes: f64,
     requests: f64,
     quota: f64,
+    /// What is added to the bytes and the requests of each shard.
+    padding: (f64, f64),
 }
 
 impl Load {
     /// With a shard more for the `sign` 1, and less for -1.
     fn with(self, shard: &Shard, sign: f64) -> Load {
-        let bytes = self.bytes + sign * (shard.bytes as f64 + LEAST.0);
-        let requests = self.requests + sign * (shard.requests as f64 + LEAST.1);
+        let bytes = self.bytes + sign * (shard.bytes as f64 + self.padding.0);
+        let requests = self.requests + sign * (shard.requests as f64 + self.padding.1);
         Load {
             bytes,
             requests,
@@ -55,14 +57,23 @@ impl Planning<'_> {
     pub(super) fn balance(&mut self) {
         let survey = self.survey;
         let joined = survey.groups.iter().filter(|(_, group)| group.quota > 0);
+        let missing = |least: f64, of: fn(&Shard) -> u64| {
+            let sum: f64 = survey.shards.values().map(|shard| of(shard) as f64).sum();
+            (least - sum / survey.shards.len() as f64).max(0.0)
+        };
+        let padding = (
+            missing(LEAST.0, |shard| shard.bytes),
+            missing(LEAST.1, |shard| shard.requests),
+        );
         let empty = |quota| Load {
             quota: quota as f64,
+            padding,
             ..Load::default()
         };
         let mut loads = BTreeMap::from_iter(joined.map(|(id, group)| (*id, empty(group.quota))));
         let mut all = Load {
             quota: loads.values().map(|load| load.quota).sum(),
-            ..Load::default()
+            ..empty(0)
         };
         for shard in survey.shards.values() {
             if let Some(load) = loads.get_mut(&shard.owner) {

@@ -3,9 +3,12 @@
 use super::{Planning, Wait, furthest};
 use crate::record::{Action, Copy, REST, Reason};
 use crate::survey::{GroupId, Member};
+use std::time::Duration;
 
 /// The share of all quotas from which a cluster grows, in percent.
 const FULL: u64 = 70;
+/// For how long after its last step a new group holds up the moves of shards.
+const AWAITED: Duration = Duration::from_secs(60);
 
 impl Planning<'_> {
     pub(super) fn grow(&mut self) {
@@ -20,6 +23,12 @@ impl Planning<'_> {
             }
             None => self.found(),
         }
+    }
+
+    /// Whether a new group is about to join. Shards wait for it: one that has moved rests, so the
+    /// last of several new groups would get none for an hour.
+    pub(super) fn is_growing(&self) -> bool {
+        self.is_within(AWAITED, self.record.forming.map(|(_, since)| since))
     }
 
     /// An operator may have given the number of a new group to another one.

@@ -96,9 +96,10 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         &[
             "B06", "B07", "B08", "B09", "B10", "B11", "B12", "B13", "B14", "B15", "B16", "B17",
             "B18", "B19", "B20", "B21", "B22", "B23", "B24", "B25", "B26", "B27", "B28", "B29",
-            "B30",
+            "B30", "B31", "B32",
         ],
     ),
+    ("the campaign cancels no move", &["B33"]),
     ("the bug costs at most an election", &["M41", "M43"]),
     ("the campaign removes no learner", &["M44"]),
     ("the campaign never restores", &["A13", "A14", "A15"]),

@@ -299,4 +299,40 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["ctrler-planner/balance::no_shard_goes"],
     },
+    Mutant {
+        id: "B31",
+        star: false,
+        what: "a spare is admitted although the members have changed",
+        seen: "a removed learner comes back",
+        edits: &[edit(
+            "raft-protocol::begin_change",
+            "if self.log.membership_index() > *seen",
+            "if false && self.log.membership_index() > *seen",
+        )],
+        tests: &["raft-protocol/membership::an_admission_that"],
+    },
+    Mutant {
+        id: "B32",
+        star: false,
+        what: "shards move while more groups are formed",
+        seen: "the last groups stay empty for an hour",
+        edits: &[edit(
+            "ctrler-planner::plan",
+            "!was_growing && !planning.is_growing()",
+            "true || was_growing",
+        )],
+        tests: &["ctrler-planner/balance::groups_that_are_formed"],
+    },
+    Mutant {
+        id: "B33",
+        star: false,
+        what: "the move of a frozen shard is cancelled",
+        seen: "two groups serve it",
+        edits: &[edit(
+            "kv-machine::keep",
+            "Some(here) if !here.frozen",
+            "Some(here) if true || !here.frozen",
+        )],
+        tests: &["explore/shards::a_move_is_cancelled"],
+    },
 ];
