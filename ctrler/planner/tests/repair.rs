@@ -107,7 +107,7 @@ fn three_copies_run_at_once_and_the_controllers_come_first() {
 fn a_spare_must_be_steady_large_enough_and_elsewhere() {
     let mut model = Model::new(2, &[], &["a"]);
     model.kill(1, 0);
-    model.spare("a", false).capacity = 99;
+    model.spare("a", false).capacity = 98;
     model.run(10);
     assert_eq!(model.waits[&1], Wait::NoSpare);
     model.run(MINUTE);
@@ -117,7 +117,8 @@ fn a_spare_must_be_steady_large_enough_and_elsewhere() {
     model.spare("a", false).machine = machine;
     model.run(MINUTE);
     assert_eq!(model.waits[&1], Wait::Crowded);
-    model.spare("a", false);
+    // Within a 64th of the voters' 100.
+    model.spare("a", false).capacity = 99;
     model.run(2 * MINUTE);
     assert!(model.is_whole(1) && model.waits.is_empty());
 }
