@@ -107,5 +107,5 @@ pub async fn read(
 pub async fn take(ctrlers: &Client, step: Step, deadline: Duration) -> Result<(), ClientError> {
     let request = Request::Step(step);
     let done = ctrlers.call_leader((CHANNEL, &request), true, deadline);
-    done.await?.ok_or_else(crate::autopilot::older_build)
+    done.await?.ok_or_else(ctrler_client::leader::older_build)
 }

@@ -43,8 +43,12 @@ fn source(name: &str, text: &str, complain: &mut impl FnMut(usize, String)) {
         complain(FILE, format!("{} lines: split it by subject", lines.len()));
     }
     let simulation = name.starts_with("raft/world/") || name.starts_with("sim-tests/");
-    // `.ci/long searches` runs the ignored tests of this package, and no others.
-    let is_long_tier = name.starts_with("sim-tests/explore/");
+    // `.ci/long searches autopilot` runs the ignored tests of these directories, and no others.
+    let long_tier = [
+        "sim-tests/explore/",
+        "sim-tests/tests/kv_scenarios/autopilot/",
+    ];
+    let is_long_tier = long_tier.iter().any(|path| name.starts_with(path));
     let gates = ["(madsim)", "(madsim,"];
     let choice = "select".to_owned() + "! {";
     // Drawings and commands may be wider.

@@ -29,6 +29,15 @@ struct Counts {
 pub struct Watch(BTreeMap<DiskId, Counts>);
 
 impl Watch {
+    /// That of a new leader, whose predecessor has found these spares steady.
+    pub fn trusting(spares: impl IntoIterator<Item = DiskId>) -> Watch {
+        let steady = Counts {
+            well: STEADY,
+            ..Counts::default()
+        };
+        Watch(spares.into_iter().map(|disk| (disk, steady)).collect())
+    }
+
     /// Takes in a survey that has come `elapsed` after the last one.
     pub fn observe(&mut self, survey: &Survey, record: &Record, elapsed: Duration) {
         let (time, before) = (elapsed.min(2 * INTERVAL), std::mem::take(&mut self.0));

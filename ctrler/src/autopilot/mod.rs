@@ -56,13 +56,6 @@ impl Request {
     }
 }
 
-pub(crate) fn older_build() -> ClientError {
-    ClientError::Invalid(
-        "a controller runs an older build: upgrade all servers, then run `kvctl upgrade finish`"
-            .into(),
-    )
-}
-
 /// Reads the overview with so many of the last entries. `None`: the controllers have no autopilot.
 pub async fn overview(
     ctrlers: &Client,
@@ -77,5 +70,5 @@ pub async fn overview(
 pub async fn order(ctrlers: &Client, order: Order, deadline: Duration) -> Result<(), ClientError> {
     let request = Request::Order(world::random::random_u64(), order);
     let done = ctrlers.call_leader((CHANNEL, &request), true, deadline);
-    done.await?.ok_or_else(older_build)
+    done.await?.ok_or_else(ctrler_client::leader::older_build)
 }

@@ -61,7 +61,7 @@ impl Desk {
                     (pilot, *lock(&self.found)) = (None, Found::default());
                 }
                 if let (false, Ok(read)) = (is_off, read) {
-                    let pilot = pilot.get_or_insert_with(|| Pilot::new(self, term));
+                    let pilot = pilot.get_or_insert_with(|| Pilot::new(self, term, &read));
                     if let Err(refusal) = pilot.round(read).await {
                         debug!(?refusal, "autopilot: the round has ended early");
                     }
@@ -72,11 +72,11 @@ impl Desk {
 }
 
 impl<'a> Pilot<'a> {
-    fn new(desk: &'a Desk, term: u64) -> Pilot<'a> {
+    fn new(desk: &'a Desk, term: u64, read: &Read) -> Pilot<'a> {
         Pilot {
             desk,
             term,
-            watch: Watch::default(),
+            watch: Watch::trusting(read.state.steady.values().copied()),
             loads: Loads::default(),
             last: now(),
             links: BTreeMap::new(),
@@ -93,9 +93,14 @@ impl<'a> Pilot<'a> {
         let survey = round.survey(&read.state, &self.loads, read.now);
         let members = survey.groups.values().flat_map(|group| &group.members);
         self.named = members.map(|one| one.server.address.clone()).collect();
+        self.watch.observe(&survey, &read.state.record, elapsed);
 
+        let spares = survey.spares.iter().map(|spare| &spare.server);
+        let steady = spares.filter(|one| self.watch.is_steady(one.disk));
+        let steady = steady.map(|one| (one.address.clone(), one.disk)).collect();
         let servers = registry(&survey, &read.state);
-        if servers != std::mem::replace(&mut read.state.servers, servers.clone()) {
+        if (&servers, &steady) != (&read.state.servers, &read.state.steady) {
+            (read.state.servers, read.state.steady) = (servers, steady);
             self.desk.store(&mut read, &[], None).await?;
         }
         let (record, chosen) = (&mut read.state.record, read.state.settings);
@@ -114,7 +119,6 @@ impl<'a> Pilot<'a> {
             grows: chosen.grows,
             keeps: chosen.keeps.map(|count| count as usize),
         };
-        self.watch.observe(&survey, record, elapsed);
         let plan = planner::plan(&survey, &self.watch, record, settings);
         *lock(&self.desk.found) = self.found(&survey, record, &plan);
         match chosen.mode {
@@ -140,6 +144,7 @@ impl<'a> Pilot<'a> {
         let mut addresses = BTreeSet::from_iter(self.named.iter().cloned());
         addresses.extend(replica.addresses().into_values());
         addresses.extend(self.desk.offers().into_iter().map(|(one, _)| one.address));
+        addresses.extend(state.steady.keys().cloned());
         for id in round.groups(state) {
             addresses.append(&mut round.addresses(state, id));
         }

@@ -99,7 +99,7 @@ impl<'a> Spare<'a> {
             let answer = ctrlers.call_leader((CHANNEL, &request), false, DEADLINE);
             match answer
                 .await
-                .and_then(|it| it.ok_or_else(super::older_build))
+                .and_then(|it| it.ok_or_else(ctrler_client::leader::older_build))
             {
                 Ok(Assignment::Wait) => continue,
                 Ok(Assignment::Member(group)) => own.group = group,

@@ -73,6 +73,8 @@ pub(super) struct State {
     pub(super) record: Record,
     /// What the members of each group have said of themselves. The dead cannot tell their zone.
     pub(super) servers: BTreeMap<GroupId, Vec<Server>>,
+    /// The spares that are steady, by address. A new leader need not watch them for another minute.
+    pub(super) steady: BTreeMap<String, DiskId>,
     /// The first member of the last new group.
     pub(super) founder: Option<DiskId>,
     orders: VecDeque<u64>,
@@ -118,6 +120,8 @@ impl State {
         (record.drains).retain(|_, drain| !matches!(drain, Drain::Until(end) if *end <= now));
         match order {
             Order::Tune(new) => {
+                // Nobody watches them from now on.
+                self.steady.retain(|_, _| new.mode != Mode::Off);
                 *settings = Settings {
                     mode: new.mode,
                     replace_after: new.replace_after.unwrap_or(settings.replace_after),

@@ -22,8 +22,8 @@ async fn a_dead_member_and_a_dead_controller_are_replaced_in_their_zones_but_not
     cluster.autopilot(Mode::On, 10).await;
     let survey = until_whole(&cluster, 20, |_| true).await;
     assert_eq!(addresses(&survey, 1)[2], spare_address(dead as u8));
-    let follower = 1 + cluster.leader(0).await % 3;
-    cluster.nodes.kill(cluster.key(0, follower));
+    // The next leader knows that the spare is steady.
+    cluster.nodes.kill(cluster.key(0, cluster.leader(0).await));
     let survey = until_whole(&cluster, 30, |_| true).await;
     assert_eq!(addresses(&survey, 0)[2], spare_address(9));
     sleep(seconds(5)).await;
