@@ -41,6 +41,8 @@ pub struct Plan {
 pub enum Wait {
     /// Over a third of all voters are not heard.
     Outage,
+    /// Too few voters of the group are heard to change its members.
+    NoMajority,
     /// The group has no leader, is not the recorded one, or changes its members already.
     Unsettled,
     /// Enough copies are under way.

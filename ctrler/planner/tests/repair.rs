@@ -201,6 +201,24 @@ fn a_drain_replaces_the_members_of_a_machine_and_bars_its_spares() {
 }
 
 #[test]
+fn a_drain_moves_a_leader_soon_after_a_start() {
+    let mut model = Model::new(2, &[], &[]);
+    let machine = model.voter(1, 0).machine;
+    model.record.drains.insert(machine, Drain::ForGood);
+    model.run(2);
+    assert!(matches!(model.log[0].action, Action::Transfer(_)));
+}
+
+#[test]
+fn a_group_without_a_majority_is_named() {
+    let mut model = stocked(2);
+    model.kill(1, 0);
+    model.kill(1, 1);
+    model.run(MINUTE);
+    assert_eq!((model.copies(), model.waits[&1]), (0, Wait::NoMajority));
+}
+
+#[test]
 fn a_drain_for_a_while_suspends_the_repair_there() {
     let mut model = stocked(2);
     let end = Drain::Until(model.cluster.now + Duration::from_secs(1800));

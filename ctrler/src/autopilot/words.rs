@@ -7,7 +7,20 @@ use world::clock::unix_ms;
 
 pub(super) fn order(order: &Order) -> String {
     match order {
-        Order::Tune(tuning) => format!("set to {}", tuning.mode.name()),
+        Order::Tune(tuning) => {
+            let kept = |kept: Option<u32>| kept.map_or("all".into(), |count| count.to_string());
+            let flags = [
+                tuning
+                    .replace_after
+                    .map(|time| format!(" --replace-after {time:?}")),
+                tuning
+                    .keeps
+                    .map(|keeps| format!(" --keep-spares {}", kept(keeps))),
+                tuning.grows.map(|grows| format!(" --grow {grows}")),
+            ];
+            let flags: String = flags.into_iter().flatten().collect();
+            format!("set to {}{flags}", tuning.mode.name())
+        }
         Order::Drain(machine, None) => format!("drain {machine:?}"),
         Order::Drain(machine, Some(time)) => format!("drain {machine:?} for {time:?}"),
         Order::Undrain(machine) => format!("end the drain of {machine:?}"),
@@ -96,6 +109,7 @@ pub(super) fn decided(decision: &Decision, survey: &Survey, record: &Record) -> 
 pub(super) fn waiting(group: GroupId, wait: Wait) -> Waiting {
     let (cause, text) = match wait {
         Wait::Outage => ("outage", "over a third of all members are not heard"),
+        Wait::NoMajority => ("no-majority", "a majority of its members is not heard"),
         Wait::Unsettled => ("unsettled", "it has no leader, or is changing its members"),
         Wait::Copies => ("copies", "three other groups are getting a member"),
         Wait::Resting => (
@@ -107,7 +121,10 @@ pub(super) fn waiting(group: GroupId, wait: Wait) -> Waiting {
             "unconfirmed",
             "the controllers' addresses are not confirmed",
         ),
-        Wait::NoSpare => ("no-spare", "too few spares have been up for a minute"),
+        Wait::NoSpare => (
+            "no-spare",
+            "it needs more spares that have been up for a minute",
+        ),
         Wait::SmallDisk => ("small-disk", "the spares' disks are smaller than its own"),
         Wait::Crowded => (
             "crowded",

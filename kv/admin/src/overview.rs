@@ -72,7 +72,15 @@ pub fn autopilot_json(overview: &Overview) -> Value {
 pub fn keys_json(keys: &Keys, is_shown: impl Fn(&[u8]) -> bool) -> Value {
     let named = |key: &[u8]| {
         let (database, name) = kv_redis::database::split(key);
-        json!({ "database": database, "key": shown_bytes(name) })
+        let mut row = json!({ "database": database, "shown": shown_bytes(name) });
+        match std::str::from_utf8(name) {
+            Ok(text) => row["key"] = text.into(),
+            Err(_) => {
+                let digits = name.iter().map(|byte| format!("{byte:02x}"));
+                row["key_hex"] = String::from_iter(digits).into();
+            }
+        }
+        row
     };
     let hot = |(key, Rate { reads, writes }): &(bytes::Bytes, Rate)| {
         let mut row = named(key);

@@ -68,7 +68,12 @@ pub(super) async fn run(
     // The order is carried out, whatever becomes of this.
     match (look(client, 0).await, json) {
         (Ok(overview), true) => io.done(format_args!("{:#}", autopilot_json(&overview))),
-        (Ok(overview), false) => io.done(text::headline(&overview)),
+        (Ok(overview), false) => {
+            io.done(text::headline(&overview));
+            text::orders(&overview)
+                .iter()
+                .for_each(|line| io.note(line));
+        }
         (Err(error), _) => io.note(format_args!("done; the result cannot be read: {error}")),
     }
     Ok(())
@@ -88,7 +93,10 @@ async fn wait(
                 (None, _) => return Ok(true),
                 (Some(_), Mode::Off) => return Err(Failure::no("the autopilot was turned off")),
                 (Some(_), Mode::Dry) => {
-                    io.note("this is a dry run: `kvctl autopilot log` says what would be done");
+                    io.note(
+                        "this is a dry run: `kvctl autopilot log` says what would be done. The order \
+                         stays, and `kvctl autopilot on` carries it out; --undo takes it back",
+                    );
                     return Ok(false);
                 }
                 (Some(left), Mode::On) => [vec![left], text::doings(&overview)].concat(),
@@ -128,7 +136,7 @@ pub(super) async fn drain(client: &Client, args: &Drain, io: &mut Io<'_>) -> Res
     io.done(match (is_done, args.time) {
         _ if args.wait.json.json => json!({ "machine": args.machine, "done": is_done }).to_string(),
         _ if args.undo => format!("{machine} is not drained any more"),
-        (false, _) => format!("{machine} is being drained; see `kvctl autopilot status`"),
+        (false, _) => format!("{machine} is not drained yet; see `kvctl autopilot status`"),
         (true, Some(_)) => format!("{machine} has no leader: its servers can be restarted"),
         (true, None) => format!("{machine} has no member: its servers can be stopped"),
     });

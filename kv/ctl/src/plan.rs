@@ -164,6 +164,13 @@ impl Plan {
                 plan.spares
             ));
         }
+        if plan.spares > 0 && up.groups.is_some_and(|asked| asked > plan.groups) {
+            return Err(format!(
+                "{} has spares, which may have formed the next groups: leave out --groups, raise \
+                 --spares, and run `kvctl group add`",
+                up.data.display()
+            ));
+        }
         plan.spares = up.spares.unwrap_or(plan.spares);
         match up.groups {
             // The new groups join when the cluster starts.

@@ -11,8 +11,8 @@ function showAutopilot() {
     pilot.missing.map(({ group, address, for_ms }) =>
       ["warn", "missing", `${groupName(group)}: ${address}, for ${duration(for_ms)}`]),
     pilot.copies.map(({ group, address }) => ["good", "copying", `${groupName(group)}: to ${address}`]),
-    pilot.drains.map(({ machine, ends_in_ms: left }) =>
-      ["", "drained", `${machine}${left === null ? "" : `, for another ${duration(left)}`}`]),
+    pilot.drains.map(({ machine, ends_in_ms: left, groups }) =>
+      ["", groups?.length === 0 ? "drained" : "draining", `${machine}${left === null ? "" : `, for another ${duration(left)}`}`]),
   ].flat().slice(0, 12);
   const spareRow = ({ address, program, zone, machine, disk_bytes: disk, obstacle }) => h("tr", {},
     [program === "ctrler" ? `${address} (controller)` : address, zone ?? NOTHING, machine, bytes(disk), obstacle ?? "ready"]

@@ -31,7 +31,7 @@ function keyTable(title, note, columns, rows) {
       h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Key"),
         columns.map(([name]) => h("th", { scope: "col", class: "number" }, name)))),
       h("tbody", {}, rows.map((row) => h("tr", {},
-        h("td", { title: row.key }, row.database > 0 && h("span", { class: "muted" }, `db ${row.database} `), row.key),
+        h("td", { title: row.shown }, row.database > 0 && h("span", { class: "muted" }, `db ${row.database} `), row.shown),
         columns.map(([, text]) => h("td", { class: "number" }, text(row))))))),
   );
 }

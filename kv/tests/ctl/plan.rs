@@ -62,6 +62,16 @@ fn a_directory_keeps_its_plan_and_refuses_other_flags() {
 }
 
 #[test]
+fn a_directory_with_spares_gets_its_groups_from_them() {
+    let made = Plan {
+        spares: 3,
+        ..made()
+    };
+    let refused = Plan::make(&up(|up| up.groups = Some(6)), Some(made));
+    assert!(refused.expect_err("a group twice").contains("group add"));
+}
+
+#[test]
 fn a_directory_can_get_more_groups() {
     let made = made();
     let more = up(|up| up.groups = Some(6));

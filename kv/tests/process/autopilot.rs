@@ -48,6 +48,7 @@ fn spares_are_shown_and_only_an_admin_gives_orders_or_sees_all_keys() {
             .contains("node 1 on kv-1-1")
     );
     kvctl(&up, "reader", "autopilot off").fails(1, "admin");
+    kvctl(&up, "admin", "autopilot on --replace-after 1s").fails(2, "at least 10s");
     kvctl(&up, "admin", "drain kv-1-9").fails(1, "kv-1-1");
     kvctl(&up, "admin", "drain spare-1").ok();
     let overview = json_of(&up, "admin", "autopilot dry --keep-spares 2");
@@ -56,7 +57,7 @@ fn spares_are_shown_and_only_an_admin_gives_orders_or_sees_all_keys() {
     assert_eq!(overview["spares"][1]["obstacle"], "drained");
     let log = kvctl(&up, "reader", "autopilot log --limit 1").ok();
     assert!(
-        log.contains("set to dry: ordered by the user admin"),
+        log.contains("set to dry --keep-spares 2: ordered by the user admin"),
         "{log}"
     );
 

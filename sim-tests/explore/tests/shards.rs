@@ -113,6 +113,7 @@ fn any_moves_are_cancelled_in_every_history_of_four_configurations() {
     let all = histories(1, 4);
     let all = all
         .iter()
-        .map(|it| Scenario::new(it, &[1]).cancelling(&[2, 3]));
-    whole(all, &["cancel", "redirect", "last round", "shut down"]);
+        .map(|it| Scenario::new(it, &[0]).cancelling(&[2, 3]));
+    // A write makes it too large. Without one, no move needs a last round.
+    whole(all, &["cancel", "redirect", "freeze", "shut down"]);
 }

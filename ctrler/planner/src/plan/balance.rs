@@ -16,8 +16,8 @@ const BEGIN: (f64, f64) = (0.75, 1.25);
 const END: (f64, f64) = (0.9, 1.1);
 /// For how long after a move they count as going on.
 const GOING_ON: Duration = Duration::from_secs(600);
-/// The least bytes and requests of the mean shard. What is missing is added to every shard, so that
-/// an idle cluster balances by count.
+/// The bytes and the requests of the mean shard, below which they count less. Below both, a weight
+/// is added to every shard, so that an idle cluster balances by count.
 const LEAST: (f64, f64) = (1e6, 300.0);
 /// The share of its quota that a target must stay below.
 const ROOM: f64 = 0.8;
@@ -57,14 +57,13 @@ impl Planning<'_> {
     pub(super) fn balance(&mut self) {
         let survey = self.survey;
         let joined = survey.groups.iter().filter(|(_, group)| group.quota > 0);
+        let count = survey.shards.len() as f64;
         let missing = |least: f64, of: fn(&Shard) -> u64| {
             let sum: f64 = survey.shards.values().map(|shard| of(shard) as f64).sum();
-            (least - sum / survey.shards.len() as f64).max(0.0)
+            (1.0 - sum / count / least).max(0.0)
         };
-        let padding = (
-            missing(LEAST.0, |shard| shard.bytes),
-            missing(LEAST.1, |shard| shard.requests),
-        );
+        let idle = missing(LEAST.0, |of| of.bytes).min(missing(LEAST.1, |of| of.requests));
+        let padding = (idle * LEAST.0, idle * LEAST.1);
         let empty = |quota| Load {
             quota: quota as f64,
             padding,
@@ -80,6 +79,8 @@ impl Planning<'_> {
                 (*load, all) = (load.with(shard, 1.0), all.with(shard, 1.0));
             }
         }
+        all.bytes = all.bytes.max(count * LEAST.0);
+        all.requests = all.requests.max(count * LEAST.1);
         let all = (all, loads.len() as f64);
         let last = self.record.moved.values().max().copied();
         let (low, high) = if self.is_within(GOING_ON, last) {

@@ -2,7 +2,7 @@
 
 use super::Planning;
 use crate::record::{Action, Reason};
-use crate::survey::{Group, GroupId, Member};
+use crate::survey::{Contact, Group, GroupId, Member};
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -43,13 +43,16 @@ impl<'a> Planning<'a> {
             let is_free =
                 group.is_at_rest() && !group.is_busy && !self.record.copies.contains_key(id);
             let from = group.leading().filter(|_| is_free)?;
-            let fits =
-                |one: &&Member| self.watch.is_steady(one.server.disk) && !self.is_drained(one);
+            let is_steady = |one: &Member| self.watch.is_steady(one.server.disk);
+            // In a rolling reboot, the others have just started.
+            let will_do = |one: &Member| self.is_drained(from) && one.contact == Contact::InStep;
+            let fits = |one: &&Member| (is_steady(one) || will_do(one)) && !self.is_drained(one);
             let others = group
                 .voters()
                 .filter(|one| one.node != from.node)
                 .filter(fits);
-            Some((*id, from, others.min_by_key(|one| self.leaders(one))?))
+            let to = others.min_by_key(|one| (!is_steady(one), self.leaders(one)))?;
+            Some((*id, from, to))
         };
         match self.is_within(PAUSE, self.record.transferred) {
             true => Vec::new(),

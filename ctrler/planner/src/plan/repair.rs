@@ -30,6 +30,8 @@ impl Planning<'_> {
         for (id, group) in &self.survey.groups {
             if self.survey.is_outage() && !group.voters().all(Member::is_heard) {
                 self.plan.waits.insert(*id, Wait::Outage);
+            } else if group.margin() < 0 && !self.record.is_forming(*id) {
+                self.plan.waits.insert(*id, Wait::NoMajority);
             } else if !self.survey.is_outage() && !self.record.copies.contains_key(id) {
                 let all = group
                     .voters()

@@ -41,14 +41,14 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
-/// `None`: it passes by itself, or an operator wants it.
+/// `None`: it passes by itself, an operator wants it, or another check reports it.
 fn waiting(wait: &Waiting) -> Option<Finding> {
     let (name, spare) = match wait.group {
         0 => ("the controllers".to_owned(), CONTROLLER),
         group => (format!("group {group}"), SPARE),
     };
     let mend = match wait.cause.as_str() {
-        "copies" | "maintenance" | "unsettled" => return None,
+        "copies" | "maintenance" | "unsettled" | "no-majority" => return None,
         "no-spare" => ("Start a spare:", spare),
         "small-disk" => ("Start a spare with a larger disk:", spare),
         "crowded" => (

@@ -147,6 +147,9 @@ fn stuck_moves(survey: &Survey) -> Vec<Finding> {
         );
         if !frozen.is_empty() {
             problem += &format!(" Nobody serves {} meanwhile.", shards(frozen.clone()));
+        } else {
+            let to = moves[0].to;
+            problem += &format!(" To give it up, run `kvctl cancel --to {to}`.");
         }
         let finding = Finding::new(Check::Move, &problem, (remedy, command));
         Finding {

@@ -33,8 +33,8 @@ pub enum AutopilotCommand {
 /// `autopilot on`, `autopilot dry`
 #[derive(Args, Clone, Debug)]
 pub struct Tune {
-    /// For how long a member may be gone; it takes at least 10s [at first: 10m]
-    #[arg(long, value_name = "TIME", value_parser = parse_lifetime)]
+    /// For how long a member may be gone; at least 10s [at first: 10m]
+    #[arg(long, value_name = "TIME", value_parser = parse_absence)]
     pub replace_after: Option<Duration>,
     /// Form a group of spares when 70 % of all quotas are used [at first: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
@@ -53,6 +53,12 @@ pub struct Tune {
 /// The value of `--keep-spares`. `None`: all.
 #[derive(Clone, Copy, Debug)]
 pub struct Kept(pub Option<u32>);
+
+/// Five surveys must have missed a member.
+fn parse_absence(text: &str) -> Result<Duration, String> {
+    let time = Some(parse_lifetime(text)?).filter(|time| time.as_secs() >= 10);
+    time.ok_or_else(|| "expected at least 10s".into())
+}
 
 fn parse_kept(text: &str) -> Result<Kept, String> {
     match text {

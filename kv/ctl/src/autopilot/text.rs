@@ -55,6 +55,37 @@ pub(super) fn doings(overview: &Overview) -> Vec<String> {
     copies.chain(waits).collect()
 }
 
+/// The drains and the new groups that were asked for.
+pub(super) fn orders(overview: &Overview) -> Vec<String> {
+    let mut lines = Vec::new();
+    for drain in &overview.drains {
+        let end = drain
+            .ends_in
+            .map(|left| format!(" for another {}", time(left)));
+        let (machine, end) = (plain(&drain.machine), end.unwrap_or_default());
+        lines.push(match drain.groups.as_deref() {
+            Some([]) => format!("{machine} is drained{end}"),
+            Some(left) => format!(
+                "{machine} is to be drained{end}; still there: {}",
+                groups(left)
+            ),
+            None => format!("{machine} is to be drained{end}"),
+        });
+    }
+    lines.extend(
+        overview
+            .forming
+            .map(|group| format!("group {group} is being formed")),
+    );
+    if let wanted @ 1.. = overview.wanted_groups {
+        lines.push(format!(
+            "asked for: {}",
+            count(wanted as usize, "new group")
+        ));
+    }
+    lines
+}
+
 pub(crate) fn print(overview: &Overview, io: &mut Io<'_>) -> std::io::Result<()> {
     writeln!(io.out, "{}", folded("", &headline(overview)))?;
     let mut table = Table::new(&["SPARE", "PROGRAM", "ZONE", "MACHINE", "DISK", "STATE"]);
@@ -96,27 +127,7 @@ pub(crate) fn print(overview: &Overview, io: &mut Io<'_>) -> std::io::Result<()>
             }),
     );
     lines.extend(doings(overview));
-    for drain in &overview.drains {
-        let end = drain
-            .ends_in
-            .map(|left| format!(" for another {}", time(left)));
-        lines.push(format!(
-            "{} is drained{}",
-            plain(&drain.machine),
-            end.unwrap_or_default()
-        ));
-    }
-    lines.extend(
-        overview
-            .forming
-            .map(|group| format!("group {group} is being formed")),
-    );
-    if let wanted @ 1.. = overview.wanted_groups {
-        lines.push(format!(
-            "asked for: {}",
-            count(wanted as usize, "new group")
-        ));
-    }
+    lines.extend(orders(overview));
     if overview.unconfirmed > 0 {
         lines.push("a controller was replaced; see `kvctl doctor`".to_owned());
     }

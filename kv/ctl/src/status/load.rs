@@ -1,7 +1,7 @@
 //! `status --shards` and `status --keys`: where the bytes and the requests are.
 
 use crate::args::{Common, Status};
-use crate::table::{Table, shown_start, size};
+use crate::table::{Table, shown_bytes, shown_start, size};
 use crate::{Failure, Io, exit};
 use kv_admin::overview::{SHOWN, keys_json, per_second};
 use kv_admin::survey::{Keys, Survey, Surveyor};
@@ -77,7 +77,11 @@ fn print_shards(survey: &Survey, as_json: bool, io: &mut Io<'_>) -> IoResult<usi
 fn print_keys(keys: &Keys, io: &mut Io<'_>) -> IoResult<()> {
     let named = |key: &[u8]| {
         let (database, name) = kv_redis::database::split(key);
-        vec![shown_start(name), database.to_string()]
+        let shown = match shown_start(name) {
+            start if start == shown_bytes(name) => start,
+            start => start + "…",
+        };
+        vec![shown, database.to_string()]
     };
     let mut hottest = Table::new(&["HOTTEST", "DB", "READS/S", "WRITES/S"]);
     for (key, rate) in keys.hottest.iter().take(SHOWN) {

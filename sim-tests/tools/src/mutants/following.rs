@@ -159,4 +159,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/follow::features::nothing_is_evicted"],
     },
+    Mutant {
+        id: "A29",
+        star: false,
+        what: "a new directory of the spool is not synced into its parent",
+        seen: "after a crash the follower copies all again",
+        edits: &[edit("kv-admin::empty", "disk.sync_dir(\"\")?;", "")],
+        tests: &["sim-tests/follow::a_copy_goes_on_behind"],
+    },
 ];

@@ -107,7 +107,7 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         "the campaign follows no Redis",
         &[
             "A16", "A17", "A18", "A19", "A20", "A21", "A22", "A23", "A24", "A25", "A26", "A27",
-            "A28",
+            "A28", "A29",
         ],
     ),
     (
