@@ -218,11 +218,12 @@ mod tests {
         for (number, order) in (1..).zip(&orders) {
             assert_eq!(state.obey((number, order), Duration::ZERO, &[]), Ok(true));
         }
+        state.steady.insert("s".into(), 8);
         let parts: [&[u8]; 4] = [
             &[0, 2, 216, 4, 0, 0, 0],
             &[1, 1, b'm', 0, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0],
             &[1, 1, 1, 5, 1, b'a', 1, b'z', 1, b'm', 6],
-            &[0, 3, 1, 2, 3],
+            &[1, 1, b's', 8, 0, 3, 1, 2, 3],
         ];
         assert_eq!(encode_versioned(&state), parts.concat());
     }
