@@ -274,6 +274,9 @@ fn deadline_of(key: &Bytes) -> Read {
 async fn through_faults(masters: usize) {
     following(masters, |scene| async move {
         scene.suffer(4).await;
+        // The faults may have kept the follower from beginning. A comparison is refused until then.
+        let has_begun = || async { scene.copies().iter().all(|copies| *copies > 0) };
+        eventually("the first copy", PATIENCE, has_begun).await;
         assert_eq!(scene.verify().await, []);
         let copies = scene.copies();
         scene.suffer(16).await;
