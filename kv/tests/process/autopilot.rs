@@ -33,7 +33,7 @@ fn spares_are_shown_and_only_an_admin_gives_orders_or_sees_all_keys() {
     let up = Up::start_with(1, 1, 1, &["--spares=1", "--secure"]);
     let password = up.data().join("reader.password");
     let add = format!(
-        "user add reader --grant=read:pub --generate={}",
+        "user add reader --grant=read=pub --generate={}",
         password.display()
     );
     kvctl(&up, "admin", &add).ok();
