@@ -294,8 +294,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "one more failure holds up both groups",
         edits: &[edit(
             "ctrler-planner::may_move",
-            "one.contact == Contact::InStep",
-            "one.contact == Contact::InStep || true",
+            "self.watch.is_steady(one.server.disk)",
+            "self.watch.is_steady(one.server.disk) || true",
         )],
         tests: &["ctrler-planner/balance::no_shard_goes"],
     },
