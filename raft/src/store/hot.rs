@@ -7,6 +7,7 @@
 //! The table uses the hash of the key that the digest needs anyway. That one is not secret, but
 //! clients do not choose these keys, and [`MAX_ROWS`] bounds a search.
 
+use super::family::{FAMILY_LEN, Family};
 use super::key::Key;
 use super::layer::{Hides, ROW_OVERHEAD};
 use super::totals::{HashedKey, Summand};
@@ -60,6 +61,13 @@ pub(super) struct HotRows {
     table: IndexMap<HotRow, (), ()>,
     bytes: usize,
     order: Order,
+    /// A bit for the last byte of each family that has had a row here. Most kinds never have one.
+    kinds: u64,
+}
+
+/// See [`HotRows::kinds`].
+fn kind(family: Family) -> u64 {
+    1 << (family.start()[FAMILY_LEN - 1] % 64)
 }
 
 /// What reads of ranges have done since a row was last added or removed.
@@ -103,6 +111,7 @@ impl HotRows {
             hides,
         };
         self.bytes += row.bytes();
+        self.kinds |= Family::of(key.bytes).map_or(0, kind);
         self.order = Order::default();
         let table = self.table.raw_entry_mut_v1();
         let RawEntryMut::Vacant(free) = table.from_hash(key.hash, |_| false) else {
@@ -131,6 +140,15 @@ impl HotRows {
         self.bytes -= row.bytes();
         self.order = Order::default();
         Some(row)
+    }
+
+    /// Removes the rows of a family.
+    pub(super) fn drop_family(&mut self, family: Family) {
+        if self.kinds & kind(family) != 0 {
+            for (key, _) in Vec::from_iter(self.range(family.start(), &family.end())) {
+                self.remove(HashedKey::new(&key));
+            }
+        }
     }
 
     /// All rows, in no particular order.

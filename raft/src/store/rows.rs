@@ -344,10 +344,7 @@ impl Rows {
         if !self.sums.remove_family(family) {
             return;
         }
-        let hot: Vec<_> = self.hot.range(family.start(), &family.end()).collect();
-        for (key, _) in hot {
-            self.hot.remove(HashedKey::new(&key));
-        }
+        self.hot.drop_family(family);
         self.overlay.drop_family(family);
     }
 

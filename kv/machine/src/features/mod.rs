@@ -16,6 +16,7 @@
 //! | [`level_1`] | a row with the progress of the conversion | shards, keys |
 
 pub(crate) mod backups;
+mod by_shard;
 pub(crate) mod feeds;
 pub(crate) mod keys;
 pub(crate) mod level_1;

@@ -14,6 +14,7 @@
 //! Ownership is judged here: for a command at its position in the log, and for a read in the same
 //! state that is read.
 
+use super::by_shard::ByShard;
 use crate::formats::command::{Ack, LEAST_LEVEL, LEVEL};
 use crate::formats::keys;
 use crate::formats::level_1::{LEVEL_1, decode_shard, encode_shard};
@@ -26,7 +27,7 @@ use kv_client::api::{Response, ShardState};
 use kv_redis::Now;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Index;
 use std::sync::Arc;
 use world::{Event, Site, observe};
@@ -47,7 +48,7 @@ pub(crate) struct Shards {
     /// one, and 0 until then.
     unix_ms: u64,
     /// Shards that are not Absent.
-    copies: BTreeMap<ShardId, ShardRow>,
+    copies: ByShard<ShardRow>,
     /// The served ones whose [pause](kv_client::feed::Pause) lasts. Their feeds store that.
     paused: BTreeSet<ShardId>,
 }
@@ -72,7 +73,7 @@ impl Shards {
             layout: Layout::default(),
             kept: Vec::new(),
             unix_ms: 0,
-            copies: BTreeMap::new(),
+            copies: ByShard::default(),
             paused: BTreeSet::new(),
         }
     }

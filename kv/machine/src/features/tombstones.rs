@@ -108,12 +108,14 @@ impl Tombstones {
             Some(here) if here.incarnation == incarnation => keys::sessions(shard, incarnation),
             _ => keys::copy_end(shard, incarnation).to_vec(),
         };
+        let mut found = Vec::new();
         if shards.level() >= 3 {
             for (family, _) in rows.families(&prefix, &end) {
                 rows.drop_family(family);
             }
+        } else {
+            found = rows.range(&start, &end, SWEEP_ROWS, SWEEP_BYTES)?;
         }
-        let found = rows.range(&start, &end, SWEEP_ROWS, SWEEP_BYTES)?;
         for (row, value) in &found {
             rows.delete(row)?;
             let bytes = counted(&row[keys::COPY_LEN..], value);

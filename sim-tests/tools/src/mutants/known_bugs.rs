@@ -198,7 +198,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "Some(here)
                 if here.accepts()
                     && (here.incarnation != self.meta.config
-                        || self.copies.values().all(|s| s.state != ShardState::Arriving)) =>
+                        || self.copies.iter().all(|(_, s)| s.state != ShardState::Arriving)) =>
             {
                 return Ok(here);
             }",

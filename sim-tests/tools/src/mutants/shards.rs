@@ -167,7 +167,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "kv-machine::served",
             "Some(here) if here.accepts() => return Ok(here),",
-            "Some(here) if here.accepts() && self.copies.values().all(|s| s.peer.is_none()) => {
+            "Some(here) if here.accepts() && self.iter().all(|(_, s)| s.peer.is_none()) => {
                 return Ok(here);
             }",
         )],

@@ -22,6 +22,7 @@ mod usage;
 pub(crate) mod view;
 pub(crate) mod write;
 
+use crate::features::by_shard::ByShard;
 use crate::features::feeds::Feeds;
 use crate::features::feeds::report::Report;
 use crate::formats::keys;
@@ -40,7 +41,7 @@ use usage::Usage;
 
 /// The keys of the shards that are not Absent.
 pub(crate) struct Keys {
-    copies: BTreeMap<ShardId, Stock>,
+    copies: ByShard<Stock>,
     /// Shards whose size differs from its row. Only while an entry is applied.
     unstored: BTreeSet<ShardId>,
     /// Where the row of a plain `SET` is put together.
@@ -80,7 +81,7 @@ impl Stock {
 impl Keys {
     pub(crate) fn new(wakeup: Arc<Wakeup>) -> Keys {
         Keys {
-            copies: BTreeMap::new(),
+            copies: ByShard::default(),
             unstored: BTreeSet::new(),
             row: Vec::new(),
             usage: RefCell::default(),

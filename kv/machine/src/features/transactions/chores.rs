@@ -22,7 +22,7 @@ impl Transactions {
     /// The chores of the served shards at a log time.
     pub(crate) fn chores(&self, shards: &Shards, log_ms: u64) -> Vec<Chore> {
         let mut chores = Vec::new();
-        for (shard, table) in &self.tables {
+        for (shard, table) in self.tables.iter() {
             let row = &shards[*shard];
             if !row.accepts() {
                 continue;
@@ -59,7 +59,7 @@ impl Transactions {
     /// Of all complete copies, at a log time.
     pub(crate) fn backlog(&self, shards: &Shards, log_ms: u64) -> Backlog {
         let mut backlog = Backlog::default();
-        for (shard, table) in &self.tables {
+        for (shard, table) in self.tables.iter() {
             let now_ms = shards[*shard].time(log_ms);
             let locks = table.locks.values().map(|(lock, _)| OldLock {
                 age_ms: now_ms.saturating_sub(lock.now().log_ms),
@@ -90,7 +90,7 @@ impl Transactions {
         unix_ms: u64,
     ) -> (Vec<Unfinished>, Vec<KeptSlices>) {
         let (mut all, mut staged) = (Vec::new(), Vec::new());
-        for (shard, table) in &self.tables {
+        for (shard, table) in self.tables.iter() {
             let now_ms = shards[*shard].time(log_ms);
             for (id, (lock, _)) in &table.locks {
                 let (of, version) = ((*id, *shard), lock.version);

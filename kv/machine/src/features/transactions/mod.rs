@@ -17,6 +17,7 @@ pub(crate) mod staging;
 mod table;
 mod values;
 
+use crate::features::by_shard::ByShard;
 use crate::features::keys::write::is_flush;
 use crate::features::shards::Shards;
 use crate::formats::locked::Locked;
@@ -29,28 +30,37 @@ use kv_client::api::Op;
 use kv_client::step::Obstacle;
 use kv_client::txn::TxnId;
 use raft::store::{Rows, StoreError};
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use table::Table;
+use table::{Counts, Table};
+
+/// Most empty tables that are kept.
+const SPARE: usize = 256;
 
 /// The locks and records of the complete copies that have any.
 pub(crate) struct Transactions {
-    tables: BTreeMap<ShardId, Table>,
+    tables: ByShard<Table>,
+    /// The sums of [`Table::counts`].
+    totals: Counts,
+    /// Empty tables, whose memory the next transactions use.
+    #[expect(clippy::vec_box, reason = "they go back into `tables` as they are")]
+    spare: Vec<Box<Table>>,
     wakeup: Arc<Wakeup>,
 }
 
 impl Transactions {
     pub(crate) fn new(wakeup: Arc<Wakeup>) -> Transactions {
         Transactions {
-            tables: BTreeMap::new(),
+            tables: ByShard::default(),
+            totals: Counts::default(),
+            spare: Vec::new(),
             wakeup,
         }
     }
 
     /// Forgets all transactions, before they are read anew.
     pub(crate) fn clear(&mut self) {
-        while let Some(shard) = self.tables.keys().next() {
-            self.forget(*shard);
+        for shard in Vec::from_iter(self.tables.iter().map(|(shard, _)| *shard)) {
+            self.forget(shard);
         }
     }
 
@@ -75,7 +85,9 @@ impl Transactions {
 
     /// Forgets the transactions of a copy that is given up.
     pub(crate) fn forget(&mut self, shard: ShardId) {
-        if let Some(Table { keys, .. }) = self.tables.remove(&shard) {
+        if let Some(table) = self.tables.remove(&shard) {
+            self.totals.replace(table.counts(), Counts::default());
+            let keys = &table.keys;
             self.wakeup.line().unlock(keys.single.keys());
             for id in keys.lists().keys() {
                 self.wakeup.line().unlist((shard, *id), usize::MAX);
@@ -85,7 +97,7 @@ impl Transactions {
 
     /// Whether a shard has locks or records.
     pub(crate) fn has(&self, shard: ShardId) -> bool {
-        self.tables.contains_key(&shard)
+        self.tables.get(&shard).is_some()
     }
 
     /// The locked keys of a shard.
@@ -163,11 +175,19 @@ impl Transactions {
         shard: ShardId,
         change: impl FnOnce(&mut Table) -> T,
     ) -> T {
-        let new = || Table::new(shard, shards[shard].incarnation);
-        let table = self.tables.entry(shard).or_insert_with(new);
-        let changed = change(table);
+        if !self.has(shard) {
+            let mut new = self.spare.pop().unwrap_or_default();
+            new.begin(shard, shards[shard].incarnation);
+            self.tables.insert(shard, new);
+        }
+        let table = self.tables.get_mut(&shard).expect("it was made");
+        let (before, changed) = (table.counts(), change(table));
+        self.totals.replace(before, table.counts());
         if table.is_empty() {
-            self.tables.remove(&shard);
+            self.totals.replace(table.counts(), Counts::default());
+            let empty = self.tables.remove(&shard);
+            self.spare
+                .extend(empty.filter(|_| self.spare.len() < SPARE));
         }
         changed
     }

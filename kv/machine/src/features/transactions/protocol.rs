@@ -39,8 +39,7 @@ pub(crate) enum Commit {
 
 impl Transactions {
     fn has_room_for_a_record(&self) -> bool {
-        let records = self.tables.values().map(|table| table.records.len());
-        let has = records.sum::<usize>() < Threshold::Records.get();
+        let has = self.totals.records < Threshold::Records.get();
         if !has {
             world::mark!("txn: a group has too many");
         }
@@ -64,7 +63,7 @@ impl Transactions {
     }
 
     fn is_crowded(&self, more_bytes: usize) -> bool {
-        self.tables.values().map(|table| table.bytes).sum::<usize>() + more_bytes > MAX_BYTES
+        self.totals.bytes + more_bytes > MAX_BYTES
     }
 
     /// Nothing else creates a record, so a transaction without one is over.

@@ -87,7 +87,7 @@ impl Transactions {
                 Some(_) => return Ok(Stepped::Stopped(Obstacle::Locked(shard))),
             }
         }
-        let held: usize = self.tables.values().map(|table| table.staged_bytes).sum();
+        let held = self.totals.staged_bytes;
         if held + lock_bytes(claim) > MAX_STAGED_LOCKS {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }

@@ -23,7 +23,7 @@ pub(super) fn weight<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> usize {
 }
 
 /// The transactions of one copy of a shard.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Table {
     copy: [u8; COPY_LEN],
     pub(super) keys: Holders<TxnId>,
@@ -37,16 +37,36 @@ pub(super) struct Table {
     pub(super) staged_bytes: usize,
 }
 
+/// What counts against the limits of a group.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts {
+    pub(super) records: usize,
+    pub(super) bytes: usize,
+    pub(super) staged_bytes: usize,
+}
+
+impl Counts {
+    /// Takes in that one summand has changed.
+    pub(super) fn replace(&mut self, old: Counts, new: Counts) {
+        self.records = self.records + new.records - old.records;
+        self.bytes = self.bytes + new.bytes - old.bytes;
+        self.staged_bytes = self.staged_bytes + new.staged_bytes - old.staged_bytes;
+    }
+}
+
 impl Table {
-    pub(super) fn new(shard: ShardId, incarnation: ConfigNum) -> Table {
-        Table {
-            copy: keys::copy(shard, incarnation),
-            keys: Holders::default(),
-            locks: BTreeMap::new(),
-            records: BTreeMap::new(),
-            stagings: BTreeMap::new(),
-            bytes: 0,
-            staged_bytes: 0,
+    /// Makes an empty table that of a copy.
+    pub(super) fn begin(&mut self, shard: ShardId, incarnation: ConfigNum) {
+        self.copy = keys::copy(shard, incarnation);
+        (self.bytes, self.staged_bytes) = (0, 0);
+        debug_assert!(self.is_empty() && self.keys.len() == 0);
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        Counts {
+            records: self.records.len(),
+            bytes: self.bytes,
+            staged_bytes: self.staged_bytes,
         }
     }
 
