@@ -132,22 +132,15 @@ pub enum Request {
     },
 }
 
-/// Which keys a scan returns.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sieve {
-    /// Those of this database.
-    pub database: u8,
-    /// Only those of this kind.
-    pub kind: Option<kv_redis::Kind>,
-}
+pub use crate::question::Sieve;
 
 impl Request {
     /// For how long a server may hold it, if it is meant to wait.
     #[doc(hidden)]
     pub fn hold(&self) -> Option<Duration> {
         match self {
-            Request::Feed(errand) if matches!(errand.call, feed::Call::Pull(_)) => Some(feed::HOLD),
+            Request::Feed(errand) => errand.call.pulls().map(|_| feed::HOLD),
             Request::Txn { call, .. } => match **call {
                 Call::Await(..) => Some(feed::HOLD),
                 Call::Poll(_) => Some(crate::question::POLL),

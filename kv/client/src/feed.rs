@@ -83,6 +83,16 @@ pub struct Position {
     pub ordinal: u64,
 }
 
+/// A place in the entries of a topic in all shards of a group. Only the server that has made it
+/// understands it, and only for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    /// The random name of that server's list of entries.
+    pub list: u64,
+    /// The number of those before it.
+    pub entries: u64,
+}
+
 /// What a subscription holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Entry {
@@ -218,6 +228,19 @@ pub enum Call {
     Pause,
     /// Raises it. Level 4.
     SetPause(Pause),
+    /// Like Pull. A mark stands for the positions of all shards of the last call, so one shard is
+    /// enough to name. Release 0.3.0 does not know it.
+    Follow(Topic, Option<Mark>),
+}
+
+impl Call {
+    /// The topic whose entries it waits for.
+    pub fn pulls(&self) -> Option<&Topic> {
+        match self {
+            Call::Pull(topic) | Call::Follow(topic, _) => Some(topic),
+            _ => None,
+        }
+    }
 }
 
 impl Errand {
@@ -262,7 +285,9 @@ impl Errand {
             return Err(format!("expected 1 to {} shards", slot::SLOTS));
         }
         match &self.call {
-            Call::Join(topic) | Call::Pull(topic) | Call::End(topic) => check_key(topic.name()),
+            Call::Join(topic) | Call::Pull(topic) | Call::Follow(topic, _) | Call::End(topic) => {
+                check_key(topic.name())
+            }
             Call::SetLimit(database::COUNT.., _) => Err("no such database".to_owned()),
             Call::Listen { counts, .. } => {
                 counts.iter().try_for_each(|(of, _)| check_key(&of.name))
@@ -305,4 +330,7 @@ pub enum Told {
     Timed(Vec<(u8, u64)>),
     /// To Pause.
     Pause(Pause),
+    /// To Follow, for all its shards at once: the entries of those that have any, and a mark if
+    /// there are no further ones. If one is elsewhere or compacted, the answers are those to Pull.
+    Followed(Option<Mark>, Vec<(ShardId, Vec<(Bytes, u64)>)>),
 }

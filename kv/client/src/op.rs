@@ -79,6 +79,15 @@ impl Op {
         }
     }
 
+    /// The operation that deletes all keys of a shard, or those in one database.
+    #[doc(hidden)]
+    pub fn flush(database: Option<u8>) -> Op {
+        let all = kv_redis::Write::Flush;
+        Op::Redis(kv_redis::Op::Write(
+            database.map_or(all, kv_redis::Write::FlushDatabase),
+        ))
+    }
+
     /// Whether it empties a shard.
     #[doc(hidden)]
     pub fn is_flush(&self) -> bool {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::{Kind, Read, Reply};
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// Most questions of one request, and most keys of one message about awaited keys.
@@ -39,6 +40,18 @@ pub enum Question {
     Programs(#[serde(deserialize_with = "bounded")] Vec<Bytes>),
     /// Like `Call::Look` without locks, with room for so many bytes of values.
     Look(ShardId, Box<Claim>, u64),
+    /// About so many keys of these shards, from a cursor on.
+    Scan(RangeInclusive<ShardId>, u64, u32, Sieve),
+}
+
+/// Which keys a scan returns.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sieve {
+    /// Those of this database.
+    pub database: u8,
+    /// Only those of this kind.
+    pub kind: Option<Kind>,
 }
 
 /// The answer to a [`Question`].
@@ -59,6 +72,8 @@ pub enum Answered {
     Open,
     /// To a look.
     Looked(Box<Look>),
+    /// To a scan: keys, and the next cursor unless they are the last of its shards.
+    Keys(Vec<Bytes>, Option<u64>),
 }
 
 /// Changes the keys that a server awaits in a group. The leader keeps them in its memory.

@@ -10,13 +10,13 @@ use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, check_write};
 use crate::question::{Answered, Stock};
 use crate::txn::effects::Effects;
 use crate::txn::slices::Slice;
-use crate::txn::{Claim, Claims, Look, Part, Parts, Presence, TxnId};
+use crate::txn::{Claim, Claims, Look, MAX_SHARDS, Part, Parts, Presence, TxnId};
 use crate::txn::{check_claims, check_keys, check_parts, check_recorded};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Most writes of one [`Step::Run`].
 pub const MAX_RUN: usize = Threshold::RunWrites.usual();
@@ -82,6 +82,9 @@ pub enum Step {
         /// See [`Step::CommitAll`].
         adds: bool,
     },
+    /// Deletes all keys of these shards, or those in one database. It leaves out a shard that is
+    /// elsewhere, moves, has locks, or has keys that must stay. Level 4.
+    Flush(BTreeSet<ShardId>, Option<u8>),
 }
 
 /// What one connection, or one batch of scripts, has in a [`Step::Shared`].
@@ -137,7 +140,7 @@ pub enum Stepped {
     Shared(Vec<Ran>),
     /// To LockAll: the keys are locked. The session keeps no looks.
     GrantedAll(TxnId, BTreeMap<ShardId, Look>),
-    /// To several notices: whether the shard of each has taken it in.
+    /// To several notices, or to Flush: whether each shard has carried it out.
     Confirmed(Vec<bool>),
     /// To questions: the answers to the first of them, at least to one.
     Answered(Vec<Answered>),
@@ -188,7 +191,7 @@ impl Step {
             | Step::Widen(..) => 3,
             Step::Commit(..) => self.parts().map(Part::level).fold(3, u32::max),
             Step::Shared(_) | Step::LockAll(..) | Step::CommitAll { .. } | Step::YieldIn(_) => 4,
-            Step::LockMore(..) | Step::Stage { .. } => 4,
+            Step::LockMore(..) | Step::Stage { .. } | Step::Flush(..) => 4,
         }
     }
 
@@ -293,6 +296,10 @@ impl Step {
             Step::Commit(_, parts) | Step::CommitAll { parts, .. } => {
                 check_recorded(parts.values())
             }
+            Step::Flush(shards, _) if shards.len() > MAX_SHARDS => {
+                Err(format!("one flush may have {MAX_SHARDS} shards"))
+            }
+            Step::Flush(_, database) => check_write(&[Op::flush(*database)]),
             Step::Nothing | Step::Yield | Step::YieldIn(_) => Ok(()),
         }
     }

@@ -42,6 +42,9 @@ pub(crate) fn check_step(rights: &Rights, step: &Step) -> Result<(), String> {
         acl::check_native(rights, "write", false)?;
     }
     changed.try_for_each(|key| rights.check(Right::Write, name(key)))?;
+    if let Step::Flush(_, database) = step {
+        check(rights, &Op::flush(*database))?;
+    }
     step.ops().try_for_each(|op| check(rights, op))
 }
 
@@ -83,9 +86,10 @@ fn check_notice(rights: &Rights, notice: &Notice) -> Result<(), String> {
 
 /// Checks a request about feeds. Those about channels come from servers.
 pub(crate) fn check_feed(rights: &Rights, call: &feed::Call) -> Result<(), String> {
-    use feed::Call::{Join, Pull};
+    use feed::Call::{Follow, Join, Pull};
     match call {
         Join(topic @ (Topic::Key(key) | Topic::Prefix(key)))
+        | Follow(topic @ (Topic::Key(key) | Topic::Prefix(key)), _)
         | Pull(topic @ (Topic::Key(key) | Topic::Prefix(key))) => {
             acl::check_native(rights, "read", false)?;
             // A pattern that matches a prefix need not match the keys behind it.

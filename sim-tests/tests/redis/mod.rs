@@ -14,6 +14,7 @@ mod flush;
 mod keyless;
 mod large;
 mod leader_runs;
+mod many_shards;
 mod moments;
 mod order;
 mod outage;

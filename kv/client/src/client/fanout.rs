@@ -18,7 +18,7 @@ use world::clock::timeout;
 
 /// Attempts that are under way. Each is a task, so an owner that pauses holds up no connection.
 pub struct Fanout {
-    router: Arc<Router>,
+    pub(super) router: Arc<Router>,
     attempts: FuturesUnordered<JoinHandle<Attempt>>,
     sent: u64,
     /// Held until the last attempt has ended.

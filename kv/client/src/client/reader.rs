@@ -10,8 +10,9 @@
 use super::Client;
 use super::fanout::{Attempt, Fanout};
 use crate::error::{ReadError, WatchError};
-use crate::feed::{Call, Entry, Errand, Position, Told, Topic};
-use crate::router::Route;
+use crate::feed::{Call, Entry, Errand, Mark, Position, Told, Topic};
+use crate::older::is_refusal;
+use crate::router::{Novelty, Route};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::{Either, select};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,9 @@ use std::pin::pin;
 use std::time::Duration;
 use world::clock::{Instant, now};
 use world::codec::decode;
+
+/// After an answer with more entries, a mark would be too old by the time it is used.
+const FEW: usize = 8;
 
 /// An entry, with its shard and the ordinal behind it.
 pub type Pulled = (ShardId, u64, Entry);
@@ -42,6 +46,8 @@ struct Pull {
     route: Route,
     shards: BTreeSet<ShardId>,
     renewed: Instant,
+    /// It stands for the positions of all these shards.
+    mark: Option<Mark>,
     /// The attempt whose answer counts.
     attempt: Option<u64>,
 }
@@ -99,10 +105,10 @@ impl Reader {
                 self.join(pull.shards, 0);
                 continue;
             }
-            pull.attempt.get_or_insert_with(|| {
-                let errand = self.errand(Call::Pull, &pull.shards);
-                self.pulls.send_to(Ok(pull.route.clone()), errand, 0)
-            });
+            if pull.attempt.is_none() {
+                let errand = self.next_pull(&pull);
+                pull.attempt = Some(self.pulls.send_to(Ok(pull.route.clone()), errand, 0));
+            }
             self.groups.insert(group, pull);
         }
         let ended = match select(pin!(self.joins.next()), pin!(self.pulls.next())).await {
@@ -115,18 +121,25 @@ impl Reader {
         }
     }
 
-    fn errand(&self, call: fn(Topic) -> Call, shards: &BTreeSet<ShardId>) -> Errand {
-        Errand {
-            call: call(self.topic.clone()),
-            shards: shards
-                .iter()
-                .map(|shard| (*shard, self.position(*shard)))
-                .collect(),
+    fn errand<'a>(&self, call: Call, shards: impl Iterator<Item = &'a ShardId>) -> Errand {
+        let shards = shards.map(|shard| (*shard, self.position(*shard)));
+        let shards = shards.collect();
+        Errand { call, shards }
+    }
+
+    fn next_pull(&self, pull: &Pull) -> Errand {
+        let (topic, shards) = (self.topic.clone(), pull.shards.iter());
+        let has_marks = (self.pulls.router).may_have(pull.route.group, Novelty::Questions);
+        match pull.mark {
+            _ if !has_marks || shards.len() == 1 => self.errand(Call::Pull(topic), shards),
+            None => self.errand(Call::Follow(topic, None), shards),
+            mark => self.errand(Call::Follow(topic, mark), shards.take(1)),
         }
     }
 
     fn join(&mut self, shards: BTreeSet<ShardId>, failures: u32) {
-        self.joins.send(self.errand(Call::Join, &shards), failures);
+        let errand = self.errand(Call::Join(self.topic.clone()), shards.iter());
+        self.joins.send(errand, failures);
         self.joining.extend(shards);
     }
 
@@ -145,10 +158,11 @@ impl Reader {
                 route: route.clone(),
                 shards: BTreeSet::new(),
                 renewed: now(),
+                mark: None,
                 attempt: None,
             });
             pull.shards.insert(shard);
-            (pull.route, pull.attempt) = (route.clone(), None);
+            (pull.route, pull.attempt, pull.mark) = (route.clone(), None, None);
         }
         self.trouble.take_if(|_| self.joining.is_empty());
         if let Some(ReadError::Unavailable(reason)) = attempt.error {
@@ -161,14 +175,38 @@ impl Reader {
         Ok(())
     }
 
-    fn pulled(&mut self, attempt: Attempt) -> Result<Vec<Pulled>, WatchError> {
+    fn pulled(&mut self, mut attempt: Attempt) -> Result<Vec<Pulled>, WatchError> {
         let mut pulls = self.groups.values_mut();
         // Otherwise a later pull has asked for the same entries.
         let Some(pull) = pulls.find(|pull| pull.attempt == Some(attempt.id)) else {
             return Ok(Vec::new());
         };
-        pull.attempt = None;
-        pull.shards.retain(|shard| !attempt.rest.contains(shard));
+        (pull.attempt, pull.mark) = (None, None);
+        match (&mut attempt.told[..], &attempt.error) {
+            ([(_, Told::Followed(mark, found))], _) => {
+                let count: usize = found.iter().map(|(_, entries)| entries.len()).sum();
+                pull.mark = mark.filter(|_| count <= FEW);
+                // The others are on their way into this pull, or another one.
+                found.retain(|(shard, _)| pull.shards.contains(shard));
+                let told = |(shard, entries)| (shard, Told::Entries(entries));
+                attempt.told = std::mem::take(found).into_iter().map(told).collect();
+                attempt.rest.clear();
+            }
+            (_, Some(ReadError::Invalid(why))) if is_refusal(why) && pull.shards.len() > 1 => {
+                let router = &self.pulls.router;
+                if router.may_have(pull.route.group, Novelty::Questions) {
+                    router.lacks(pull.route.group, Novelty::Questions);
+                    return Ok(Vec::new());
+                }
+                attempt.rest.clone_from(&pull.shards);
+            }
+            ([], _) => attempt.rest.clone_from(&pull.shards),
+            _ => {}
+        }
+        attempt
+            .rest
+            .iter()
+            .for_each(|gone| _ = pull.shards.remove(gone));
         self.groups.retain(|_, pull| !pull.shards.is_empty());
         self.join(attempt.rest, attempt.failures);
         let mut all = Vec::new();

@@ -4,10 +4,11 @@ use crate::answer::{Answer, RouteError};
 use crate::api::{MAX_BATCH, Op, Outcome, Request, Response, ShardState, Sieve};
 use crate::client::Client;
 use crate::error::{ReadError, WriteError};
-use crate::router::Route;
+use crate::router::{Novelty, Route};
+use crate::step::{Step, Stepped};
 use ctrler_client::config::ShardId;
 use futures_util::future::try_join_all;
-use kv_redis::{Read, Reply, Write};
+use kv_redis::{Read, Reply};
 use std::collections::BTreeMap;
 use world::clock::{now, timeout};
 
@@ -163,9 +164,7 @@ impl Client {
         if shard as usize >= self.config().await?.shards.len() {
             return Err(WriteError::Invalid(format!("there is no shard {shard}")));
         }
-        let flush = vec![Op::Redis(kv_redis::Op::Write(
-            database.map_or(Write::Flush, Write::FlushDatabase),
-        ))];
+        let flush = vec![Op::flush(database)];
         let writers = &self.inner.writers;
         let outcomes = writers
             .write(shard, flush.into(), deadline, self.timeout)
@@ -178,6 +177,28 @@ impl Client {
                 .map_err(partly)?;
         }
         Ok(())
+    }
+
+    /// For Holdfast's own servers: [`Step::Flush`] of shards that seem to be of one group, in their
+    /// order. Returns those that are left to [`Client::flush_database`].
+    #[doc(hidden)]
+    pub async fn flush_together(
+        &self,
+        mut shards: Vec<ShardId>,
+        database: Option<u8>,
+    ) -> Result<Vec<ShardId>, WriteError> {
+        if let [home, _, ..] = shards[..]
+            && let Some(group) = self.group_of(home)
+            && self.may_have(group, Novelty::Level4)
+        {
+            let step = Step::Flush(shards.iter().copied().collect(), database);
+            let answer = self.if_it_has(group, Novelty::Level4, self.step(home, step.into()).await);
+            if let Some(Stepped::Confirmed(done)) = answer.transpose()? {
+                let mut done = done.into_iter();
+                shards.retain(|_| done.next() != Some(true));
+            }
+        }
+        Ok(shards)
     }
 
     async fn delete_in_steps(&self, shard: ShardId, database: u8) -> Result<(), WriteError> {

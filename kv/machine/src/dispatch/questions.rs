@@ -2,15 +2,19 @@
 
 use super::machine::KvMachine;
 use crate::features::keys::reading::within;
-use crate::formats::query::{Answer, Asked};
+use crate::formats::query::{Answer, Asked, Query};
 use crate::formats::row::encoded_len;
-use kv_client::api::{Response, check_key, check_read};
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::api::{Response, Sieve, check_key, check_read};
 use kv_client::question::{Answered, Question};
+use kv_client::slot;
 use kv_client::step::{Obstacle, Stepped};
 use kv_client::txn::check_keys;
 use kv_redis::{Deadline, Read, Reply};
 use kv_thresholds::Threshold;
 use raft::store::{Rows, StoreError};
+use std::ops::RangeInclusive;
 use std::slice::from_ref;
 use world::clock::{Duration, now};
 
@@ -58,6 +62,10 @@ impl KvMachine {
                         .look_at(shards, feeds, rows, place, None, (claim, *room));
                     look.map(timed)
                 }
+                Question::Scan(shards, from, count, sieve) => {
+                    let found = self.scan_on(rows, now_ms, shards, (*from, *count), *sieve);
+                    found.map(|answered| (None, answered))
+                }
                 Question::Programs(_) => match (programs.next(), asked.now) {
                     (Some(Some(programs)), Some(now)) => {
                         let (shards, feeds) = (&self.shards, &self.feeds);
@@ -90,6 +98,48 @@ impl KvMachine {
             }
         }
         Ok(Answer::Each(answers))
+    }
+
+    /// Scans one shard after the other, up to one that is elsewhere or has locks.
+    fn scan_on(
+        &self,
+        rows: &Rows,
+        now_ms: u64,
+        shards: &RangeInclusive<ShardId>,
+        (from, count): (u64, u32),
+        sieve: Sieve,
+    ) -> Result<Answered, StoreError> {
+        let (began, total, mut all) = (now(), self.shards.total(), Vec::new());
+        let mut bytes = 0;
+        for shard in shards.clone().take_while(|shard| *shard < total) {
+            let from = from.max(u64::from(slot::slots(shard, total).0) << 32);
+            let (left, is_first) = (
+                count.saturating_sub(all.len() as u32),
+                shard == *shards.start(),
+            );
+            let is_enough =
+                left == 0 || bytes > Threshold::RunBytes.get() || began.elapsed() > TURN;
+            let query = Query::Sift(shard, from, left, sieve);
+            let is_free =
+                self.shards.serves(shard) && self.txns.locked_for(&self.shards, &query).is_empty();
+            let answer =
+                (is_free && (is_first || !is_enough)).then(|| self.answer(rows, now_ms, &query));
+            let Some(Answer::Response(Response::Keys { keys, next })) = answer.transpose()? else {
+                return Ok(match is_first {
+                    true => Answered::Open,
+                    false => Answered::Keys(all, Some(from)),
+                });
+            };
+            if !is_first {
+                world::mark!("scan: one query reads several shards");
+            }
+            bytes += keys.iter().map(Bytes::len).sum::<usize>();
+            all.extend(keys);
+            if next.is_some() || shard == *shards.end() {
+                return Ok(Answered::Keys(all, next));
+            }
+        }
+        Ok(Answered::Open)
     }
 }
 

@@ -89,6 +89,7 @@ impl KvMachine {
                 self.commit(rows, (home, *id, parts), Commit::InGroup { adds: *adds })?
             }
             Step::Shared(shares) => self.share(rows, at, home, (shares, sets))?,
+            Step::Flush(shards, database) => self.flush_each(rows, at, shards, *database)?,
             Step::Yield => Stepped::Stopped(Obstacle::Locked(home)),
             Step::YieldIn(shard) => Stepped::Stopped(Obstacle::Locked(*shard)),
         });

@@ -9,9 +9,11 @@ use crate::formats::query::Victim;
 use crate::formats::reply::Reply;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome, Response, ShardState, check_write};
+use kv_client::step::Stepped;
 use raft::LogPosition;
 use raft::session::Seq;
 use raft::store::{Rows, StoreError};
+use std::collections::BTreeSet;
 
 impl KvMachine {
     /// Executes a write exactly once. Ownership and limits are checked before the session, and the
@@ -112,6 +114,31 @@ impl KvMachine {
             .target(shard, here, at.time_ms, here.change(at.index));
         self.keys
             .write(&mut self.feeds, rows, target, ops, allowance)
+    }
+
+    /// See [`Step::Flush`](kv_client::step::Step::Flush).
+    pub(super) fn flush_each(
+        &mut self,
+        rows: &mut Rows,
+        at: LogPosition,
+        shards: &BTreeSet<ShardId>,
+        database: Option<u8>,
+    ) -> Result<Stepped, StoreError> {
+        let (ops, mut done) = ([Op::flush(database)], Vec::with_capacity(shards.len()));
+        for &shard in shards {
+            // The journal of a step would not notice that a new generation has begun.
+            let stays = self.shards.serves(shard) && !self.shards[shard].has_journal();
+            if !stays || self.txns.locked(shard).count() > 0 {
+                world::mark!("flush: a step leaves a shard out");
+                done.push(false);
+                continue;
+            }
+            let own = self.shards.time_in(shard, at);
+            let outcomes = self.run(rows, own, shard, &ops, &mut Allowance::default())?;
+            self.shards.observe_execute(at, shard);
+            done.push(outcomes == [Outcome::Reply(kv_redis::Reply::ok())]);
+        }
+        Ok(Stepped::Confirmed(done))
     }
 
     /// Evicts those of these keys that are served here, and free.

@@ -120,6 +120,15 @@ fn golden_feeds() {
         [Topic::Prefix(key()), Topic::Messages(3)].map(Call::Pull),
         "0101016b 010203",
     );
+    let mark = Some(kv_client::feed::Mark {
+        list: 6,
+        entries: 7,
+    });
+    has(Call::Follow(Topic::Prefix(key()), mark), "0c 01016b 010607");
+    has(
+        Told::Followed(mark, vec![(1, vec![(key(), 6)])]),
+        "0a 010607 01 01 01016b06",
+    );
     let counts = vec![(
         Filter {
             kind: Kind::Sharded,

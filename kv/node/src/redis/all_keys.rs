@@ -106,33 +106,49 @@ impl<'a> Listed<'a> {
         u64::from(slot::slots(shard, self.total).0) << 32
     }
 
-    /// About `count` keys from a cursor on, and the next cursor unless they were the last. Each
-    /// round that finds too few asks twice as many shards.
+    /// The shards from that of a cursor on.
+    fn from(&self, cursor: u64) -> &[ShardId] {
+        let first = shard_of((cursor >> 32).min(slot::SLOTS.into()) as u32, self.total);
+        &self.shards[self.shards.partition_point(|shard| *shard < first)..]
+    }
+
+    /// About `count` keys from a cursor on, and the next cursor unless they were the last. One
+    /// request reads neighbouring shards of a group, until one has to wait for something. Each
+    /// round that finds too few keys has twice as many requests.
     async fn step(&self, cursor: u64, count: usize) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
-        let slot = (cursor >> 32).min(slot::SLOTS.into()) as u32;
-        let first = shard_of(slot, self.total);
-        let mut rest = &self.shards[self.shards.partition_point(|shard| *shard < first)..];
+        let (store, mut rest, mut together) = (self.store, self.from(cursor), true);
         let (mut found, mut from, mut width) = (Vec::new(), cursor, 1);
-        for round in 0..ROUNDS {
-            let asked = &rest[..width.min(rest.len())];
+        for _ in 0..ROUNDS {
+            let runs = rest.chunk_by(|a, b| together && store.are_neighbours(*a, *b));
+            let runs = Vec::from_iter(runs.take(width));
             let each = (count - found.len()).div_ceil(width).max(count.min(4)) as u32;
-            let scan = |shard: &ShardId| {
-                self.store
-                    .scan(*shard, from.max(self.start(*shard)), each, self.sieve)
+            let scan = async |run: &[ShardId]| {
+                let from = from.max(self.start(run[0]));
+                match run {
+                    [shard] => Some(store.scan(*shard, from, each, self.sieve).await),
+                    run => store.scan_on(run, from, each, self.sieve).await.map(Ok),
+                }
             };
-            let answers = join_all(asked.iter().map(scan)).await;
+            let answers = join_all(Vec::from_iter(runs.iter().map(|run| scan(run)))).await;
+            let is_first = rest.len() == self.from(cursor).len() && from == cursor;
             width = (2 * width).min(WIDTH);
-            for answer in answers {
+            for (run, answer) in runs.iter().zip(answers) {
                 let (keys, behind) = match answer {
-                    Ok(answer) => answer,
-                    Err(error) if round == 0 => return Err(error),
+                    Some(Ok(answer)) => answer,
+                    Some(Err(error)) if is_first => return Err(error),
                     // The next step begins at this shard, and reports it.
-                    Err(_) => return Ok((found, Some(from.max(self.start(rest[0]))))),
+                    Some(Err(_)) => return Ok((found, Some(from.max(self.start(rest[0]))))),
+                    None => {
+                        (together, width) = (false, width / 2);
+                        break;
+                    }
                 };
                 found.extend(keys);
                 match behind {
-                    Some(behind) => (from, width) = (behind, width.div_ceil(4)),
-                    None => rest = &rest[1..],
+                    Some(behind) => {
+                        (from, rest, width) = (behind, self.from(behind), width.div_ceil(4))
+                    }
+                    None => rest = &rest[run.len()..],
                 }
                 if behind.is_some() || found.len() >= count {
                     break;
@@ -335,8 +351,9 @@ async fn random_key(store: &Store, sieve: Sieve) -> Result<Reply, Reply> {
     Ok(Reply::Null)
 }
 
-/// Empties the shards of a port, with one write for each that has keys. On the cluster port those
-/// that come or go count too: their writes follow them.
+/// Empties the shards of a port that have keys: those of a group in one write, and any that this
+/// has left out in one each. On the cluster port those that come or go count too: their writes
+/// follow them.
 async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
     let shards = match store.kind() {
         Kind::Proxy => (0..store.shards().await?).collect(),
@@ -348,14 +365,17 @@ async fn flush(store: &Store, database: Option<u8>) -> Result<Reply, Reply> {
     sizes.retain(|size| size.keys > 0 && database.is_none_or(|only| only == size.database));
     sizes.dedup_by_key(|size| size.shard);
     let several = sizes.len() > 1;
-    let flushes = sizes.into_iter().map(|ShardSize { shard, .. }| {
+    let told = |error: Reply| if several { in_part(&error) } else { error };
+    let shards = Vec::from_iter(sizes.into_iter().map(|size| size.shard));
+    let left = store.flush_together(shards, database).await.map_err(told)?;
+    let flushes = left.into_iter().map(|shard| {
         store.change(shard, move |client: Client| async move {
             client.flush_database(shard, database).await
         })
     });
     let mut flushes = futures_util::stream::iter(flushes).buffer_unordered(WIDTH);
     while let Some(result) = flushes.next().await {
-        result.map_err(|error| if several { in_part(&error) } else { error })?;
+        result.map_err(told)?;
     }
     Ok(Reply::ok())
 }

@@ -10,6 +10,7 @@ mod parts;
 mod proxy;
 mod reads;
 mod refusal;
+mod scans;
 mod spread;
 mod together;
 mod transactions;
@@ -32,13 +33,12 @@ use bytes::Bytes;
 use cluster::OwnGroup;
 use ctrler::access::{Guard, Rights};
 use ctrler_client::config::ShardId;
-use ctrler_client::users::Right;
-use kv_client::api::{MAX_KEY, MAX_STRING, MAX_VALUE, Op, Outcome, Sieve};
+use kv_client::api::{MAX_KEY, MAX_STRING, MAX_VALUE, Op, Outcome};
 use kv_client::capacity::Capacity;
 use kv_client::feed::{Errand, Told};
 use kv_client::step::Lane;
 use kv_client::{Client, ShardSize, WriteError, slot};
-use kv_redis::{Read, Reply, database};
+use kv_redis::{Read, Reply};
 use proxy::AnyGroup;
 use refusal::Refusal;
 use std::sync::{Arc, OnceLock};
@@ -435,29 +435,6 @@ impl Store {
             .map_err(|bytes| Unread::Long(bytes as usize))?;
         let missing = || Reply::error("the server gave no reply to this command");
         Ok(replies.pop().unwrap_or_else(missing))
-    }
-
-    /// The names of some keys of a shard, and the next cursor.
-    pub(super) async fn scan(
-        &self,
-        shard: ShardId,
-        from: u64,
-        count: u32,
-        sieve: Sieve,
-    ) -> Result<(Vec<Bytes>, Option<u64>), Reply> {
-        let (mut keys, next) = self.told(match self.port.kind {
-            Kind::Cluster => {
-                let slot = slot::slots(shard, self.shards().await?).0;
-                self.told(self.own_group(slot, shard))?
-                    .scan(from, count, sieve)
-                    .await
-            }
-            Kind::Proxy => self.any_group().scan(shard, from, count, sieve).await,
-        })?;
-        keys.iter_mut()
-            .for_each(|key| *key = key.slice_ref(database::name(key)));
-        keys.retain(|key| self.rights.may_by_any_rule(Right::Read, key));
-        Ok((keys, next))
     }
 }
 

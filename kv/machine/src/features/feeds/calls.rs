@@ -2,7 +2,7 @@
 
 use super::Feeds;
 use super::queue::Room;
-use super::table::{Feed, Subscription, weight};
+use super::table::{Feed, Subscription};
 use super::trim::MAX_WEIGHT;
 use crate::features::shards::Shards;
 use crate::formats::feed::Lease;
@@ -34,7 +34,11 @@ fn asked_here(shards: &Shards, errand: &Errand) -> Result<Asked, Response> {
 }
 
 impl Feeds {
-    fn subscription(&self, shard: ShardId, topic: &Topic) -> Option<(u64, &Subscription)> {
+    pub(super) fn subscription(
+        &self,
+        shard: ShardId,
+        topic: &Topic,
+    ) -> Option<(u64, &Subscription)> {
         self.copies.get(&shard)?.find(topic)
     }
 
@@ -85,6 +89,7 @@ impl Feeds {
                     Told::Done
                 }
                 Call::Pull(_)
+                | Call::Follow(..)
                 | Call::Pause
                 | Call::Count(..)
                 | Call::Setting
@@ -107,8 +112,8 @@ impl Feeds {
         let new = asked
             .iter()
             .filter(|(shard, from)| from.is_none() && self.subscription(*shard, topic).is_none());
-        match new.count() * weight(topic) {
-            more @ 1.. if self.totals.weight + more > MAX_WEIGHT => {
+        match self.topics.weight_of(topic, new.count(), shards.level()) {
+            more @ 1.. if self.topics.weight(shards.level()) + more > MAX_WEIGHT => {
                 Err(Response::Invalid(format!(
                     "too many keys and prefixes are watched in group {}: the limit is {MAX_WEIGHT} \
                  bytes; those that nobody reads lapse within minutes",
@@ -146,16 +151,16 @@ impl Feeds {
                     renewed_ms: Some(now_ms),
                     listened: 0,
                 };
-                self.open_feed(shards, shard).insert(version, lease);
-                let new = &self.copies[&shard].subscriptions[&version];
-                self.totals.add((shard, version), new);
+                let new = || Feed::new(shard, shards[shard].incarnation);
+                let feed = self.copies.entry(shard).or_insert_with(new);
+                feed.insert(version, &lease, &mut self.topics);
                 // Its reader replaces the pull that it has here.
                 self.wakeup.bells().ring(topic);
                 (version, 0)
             }
         };
         self.change((shard, since), |subscription| {
-            subscription.lease.renewed_ms = Some(now_ms);
+            subscription.renewed_ms = Some(now_ms);
             subscription.store_lease(rows)
         })?;
         Ok(Told::At(Position { since, ordinal }))
@@ -172,7 +177,7 @@ impl Feeds {
     ) -> Result<Told, StoreError> {
         let since = match self.subscription(shard, &Topic::Messages(server)) {
             None => return Ok(Told::Compacted),
-            Some((_, found)) if number <= found.lease.listened => return Ok(Told::Done),
+            Some((_, found)) if number <= found.listeners().listened => return Ok(Told::Done),
             Some((since, _)) => since,
         };
         world::mark!("feed: the subscribers of a server change");
@@ -183,7 +188,7 @@ impl Feeds {
                     subscription.listen(rows, filter, *count)?;
                 }
             }
-            subscription.lease.listened = number;
+            subscription.listeners_mut().listened = number;
             subscription.store_lease(rows)
         })?;
         self.announce(
@@ -206,16 +211,22 @@ impl Feeds {
             Ok(asked) => asked,
             Err(refusal) => return Ok(refusal),
         };
+        if let Call::Follow(topic, Some(mark)) = &errand.call {
+            let told = self.behind(rows, topic, *mark)?;
+            return Ok(Response::Fed(vec![(asked[0].0, told)]));
+        }
         let (mut all, mut room, mut names) = (Vec::with_capacity(asked.len()), Room::default(), 0);
         for (shard, from) in asked {
             let feed = self.copies.get(&shard);
             let told = match (&errand.call, from) {
-                (Call::Pull(topic), Some(from)) => match self.reaching(shard, topic, from) {
-                    Some(found) => {
-                        Told::Entries(found.queue.read(rows, from.ordinal, &mut room)?)
+                (Call::Pull(topic) | Call::Follow(topic, _), Some(from)) => {
+                    match self.reaching(shard, topic, from) {
+                        Some(found) => {
+                            Told::Entries(found.queue.read(rows, from.ordinal, &mut room)?)
+                        }
+                        None => Told::Compacted,
                     }
-                    None => Told::Compacted,
-                },
+                }
                 (Call::End(topic), _) => match self.subscription(shard, topic) {
                     Some((since, found)) => Told::End(
                         shard,
@@ -249,7 +260,10 @@ impl Feeds {
             };
             all.push((shard, told));
         }
-        Ok(Response::Fed(all))
+        Ok(Response::Fed(match &errand.call {
+            Call::Follow(topic, _) => self.marked(topic, errand, all),
+            _ => all,
+        }))
     }
 }
 
@@ -258,7 +272,7 @@ fn count(feed: &Feed, kind: Kind, names: Option<&[Bytes]>) -> Vec<(Bytes, u64)> 
     for filters in feed
         .servers
         .values()
-        .map(|since| &feed.subscriptions[since].filters)
+        .map(|since| &feed.get(*since).listeners().filters)
     {
         let named = |name: &Bytes| {
             filters.get_key_value(&Filter {

@@ -11,9 +11,11 @@
 //! ```
 
 mod calls;
+mod following;
 mod queue;
 pub(crate) mod report;
 mod table;
+mod topics;
 pub(crate) mod trim;
 
 use crate::features::shards::Shards;
@@ -27,6 +29,7 @@ use report::{Addressed, Report};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use table::{Feed, Subscription};
+use topics::Topics;
 
 /// A subscription: its shard, and the version at which it began.
 type Id = (ShardId, u64);
@@ -34,32 +37,34 @@ type Id = (ShardId, u64);
 /// The feeds of the shards that are served here. Other copies neither answer nor change.
 pub(crate) struct Feeds {
     copies: BTreeMap<ShardId, Feed>,
+    topics: Topics,
     totals: Totals,
     /// Rows that the present command has appended.
     appended: usize,
     wakeup: Arc<Wakeup>,
 }
 
-/// The sums over all subscriptions.
+/// The sizes of all queues.
 #[derive(Default)]
 struct Totals {
-    /// Each, by the bytes of its queue.
+    /// Each subscription that has entries, by their bytes.
     sizes: BTreeSet<(u64, Id)>,
     bytes: u64,
-    weight: usize,
 }
 
 impl Totals {
     fn add(&mut self, id: Id, subscription: &Subscription) {
-        self.sizes.insert((subscription.queue.bytes(), id));
-        self.bytes += subscription.queue.bytes();
-        self.weight += table::weight(&subscription.lease.topic);
+        if let bytes @ 1.. = subscription.queue.bytes() {
+            self.sizes.insert((bytes, id));
+            self.bytes += bytes;
+        }
     }
 
     fn remove(&mut self, id: Id, subscription: &Subscription) {
-        self.sizes.remove(&(subscription.queue.bytes(), id));
-        self.bytes -= subscription.queue.bytes();
-        self.weight -= table::weight(&subscription.lease.topic);
+        if let bytes @ 1.. = subscription.queue.bytes() {
+            self.sizes.remove(&(bytes, id));
+            self.bytes -= bytes;
+        }
     }
 
     /// Changes a subscription that exists, and counts it anew.
@@ -70,7 +75,7 @@ impl Totals {
         change: impl FnOnce(&mut Subscription) -> T,
     ) -> T {
         let feed = copies.get_mut(&id.0);
-        let found = feed.and_then(|feed| feed.subscriptions.get_mut(&id.1));
+        let found = feed.and_then(|feed| feed.get_mut(id.1));
         let subscription = found.expect("it was found before");
         self.remove(id, subscription);
         let changed = change(subscription);
@@ -83,6 +88,7 @@ impl Feeds {
     pub(crate) fn new(wakeup: Arc<Wakeup>) -> Feeds {
         Feeds {
             copies: BTreeMap::new(),
+            topics: Topics::default(),
             totals: Totals::default(),
             appended: 0,
             wakeup,
@@ -133,25 +139,26 @@ impl Feeds {
         rows: &Rows,
         shard: ShardId,
     ) -> Result<(), StoreError> {
-        let Feeds { copies, totals, .. } = self;
+        let (copies, topics, totals) = (&mut self.copies, &mut self.topics, &mut self.totals);
         let row = &shards[shard];
         if !row.accepts() {
-            for (since, gone) in copies
+            for gone in copies
                 .remove(&shard)
                 .into_iter()
                 .flat_map(|of| of.subscriptions)
             {
-                totals.remove((shard, since), &gone);
-                self.wakeup.bells().ring(&gone.lease.topic);
+                totals.remove((shard, gone.since()), &gone);
+                topics.release(&gone.held);
+                self.wakeup.bells().ring(gone.topic());
             }
         } else if shards.level() >= 3
             && !copies.contains_key(&shard)
-            && let Some(feed) = Feed::load(rows, shard, row.incarnation)?
+            && let Some(feed) = Feed::load(rows, shard, row.incarnation, topics)?
         {
-            for (since, subscription) in &feed.subscriptions {
+            for subscription in &feed.subscriptions {
                 world::mark!("feed: a subscription is read from its rows");
-                totals.add((shard, *since), subscription);
-                self.wakeup.bells().ring(&subscription.lease.topic);
+                totals.add((shard, subscription.since()), subscription);
+                self.wakeup.bells().ring(subscription.topic());
             }
             for (database, limit) in &feed.limits {
                 self.wakeup.limits().raise(*database, *limit);
@@ -176,7 +183,8 @@ impl Feeds {
                 self.appended += pieces.len();
                 self.totals
                     .change(&mut self.copies, (shard, since), |subscription| {
-                        self.wakeup.bells().ring(&subscription.lease.topic);
+                        self.wakeup.bells().ring(subscription.topic());
+                        subscription.held.append(shard, subscription.queue.end());
                         subscription
                             .queue
                             .push(rows, (&pieces, grown.as_ref()), now_ms)

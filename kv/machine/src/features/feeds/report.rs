@@ -160,7 +160,7 @@ impl<'a> Report<'a> {
         let all = |feed: &Feed| {
             feed.keys
                 .values()
-                .chain(feed.prefixes.values())
+                .chain(feed.prefixes.iter().map(|(_, since)| since))
                 .copied()
                 .collect()
         };

@@ -1,6 +1,7 @@
 //! The subscriptions of one shard, in memory and in their rows.
 
 use super::queue::Queue;
+use super::topics::{Held, Topics};
 use crate::formats::feed::{
     EXTENT, Extent, FILTER, LIMIT, Lease, Name, PAUSE, PIECE, Parsed, SETTING, parse,
 };
@@ -13,25 +14,60 @@ use kv_redis::channels::{Filter, matching};
 use kv_redis::eviction::Limit;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
-use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
 use world::codec::encode;
 
-/// About the bytes of memory that a subscription takes.
-pub(super) fn weight(topic: &Topic) -> usize {
-    topic.name().len() + 512
+/// A topic in one shard. A prefix has one in every shard, so it is small.
+pub(super) struct Subscription {
+    pub(super) held: Arc<Held>,
+    /// See [`Lease::renewed_ms`].
+    pub(super) renewed_ms: Option<u64>,
+    pub(super) queue: Queue,
+    /// Only that of a server has any.
+    listeners: Option<Box<Listeners>>,
 }
 
-pub(super) struct Subscription {
-    name: Name,
-    pub(super) lease: Lease,
-    pub(super) queue: Queue,
-    /// Of a server: what its subscribers listen to, and how many do.
+#[derive(Default)]
+pub(super) struct Listeners {
+    /// See [`Lease::listened`].
+    pub(super) listened: u64,
+    /// What they listen to, and how many do.
     pub(super) filters: BTreeMap<Filter, u64>,
 }
 
 impl Subscription {
+    /// The version at which it began.
+    pub(super) fn since(&self) -> u64 {
+        self.queue.name.1
+    }
+
+    pub(super) fn topic(&self) -> &Topic {
+        &self.held.topic
+    }
+
+    pub(super) fn listeners(&self) -> &Listeners {
+        static NONE: Listeners = Listeners {
+            listened: 0,
+            filters: BTreeMap::new(),
+        };
+        self.listeners.as_deref().unwrap_or(&NONE)
+    }
+
+    pub(super) fn listeners_mut(&mut self) -> &mut Listeners {
+        self.listeners.get_or_insert_default()
+    }
+
+    fn lease(&self) -> Lease {
+        Lease {
+            topic: self.topic().clone(),
+            renewed_ms: self.renewed_ms,
+            listened: self.listeners().listened,
+        }
+    }
+
     pub(super) fn store_lease(&self, rows: &mut Rows) -> Result<(), StoreError> {
-        rows.put(&self.name.row(self.lease.kind(), &[]), &self.lease.to_row())
+        let lease = self.lease();
+        rows.put(&self.queue.name.row(lease.kind(), &[]), &lease.to_row())
     }
 
     pub(super) fn listen(
@@ -40,21 +76,37 @@ impl Subscription {
         filter: &Filter,
         count: u64,
     ) -> Result<(), StoreError> {
-        let row = self.name.row(FILTER, &encode(filter));
+        let row = self.queue.name.row(FILTER, &encode(filter));
+        let filters = &mut self.listeners_mut().filters;
         if count == 0 {
-            self.filters.remove(filter);
+            filters.remove(filter);
             return rows.delete(&row).map(drop);
         }
-        self.filters.insert(filter.clone(), count);
+        filters.insert(filter.clone(), count);
         rows.put(&row, &count.to_row())
     }
 
     /// Deletes the last rows of one that has neither entries nor filters.
     pub(super) fn delete(self, rows: &mut Rows) -> Result<(), StoreError> {
-        rows.delete(&self.name.row(EXTENT, &[]))?;
-        rows.delete(&self.name.row(self.lease.kind(), &[]))
-            .map(drop)
+        let name = self.queue.name;
+        rows.delete(&name.row(EXTENT, &[]))?;
+        rows.delete(&name.row(self.lease().kind(), &[])).map(drop)
     }
+}
+
+/// Inserts into a list that keeps little spare room.
+fn insert_tightly<T>(list: &mut Vec<T>, place: usize, item: T) {
+    if list.len() == list.capacity() {
+        list.reserve_exact(list.len() / 16 + 1);
+    }
+    list.insert(place, item);
+}
+
+fn remove_tightly<T>(list: &mut Vec<T>, place: usize) -> T {
+    if list.capacity() > list.len() + list.len() / 8 {
+        list.shrink_to_fit();
+    }
+    list.remove(place)
 }
 
 /// The feed of one copy of a shard.
@@ -64,11 +116,12 @@ pub(super) struct Feed {
     pub(super) setting: Setting,
     pub(super) limits: BTreeMap<u8, Limit>,
     pub(super) pause: Pause,
-    /// By the versions at which they began.
-    pub(super) subscriptions: BTreeMap<u64, Subscription>,
+    /// In the order in which they began.
+    pub(super) subscriptions: Vec<Subscription>,
     /// Those that are open, by their topics.
     pub(super) keys: BTreeMap<Bytes, u64>,
-    pub(super) prefixes: BTreeMap<Bytes, u64>,
+    /// In their order.
+    pub(super) prefixes: Vec<(Arc<Held>, u64)>,
     pub(super) servers: BTreeMap<u64, u64>,
     pub(super) names: Option<u64>,
 }
@@ -86,31 +139,29 @@ impl Feed {
         rows: &Rows,
         shard: ShardId,
         incarnation: ConfigNum,
+        topics: &mut Topics,
     ) -> Result<Option<Feed>, StoreError> {
         let mut feed = Feed::new(shard, incarnation);
         let mut found = scan(rows, &feed.row(LIMIT), &feed.row(PAUSE + 1))?;
         found.extend(scan(rows, &feed.row(SETTING), &feed.row(PIECE))?);
         for (key, value) in &found {
-            let taken = parse(&key[COPY_LEN..], value).and_then(|row| feed.take_in(row));
+            let row = parse(&key[COPY_LEN..], value);
+            let taken = row.and_then(|row| feed.take_in(row, topics));
             taken.ok_or_else(|| rows.damaged(format_args!("the row {key:02x?} of a feed")))?;
         }
         Ok((!found.is_empty()).then_some(feed))
     }
 
-    fn take_in(&mut self, row: Parsed) -> Option<()> {
+    fn take_in(&mut self, row: Parsed, topics: &mut Topics) -> Option<()> {
         match row {
             Parsed::Setting(setting) => self.setting = setting,
             Parsed::Limit(database, limit) => drop(self.limits.insert(database, limit)),
             Parsed::Pause(pause) => self.pause = pause,
-            Parsed::Lease(since, lease) => self.insert(since, lease),
-            Parsed::Extent(since, extent) => {
-                self.subscriptions.get_mut(&since)?.queue.extent = extent
-            }
+            Parsed::Lease(since, lease) => self.insert(since, &lease, topics),
+            Parsed::Extent(since, extent) => self.get_mut(since)?.queue.extent = extent,
             Parsed::Filter(since, filter, count) => {
-                self.subscriptions
-                    .get_mut(&since)?
-                    .filters
-                    .insert(filter, count);
+                let filters = &mut self.get_mut(since)?.listeners_mut().filters;
+                filters.insert(filter, count);
             }
             Parsed::Queued(_) => {}
         }
@@ -150,57 +201,95 @@ impl Feed {
         self.subscriptions.is_empty() && self.setting == Setting::default()
     }
 
+    fn place(&self, since: u64) -> Result<usize, usize> {
+        (self.subscriptions).binary_search_by_key(&since, Subscription::since)
+    }
+
+    /// A subscription that exists.
+    pub(super) fn get(&self, since: u64) -> &Subscription {
+        &self.subscriptions[self.place(since).expect("it was found before")]
+    }
+
+    pub(super) fn get_mut(&mut self, since: u64) -> Option<&mut Subscription> {
+        let place = self.place(since).ok()?;
+        Some(&mut self.subscriptions[place])
+    }
+
+    /// The open prefixes up to this one.
+    fn up_to(&self, prefix: &[u8]) -> &[(Arc<Held>, u64)] {
+        let end = (self.prefixes).partition_point(|(held, _)| held.topic.name() <= prefix);
+        &self.prefixes[..end]
+    }
+
     /// Adds a subscription in memory.
-    pub(super) fn insert(&mut self, since: u64, lease: Lease) {
-        match &lease.topic {
-            _ if lease.renewed_ms.is_none() => None,
-            Topic::Key(key) => self.keys.insert(key.clone(), since),
-            Topic::Prefix(prefix) => self.prefixes.insert(prefix.clone(), since),
-            Topic::Messages(server) => self.servers.insert(*server, since),
-            Topic::Names => self.names.replace(since),
-        };
-        let name = Name(self.copy, since);
-        let queue = Queue {
-            name,
-            extent: Extent::default(),
-        };
-        let filters = BTreeMap::new();
-        self.subscriptions.insert(
-            since,
-            Subscription {
-                name,
-                lease,
-                queue,
-                filters,
+    pub(super) fn insert(&mut self, since: u64, lease: &Lease, topics: &mut Topics) {
+        let held = topics.hold(&lease.topic);
+        match &held.topic {
+            _ if lease.renewed_ms.is_none() => {}
+            Topic::Key(key) => _ = self.keys.insert(key.clone(), since),
+            Topic::Prefix(prefix) => {
+                let place = self.up_to(prefix).len();
+                insert_tightly(&mut self.prefixes, place, (held.clone(), since));
+            }
+            Topic::Messages(server) => _ = self.servers.insert(*server, since),
+            Topic::Names => self.names = Some(since),
+        }
+        let mut new = Subscription {
+            held,
+            renewed_ms: lease.renewed_ms,
+            queue: Queue {
+                name: Name(self.copy, since),
+                extent: Extent::default(),
             },
-        );
+            listeners: None,
+        };
+        if lease.listened > 0 {
+            new.listeners_mut().listened = lease.listened;
+        }
+        let (Ok(place) | Err(place)) = self.place(since);
+        insert_tightly(&mut self.subscriptions, place, new);
+    }
+
+    /// Takes out one that has lapsed.
+    pub(super) fn remove(&mut self, since: u64) -> Option<Subscription> {
+        let place = self.place(since).ok()?;
+        Some(remove_tightly(&mut self.subscriptions, place))
     }
 
     /// Ends a subscription, unless it has ended. Its rows are trimmed later.
     pub(super) fn lapse(&mut self, rows: &mut Rows, since: u64) -> Result<(), StoreError> {
-        let found = self.subscriptions.get_mut(&since);
-        let Some(open) = found.filter(|found| found.lease.renewed_ms.is_some()) else {
+        let found = self.get_mut(since);
+        let Some(open) = found.filter(|found| found.renewed_ms.is_some()) else {
             return Ok(());
         };
-        open.lease.renewed_ms = None;
-        match &open.lease.topic {
-            Topic::Key(key) => self.keys.remove(key),
-            Topic::Prefix(prefix) => self.prefixes.remove(prefix),
-            Topic::Messages(server) => self.servers.remove(server),
-            Topic::Names => self.names.take(),
-        };
-        open.store_lease(rows)
+        open.renewed_ms = None;
+        open.store_lease(rows)?;
+        let held = open.held.clone();
+        held.void_marks();
+        match &held.topic {
+            Topic::Key(key) => _ = self.keys.remove(key),
+            Topic::Prefix(prefix) => {
+                let place = self.up_to(prefix).len() - 1;
+                remove_tightly(&mut self.prefixes, place);
+            }
+            Topic::Messages(server) => _ = self.servers.remove(server),
+            Topic::Names => self.names = None,
+        }
+        Ok(())
     }
 
     /// The open subscription of a topic.
     pub(super) fn find(&self, topic: &Topic) -> Option<(u64, &Subscription)> {
         let since = match topic {
             Topic::Key(key) => self.keys.get(key),
-            Topic::Prefix(prefix) => self.prefixes.get(prefix),
+            Topic::Prefix(prefix) => {
+                let (held, since) = self.up_to(prefix).last()?;
+                (held.topic == *topic).then_some(since)
+            }
             Topic::Messages(server) => self.servers.get(server),
             Topic::Names => self.names.as_ref(),
         }?;
-        Some((*since, &self.subscriptions[since]))
+        Some((*since, self.get(*since)))
     }
 
     /// The subscriptions that take the changes of a key. Each step shortens what is looked up, so
@@ -210,12 +299,8 @@ impl Feed {
             return Vec::new();
         }
         let (mut found, mut rest) = (Vec::from_iter(self.keys.get(key).copied()), key);
-        let before = |rest: &[u8]| {
-            self.prefixes
-                .range::<[u8], _>((Unbounded, Included(rest)))
-                .next_back()
-        };
-        while let Some((prefix, since)) = before(rest) {
+        while let Some((held, since)) = self.up_to(rest).last() {
+            let prefix = held.topic.name();
             let common = prefix.iter().zip(rest).take_while(|(a, b)| a == b).count();
             found.extend((common == prefix.len()).then_some(since));
             let Some(shorter) = prefix.len().checked_sub(1) else {
@@ -233,7 +318,7 @@ impl Feed {
         sharded: bool,
     ) -> impl Iterator<Item = (u64, u64)> {
         self.servers.values().filter_map(move |since| {
-            let counts = matching(&self.subscriptions[since].filters, channel, sharded);
+            let counts = matching(&self.get(*since).listeners().filters, channel, sharded);
             Some((
                 *since,
                 counts
@@ -255,10 +340,13 @@ mod tests {
             prefixes in btree_set(vec(0..3u8, 0..5), 0..20),
             key in vec(0..3u8, 0..6),
         ) {
-            let prefixes = prefixes.into_iter().map(Bytes::from).zip(0..).collect();
-            let feed = Feed { prefixes, ..Feed::default() };
-            let own = feed.prefixes.iter().rev().filter(|(prefix, _)| key.starts_with(prefix));
-            assert_eq!(feed.watchers(&key), own.map(|(_, since)| *since).collect::<Vec<_>>());
+            let (mut feed, mut topics) = (Feed::default(), Topics::default());
+            for (since, prefix) in (0..).zip(prefixes.iter().rev()) {
+                let topic = Topic::Prefix(prefix.clone().into());
+                feed.insert(since, &Lease { topic, renewed_ms: Some(0), listened: 0 }, &mut topics);
+            }
+            let own = (0..).zip(prefixes.iter().rev()).filter(|(_, one)| key.starts_with(one));
+            assert_eq!(feed.watchers(&key), own.map(|(since, _)| since).collect::<Vec<u64>>());
         }
     }
 }

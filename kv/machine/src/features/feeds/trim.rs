@@ -63,20 +63,18 @@ impl Feeds {
     }
 
     fn due(&self, shards: &Shards, log_ms: u64) -> impl Iterator<Item = (Id, Due)> {
-        let is_crowded = self.totals.weight > MAX_WEIGHT / 2;
+        let is_crowded = self.topics.weight(shards.level()) > MAX_WEIGHT / 2;
         self.copies.iter().flat_map(move |(shard, feed)| {
             let now_ms = shards[*shard].time(log_ms);
             let all = feed.subscriptions.iter();
-            all.filter_map(move |(since, of)| {
-                Some(((*shard, *since), due(of, now_ms, is_crowded)?))
-            })
+            all.filter_map(move |of| Some(((*shard, of.since()), due(of, now_ms, is_crowded)?)))
         })
     }
 
     /// At a log time.
     pub(crate) fn summary(&self, shards: &Shards, space: &Space, log_ms: u64) -> Summary {
         Summary {
-            subscriptions: self.totals.sizes.len(),
+            subscriptions: self.topics.subscriptions(),
             bytes: self.totals.bytes,
             is_due: self.excess(space) > 0 || self.due(shards, log_ms).next().is_some(),
         }
@@ -112,7 +110,7 @@ impl Feeds {
         self.feed(id.0).lapse(rows, id.1)?;
         self.change(id, |lapsed| {
             while *budget > 0
-                && let Some((filter, _)) = lapsed.filters.pop_last()
+                && let Some((filter, _)) = lapsed.listeners_mut().filters.pop_last()
             {
                 *budget -= 1;
                 lapsed.listen(rows, &filter, 0)?;
@@ -121,12 +119,13 @@ impl Feeds {
         })?;
         let feed = self.feed(id.0);
         if *budget > 0
-            && let Some(empty) = feed.subscriptions.remove(&id.1)
+            && let Some(empty) = feed.remove(id.1)
         {
             if feed.is_silent() && feed.limits.is_empty() {
                 self.copies.remove(&id.0);
             }
             self.totals.remove(id, &empty);
+            self.topics.release(&empty.held);
             empty.delete(rows)?;
         }
         Ok(())
@@ -134,28 +133,32 @@ impl Feeds {
 
     /// Lets all subscriptions lapse.
     pub(crate) fn end_feeds(&mut self, rows: &mut Rows) -> Result<Ack, StoreError> {
-        for (_, (shard, since)) in self.totals.sizes.clone() {
-            self.feed(shard).lapse(rows, since)?;
+        for feed in self.copies.values_mut() {
+            let all = Vec::from_iter(feed.subscriptions.iter().map(Subscription::since));
+            // From the last on, so that few have to move up.
+            for since in all.into_iter().rev() {
+                feed.lapse(rows, since)?;
+            }
         }
         Ok(Ack::Done)
     }
 }
 
-fn due(
-    Subscription { lease, queue, .. }: &Subscription,
-    now_ms: u64,
-    is_crowded: bool,
-) -> Option<Due> {
-    let lifetime = lease.topic.lifetime().as_millis() as u64;
+fn due(subscription: &Subscription, now_ms: u64, is_crowded: bool) -> Option<Due> {
+    let lifetime = subscription.topic().lifetime().as_millis() as u64;
     let leased = if is_crowded {
         lifetime.min(CROWDED_MS)
     } else {
         lifetime
     };
     let age = |time_ms| now_ms.saturating_sub(time_ms);
-    if lease.renewed_ms.is_none_or(|renewed| age(renewed) > leased) {
+    if subscription
+        .renewed_ms
+        .is_none_or(|renewed| age(renewed) > leased)
+    {
         return Some(Due::All);
     }
     // Later than needed, so that one command trims many rows.
-    (age(queue.oldest_ms()?) > lifetime + lifetime / 8).then(|| Due::Before(now_ms - lifetime))
+    (age(subscription.queue.oldest_ms()?) > lifetime + lifetime / 8)
+        .then(|| Due::Before(now_ms - lifetime))
 }

@@ -90,6 +90,7 @@ fn later_commands() -> Vec<Command> {
         Step::Shared(shares),
         Step::CommitAll { id, parts, adds },
         Step::YieldIn(home),
+        Step::Flush([home].into(), None),
         Step::LockMore(id, Default::default()),
         Step::Stage {
             id,

@@ -84,6 +84,7 @@ fn bytes(question: &Question) -> usize {
         Question::Read(_, Read::Get(key)) => key.len(),
         Question::Read(_, read) => kv_redis::Op::Read(read.clone()).bytes(),
         Question::Probe(_, key) => key.len(),
+        Question::Scan(..) => 0,
         Question::Look(_, claim, _) => claim.keys.keys().map(Bytes::len).sum(),
         Question::Programs(all) => all.iter().map(Bytes::len).sum(),
     }

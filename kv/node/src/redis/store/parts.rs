@@ -3,8 +3,10 @@
 use super::Store;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use kv_client::api::Op;
+use kv_client::txn::MAX_SHARDS;
 use kv_client::{Client, slot};
 use kv_redis::{Reply, Write};
 use std::collections::BTreeMap;
@@ -37,6 +39,31 @@ pub(in crate::redis) fn divide(keys: &[Bytes], shards: u32) -> Vec<Part> {
 }
 
 impl Store {
+    /// Empties shards, with one write for those of a group. Returns the shards that are left.
+    pub(in crate::redis) async fn flush_together(
+        &self,
+        shards: Vec<ShardId>,
+        database: Option<u8>,
+    ) -> Result<Vec<ShardId>, Reply> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for shard in shards {
+            let group = self.port.client.group_of(shard);
+            groups.entry(group).or_default().push(shard);
+        }
+        let flush = |own: &[ShardId]| {
+            let (own, named) = (own.to_vec(), own.to_vec());
+            let call =
+                move |client: Client| async move { client.flush_together(own, database).await };
+            async move { self.any_group().change_across(&named, call).await }
+        };
+        let each = groups.values().flat_map(|own| own.chunks(MAX_SHARDS));
+        let mut left = Vec::new();
+        for result in join_all(Vec::from_iter(each.map(flush))).await {
+            left.extend(self.told(result)?);
+        }
+        Ok(left)
+    }
+
     /// [`Route::Parts`](kv_client::route::Route::Parts). After an error, some keys may be deleted.
     pub(super) async fn delete_in_parts(&self, keys: &[Bytes]) -> Result<Reply, Reply> {
         let parts = divide(keys, self.shards().await?).into_iter();

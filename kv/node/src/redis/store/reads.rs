@@ -60,7 +60,7 @@ impl Store {
     }
 
     /// Where a read of a shard may share a query.
-    fn queried_with(&self, shard: ShardId, read_only: bool) -> Option<To> {
+    pub(super) fn queried_with(&self, shard: ShardId, read_only: bool) -> Option<To> {
         let (to, _) = self.shared_with(shard, read_only)?;
         let is_old =
             matches!(to, To::Group(group) if !self.port.client.may_have(group, Novelty::Questions));

@@ -30,26 +30,30 @@ impl KvService {
         if let Err(reason) = errand.check() {
             return self.too_large(reason);
         }
+        // As release 0.3.0, for which such a member stands in the simulation.
+        if matches!(errand.call, Call::Follow(..)) && self.reads < 4 {
+            return Response::Malformed("a request that this version does not know".into()).into();
+        }
         if errand.changes() {
             return self
                 .write(Cow::Owned(Command::Feed(errand)), false, deadline, watch)
                 .await;
         }
         let query = Query::Feed(errand.clone());
-        let Call::Pull(topic) = &errand.call else {
+        let Some(topic) = errand.call.pulls() else {
             return Served::of_read(self.read(query, deadline, watch).await);
         };
         let (start, bell) = (now(), self.wakeup.bells().of(topic));
         let ring = bell.next_ring();
         // Linearizable: a member that lags would take a position that it has not reached for lost.
         let first = self.read(query.clone(), deadline.min(HOLD), watch).await;
-        let is_idle = |(_, told): &(_, Told)| *told == Told::Entries(Vec::new());
+        let is_empty = |(_, told): &(_, Told)| *told == Told::Entries(Vec::new());
+        let is_idle = |all: &[(_, Told)]| match all {
+            [(_, Told::Followed(mark, found))] => mark.is_some() && found.is_empty(),
+            all => all.len() == errand.shards.len() && all.iter().all(is_empty),
+        };
         let idle = match Served::of_read(first) {
-            Served::Read(Response::Fed(all), _)
-                if all.len() == errand.shards.len() && all.iter().all(is_idle) =>
-            {
-                Response::Fed(all)
-            }
+            Served::Read(Response::Fed(all), _) if is_idle(&all) => Response::Fed(all),
             served => return served,
         };
         match timeout(deadline.min(HOLD).saturating_sub(start.elapsed()), ring).await {

@@ -41,7 +41,9 @@ impl KvService {
         }
         let prepare = |question: &Question| match question {
             Question::Programs(programs) => Some(self.runner.prepare(programs)),
-            Question::Read(..) | Question::Probe(..) | Question::Look(..) => None,
+            Question::Read(..) | Question::Probe(..) | Question::Look(..) | Question::Scan(..) => {
+                None
+            }
         };
         let programs: Vec<_> = questions.all.iter().filter_map(prepare).collect();
         let now = (!programs.is_empty()).then(|| self.now()).flatten();

@@ -1,0 +1,73 @@
+//! Answers [`Call::Follow`](kv_client::feed::Call::Follow).
+//!
+//! A reader gets a mark when it has all entries of its shards. From then on the mark stands for its
+//! positions.
+
+use super::Feeds;
+use super::queue::Room;
+use bytes::Bytes;
+use ctrler_client::config::ShardId;
+use kv_client::feed::{Errand, Mark, Told, Topic};
+use raft::store::{Rows, StoreError};
+
+impl Feeds {
+    /// The short form of the answers to an errand without a mark, if each shard has told entries.
+    pub(super) fn marked(
+        &self,
+        topic: &Topic,
+        errand: &Errand,
+        all: Vec<(ShardId, Told)>,
+    ) -> Vec<(ShardId, Told)> {
+        let has_entries = |(_, told): &(_, Told)| matches!(told, Told::Entries(_));
+        if all.len() < errand.shards.len() || !all.iter().all(has_entries) {
+            return all;
+        }
+        let (mut found, mut has_all) = (Vec::new(), true);
+        for ((shard, told), (_, from)) in all.into_iter().zip(&errand.shards) {
+            if let (Told::Entries(entries), Some(from)) = (told, from) {
+                has_all &= self.reaches_the_end((shard, topic), from.ordinal, &entries);
+                found.extend((!entries.is_empty()).then_some((shard, entries)));
+            }
+        }
+        let held = self.topics.get(topic).filter(|_| has_all);
+        let mark = held.map(|held| held.mark(errand.shards.len()));
+        vec![(errand.shards[0].0, Told::Followed(mark, found))]
+    }
+
+    /// The entries behind a mark. Neither they nor a new mark: the reader must name its positions.
+    pub(super) fn behind(
+        &self,
+        rows: &Rows,
+        topic: &Topic,
+        mark: Mark,
+    ) -> Result<Told, StoreError> {
+        let (void, held) = (Told::Followed(None, Vec::new()), self.topics.get(topic));
+        let Some((held, firsts)) = held.and_then(|held| Some((held, held.since(mark)?))) else {
+            world::mark!("feed: a mark is void");
+            return Ok(void);
+        };
+        let (mut found, mut has_all, mut room) = (Vec::new(), true, Room::default());
+        for (shard, from) in firsts {
+            let open = self.subscription(shard, topic);
+            let Some((_, open)) = open.filter(|(_, open)| open.queue.reaches(from)) else {
+                return Ok(void);
+            };
+            world::mark!("feed: entries are found by a mark");
+            let entries = open.queue.read(rows, from, &mut room)?;
+            has_all &= self.reaches_the_end((shard, topic), from, &entries);
+            found.push((shard, entries));
+        }
+        Ok(Told::Followed(has_all.then(|| held.mark(0)), found))
+    }
+
+    /// Whether these are all entries from an ordinal on.
+    fn reaches_the_end(
+        &self,
+        (shard, topic): (ShardId, &Topic),
+        from: u64,
+        entries: &[(Bytes, u64)],
+    ) -> bool {
+        let read = entries.last().map_or(from, |(_, behind)| *behind);
+        (self.subscription(shard, topic)).is_some_and(|(_, open)| open.queue.end() == read)
+    }
+}
