@@ -45,7 +45,9 @@ impl Controller {
         if is_kept {
             shards.retain(|shard| known(shard).is_some_and(|asked| asked.keeper == keeper));
         } else {
-            shards.retain(|shard| known(shard).is_none());
+            // After the end of the moves, it would only move the shards back.
+            let is_late = (self.records.get(&keeper)).is_some_and(|of| of.settled >= num);
+            shards.retain(|shard| known(shard).is_none() && !is_late);
             match self.give_back(rows, &shards, step)? {
                 Ok(effect) => self.store(rows, effect)?,
                 Err(reason) => return Ok(Err(reason)),

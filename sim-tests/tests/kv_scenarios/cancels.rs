@@ -108,8 +108,19 @@ async fn a_cancellation_races_with_the_copy() {
         cancel(&cluster, num).await;
         sleep(between(0, 2000)).await;
         cluster.start_group(2);
+        cluster.move_shard(0, 1).await;
         cluster.settled().await;
     }
+    finish(cluster, load).await;
+}
+
+#[madsim::test]
+async fn a_cancellation_after_the_move_changes_nothing() {
+    let (cluster, load) = start().await;
+    let num = cluster.move_shard(0, 2).await;
+    cluster.settled().await;
+    cancel(&cluster, num).await;
+    assert_eq!(cluster.config().await.num, num);
     finish(cluster, load).await;
 }
 
