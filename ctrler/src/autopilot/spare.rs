@@ -94,6 +94,9 @@ impl<'a> Spare<'a> {
         let mut warnings = LogBackoff::default();
         while own.group == SPARE {
             sleep(POLL).await;
+            // An operator may enlarge its disk.
+            let capacity = Sight::capacity(self.disk).await;
+            lock(&waiting.0).server.capacity = capacity;
             let server = lock(&waiting.0).server.clone();
             let request = Request::Offer(server, self.is_controller);
             let answer = ctrlers.call_leader((CHANNEL, &request), false, DEADLINE);

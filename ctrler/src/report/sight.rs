@@ -88,21 +88,26 @@ impl Rate {
 }
 
 impl Sight {
+    /// See [`Server::capacity`].
+    pub(crate) async fn capacity(disk: &Disk) -> u64 {
+        let own = disk.clone();
+        let usage = disk.job(move || own.usage()).await;
+        usage.ok().and_then(|usage| usage.size).unwrap_or(u64::MAX)
+    }
+
     /// That of a spare.
     pub(crate) async fn of_spare(
         (options, disk): (&Options, &Disk),
         (id, address): (DiskId, &str),
         is_controller: bool,
     ) -> Sight {
-        let own = disk.clone();
-        let usage = disk.job(move || own.usage()).await;
         let host = || address.rsplit_once(':').map_or(address, |(host, _)| host);
         let server = Server {
             disk: id,
             address: address.to_owned(),
             zone: options.zone.clone(),
             machine: options.machine.clone().unwrap_or_else(|| host().to_owned()),
-            capacity: usage.ok().and_then(|usage| usage.size).unwrap_or(u64::MAX),
+            capacity: Sight::capacity(disk).await,
         };
         Sight {
             server,
