@@ -92,6 +92,11 @@ pub fn ranges(numbers: impl IntoIterator<Item = u32>) -> String {
     texts.join(", ")
 }
 
+/// Whether a terminal or a browser would obey a character: it may also turn the text around.
+pub fn steers(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Any bytes as one line of text: what is not plain is escaped.
 pub fn shown_bytes(bytes: &[u8]) -> String {
     let mut text = String::new();
@@ -99,7 +104,7 @@ pub fn shown_bytes(bytes: &[u8]) -> String {
         for c in chunk.valid().chars() {
             match c {
                 '\\' => text.push_str("\\\\"),
-                c if c.is_control() => text.extend(c.escape_default()),
+                c if steers(c) => text.extend(c.escape_default()),
                 c => text.push(c),
             }
         }
@@ -139,6 +144,11 @@ pub fn count(n: usize, what: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_cannot_turn_its_line_around() {
+        assert_eq!(shown_bytes("ä\u{202e}b\n".as_bytes()), r"ä\u{202e}b\n");
+    }
 
     #[test]
     fn a_long_text_is_folded_between_its_parts() {

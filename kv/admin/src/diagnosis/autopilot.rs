@@ -66,7 +66,7 @@ fn waiting(wait: &Waiting) -> Option<Finding> {
     })
 }
 
-/// What the autopilot does about a member that does not answer, as a sentence after another.
+/// What the autopilot does about a member that it misses, as a sentence after another.
 pub(super) fn outlook(survey: &Survey, group: &Group, server: &Server) -> Option<String> {
     let overview = running(survey)?;
     let copies = overview.copies.iter().filter(|(id, _)| *id == group.id);
@@ -76,6 +76,9 @@ pub(super) fn outlook(survey: &Survey, group: &Group, server: &Server) -> Option
     Some(
         match overview.settings.replace_after.checked_sub(*absence) {
             _ if !new.is_empty() => format!(" The autopilot is copying the data to {new}."),
+            _ if server.sight().is_some_and(|sight| sight.is_empty) => {
+                " The autopilot admits an empty directory after 30 s, once an hour.".to_owned()
+            }
             Some(left) => format!(" The autopilot looks for a spare in {}.", time(left)),
             None => return None,
         },

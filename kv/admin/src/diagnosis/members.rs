@@ -2,7 +2,7 @@
 
 use super::words::{quoted, replace};
 use super::{Check, Finding};
-use crate::survey::{Group, Server, Survey};
+use crate::survey::{Group, Phase, Server, Survey};
 use crate::table::{count, shards};
 use raft_api::MemberKind;
 
@@ -18,7 +18,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         findings.extend(leader(survey, group));
         findings.extend(size(group).filter(|_| !survey.is_local()));
         for server in &group.servers {
-            let found = down(survey, group, server).or_else(|| vote(group, server));
+            let found = down(survey, group, server).or_else(|| vote(survey, group, server));
             let found = found.or_else(|| lag(group, server));
             findings.extend(found.map(|finding| finding.about([(group, server)])));
         }
@@ -48,7 +48,12 @@ fn leader(survey: &Survey, group: &Group) -> Option<Finding> {
         .iter()
         .flat_map(|config| (0..).zip(&config.shards));
     let owned = owned.filter(|(_, owner)| **owner == Some(group.id));
-    let owned: Vec<u32> = owned.map(|(shard, _)| shard).collect();
+    let is_elsewhere = |shard: &u32| {
+        let mut moves = survey.moves.iter();
+        moves.any(|of| of.shard == *shard && matches!(of.phase, Phase::Waiting | Phase::Copying))
+    };
+    let owned = owned.map(|(shard, _)| shard);
+    let owned: Vec<u32> = owned.filter(|shard| !is_elsewhere(shard)).collect();
     let name = group.name();
     let effect = match (group.id, owned.is_empty()) {
         (0, _) => format!("{name} have no leader, so no shard moves and no new client starts"),
@@ -117,7 +122,7 @@ fn down(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     ))
 }
 
-fn vote(group: &Group, server: &Server) -> Option<Finding> {
+fn vote(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     let (name, id, node) = (group.name_of(server), group.id, server.node()?);
     let follow = (
         "It needs no help. To see how far it is:",
@@ -143,7 +148,8 @@ fn vote(group: &Group, server: &Server) -> Option<Finding> {
         Some((remedy, command, reason)) => ((remedy, command), reason),
         None => (("To see how far it is:", follow.1), why.as_str()),
     };
-    let problem = format!("{name} does not vote: {why}.{}", reserve(group));
+    let outlook = super::autopilot::outlook(survey, group, server).unwrap_or_default();
+    let problem = format!("{name} does not vote: {why}.{}{outlook}", reserve(group));
     Some(Finding::new(Check::Vote, &problem, mend))
 }
 

@@ -3,7 +3,7 @@
 use super::Check::*;
 use super::Severity::{Critical, Warning};
 use super::*;
-use crate::survey::made_up::{DAY_MS, NOW_MS, healthy, start_move};
+use crate::survey::made_up::{DAY_MS, NOW_MS, copy_in_rounds, healthy, start_move};
 use ctrler::report::{OldLock, Tls as TlsFacts};
 use ctrler_client::level::Build as BuildFacts;
 use raft_api::{Goal, MemberKind};
@@ -295,6 +295,23 @@ fn a_move_is_stuck_without_a_leader_or_without_progress() {
         s.answer_mut(2, 2).status.free_bytes = 80 << 20;
     }));
     assert!(full.problem.contains("a disk of group 2 is too full"));
+}
+
+#[test]
+fn a_group_without_a_leader_is_not_blamed_for_a_shard_that_its_old_owner_serves() {
+    let problem = |change: fn(&mut Survey)| {
+        let findings = after(|s| {
+            change(s);
+            (1..=2).for_each(|node| s.kill(2, node));
+        });
+        findings
+            .into_iter()
+            .find(|f| f.check == Leader)
+            .unwrap()
+            .problem
+    };
+    assert!(problem(|s| start_move(s, 3, 2)).contains("to serve shards 3, 5-9"));
+    assert!(problem(|s| copy_in_rounds(s, 3, 1, 0)).contains("to serve shards 5-9"));
 }
 
 #[test]

@@ -57,7 +57,7 @@ pub(super) fn sentence(text: &str) -> String {
 
 /// A text from a server, with its control characters escaped: a terminal would obey them.
 pub(super) fn printable(text: &str) -> String {
-    let escape = |letter: char| match letter.is_control() {
+    let escape = |letter: char| match crate::table::steers(letter) {
         true => letter.escape_default().to_string(),
         false => letter.to_string(),
     };

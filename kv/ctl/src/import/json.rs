@@ -68,7 +68,7 @@ fn describe(error: &serde_json::Error) -> String {
     }
     let text = error.to_string();
     let why = text.rsplit_once(" at line ").map_or(&*text, |(why, _)| why);
-    let plain = |c: char| if c.is_control() { '?' } else { c };
+    let plain = |c: char| if kv_admin::table::steers(c) { '?' } else { c };
     let why: String = why.chars().take(SHOWN).map(plain).collect();
     format!("column {}: {why}", error.column())
 }
