@@ -64,7 +64,15 @@ pub(super) async fn run(
         AutopilotCommand::Off(with) => (Order::Tune(Tuning::default()), with.own.json),
         AutopilotCommand::Confirm(with) => (Order::Confirm, with.own.json),
     };
-    give(client, order).await?;
+    let is_optional = matches!(&order, Order::Tune(tuning) if tuning.if_unset);
+    match autopilot::order(client.ctrlers(), order, client.timeout()).await {
+        // A script that runs at every deployment must not fail during an upgrade.
+        Err(ClientError::Invalid(why)) if is_optional && why.contains("upgrade") => {
+            io.note(format_args!("the autopilot stays off: {why}"));
+            return Ok(());
+        }
+        given => given?,
+    }
     // The order is carried out, whatever becomes of this.
     match (look(client, 0).await, json) {
         (Ok(overview), true) => io.done(format_args!("{:#}", autopilot_json(&overview))),
