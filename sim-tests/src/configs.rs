@@ -39,26 +39,51 @@ pub fn fewest_moves(before: &Config, after: &Config) -> usize {
 /// is not balanced to within one shard, moves more shards than necessary, moves a pinned shard, or
 /// loses the holder of a shard.
 pub fn check_history(configs: &[Config]) -> Result<(), String> {
-    let steps = configs.windows(2);
-    steps.into_iter().try_for_each(|pair| {
-        let (before, after) = (&pair[0], &pair[1]);
-        check_step(before, after).map_err(|why| format!("{why}: {before:?}\n-> {after:?}"))
+    check_each(configs, check_balance)
+}
+
+/// The same while the autopilot places the shards: a join moves none that has an owner, and no
+/// pinned one moves beside others.
+pub fn check_placed(configs: &[Config]) -> Result<(), String> {
+    check_each(configs, |before, after| {
+        let moved = Vec::from_iter(moved(before, after));
+        let has_joined = !before.groups.is_empty() && after.groups.len() > before.groups.len();
+        demand(!has_joined || moved.is_empty(), "a join moves shards")?;
+        let is_pinned = |shard: &usize| before.pins.contains(&(*shard as u32));
+        demand(
+            moved.len() < 2 || !moved.iter().any(is_pinned),
+            "a pinned shard moved",
+        )
     })
 }
 
+fn check_each(
+    configs: &[Config],
+    check: impl Fn(&Config, &Config) -> Result<(), String>,
+) -> Result<(), String> {
+    let steps = configs.windows(2);
+    steps.into_iter().try_for_each(|pair| {
+        let (before, after) = (&pair[0], &pair[1]);
+        let checked = check_step(before, after).and_then(|()| check(before, after));
+        checked.map_err(|why| format!("{why}: {before:?}\n-> {after:?}"))
+    })
+}
+
+fn demand(holds: bool, what: &str) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(|| what.to_owned())
+}
+
+fn moved<'a>(before: &'a Config, after: &'a Config) -> impl Iterator<Item = usize> + 'a {
+    (0..after.shards.len()).filter(|s| before.shards[*s] != after.shards[*s])
+}
+
 fn check_step(before: &Config, after: &Config) -> Result<(), String> {
-    let demand = |holds: bool, what: &str| match holds {
-        true => Ok(()),
-        false => Err(what.to_owned()),
-    };
     demand(after.num == before.num + 1, "a number is missing")?;
     let shards = after.shards.len();
     demand(
         shards == before.shards.len(),
         "the number of shards changed",
     )?;
-    let moved = (0..shards).filter(|s| before.shards[*s] != after.shards[*s]);
-    let moved = moved.count();
     for (shard, owner) in after.shards.iter().enumerate() {
         let holder = owner.or(before.holders[shard]);
         demand(after.holders[shard] == holder, "a holder is lost")?;
@@ -67,6 +92,11 @@ fn check_step(before: &Config, after: &Config) -> Result<(), String> {
         let none = after.groups.is_empty();
         demand(owner.is_none() == none, "a shard has no owner")?;
     }
+    Ok(())
+}
+
+fn check_balance(before: &Config, after: &Config) -> Result<(), String> {
+    let moved = moved(before, after).count();
     let unpinned = before.pins.difference(&after.pins).next().is_some();
     if before.groups.keys().eq(after.groups.keys()) {
         return demand(unpinned || moved <= 1, "a Move moves one shard");

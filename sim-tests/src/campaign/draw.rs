@@ -64,13 +64,14 @@ pub fn plan(seed: u64) -> Plan {
         (_, rest) => drawing.focused(turn / 3 * 2 + rest / 2),
     }
     type Stage = fn(&mut Drawing);
-    let stages: [(u64, Stage); 6] = [
+    let stages: [(u64, Stage); 7] = [
         (0x4241_434b, Drawing::backups),
         (0x5354_4f52, Drawing::stores),
         (0x434c_4945, Drawing::further_clients),
         (0x4352_4f57, Drawing::crowd),
         (0x5448_5245, Drawing::thresholds),
         (0x4149_4d45, Drawing::aimed),
+        (0x4f52_4445, Drawing::orders),
     ];
     for (salt, stage) in stages {
         drawing.draw = Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt);
@@ -111,10 +112,10 @@ impl Drawing {
         self.leave_one();
     }
 
-    /// Whether the plan promises times, or that nobody needs a snapshot. It is sized for its own
-    /// clients and faults then.
+    /// Whether the plan promises times, or that nobody needs a snapshot, or takes minutes. It is
+    /// sized for its own clients and faults then.
     fn is_exact(&self) -> bool {
-        self.options.answered_ms > 0 || self.options.no_snapshots
+        self.options.answered_ms > 0 || self.options.no_snapshots || !self.options.spares.is_empty()
     }
 
     /// Whether every group will take collections. One that joins while a member is away does not,

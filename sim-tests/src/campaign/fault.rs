@@ -1,7 +1,9 @@
 //! Everything that can happen to a cluster in a campaign, as values that a plan can list and a file
 //! can keep.
 
-pub use super::target::{Blow, DiskOp, Down, Member, Moment, Part, Scope, Strike, Target, Whom};
+pub use super::target::{
+    Blow, DiskOp, Down, Member, Mode, Moment, Order, Part, Scope, Strike, Target, Whom,
+};
 use serde::{Deserialize, Serialize};
 
 /// All families of faults. A plan turns each of them on or off.
@@ -93,6 +95,8 @@ pub enum Fault {
     // Processes.
     /// A server goes down, and comes back when the event ends.
     Down { who: Target, how: Down },
+    /// A server goes down for good. Only the autopilot mends that.
+    Dies { who: Target, how: Down },
     /// Power fails everywhere, and returns when the event ends.
     PowerCut,
     /// A server's process is suspended until the event ends.
@@ -209,6 +213,12 @@ pub enum Fault {
     Remove(Target),
     /// An operator asks the leader of a group to hand over.
     HandOver { group: u64 },
+    /// An operator asks that a learner be removed, which may have its vote by then.
+    RemoveLearner { group: u64, node: u64 },
+    /// An operator gives the autopilot an order.
+    Order(Order),
+    /// The next spare that the autopilot gives to a group goes down for `down_ms`.
+    NextSpareFails { down_ms: u64 },
 
     // Upgrades, in a cluster that begins with the previous release.
     /// A server goes down, and comes back with this build when the event ends.
@@ -247,6 +257,8 @@ pub enum Fault {
     },
     /// One shard after the other moves, each up to `every_ms` after the last has arrived.
     Wander { every_ms: u64 },
+    /// An operator cancels moves of the newest configuration, up to `every_ms` apart.
+    Cancels { every_ms: u64 },
     /// Over and over a stranger speaks in the name of the shard's newest owner. It tells the other
     /// groups that the shard has arrived, and the controllers that the configuration is settled.
     FalseArrival { shard: u32 },
@@ -286,6 +298,7 @@ impl Fault {
             | HalfOpen(_)
             | CutFromClients { .. } => "messages",
             Down { .. }
+            | Dies { .. }
             | PowerCut
             | Pause(_)
             | Stutter { .. }
@@ -312,6 +325,7 @@ impl Fault {
             | DiskHang { .. } => "disk",
             ClockRate { .. } | ClockJump { .. } => "clock",
             Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } => "members",
+            RemoveLearner { .. } | Order(_) | NextSpareFails { .. } => "members",
             Upgrade { .. } | Downgrade { .. } | Finish => "upgrade",
             Backups { .. } => "backup",
             Move { .. }
@@ -319,6 +333,7 @@ impl Fault {
             | Leave { .. }
             | BackAndForth { .. }
             | Wander { .. }
+            | Cancels { .. }
             | FalseArrival { .. } => "shards",
         }
     }
@@ -334,6 +349,7 @@ impl Fault {
             | HalfOpen(who)
             | CutFromClients { who, .. }
             | Down { who, .. }
+            | Dies { who, .. }
             | Pause(who)
             | Stutter { who, .. }
             | CrashLoop { who, .. }
@@ -376,11 +392,13 @@ impl Fault {
             | Backups { .. }
             | AtMark { .. }
             | Barrage(_) => Aim::Nobody,
+            RemoveLearner { .. } | Order(_) | NextSpareFails { .. } => Aim::Nobody,
             Move { .. }
             | Join(_)
             | Leave { .. }
             | BackAndForth { .. }
             | Wander { .. }
+            | Cancels { .. }
             | FalseArrival { .. } => Aim::Nobody,
         }
     }

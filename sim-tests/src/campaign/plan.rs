@@ -155,10 +155,47 @@ pub struct Options {
     pub over_budget: bool,
     /// In the end a client deletes much, which must leave the disks. It needs small limits.
     pub shrinks: bool,
+    /// The servers that wait for a group. With any, the members have zones and machines, and the
+    /// autopilot mends the cluster instead of an operator.
+    pub spares: Vec<Spare>,
     /// The run ends with the load phase, to find a smaller plan sooner.
     pub safety_only: bool,
     /// The families of faults that are on; see [`super::fault::FAMILIES`].
     pub families: Vec<String>,
+}
+
+/// The group by which faults name the spares, from node 1 on.
+pub const SPARES: u64 = 200;
+
+/// A server that waits for a group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Spare {
+    /// Node n of each group is in zone n, on the machine of that number.
+    pub zone: u64,
+    /// It is on that machine too, and not on one of its own.
+    pub is_beside_members: bool,
+    /// It waits to become a controller.
+    pub is_controller: bool,
+    /// Its disk is smaller than those of the members.
+    pub is_small: bool,
+}
+
+impl Options {
+    /// The spare at a place.
+    pub fn spare(&self, (group, node): (u64, u64)) -> Option<Spare> {
+        (group == SPARES).then(|| self.spares[node as usize - 1])
+    }
+
+    /// The zone and the machine of a server, in a plan with spares.
+    pub fn location(&self, place @ (_, node): (u64, u64)) -> (String, String) {
+        let zone = self.spare(place).map_or(node, |spare| spare.zone);
+        let machine = match self.spare(place) {
+            Some(spare) if !spare.is_beside_members => format!("spare-{node}"),
+            _ => format!("machine-{zone}"),
+        };
+        (format!("zone-{zone}"), machine)
+    }
 }
 
 /// How a member is broken forever.
@@ -254,6 +291,7 @@ impl Default for Options {
             broken_leader: false,
             over_budget: false,
             shrinks: false,
+            spares: Vec::new(),
             safety_only: false,
             families: Vec::new(),
         }

@@ -148,3 +148,25 @@ pub struct Strike {
     /// For how long.
     pub ms: u64,
 }
+
+/// What an operator tells the autopilot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// Its mode, and for how long a member may be gone (ms).
+    Tune(Mode, u64),
+    /// Drains a machine for so long (ms), or for good.
+    Drain(String, Option<u64>),
+    /// Asks for a group.
+    AddGroup,
+}
+
+/// What the autopilot may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mode {
+    /// Nothing.
+    Off,
+    /// It logs what it would do.
+    Dry,
+    /// It acts.
+    On,
+}

@@ -2,6 +2,7 @@
 
 use super::kv_cluster::KvCluster;
 use super::nodes::{Key, Program};
+use crate::campaign::plan::SPARES;
 use ctrler::autopilot::{self, Mode, Order, Overview, Tuning};
 use kv_admin::survey::{Survey, Surveyor};
 use raft::identity::SPARE;
@@ -10,21 +11,33 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 use world::net::Hello;
+use world::sync::lock;
 
 /// Limit for a request to the controllers.
 const LONG: Duration = Duration::from_secs(60);
 
 /// Where the spare with this number is reached.
 pub fn spare_address(number: u8) -> String {
-    format!("10.0.200.{number}:7000")
+    format!("10.0.{SPARES}.{number}:7000")
 }
 
 impl KvCluster {
-    /// Starts a spare on a new machine.
+    /// Starts a spare on a machine of its own.
     pub fn start_spare(&self, number: u8, zone: &str, is_controller: bool) -> Key {
+        self.start_spare_at(number, (zone, None), is_controller)
+    }
+
+    /// Starts a spare that says this of its zone and its machine. Its place is its number in the
+    /// group [`SPARES`].
+    pub fn start_spare_at(
+        &self,
+        number: u8,
+        (zone, machine): (&str, Option<String>),
+        is_controller: bool,
+    ) -> Key {
         let mut replica = Options::new(SPARE, 0, [(0, spare_address(number))].into());
         (self.options.adjust)(&mut replica);
-        (replica.zone, replica.machine) = (zone.to_owned(), None);
+        (replica.zone, replica.machine) = (zone.to_owned(), machine);
         let (ctrlers, shards) = (self.ctrlers(), self.options.shards);
         let program: Program = Arc::new(move |disk, shutdown| {
             let (replica, ctrlers, listen) =
@@ -46,10 +59,14 @@ impl KvCluster {
             };
             kv_node::server::run(options, disk, shutdown)
         });
-        let (name, ip) = (format!("spare-{number}"), Ipv4Addr::new(10, 0, 200, number));
+        let (name, ip) = (
+            format!("spare-{number}"),
+            Ipv4Addr::new(10, 0, SPARES as u8, number),
+        );
         let key = self
             .nodes
             .add(&name, ip, self.options.disk.clone(), program);
+        lock(&self.keys).insert((SPARES, number.into()), key);
         self.nodes.start(key);
         key
     }

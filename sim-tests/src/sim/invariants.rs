@@ -94,6 +94,11 @@
 //! - I47: a client that tracks a key is told of its next change. Checked likewise.
 //! - I48: a field keeps its deadline, goes no earlier, and never returns. Checked likewise.
 //! - I49: a database that evicts shrinks, and loses only what its policy allows. Checked likewise.
+//! - I50: every decision of the autopilot has a cause and keeps its brakes, members change only by
+//!   such decisions, and no group has fewer voters. Checked by the campaign, at every change of the
+//!   members and at the end.
+//! - I51: after healing, spares that fit restore every group, and then decisions cease. Checked
+//!   likewise.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

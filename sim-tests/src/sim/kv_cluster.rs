@@ -2,6 +2,7 @@
 //! points as the binaries.
 
 use super::nodes::{Key, Nodes, Program, eventually};
+use crate::campaign::plan::SPARES;
 use ctrler_client::config::{Config, ConfigNum, Group, GroupId, ShardId};
 use kv_client::Client;
 use kv_client::api;
@@ -184,7 +185,7 @@ pub struct KvCluster {
     /// The machines that the servers run on.
     pub nodes: Nodes,
     pub(super) options: KvOptions,
-    keys: Arc<Mutex<BTreeMap<(GroupId, u64), Key>>>,
+    pub(super) keys: Arc<Mutex<BTreeMap<(GroupId, u64), Key>>>,
     setup: Setup,
 }
 
@@ -292,9 +293,10 @@ impl KvCluster {
         of_group.map(|(_, key)| *key).collect()
     }
 
-    /// All machines, controllers first.
+    /// All machines but the spares, controllers first.
     pub fn all(&self) -> Vec<Key> {
-        lock(&self.keys).values().copied().collect()
+        let keys = lock(&self.keys);
+        keys.range(..(SPARES, 0)).map(|(_, key)| *key).collect()
     }
 
     /// Addresses of the present controllers.

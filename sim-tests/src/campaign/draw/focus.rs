@@ -4,6 +4,7 @@
 //! power failure once or not at all. A focused one tries that twenty times, at a quarter of the
 //! cost. The subjects take turns, so a few consecutive seeds cover them all.
 
+mod autopilot;
 mod clients;
 mod consensus;
 mod disks;
@@ -37,6 +38,8 @@ const FOCUSES: &[(&str, Focus)] = &[
     ("false arrivals", Drawing::false_arrivals),
     ("decay", Drawing::decay),
     ("stuck state", Drawing::stuck_state),
+    ("repairs", Drawing::repairs),
+    ("growth", Drawing::growth),
 ];
 
 /// The group that most subjects are about.

@@ -1,11 +1,28 @@
 //! What operators do to the members of groups: they replace one whose directory is lost, remove one
-//! that runs, tell a group that one has another address, and hand leadership over.
+//! that runs, tell a group that one has another address, and hand leadership over. They also
+//! cancel moves, and try the autopilot out.
 
 use super::Drawing;
 use super::templates::leader;
-use crate::campaign::fault::{Fault, Member, Moment, Target};
+use crate::campaign::fault::{Fault, Member, Mode, Moment, Order, Target};
 
 impl Drawing {
+    /// Adds a dry run, which must change nothing, and cancels some of a plan's moves.
+    pub(super) fn orders(&mut self) {
+        if self.is_exact() || self.options.spared != 0 {
+            return;
+        }
+        if self.draw.percent(25) {
+            self.add(0, 0, Fault::Order(Order::Tune(Mode::Dry, 10_000)));
+        }
+        // A stranger's word that a shard has arrived counts only without other faults.
+        let has_moves = self.events.iter().any(|e| e.fault.family() == "shards");
+        if has_moves && self.options.focus != "false arrivals" && self.draw.percent(35) {
+            let every_ms = self.draw.pick(&[300, 1500, 4000]);
+            self.add(0, self.busy_ms(), Fault::Cancels { every_ms });
+        }
+    }
+
     /// Adds some, in half of the seeds.
     pub(super) fn operators(&mut self) {
         if self.options.over_budget || !self.draw.percent(50) {

@@ -91,6 +91,10 @@ fn adjust(options: &Options, replica: &mut raft::replica::Options) {
             bytes => bytes,
         };
     }
+    if !options.spares.is_empty() {
+        let (zone, machine) = options.location((replica.group.min(1), replica.node));
+        (replica.zone, replica.machine) = (zone, Some(machine));
+    }
     if options.previous_release {
         replica.level = options.previous_level;
     }
@@ -139,11 +143,12 @@ pub(super) fn reset_disks(machines: &Machines, plan: &Plan) {
     for key in machines.all() {
         let disk = machines.cluster.nodes.disk(key);
         let capacity = capacity(plan, machines.site(key));
+        let is_small = (plan.options.spare(machines.site(key))).is_some_and(|one| one.is_small);
         disk.set_options(SimDiskOptions {
             capacity,
             size: (capacity < u64::MAX && !plan.options.no_quota)
                 .then_some(capacity)
-                .or(has_quota.then_some(AMPLE)),
+                .or((has_quota || is_small).then_some(AMPLE)),
             ..disk_options(plan)
         });
     }

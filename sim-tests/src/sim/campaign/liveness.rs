@@ -352,7 +352,7 @@ pub(super) async fn leading(machines: &Machines, group: GroupId) -> Option<(Key,
 
 /// Reads every key, writes a new key beside each, and reads one key of every shard that has an
 /// owner.
-async fn fresh(machines: &Machines, options: &Options, recorder: &Recorder, id: &str) {
+pub(super) async fn fresh(machines: &Machines, options: &Options, recorder: &Recorder, id: &str) {
     use crate::history::Call;
     let recording = recorder.recording(machines.cluster.client_within(AT_REST), 0);
     let seconds: &[bool] = match options.work {

@@ -6,6 +6,7 @@ mod operator;
 mod supervisor;
 
 use crate::campaign::fault::Down;
+use crate::campaign::plan::SPARES;
 use crate::sim::kv_cluster::KvCluster;
 use crate::sim::nodes::Key;
 use ctrler_client::config::GroupId;
@@ -43,6 +44,8 @@ struct State {
     untidy: BTreeSet<Key>,
     /// Somebody has taken backups.
     has_backups: bool,
+    /// Machines that are down for good.
+    dead: BTreeSet<Key>,
     /// Machines that are up and broken forever.
     broken_forever: BTreeSet<Key>,
     /// Machines whose server exited and is not yet being restarted.
@@ -97,6 +100,7 @@ impl Machines {
     /// The machines of a cluster whose servers are all up.
     pub fn new(cluster: KvCluster, groups: u64) -> Machines {
         let sites = (0..=groups)
+            .chain([SPARES])
             .flat_map(|g| cluster.members(g).into_iter().map(move |n| (g, n)))
             .map(|(g, n)| (cluster.key(g, n), (g, n)))
             .collect();
@@ -215,6 +219,12 @@ impl Machines {
         }
     }
 
+    /// Takes a server down for good.
+    pub async fn bury(&self, key: Key, how: Down) {
+        self.state().dead.insert(key);
+        self.hold(key, how).await;
+    }
+
     async fn take_down(&self, key: Key, how: Down) {
         let nodes = &self.cluster.nodes;
         let paused = self.unpause(key);
@@ -303,6 +313,7 @@ impl Machines {
     /// Ends all faults of processes and disks: continues and starts every server, and takes those
     /// in `broken` down forever.
     pub fn recover(&self, broken: &BTreeSet<Key>) {
+        let broken = &(broken | &self.state().dead);
         self.restart_exited();
         self.check_shutdowns();
         for key in self.all() {

@@ -3,7 +3,7 @@
 //!
 //! [`nemesis`] does what the plan lists, on [`machines`] and [`network`]. `traffic` uses the
 //! cluster meanwhile. [`healing`] ends the faults, and [`liveness`] waits until the cluster has
-//! converged.
+//! converged. In a plan with spares, `piloted` does.
 
 mod aim;
 mod cluster;
@@ -19,6 +19,7 @@ pub mod network;
 pub mod newest;
 mod observed;
 mod orders;
+mod piloted;
 mod redis;
 pub mod rows;
 mod shrinking;
@@ -49,8 +50,6 @@ use traffic::{Stopped, Traffic};
 use world::sync::lock;
 use world::{Event, Site};
 
-/// Limit for a question to the controllers after everything is healed.
-const LONG: Duration = Duration::from_secs(30);
 /// How long a client of a crowded plan may wait while each group has a majority (I41).
 const STEADY: Duration = Duration::from_secs(30);
 
@@ -84,6 +83,7 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     let desk = cluster.nodes.client_node();
     let supervisor = desk.spawn(machines.clone().supervise());
     cluster::reset_disks(&machines, &plan);
+    let witness = piloted::Witness::begin(&machines, &plan, &observed.bands);
 
     cluster::set_clocks(&machines, &plan);
     let [_slow, refusing] = standing_troubles(&machines, &plan);
@@ -104,7 +104,10 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     let stopped = traffic.stop().await;
 
     // The liveness phase: the cluster converges and serves.
-    if !options.over_budget && !options.safety_only {
+    if !options.spares.is_empty() {
+        let ends = piloted::end(witness, observed.recorder.clone(), orders, stopped);
+        desk.spawn(ends).await.expect("the liveness phase panicked");
+    } else if !options.over_budget && !options.safety_only {
         let (machines, recorder) = (machines.clone(), observed.recorder.clone());
         let converges = converge(
             machines,
@@ -152,6 +155,7 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     view::install(cluster.nodes.clone());
     network::install();
     world::clock::inject::clear();
+    piloted::start_spares(&cluster, options);
     let machines = Machines::new(cluster.clone(), options.groups);
     synced::install(&machines);
     let groups = (0..=options.groups).map(|group| cluster.group(group));
@@ -293,7 +297,8 @@ async fn converge(
         liveness::quiet(&machines, &plan.options, &recorder).await;
     }
     stopped.resting.write_once_more(id).await;
-    configurations(&machines.cluster, &orders).await;
+    let all = orders.configurations(&machines.cluster).await;
+    configs::check_history(&all).unwrap_or_else(|why| panic!("I28: {why}"));
     if plan.options.redis > 0 {
         redis::expires(&machines, &plan.options, &recorder).await;
     }
@@ -317,24 +322,4 @@ async fn ensure_joined(cluster: &KvCluster) {
         let joined = controller.join([group].into(), patience).await;
         joined.expect("I17: a join is accepted within 60 s after healing");
     }
-}
-
-/// I28 for all configurations that were made, and I9 for the orders that the controllers confirmed.
-///
-/// # Panics
-/// When a configuration does not follow from the one before and one change.
-async fn configurations(cluster: &KvCluster, orders: &Orders) {
-    let controller = cluster.controller();
-    let newest = controller.query(None, LONG).await;
-    let newest = newest.expect("I17: the controllers answer when it is quiet");
-    let mut all = Vec::new();
-    for num in 0..newest.num {
-        let config = controller.query(Some(num), LONG).await;
-        all.push(config.expect("I28: every configuration is kept"));
-    }
-    all.push(newest);
-    if let Err(why) = configs::check_history(&all) {
-        panic!("I28: {why}");
-    }
-    orders.are_in(&all);
 }

@@ -130,7 +130,7 @@ impl Nemesis {
         let hit = &running.hit;
         Some(match running.fault {
             Fault::AtMark { .. } | Fault::Barrage(_) | Fault::Backups { .. } => return None,
-            Fault::Lag { .. } => return None,
+            Fault::Lag { .. } | Fault::Order(_) => return None,
             Fault::Messages { .. } | Fault::Latency { .. } => {
                 Trouble::new(&self.machines.all(), AFTER_SILENCE)
             }

@@ -1,9 +1,14 @@
 //! The orders that the controllers were given, and what they answered.
 
+use crate::sim::kv_cluster::KvCluster;
 use ctrler_client::config::{Config, ConfigNum, GroupId, ShardId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use world::sync::lock;
+
+/// Limit for a question to the controllers after everything is healed.
+const LONG: Duration = Duration::from_secs(30);
 
 /// A change that the controllers confirmed.
 #[derive(Clone, Copy, Debug)]
@@ -32,11 +37,29 @@ pub struct Orders {
 }
 
 impl Orders {
+    /// All configurations of a healed cluster.
+    ///
+    /// # Panics
+    /// When one is lost, or lacks a confirmed change.
+    pub(super) async fn configurations(&self, cluster: &KvCluster) -> Vec<Config> {
+        let controller = cluster.controller();
+        let newest = controller.query(None, LONG).await;
+        let newest = newest.expect("I17: the controllers answer when it is quiet");
+        let mut all = Vec::new();
+        for num in 0..newest.num {
+            let config = controller.query(Some(num), LONG).await;
+            all.push(config.expect("I28: every configuration is kept"));
+        }
+        all.push(newest);
+        self.are_in(&all);
+        all
+    }
+
     /// Checks that the configuration named for each confirmed change contains it (I9).
     ///
     /// # Panics
     /// When one does not.
-    pub fn are_in(&self, configs: &[Config]) {
+    fn are_in(&self, configs: &[Config]) {
         for (num, change) in lock(&self.made).iter() {
             let config = configs.get(*num as usize);
             assert!(

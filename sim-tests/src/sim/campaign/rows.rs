@@ -8,6 +8,7 @@
 //! counters of a shard must agree with its keys.
 
 use super::machines::Machines;
+use crate::campaign::plan::SPARES;
 use crate::sim::ledger;
 use crate::sim::nodes::Key;
 use ctrler_client::config::{GroupId, ShardId};
@@ -333,6 +334,7 @@ pub(super) async fn are_those_of_their_stamps(machines: &Machines) {
             }
             Ok(None) if spoiled.contains(&key) || ledger::awaits_snapshot(group, node) => {}
             Err(_) if spoiled.contains(&key) => {}
+            Ok(None) if group == SPARES => {}
             Ok(None) => panic!("I7: {name}: its state is lost, but nothing damaged its disk"),
             Err(error) => panic!("I7: {name}: its state cannot be read: {error}"),
         }

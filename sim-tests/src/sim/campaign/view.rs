@@ -13,7 +13,7 @@ use world::{Event, Site};
 struct Waiting {
     group: u64,
     moment: Moment,
-    notify: mpsc::UnboundedSender<u64>,
+    notify: mpsc::UnboundedSender<Key>,
 }
 
 #[derive(Default)]
@@ -39,7 +39,8 @@ thread_local! {
 /// Follows the trace and the marks of this run, and forgets the previous one.
 pub fn install(nodes: Nodes) {
     VIEW.with(|v| *v.borrow_mut() = View::default());
-    trace::check(|site, event| VIEW.with(|v| v.borrow_mut().event(site, event)));
+    let own = nodes.clone();
+    trace::check(move |site, event| VIEW.with(|v| v.borrow_mut().event(&own, site, event)));
     AIMED.take();
     world::observe::sink::at_marks(Some(Box::new(move |mark| {
         tracing::trace!(target: "marks", "{mark}");
@@ -73,7 +74,7 @@ fn moment(event: &Event) -> Option<Moment> {
 }
 
 impl View {
-    fn event(&mut self, site: Site, event: &Event) {
+    fn event(&mut self, nodes: &Nodes, site: Site, event: &Event) {
         let Some(moment) = moment(event) else { return };
         let (group, number) = (site.group, site.node);
         if let Event::Start(start) = event {
@@ -89,7 +90,11 @@ impl View {
         self.waiting.retain(|waiting| {
             let hit = waiting.group == group && waiting.moment == moment;
             // A closed channel means that the fault no longer waits.
-            !waiting.notify.is_closed() && (!hit || waiting.notify.send(node).is_ok())
+            !waiting.notify.is_closed()
+                && (!hit
+                    || nodes
+                        .current()
+                        .is_none_or(|key| waiting.notify.send(key).is_ok()))
         });
     }
 }
@@ -110,9 +115,9 @@ pub fn node(who: Target, members: u64) -> u64 {
     }
 }
 
-/// A channel that receives the node id whenever a member of the group reports this moment from now
+/// A channel that receives the machine whenever a member of the group reports this moment from now
 /// on.
-pub fn moments(group: u64, moment: Moment) -> mpsc::UnboundedReceiver<u64> {
+pub fn moments(group: u64, moment: Moment) -> mpsc::UnboundedReceiver<Key> {
     let (notify, reached) = mpsc::unbounded_channel();
     VIEW.with(|v| {
         v.borrow_mut().waiting.push(Waiting {

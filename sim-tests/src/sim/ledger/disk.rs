@@ -15,7 +15,8 @@ impl Group {
         let says_so = start.damaged || (start.lost && !node.stateless);
         // A directory that was emptied or restored from an older copy has an old boot number.
         let unknown = start.boot <= node.boot;
-        let first = node.boot == 0;
+        // All servers that wait for their admission have the number 0, and have promised nothing.
+        let first = node.boot == 0 || me == 0;
         let strict = STRICT.with(|s| *s.borrow());
         let touched = TOUCHED.with(|t| t.borrow().contains(&(group, me)));
         assert!(

@@ -1,16 +1,37 @@
 //! What operators do to the members of groups.
 
-use super::{Nemesis, Running};
-use crate::campaign::fault::{Down, Fault};
+use super::{Nemesis, Running, ms};
+use crate::campaign::fault::{Down, Fault, Mode, Order};
+use crate::campaign::plan::SPARES;
 use crate::sim::nodes::Key;
+use ctrler::autopilot;
 use ctrler_client::config::GroupId;
+use raft_api::MemberChange;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// Pause between two attempts of an operator.
 const PAUSE: Duration = Duration::from_millis(300);
+/// Limit for an order to the autopilot.
+const ORDER: Duration = Duration::from_secs(20);
 /// Limit for one question.
 const SHORT: Duration = Duration::from_secs(1);
+
+fn as_given(order: &Order) -> autopilot::Order {
+    match order {
+        Order::Tune(mode, after_ms) => autopilot::Order::Tune(autopilot::Tuning {
+            mode: match mode {
+                Mode::Off => autopilot::Mode::Off,
+                Mode::Dry => autopilot::Mode::Dry,
+                Mode::On => autopilot::Mode::On,
+            },
+            replace_after: Some(ms(*after_ms)),
+            ..autopilot::Tuning::default()
+        }),
+        Order::Drain(machine, for_ms) => autopilot::Order::Drain(machine.clone(), for_ms.map(ms)),
+        Order::AddGroup => autopilot::Order::AddGroups(1),
+    }
+}
 
 impl Nemesis {
     pub(super) async fn membership(&self, running: &Running<'_>) {
@@ -23,6 +44,21 @@ impl Nemesis {
                 }
             }
             Fault::HandOver { group } => self.hand_over(running, *group).await,
+            Fault::RemoveLearner { group, node } => {
+                let change = MemberChange::RemoveLearner(*node);
+                let removed = self.machines.cluster.try_change(*group, &change).await;
+                self.works(running, removed.is_ok());
+            }
+            Fault::Order(order) => {
+                let controller = self.machines.cluster.controller();
+                let given = autopilot::order(&controller, as_given(order), ORDER).await;
+                self.works(running, given.is_ok());
+            }
+            Fault::NextSpareFails { down_ms } => {
+                if let Ok(key) = timeout(running.long, self.next_spare()).await {
+                    self.down(running, &[key], Down::Power, ms(*down_ms)).await;
+                }
+            }
             other => unreachable!("no change of members: {other:?}"),
         }
     }
@@ -39,6 +75,25 @@ impl Nemesis {
             sleep(running.long).await;
             self.machines.release(*key);
             self.admit(running, *key).await;
+        }
+    }
+
+    /// Waits until the autopilot gives a spare that is up to a group.
+    async fn next_spare(&self) -> Key {
+        let cluster = &self.machines.cluster;
+        let controller = cluster.controller();
+        loop {
+            sleep(PAUSE).await;
+            let Ok(Some(overview)) = autopilot::overview(&controller, 0, SHORT).await else {
+                continue;
+            };
+            for place in cluster.members(SPARES) {
+                let (key, address) = (cluster.key(SPARES, place), cluster.address(SPARES, place));
+                if overview.copies.iter().any(|(_, at)| *at == address) && cluster.nodes.is_up(key)
+                {
+                    return key;
+                }
+            }
         }
     }
 

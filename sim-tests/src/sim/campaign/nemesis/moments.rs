@@ -74,7 +74,7 @@ impl Nemesis {
         let mut left = skip;
         loop {
             match moments.recv().await {
-                Some(node) if left == 0 => return self.machines.cluster.key(group, node),
+                Some(key) if left == 0 => return key,
                 Some(_) => left -= 1,
                 None => std::future::pending().await,
             }
@@ -143,7 +143,7 @@ impl Nemesis {
                 // event ends before.
                 tokio::spawn(async move { machines.blink(key, back).await });
             }
-            let Some(node) = leads.recv().await else {
+            let Some(leader) = leads.recv().await else {
                 return;
             };
             let deadly = match random_u64().is_multiple_of(2) {
@@ -151,10 +151,10 @@ impl Nemesis {
                 false => &mut commits,
             };
             while deadly.try_recv().is_ok() {}
-            let dies = async { while deadly.recv().await.is_some_and(|n| n != node) {} };
+            let dies = async { while deadly.recv().await.is_some_and(|key| key != leader) {} };
             // A leader that is deposed before that never gets there.
             let _ = timeout(ms(1500), dies).await;
-            victim = Some(self.machines.cluster.key(group, node));
+            victim = Some(leader);
         }
     }
 }

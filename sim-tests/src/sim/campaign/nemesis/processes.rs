@@ -11,6 +11,12 @@ impl Nemesis {
         let (hit, long) = (&running.hit, running.long);
         match running.fault {
             Fault::Down { how, .. } => self.down(running, hit, *how, long).await,
+            Fault::Dies { how, .. } => {
+                self.works(running, true);
+                for key in hit {
+                    self.machines.bury(*key, *how).await;
+                }
+            }
             Fault::PowerCut => self.down(running, hit, Down::Power, long).await,
             Fault::Pause(_) => self.suspend(running, hit, long).await,
             Fault::Stutter {

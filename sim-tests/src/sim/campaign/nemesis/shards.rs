@@ -5,6 +5,7 @@ use crate::campaign::fault::{Down, Fault};
 use crate::sim::campaign::liveness::leading;
 use crate::sim::campaign::orders::Change;
 use crate::sim::faults::between;
+use ctrler::cancel;
 use ctrler_client::ClientError;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use kv_machine::wire::moves::{GroupRef, MoveCall, MoveRequest};
@@ -72,6 +73,15 @@ impl Nemesis {
                 };
                 let _: Result<(), _> = timeout(running.long, wander).await;
             }
+            Fault::Cancels { every_ms } => {
+                let cancels = async {
+                    loop {
+                        sleep(between(0, *every_ms)).await;
+                        self.works(running, self.cancel().await.is_some());
+                    }
+                };
+                let _: Result<(), _> = timeout(running.long, cancels).await;
+            }
             Fault::FalseArrival { shard } => {
                 let lies = async {
                     loop {
@@ -98,6 +108,35 @@ impl Nemesis {
         };
         let moved = controller.move_shard(shard, group, patience).await;
         self.made(moved.as_ref(), Change::Move(shard, group))
+    }
+
+    /// Asks that one move be cancelled, of the configuration that a group is in or of the newest.
+    /// `None`: there is none, or that is refused.
+    async fn cancel(&self) -> Option<()> {
+        let controller = self.machines.cluster.controller();
+        let (records, newest) = (controller.records(HURRY), controller.query(None, HURRY));
+        let (records, newest) = (records.await.ok()?, newest.await.ok()?.num);
+        let next = Vec::from_iter(
+            records
+                .values()
+                .map(|record| newest.min(record.settled + 1)),
+        );
+        let num = *next.get(random_u64() as usize % next.len().max(1))?;
+        let then = controller.query(Some(num), HURRY).await.ok()?;
+        let before = controller
+            .query(Some(num.checked_sub(1)?), HURRY)
+            .await
+            .ok()?;
+        let owners = (0..).zip(before.shards.iter().zip(&then.shards));
+        let moves = Vec::from_iter(owners.filter(|(_, (from, to))| from != to));
+        let (shard, (keeper, _)) = moves.get(random_u64() as usize % moves.len().max(1))?;
+        let step = cancel::Step {
+            num,
+            keeper: (**keeper)?,
+            shards: [*shard].into(),
+            is_kept: false,
+        };
+        cancel::take(&controller, step, HURRY).await.ok()
     }
 
     /// Says in the name of a shard's newest owner that it has the shard. `None`: there is no owner,
