@@ -44,6 +44,30 @@ async fn a_flush_takes_one_entry_in_each_group_and_spares_other_databases() {
 }
 
 #[madsim::test]
+async fn a_master_flushes_the_shards_whose_moves_to_it_wait_behind_others() {
+    let cluster = start().await;
+    let own = cluster.clone();
+    let test = async move {
+        let client = own.client();
+        for shard in 0..8 {
+            client.put(&own.key_of(shard, 0), b"").await.unwrap();
+        }
+        for shard in 0..8 {
+            own.controller()
+                .move_shard(shard, 2, Duration::from_secs(9))
+                .await
+                .unwrap();
+        }
+        let address = redis_address(RedisPort::Cluster, 2, own.leader(2).await);
+        let mut master = Connection::open(&address).await.unwrap();
+        assert_eq!(ask(&mut master, "flushall").await, Reply::ok());
+        assert_eq!(ask(&mut proxy(1).await, "dbsize").await, Reply::Integer(0));
+    };
+    cluster.nodes.run(test).await;
+    cluster.nodes.finish().await;
+}
+
+#[madsim::test]
 async fn a_scan_reads_neighbouring_shards_together_and_returns_each_key_once() {
     let cluster = start().await;
     cluster.move_shard(7, 2).await;
@@ -115,7 +139,7 @@ async fn a_watch_that_names_no_positions_misses_nothing() {
             }
             let keys = [0, 1, 2].map(|n| own.key_of(shard, n));
             for key in &keys {
-                client.put(key, b"").await.unwrap();
+                client.put(key, &[0; 40]).await.unwrap();
             }
             for key in &keys {
                 assert_eq!(next_key(&mut watch).await, key);

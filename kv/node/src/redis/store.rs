@@ -305,10 +305,22 @@ impl Store {
         sizes.ok_or_else(|| self.unavailable("this member does not know its shards yet"))
     }
 
-    /// The shards that this server's group serves, receives or hands over.
+    /// The shards that this server's group serves, receives or hands over. If the controllers
+    /// answer soon, also those whose move here waits behind another one.
     pub(super) async fn present_shards(&self) -> Result<Vec<ShardId>, Reply> {
-        let shards = self.port.service.present().await;
-        shards.ok_or_else(|| self.unavailable("this member does not know its shards yet"))
+        let newest = self.port.client.ctrlers().query(None, self.timeout() / 16);
+        let owners = newest.await.map(|config| config.shards).unwrap_or_default();
+        let mut shards = (self.port.service.present().await)
+            .ok_or_else(|| self.unavailable("this member does not know its shards yet"))?;
+        let own = Some(self.port.service.group);
+        shards.extend(
+            (0..)
+                .zip(owners)
+                .filter_map(|(id, to)| (to == own).then_some(id)),
+        );
+        shards.sort_unstable();
+        shards.dedup();
+        Ok(shards)
     }
 
     /// The sizes of shards anywhere, read linearizably.
