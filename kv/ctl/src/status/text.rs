@@ -8,7 +8,7 @@ use ctrler::autopilot::{Mode, Overview};
 use ctrler_client::config::GroupId;
 use kv_client::api::{KvStatus, ShardState, ShardStatus};
 use raft::replica::ReplicaStatus;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Result;
 
 pub(super) fn print(picture: &Picture, io: &mut Io<'_>) -> Result<()> {
@@ -113,8 +113,14 @@ fn print_redis_ports(members: &[Said<KvStatus>], io: &mut Io<'_>) -> Result<()> 
 /// Prints the shards of a group, one line for those in the same state.
 fn print_shards(page: &KvStatus, io: &mut Io<'_>) -> Result<()> {
     let mut by_state: BTreeMap<String, Vec<&ShardStatus>> = BTreeMap::new();
+    // After many moves, each shard would have a line.
+    let arrivals = BTreeSet::from_iter(page.shards.iter().map(|shard| shard.incarnation));
     for shard in page.shards.iter().filter(|s| s.state != ShardState::Absent) {
-        by_state.entry(describe(shard)).or_default().push(shard);
+        let state = match shard.state {
+            ShardState::Serving if arrivals.len() > 3 => "serving".to_owned(),
+            _ => describe(shard),
+        };
+        by_state.entry(state).or_default().push(shard);
     }
     for (state, list) in by_state {
         let keys: u64 = list.iter().map(|s| s.keys).sum();

@@ -90,7 +90,16 @@ impl Roster {
 
     /// Takes in what the log says now.
     pub(crate) fn publish(&self, known: Known) {
-        *lock(&self.known) = known;
+        let (group, node) = (self.options.group, self.options.node);
+        let mut own = lock(&self.known);
+        if known.has_left(node) && !own.has_left(node) {
+            tracing::warn!(
+                group,
+                node,
+                "this server was removed from its group, and can be stopped"
+            );
+        }
+        *own = known;
     }
 
     /// Where the others reach this member.
