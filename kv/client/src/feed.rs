@@ -268,6 +268,7 @@ impl Errand {
             self.call,
             Call::Join(Topic::Names)
                 | Call::End(_)
+                | Call::Follow(..)
                 | Call::Limit(_)
                 | Call::SetLimit(..)
                 | Call::Timed

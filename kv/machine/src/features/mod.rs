@@ -4,6 +4,7 @@
 //!
 //! | feature | state | needs |
 //! |---|---|---|
+//! | `by_shard` | none: it is the map in which the others keep theirs | |
 //! | [`shards`] | level, configuration, time of day, the row of each shard | |
 //! | [`sessions`] | a table of sessions for each shard | shards |
 //! | [`tombstones`] | prefixes whose rows are to be deleted | shards |

@@ -142,8 +142,8 @@ impl Topics {
 
 #[cfg(test)]
 mod tests {
-    use super::super::table::Subscription;
     use super::*;
+    use crate::features::feeds::table::Subscription;
 
     #[test]
     fn a_prefix_counts_once_from_level_4_on() {

@@ -133,6 +133,7 @@ fn later_commands() -> Vec<Command> {
         },
     ];
     let calls = [
+        Call::Follow(Topic::Names, None),
         Call::Join(Topic::Names),
         Call::End(Topic::Names),
         Call::Limit(0),
