@@ -279,4 +279,24 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/redis::feeds::nor_one_that_waits_for"],
     },
+    Mutant {
+        id: "F38",
+        star: false,
+        what: "a mark outlives the move of a shard",
+        seen: "its watcher gets no events from there",
+        edits: &[edit("kv-machine::release", "held.void_marks();", "")],
+        tests: &["sim-tests/redis::many_shards::a_watch_that_names"],
+    },
+    Mutant {
+        id: "F39",
+        star: false,
+        what: "a reader gets a mark although the answer had no room for all entries",
+        seen: "it never gets the others",
+        edits: &[edit(
+            "kv-machine::behind",
+            "has_all.then(",
+            "(has_all || true).then(",
+        )],
+        tests: &["sim-tests/redis::many_shards::a_watch_that_names"],
+    },
 ];

@@ -21,8 +21,12 @@ impl Drawing {
         (options.ctrlers, options.right_clocks) = (self.draw.pick(&[1, 3, 3]), true);
         (options.clients, options.pause_ms, options.load_ms) = (2, 1500, 150_000);
         (options.shards, options.keys) = (12, 16);
-        let after = self.draw.pick(&[10_000, 10_000, 20_000, 40_000]);
-        self.add(0, 0, tune(Mode::On, after));
+        let after = self.draw.pick(&[10_000, 20_000, 20_000, 30_000]);
+        let dry_ms = self.draw.pick(&[0, 0, TRUSTED + 10_000]);
+        if dry_ms > 0 {
+            self.add(0, 0, tune(Mode::Dry, after));
+        }
+        self.add(dry_ms, 0, tune(Mode::On, after));
         after
     }
 
@@ -64,10 +68,10 @@ impl Drawing {
     pub(super) fn repairs(&mut self) {
         let groups = self.draw.pick(&[1, 2, 2, 4]);
         let after = self.piloted(groups);
-        let lacking = self.draw.between(1, 9);
+        let lacking = self.draw.between(1, 12);
         for zone in (1..=3).filter(|zone| *zone != lacking) {
-            for _ in 0..self.draw.between(1, groups.min(2)) {
-                self.spare(zone, false).is_small = self.draw.percent(15);
+            for is_small in [false, self.draw.percent(20)] {
+                self.spare(zone, false).is_small = is_small;
             }
             if self.options.ctrlers > 1 {
                 self.spare(zone, true);
@@ -92,9 +96,16 @@ impl Drawing {
             }
             self.interrupt_change(TRUSTED.max(at + after) - 2000, group);
         }
-        for _ in 0..self.draw.between(2, 4) {
-            let at = self.draw.between(TRUSTED - 15_000, 105_000);
+        // The first is over before others get in its way.
+        self.episode(TRUSTED, after);
+        for _ in 0..self.draw.between(1, 2) {
+            let at = self.draw.between(TRUSTED + after, 120_000);
             self.episode(at, after);
+        }
+        // A second controller is away, after the first may have been replaced.
+        if self.options.ctrlers > 1 && self.draw.percent(50) {
+            self.absence(TRUSTED - after, after + 8000, node(0, 1));
+            self.absence(TRUSTED + 20_000, after + 12_000, node(0, 2));
         }
     }
 
@@ -102,12 +113,13 @@ impl Drawing {
     fn episode(&mut self, at: u64, after: u64) {
         let (who, how) = (self.some_member(), self.down());
         let long = self.draw.between(after / 2, after + 20_000);
-        match self.draw.between(0, 8) {
-            0 => return self.absence(at, long, who),
-            // Half of the servers are down, and one of them stays away a little longer.
-            1 => {
+        match self.draw.between(0, 11) {
+            // It returns during its repair.
+            0 | 9 => return self.absence(at, after + 3000 + long / 10, who),
+            // All members are down, and one of them stays away a little longer.
+            1 | 10 | 11 => {
                 for group in 1..=self.options.groups {
-                    for who in [node(group, 1), node(group, 2)] {
+                    for who in [1, 2, 3].map(|place| node(group, place)) {
                         self.add(at, after + 5000, Fault::Down { who, how });
                     }
                 }
@@ -149,11 +161,12 @@ impl Drawing {
         let groups = self.draw.between(1, 2);
         let after = self.piloted(groups);
         self.options.load_ms = 190_000;
-        for zone in (1..=3).cycle().take(self.draw.between(4, 7) as usize) {
+        for zone in (1..=3).cycle().take(self.draw.pick(&[4, 6, 7, 7])) {
             self.spare(zone, false);
         }
-        for latest in [TRUSTED, 130_000].into_iter().take(self.draw.index(2) + 1) {
-            let at = self.draw.between(5000, latest);
+        // Two orders meet at the controllers, or the second group comes when shards have moved.
+        let first = self.draw.between(5000, TRUSTED);
+        for at in [first, self.draw.pick(&[first, 110_000, 110_000])] {
             self.add(at, 0, Fault::Order(Order::AddGroup));
         }
         for shard in 0..self.draw.pick(&[0, 1, 3]) {

@@ -56,6 +56,7 @@ struct Story {
     abandoned: BTreeSet<Place>,
     readmitted: BTreeSet<Place>,
     new_controllers: u32,
+    wanted_groups: u32,
     transferred: Option<i64>,
     moved: BTreeSet<u32>,
 }
@@ -100,12 +101,25 @@ impl<'a> Judge<'a> {
     /// The orders are in force, and every learner has its decision.
     fn has_all(&self, overview: &Overview) -> Verdict {
         demand(
-            overview.settings.mode.name() == self.story.mode,
+            overview.settings.mode.name() == self.story.mode
+                && overview.wanted_groups == self.story.wanted_groups,
             "an order is lost",
         )?;
         let read_at = overview.log.last().map_or(0, |last| last.unix_ms);
         for (group, learners) in &lock(&self.witness.seen).learners {
-            let mut decided = self.story.begun.get(group).into_iter().flatten();
+            let mut decided = self.story.begun.get(group).cloned().unwrap_or_default();
+            // A decision stands when an operator removes its learner, which then comes again.
+            for (fault, _, (from, _)) in self.witness.faults() {
+                let is_own = matches!(fault, Fault::RemoveLearner { group: of, .. } if of == group);
+                decided.extend(
+                    decided
+                        .first()
+                        .filter(|_| is_own)
+                        .map(|first| from.max(*first)),
+                );
+            }
+            decided.sort_unstable();
+            let mut decided = decided.iter();
             // Later ones may have come since the log was read.
             let is_older = |since: &&i64| **since + self.witness.began_unix_ms < read_at;
             for since in learners.values().filter(is_older) {
@@ -134,6 +148,8 @@ impl<'a> Judge<'a> {
             ("finish", _) => self.finish(group),
             ("abandon", &[new]) => self.abandon(at, group, new, &entry.reason),
             ("found", &[first]) => {
+                let left = self.story.wanted_groups.checked_sub(1);
+                self.story.wanted_groups = left.ok_or("no group was asked for")?;
                 let earlier = self.story.voters.insert(group, vec![first]);
                 demand(earlier.is_none(), "the number is used").and(self.assign(at, first))
             }
@@ -174,6 +190,7 @@ impl<'a> Judge<'a> {
                 let end = after(at, time).filter(|_| next == "for");
                 story.drains.insert(machine.into(), end);
             }
+            ["add", "a", "group", ..] => story.wanted_groups += 1,
             _ => {}
         }
     }
@@ -332,11 +349,11 @@ impl<'a> Judge<'a> {
             }
         }
         let has = |all: &[Span], time| all.iter().any(|(from, to)| (*from..*to).contains(&time));
-        let times = (since..at).step_by(100);
-        let missed = times.filter(|time| has(&troubles, *time) && !has(&stills, *time));
-        // Each absence begins at some time between two surveys.
-        let slack = SURVEY * (1 + troubles.len() as i64);
-        100 * missed.count() as i64 + slack >= self.story.replace_after
+        let is_missed = |time| has(&troubles, time) && !has(&stills, time);
+        let missed = (since..at).step_by(100).filter(|time| is_missed(*time));
+        // An absence begins between two surveys, and all that time counts.
+        let counted = missed.map(|time| if is_missed(time - 100) { 100 } else { SURVEY });
+        counted.sum::<i64>() + SURVEY >= self.story.replace_after
     }
 
     /// The latest time at which a survey has surely missed over a third of all voters.
