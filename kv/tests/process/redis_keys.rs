@@ -76,7 +76,7 @@ fn commands_about_the_connection_wait_for_their_transaction() {
 }
 
 #[test]
-fn commands_on_many_keys_cost_one_entry_and_a_flush_one_per_shard() {
+fn commands_on_many_keys_and_a_flush_cost_one_entry() {
     let _turn = crate::machine::turn();
     let up = Up::start(1, 1, 1);
     let mut redis = Redis::connect(proxy(&up, 1, 1));
@@ -102,7 +102,7 @@ fn commands_on_many_keys_cost_one_entry_and_a_flush_one_per_shard() {
     let after = redis.pipeline(&[&format!("del{some}"), "set k7 new", "dbsize"]);
     assert_eq!(after, ["1000", "OK", "2001"]);
     assert_eq!(last(&mut redis, "flushall; dbsize"), "0");
-    assert_eq!(entries(&up) - before, 1 + 1 + 10);
+    assert_eq!(entries(&up) - before, 1 + 1 + 1);
 
     // Beyond the limits of a transaction they are carried out in parts. What follows a deletion in
     // parts comes after all of them.

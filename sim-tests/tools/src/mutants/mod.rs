@@ -92,16 +92,14 @@ pub const BEYOND_THE_CAMPAIGN: &[(&str, &[&str])] = &[
         &["D06"],
     ),
     (
-        "the campaign does not turn the autopilot on",
-        &[
-            "B06", "B07", "B08", "B09", "B10", "B11", "B12", "B13", "B14", "B15", "B16", "B17",
-            "B18", "B19", "B20", "B21", "B22", "B23", "B24", "B25", "B26", "B27", "B28", "B29",
-            "B30", "B31", "B32",
-        ],
+        "the driver stores the planner's whole record, under a condition of its own",
+        &["B06"],
     ),
-    ("the campaign cancels no move", &["B33"]),
+    (
+        "the campaign's groups are never all emptied, nor near their quotas with spares",
+        &["B18", "B23", "B29"],
+    ),
     ("the bug costs at most an election", &["M41", "M43"]),
-    ("the campaign removes no learner", &["M44"]),
     ("the campaign never restores", &["A13", "A14", "A15"]),
     (
         "the campaign follows no Redis",

@@ -393,7 +393,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "!has_place ||",
             "!has_place || group.voters().all(Member::is_heard) && replaces.is_some() ||",
         )],
-        tests: &["sim-tests/campaign::campaign"],
+        tests: &["ctrler-planner/repair::a_member_that_flaps"],
     },
     Mutant {
         id: "B39",
