@@ -103,7 +103,11 @@ impl Round {
         let members = groups.values().flat_map(|group| &group.members);
         let taken = BTreeSet::from_iter(members.map(|member| &member.server.address));
         let spares = self.sights.iter().filter(|(address, sight)| {
-            sight.group.is_none() && sight.server.address == **address && !taken.contains(address)
+            // One that has its group may wait for a long time until that can admit it.
+            let mut copies = state.record.copies().values();
+            let waits =
+                sight.group.is_none() || copies.any(|of| of.server.disk == sight.server.disk);
+            waits && sight.server.address == **address && !taken.contains(address)
         });
         let spares = spares.map(|(_, sight)| Spare {
             server: sight.server.clone(),
