@@ -234,8 +234,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a confirmed subscriber silently misses messages, or PUBLISH counts wrongly",
         edits: &[edit(
             "kv-machine::listen",
-            "number <= found.lease.listened",
-            "number == found.lease.listened",
+            "number <= found.listeners().listened",
+            "number == found.listeners().listened",
         )],
         tests: &[],
     },

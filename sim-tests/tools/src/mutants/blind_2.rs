@@ -205,8 +205,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "after a move or restart PUBLISH and PUBSUB NUMSUB count wrongly",
         edits: &[edit(
             "kv-machine::listen",
-            "self.filters.insert(filter.clone(), count);",
-            "if self.filters.insert(filter.clone(), count).is_some() { return Ok(()); }",
+            "filters.insert(filter.clone(), count);",
+            "if filters.insert(filter.clone(), count).is_some() { return Ok(()); }",
         )],
         tests: &[],
     },

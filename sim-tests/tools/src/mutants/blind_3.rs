@@ -311,11 +311,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         star: false,
         what: "a FLUSHALL that fails at one shard reports that shard's error, although others are emptied",
         seen: "UNAVAILABLE, which means no effect, for a flush that has deleted keys",
-        edits: &[edit(
-            "kv-node::flush",
-            "result.map_err(|error| if several { in_part(&error) } else { error })?;",
-            "result?;",
-        )],
+        edits: &[edit("kv-node::flush", "result.map_err(told)?;", "result?;")],
         tests: &[],
     },
     Mutant {

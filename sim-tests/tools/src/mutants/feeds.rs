@@ -122,8 +122,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a subscriber silently gets nothing more",
         edits: &[edit(
             "kv-machine::listen",
-            "number <= found.lease.listened",
-            "number == found.lease.listened",
+            "number <= found.listeners().listened",
+            "number == found.listeners().listened",
         )],
         tests: &["kv-machine/shards::feeds::a_message_is"],
     },
@@ -158,7 +158,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "subscribers are closed after half a minute",
         edits: &[edit(
             "kv-machine::join",
-            "subscription.lease.renewed_ms = Some(now_ms);",
+            "subscription.renewed_ms = Some(now_ms);",
             "",
         )],
         tests: &["sim-tests/redis::feeds::a_subscriber_whose"],

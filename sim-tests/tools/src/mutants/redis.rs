@@ -188,9 +188,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a scan finds every key that is there from its beginning to its end",
         edits: &[edit(
             "kv-node::step",
-            "                    Some(behind) => (from, width) = (behind, width.div_ceil(4)),",
+            "                    Some(behind) => {",
             "                    Some(_) if rest.len() > 1 => rest = &rest[1..],
-                    Some(behind) => (from, width) = (behind, width.div_ceil(4)),",
+                    Some(behind) => {",
         )],
         tests: &["sim-tests/redis::a_scan"],
     },
