@@ -94,8 +94,8 @@ impl<'a> Spare<'a> {
         let mut warnings = LogBackoff::default();
         while own.group == SPARE {
             sleep(POLL).await;
-            // An operator may enlarge its disk.
-            let capacity = Sight::capacity(self.disk).await;
+            // An operator may enlarge its disk. One that fails fits no group.
+            let capacity = Sight::capacity(self.disk).await.unwrap_or(0);
             lock(&waiting.0).server.capacity = capacity;
             let server = lock(&waiting.0).server.clone();
             let request = Request::Offer(server, self.is_controller);

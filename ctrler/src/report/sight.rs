@@ -88,11 +88,11 @@ impl Rate {
 }
 
 impl Sight {
-    /// See [`Server::capacity`].
-    pub(crate) async fn capacity(disk: &Disk) -> u64 {
+    /// See [`Server::capacity`]. `None`: the disk has failed.
+    pub(crate) async fn capacity(disk: &Disk) -> Option<u64> {
         let own = disk.clone();
         let usage = disk.job(move || own.usage()).await;
-        usage.ok().and_then(|usage| usage.size).unwrap_or(u64::MAX)
+        Some(usage.ok()?.size.unwrap_or(u64::MAX))
     }
 
     /// That of a spare.
@@ -107,7 +107,7 @@ impl Sight {
             address: address.to_owned(),
             zone: options.zone.clone(),
             machine: options.machine.clone().unwrap_or_else(|| host().to_owned()),
-            capacity: Sight::capacity(disk).await,
+            capacity: Sight::capacity(disk).await.unwrap_or(u64::MAX),
         };
         Sight {
             server,

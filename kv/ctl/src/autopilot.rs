@@ -6,6 +6,7 @@ use super::args::autopilot::{AddGroups, AutopilotCommand, Drain, Tune};
 use super::{Failure, Io};
 use ctrler::autopilot::{self, Mode, Order, Overview, Tuning};
 use ctrler_client::ClientError;
+use ctrler_client::config::GroupId;
 use kv_admin::overview::{autopilot_json, entry_json};
 use kv_client::Client;
 use serde_json::json;
@@ -67,8 +68,11 @@ pub(super) async fn run(
     let is_optional = matches!(&order, Order::Tune(tuning) if tuning.if_unset);
     match autopilot::order(client.ctrlers(), order, client.timeout()).await {
         // A script that runs at every deployment must not fail during an upgrade.
-        Err(ClientError::Invalid(why)) if is_optional && why.contains("upgrade") => {
+        Err(ClientError::Invalid(why)) if is_optional && why.contains("kvctl upgrade finish") => {
             io.note(format_args!("the autopilot stays off: {why}"));
+            if json {
+                io.done(format_args!("{:#}", autopilot_json(&Overview::default())));
+            }
             return Ok(());
         }
         given => given?,
@@ -87,12 +91,13 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Waits until `left` says that nothing is, and prints what it and the autopilot say meanwhile.
-/// False: it is a dry run, in which nothing will happen.
+/// Waits until `left` says that nothing is. Meanwhile it prints that, and what the autopilot does
+/// for the groups that it `concerns`. False: it is a dry run, in which nothing will happen.
 async fn wait(
     client: &Client,
     io: &mut Io<'_>,
     left: impl Fn(&Overview) -> Result<Option<String>, Failure>,
+    concerns: impl Fn(&Overview, GroupId) -> bool,
 ) -> Result<bool, Failure> {
     let mut said = BTreeSet::new();
     loop {
@@ -107,7 +112,10 @@ async fn wait(
                     );
                     return Ok(false);
                 }
-                (Some(left), Mode::On) => [vec![left], text::doings(&overview)].concat(),
+                (Some(left), Mode::On) => {
+                    let doings = text::doings(&overview, |group| concerns(&overview, group));
+                    [vec![left], doings].concat()
+                }
             },
             Err(ClientError::Unavailable(why)) => {
                 vec![format!("waiting for the controllers: {why}")]
@@ -139,7 +147,12 @@ pub(super) async fn drain(client: &Client, args: &Drain, io: &mut Io<'_>) -> Res
             Some(groups) => Some(format!("still there: {}", text::groups(groups))),
         })
     };
-    let is_done = args.undo || !args.wait.no_wait && wait(client, io, left).await?;
+    let concerns = |overview: &Overview, group| {
+        let own = overview.drains.iter().filter(|of| of.machine == *machine);
+        own.flat_map(|of| &of.groups)
+            .any(|all| all.contains(&group))
+    };
+    let is_done = args.undo || !args.wait.no_wait && wait(client, io, left, concerns).await?;
     let machine = machine.escape_debug();
     io.done(match (is_done, args.time) {
         _ if args.wait.json.json => json!({ "machine": args.machine, "done": is_done }).to_string(),
@@ -173,7 +186,8 @@ pub(super) async fn add_groups(
             (None, _) => Some("waiting for the next group to begin".to_owned()),
         })
     };
-    let has_waited = !args.undo && !args.wait.no_wait && wait(client, io, left).await?;
+    let has_waited =
+        !args.undo && !args.wait.no_wait && wait(client, io, left, |_, _| true).await?;
     let new = match has_waited {
         true => Vec::from_iter(&groups().await? - &before),
         false => Vec::new(),

@@ -65,6 +65,11 @@ pub(super) async fn cancel(
     io: &mut Io<'_>,
 ) -> Result<(), Failure> {
     let (ctrlers, deadline) = (client.ctrlers(), common.deadline());
+    let count = ctrlers.query(None, deadline).await?.shards.len();
+    if let Some(shard) = args.shards.iter().find(|shard| **shard as usize >= count) {
+        let why = format!("there is no shard {shard}: the cluster has {count}");
+        return Err(Failure::no(why));
+    }
     let mut surveyor = Surveyor::new(common.ctrlers.0.clone(), Hello::operator, deadline);
     let (mut asked, mut until) = (Moves::new(), now() + deadline);
     let mut late = loop {

@@ -105,6 +105,8 @@ fn moves_to_a_group_that_is_down_are_cancelled() {
     up.kvctl(&["put", "b", "stays"]).ok();
     up.kvctl(&["cancel", "2"])
         .fails(1, "no leader that answers is handing over shard 2");
+    up.kvctl(&["cancel", "999"])
+        .fails(1, "there is no shard 999");
     new.servers.iter_mut().for_each(|server| server.kill());
     for shard in ["2", "3"] {
         up.kvctl(&["move", shard, "2"]).ok();

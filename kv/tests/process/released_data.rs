@@ -37,6 +37,10 @@ fn directories_of_level_3_open_and_reach_the_newest_level() {
     features.writes.check(golden.proxy());
     let status = golden.status_when("a level", |status| status["level"].is_u64());
     assert_eq!(status["level"], 3, "the level has changed by itself");
+    let on = ["autopilot", "on", "--if-unset", "--json"];
+    golden.kvctl(&on[..2]).fails(1, "needs feature level 4");
+    let said: Value = serde_json::from_str(&golden.kvctl(&on).ok()).expect("JSON");
+    assert_eq!(said["mode"], "off");
 
     finish_upgrade(&golden);
     append_to_long_values(&mut golden);

@@ -73,9 +73,18 @@ pub(super) fn outlook(survey: &Survey, group: &Group, server: &Server) -> Option
     let new = list(copies.map(|(_, address)| address.clone()));
     let mut missing = overview.outlook.missing.iter();
     let (.., absence) = missing.find(|(_, address, _)| *address == server.address)?;
+    // A server that does not answer cannot say where it runs.
+    let spared = overview.drains.iter().filter_map(|drain| {
+        let (machine, left) = (drain.machine.escape_debug(), time(drain.ends_in?));
+        Some(format!("{machine} for another {left}"))
+    });
+    let spared = list(spared);
     Some(
         match overview.settings.replace_after.checked_sub(*absence) {
             _ if !new.is_empty() => format!(" The autopilot is copying the data to {new}."),
+            _ if !spared.is_empty() => {
+                format!(" The autopilot replaces it unless its machine is drained: {spared}.")
+            }
             _ if server.sight().is_some_and(|sight| sight.is_empty) => {
                 " The autopilot admits an empty directory after 30 s, once an hour.".to_owned()
             }

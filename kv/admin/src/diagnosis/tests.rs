@@ -401,3 +401,31 @@ fn an_autopilot_that_is_on_needs_spares_and_says_why_it_waits() {
     );
     assert!(finding.command.starts_with("kv --spare"), "{finding:?}");
 }
+
+#[test]
+fn the_finding_about_a_dead_member_says_what_the_autopilot_will_do() {
+    use ctrler::autopilot::{Draining, Mode, Overview};
+    let said = |change: fn(&mut Overview)| {
+        let (mut overview, minute) = (Overview::default(), Duration::from_secs(60));
+        (overview.settings.mode, overview.settings.replace_after) = (Mode::On, 3 * minute);
+        overview.outlook.missing = vec![(2, "10.0.2.3:7000".into(), minute)];
+        change(&mut overview);
+        let findings = after(|survey| {
+            survey.kill(2, 3);
+            survey.autopilot = Some(overview);
+        });
+        let down = findings.into_iter().find(|one| one.check == Down);
+        down.expect("a finding").problem
+    };
+    assert!(said(|_| {}).contains("looks for a spare in 2"));
+    let copying = said(|it| it.copies.push((2, "10.0.9.1:7000".into())));
+    assert!(copying.contains("copying the data to 10.0.9.1:7000"));
+    let drained = said(|it| {
+        it.drains.push(Draining {
+            machine: "m3".into(),
+            ends_in: Some(Duration::from_secs(600)),
+            groups: None,
+        })
+    });
+    assert!(drained.contains("drained: m3 for another 10"), "{drained}");
+}

@@ -46,11 +46,12 @@ pub(super) fn entry(entry: &Entry) -> String {
     )
 }
 
-/// What it does, and what it waits for.
-pub(super) fn doings(overview: &Overview) -> Vec<String> {
-    let copies = overview.copies.iter();
+/// What it does for some groups, and what it waits for.
+pub(super) fn doings(overview: &Overview, is_meant: impl Fn(GroupId) -> bool) -> Vec<String> {
+    let copies = overview.copies.iter().filter(|(id, _)| is_meant(*id));
     let copies = copies.map(|(id, to)| format!("{}: copying to {}", groups(&[*id]), plain(to)));
     let waits = overview.outlook.waits.iter();
+    let waits = waits.filter(|of| is_meant(of.group));
     let waits = waits.map(|of| format!("{}: waiting, {}", groups(&[of.group]), plain(&of.text)));
     copies.chain(waits).collect()
 }
@@ -126,7 +127,7 @@ pub(crate) fn print(overview: &Overview, io: &mut Io<'_>) -> std::io::Result<()>
                 )
             }),
     );
-    lines.extend(doings(overview));
+    lines.extend(doings(overview, |_| true));
     lines.extend(orders(overview));
     if overview.unconfirmed > 0 {
         lines.push("a controller was replaced; see `kvctl doctor`".to_owned());
