@@ -48,6 +48,8 @@ struct Pull {
     renewed: Instant,
     /// It stands for the positions of all these shards.
     mark: Option<Mark>,
+    /// The last attempt was a [`Call::Follow`], which release 0.3.0 refuses.
+    follows: bool,
     /// The attempt whose answer counts.
     attempt: Option<u64>,
 }
@@ -107,6 +109,7 @@ impl Reader {
             }
             if pull.attempt.is_none() {
                 let errand = self.next_pull(&pull);
+                pull.follows = matches!(errand.call, Call::Follow(..));
                 pull.attempt = Some(self.pulls.send_to(Ok(pull.route.clone()), errand, 0));
             }
             self.groups.insert(group, pull);
@@ -159,6 +162,7 @@ impl Reader {
                 shards: BTreeSet::new(),
                 renewed: now(),
                 mark: None,
+                follows: false,
                 attempt: None,
             });
             pull.shards.insert(shard);
@@ -192,13 +196,9 @@ impl Reader {
                 attempt.told = std::mem::take(found).into_iter().map(told).collect();
                 attempt.rest.clear();
             }
-            (_, Some(ReadError::Invalid(why))) if is_refusal(why) && pull.shards.len() > 1 => {
-                let router = &self.pulls.router;
-                if router.may_have(pull.route.group, Novelty::Questions) {
-                    router.lacks(pull.route.group, Novelty::Questions);
-                    return Ok(Vec::new());
-                }
-                attempt.rest.clone_from(&pull.shards);
+            (_, Some(ReadError::Invalid(why))) if is_refusal(why) && pull.follows => {
+                (self.pulls.router).lacks(pull.route.group, Novelty::Questions);
+                return Ok(Vec::new());
             }
             ([], _) => attempt.rest.clone_from(&pull.shards),
             _ => {}
