@@ -93,6 +93,17 @@ impl Sums {
         }
     }
 
+    /// Like a removal and an insertion, with one search for the family.
+    pub(super) fn replace(&mut self, key: &[u8], old: Option<Summand>, new: Summand) {
+        let family = Family::of(key).map(|family| self.families.entry(family).or_default());
+        for totals in family.into_iter().chain([&mut self.all]) {
+            if let Some(old) = old {
+                totals.remove(old);
+            }
+            totals.insert(new);
+        }
+    }
+
     pub(super) fn remove(&mut self, key: &[u8], row: Summand) {
         self.all.remove(row);
         if let Some(family) = Family::of(key) {

@@ -107,12 +107,11 @@ impl Entry<'_> {
         self.set_to(value);
     }
 
-    fn set_to(mut self, value: impl NewValue) {
+    fn set_to(self, value: impl NewValue) {
         let hides = self.hides();
-        self.subtract();
-        let row = Summand::of(self.key, &value);
-        self.sums.insert(self.key.bytes, row);
-        *self.work += row.bytes;
+        let (old, row) = (self.summand(), Summand::of(self.key, &value));
+        self.sums.replace(self.key.bytes, old, row);
+        *self.work += row.bytes + old.map_or(0, |old| old.bytes);
         self.slot.set(value, row.hash, hides);
     }
 
@@ -138,13 +137,17 @@ impl Entry<'_> {
         self.below.as_ref().map(|below| below.bytes().len() as u32)
     }
 
-    /// Subtracts the row from the totals.
-    fn subtract(&mut self) {
-        let old = match (self.slot.get(), &self.below) {
+    /// What the row adds to the totals.
+    fn summand(&self) -> Option<Summand> {
+        match (self.slot.get(), &self.below) {
             (None, Some(below)) => Some(below.summand(self.key)),
             _ => self.slot.summand(),
-        };
-        if let Some(old) = old {
+        }
+    }
+
+    /// Subtracts the row from the totals.
+    fn subtract(&mut self) {
+        if let Some(old) = self.summand() {
             *self.work += old.bytes;
             self.sums.remove(self.key.bytes, old);
         }

@@ -214,7 +214,14 @@ mod tests {
         );
         let counts = |is_committed, has_record: bool| {
             let (changes, notes) = (vec![("k".into(), Change::Delete)], Vec::new());
-            let (locked, part) = ((9, 0), Part { changes, notes }.into());
+            let (locked, part) = (
+                (9, 0),
+                Part {
+                    changes: changes.into(),
+                    notes,
+                }
+                .into(),
+            );
             let mut all = vec![Unfinished::Staged {
                 of,
                 locked,
@@ -241,7 +248,7 @@ mod tests {
         };
         let changes = ["first", "last"].map(|value| ("k".into(), Change::Set(value.into(), None)));
         let part = Part {
-            changes: changes.into(),
+            changes: changes.into_iter().collect(),
             notes: Vec::new(),
         };
         let record = Unfinished::Committed(of(1), part.into());

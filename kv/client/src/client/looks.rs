@@ -268,12 +268,14 @@ impl Client {
                 Fetching::Values if bytes(MAX_VALUE) <= MAX_FOUND_BYTES as u64 => MAX_VALUE,
                 Fetching::Values | Fetching::Blocks => Threshold::StringBlock.get(),
             };
+            let lacking = bytes(longest);
             let memory = self
-                .reserve(bytes(longest) as usize, scratch.capacity, patience)
+                .reserve(lacking as usize, scratch.capacity, patience)
                 .await?;
-            let fills = looks.iter_mut().map(|(shard, look)| {
-                self.fill((*shard, holder), &claims[shard], look, longest, patience)
-            });
+            let mut fills = Vec::new();
+            for (shard, look) in looks.iter_mut().filter(|_| lacking > 0) {
+                fills.push(self.fill((*shard, holder), &claims[shard], look, longest, patience));
+            }
             for filled in join_all(fills).await {
                 if !filled? {
                     return Ok(None);

@@ -6,7 +6,7 @@ use ctrler_client::config::ShardId;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
-use world::clock::{Instant, now};
+use world::clock::Instant;
 
 /// How often a transaction begins anew for the sake of a deadline. More would not help: the clocks
 /// of its groups differ.
@@ -22,9 +22,9 @@ pub(super) struct Moments {
 }
 
 impl Moments {
-    /// A lock that was asked for at `sent` is granted.
-    pub(super) fn locked(&mut self, shard: ShardId, sent: Instant) {
-        self.locks.insert(shard, sent..now());
+    /// A lock was asked for and granted at these times.
+    pub(super) fn locked(&mut self, shard: ShardId, between: Range<Instant>) {
+        self.locks.insert(shard, between);
     }
 
     /// The most milliseconds that have passed since a shard was locked.

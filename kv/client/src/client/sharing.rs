@@ -60,6 +60,9 @@ impl Client {
             }
         }
         confirmed.resize(notices.len(), false);
+        if !confirmed.contains(&false) {
+            return confirmed;
+        }
         let client = &self.until(deadline);
         let alone = |((shard, id, notice), is_confirmed): (Addressed, bool)| async move {
             is_confirmed || client.call(shard, Call::Tell(id, notice)).await == Ok(Stepped::Done)

@@ -173,7 +173,7 @@ impl Run {
         let mut lacked = false;
         for key in self.asked.iter().chain(self.written.keys()) {
             let claim = claims.entry(slot::shard(key, shards)).or_default();
-            lacked |= claim.keys.insert(key.clone(), true).is_none();
+            lacked |= claim.keys.insert(key.clone(), true);
             if let Some(Some(value)) = self.written.get(key) {
                 lacked |= claim.stores.is_none();
                 claim.stores = claim.stores.max(Some(value.len() as u64));

@@ -1,10 +1,11 @@
 //! What a transaction asks of a shard's keys, and what it finds.
 
+use super::Claimed;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::channels::Classes;
 use kv_redis::{Deadline, Kind, Now};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Marks the version of an absent key. That of a key that exists is lower.
@@ -14,17 +15,11 @@ pub const ABSENT: u64 = 1 << 63;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     /// Its keys there, each with whether the value is needed.
-    #[serde(deserialize_with = "in_order")]
-    pub keys: BTreeMap<Bytes, bool>,
+    pub keys: Claimed,
     /// About how many bytes it stores there. `None`: nothing grows. 0: data are only moved there.
     pub stores: Option<u64>,
     /// It needs the time of day.
     pub dated: bool,
-}
-
-/// Decodes keys without a search for each.
-fn in_order<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<Bytes, bool>, D::Error> {
-    Vec::deserialize(from).map(BTreeMap::from_iter)
 }
 
 /// What a transaction asks of each of its shards.

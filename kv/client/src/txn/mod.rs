@@ -3,12 +3,16 @@
 //!
 //! Logs and rows contain these types, so variants are only appended.
 
+mod claimed;
+mod decoding;
 pub mod effects;
 pub mod locking;
 pub(crate) mod look;
 pub mod scratch;
 pub mod slices;
 
+pub use claimed::Claimed;
+pub(crate) use decoding::{few, in_order};
 pub use look::{ABSENT, Audience, Claim, Claims, Found, Look, Remaining};
 
 use crate::capacity::Capacity;
@@ -27,6 +31,7 @@ use kv_redis::op::{Condition, SetReply};
 use kv_redis::{Kind, Patch, Read, Write};
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -157,7 +162,8 @@ impl Change {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     /// The changes of keys, in their order. A watched key may have several.
-    pub changes: Vec<(Bytes, Change)>,
+    #[serde(deserialize_with = "few")]
+    pub changes: SmallVec<[(Bytes, Change); 1]>,
     /// What subscribers are told.
     pub notes: Vec<Note>,
 }
@@ -309,7 +315,7 @@ pub struct Fetch {
 
 /// What operations ask of their shards, in a cluster that has `shards`.
 pub fn claims<'a>(ops: impl IntoIterator<Item = &'a Op>, shards: u32) -> Claims {
-    let mut all = BTreeMap::<ShardId, (Claim, Vec<(Bytes, bool)>)>::new();
+    let mut all = Vec::new();
     for op in ops {
         let (keys, needs_values) = (op.key_list(), needs_values(op));
         let share = op.stores().then(|| match op.adds() {
@@ -317,22 +323,23 @@ pub fn claims<'a>(ops: impl IntoIterator<Item = &'a Op>, shards: u32) -> Claims 
             false => 0,
         });
         let dated = matches!(op, Op::Redis(kv_redis::Op::Write(w)) if w.names_time_of_day());
-        for key in keys {
-            let (claim, own) = all.entry(slot::shard(key, shards)).or_default();
-            own.push((key.clone(), needs_values));
-            claim.dated |= dated;
-            if let Some(share) = share {
-                *claim.stores.get_or_insert(0) += share;
-            }
-        }
+        let each = |key: &'a Bytes| ((slot::shard(key, shards), key, needs_values), share, dated);
+        all.extend(keys.into_iter().map(each));
     }
-    let with_keys = |(shard, (claim, mut own)): (ShardId, (Claim, Vec<_>))| {
-        // Of the same key the last stays, which needs its value if any does.
-        own.sort();
-        let keys = own.into_iter().collect();
-        (shard, Claim { keys, ..claim })
-    };
-    all.into_iter().map(with_keys).collect()
+    // Of the same key the last stays, which needs its value if any does.
+    all.sort_unstable_by_key(|(key, ..)| *key);
+    let each = all.chunk_by(|a, b| a.0.0 == b.0.0).map(|own| {
+        let keys = own
+            .iter()
+            .map(|((_, key, needed), ..)| (Bytes::clone(key), *needed));
+        let claim = Claim {
+            keys: keys.collect(),
+            stores: own.iter().filter_map(|one| one.1).reduce(|a, b| a + b),
+            dated: own.iter().any(|one| one.2),
+        };
+        (own[0].0.0, claim)
+    });
+    each.collect()
 }
 
 /// Whether an operation may read a value, or keep a part of it.

@@ -272,6 +272,7 @@ mod tests {
             "e".into(),
             "list".into(),
         )];
+        let changes = changes.into();
         let slices = of_part(Part { changes, notes }, |_| 0);
         assert!(slices.iter().all(|slice| slice.part.bytes() < 600 << 10));
         let subjects = slices.iter().flat_map(|slice| slice.part.subjects());
@@ -309,7 +310,7 @@ mod tests {
     fn a_step_stages_several_fragments_of_a_value() {
         let value = Bytes::from(vec![7; 12 * Threshold::SliceBytes.get()]);
         let part = Part {
-            changes: vec![("key".into(), Change::Set(value, None))],
+            changes: [("key".into(), Change::Set(value, None))].into(),
             ..Part::default()
         };
         let slices = Vec::from_iter(of_part(part, |_| 0).into_iter().map(|slice| (0, slice)));

@@ -2,27 +2,29 @@
 //! would cost more than changing them does.
 
 use bytes::Bytes;
+use ctrler_client::config::ShardId;
 use kv_client::txn::TxnId;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
-/// Keys, each with its holder.
+/// The keys of small transactions, each with its shard and its holder.
+pub(crate) type Holders = HashMap<Bytes, (ShardId, TxnId)>;
+
+/// The keys of large transactions, by their holders.
 #[derive(Debug)]
-pub(crate) struct Holders<T> {
-    /// Those of small transactions.
-    pub(crate) single: BTreeMap<Bytes, T>,
+pub(crate) struct Lists<T> {
     lists: BTreeMap<T, VecDeque<Bytes>>,
 }
 
-impl<T> Default for Holders<T> {
+impl<T> Default for Lists<T> {
     fn default() -> Self {
-        let (single, lists) = Default::default();
-        Holders { single, lists }
+        let lists = BTreeMap::new();
+        Lists { lists }
     }
 }
 
-impl<T: Copy + Ord> Holders<T> {
+impl<T: Copy + Ord> Lists<T> {
     pub(crate) fn len(&self) -> usize {
-        self.single.len() + self.lists.values().map(VecDeque::len).sum::<usize>()
+        self.lists.values().map(VecDeque::len).sum()
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<T> {
@@ -31,8 +33,7 @@ impl<T: Copy + Ord> Holders<T> {
                 && *list[0] <= *key
                 && list.binary_search_by(|own| own[..].cmp(key)).is_ok()
         };
-        let listed = || Some(self.lists.iter().find(|(_, list)| has(list))?.0);
-        self.single.get(key).or_else(listed).copied()
+        Some(*self.lists.iter().find(|(_, list)| has(list))?.0)
     }
 
     pub(crate) fn lists(&self) -> &BTreeMap<T, VecDeque<Bytes>> {
@@ -66,20 +67,32 @@ impl<T: Copy + Ord> Holders<T> {
 
 /// The locked keys of one shard.
 #[derive(Clone, Copy)]
-pub(crate) struct Locked<'a>(pub(crate) Option<&'a Holders<TxnId>>);
+pub(crate) struct Locked<'a> {
+    pub(crate) shard: ShardId,
+    /// Those of the whole group, and how many of them are of the shard.
+    pub(crate) small: (&'a Holders, usize),
+    pub(crate) large: Option<&'a Lists<TxnId>>,
+}
 
 impl Locked<'_> {
     pub(crate) fn count(self) -> usize {
-        self.0.map_or(0, Holders::len)
+        self.small.1 + self.large.map_or(0, Lists::len)
+    }
+
+    pub(crate) fn holder(self, key: &[u8]) -> Option<TxnId> {
+        let (holders, count) = self.small;
+        let small = (count > 0).then(|| holders.get(key)).flatten();
+        let small = small.and_then(|(shard, id)| (*shard == self.shard).then_some(*id));
+        small.or_else(|| self.large?.get(key))
     }
 
     pub(crate) fn has(self, key: &[u8]) -> bool {
-        self.0.is_some_and(|locked| locked.get(key).is_some())
+        self.holder(key).is_some()
     }
 
     /// Whether one of these keys is locked.
     pub(crate) fn has_any<'k>(self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
-        self.0.is_some() && keys.any(|key| self.has(key))
+        (self.small.1 > 0 || self.large.is_some()) && keys.any(|key| self.has(key))
     }
 }
 
@@ -89,21 +102,14 @@ mod tests {
 
     #[test]
     fn keys_are_found_and_freed_in_their_order_however_they_were_listed() {
-        let (mut holders, all) = (
-            Holders::default(),
-            ["a", "b", "c", "d", "e"].map(Bytes::from),
-        );
-        holders.single.insert("bb".into(), 1);
+        let (mut holders, all) = (Lists::default(), ["a", "b", "c", "d", "e"].map(Bytes::from));
         holders.list(2, [&all[1], &all[4]]);
         holders.list(3, [&all[2]]);
         holders.list(2, [&all[0], &all[3]]);
         let found = ["", "a", "bb", "c", "cc", "d", "f"].map(|key| holders.get(key.as_bytes()));
-        assert_eq!(
-            found,
-            [None, Some(2), Some(1), Some(3), None, Some(2), None]
-        );
+        assert_eq!(found, [None, Some(2), None, Some(3), None, Some(2), None]);
         assert_eq!(holders.unlist(2, 3), ["a", "b", "d"]);
-        assert_eq!((holders.get(b"d"), holders.len()), (None, 3));
+        assert_eq!((holders.get(b"d"), holders.len()), (None, 2));
         assert_eq!(holders.unlist(2, 9), ["e"]);
     }
 }

@@ -6,10 +6,10 @@
 //! nobody. Whoever has waited keeps that rank when it comes again, for any shard, so a transaction
 //! that has to give up its locks does not pass the line twice.
 
-use crate::formats::locked::Holders;
+use crate::formats::locked::Lists;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
-use kv_client::txn::TxnId;
+use kv_client::txn::{Claim, TxnId};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::AtomicBool;
@@ -60,8 +60,9 @@ struct Waiter {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Only lists have the name of their holder.
-    locked: Holders<Option<(ShardId, TxnId)>>,
+    /// The keys of small transactions, and those of large ones.
+    locked: BTreeSet<Bytes>,
+    listed: Lists<(ShardId, TxnId)>,
     waiters: BTreeMap<Number, Waiter>,
     last: u64,
     queues: BTreeMap<Bytes, BTreeSet<Number>>,
@@ -75,6 +76,10 @@ struct State {
 }
 
 impl State {
+    fn is_locked(&self, key: &Bytes) -> bool {
+        self.locked.contains(key) || self.listed.get(key).is_some()
+    }
+
     /// The places that nobody is ahead of at a key.
     fn front(&self, key: &Bytes) -> impl Iterator<Item = Number> {
         let mut queue = self
@@ -105,7 +110,7 @@ impl State {
 
     fn meets_a_lock(&self, place: Number) -> bool {
         let keys = &self.waiters[&place].keys;
-        keys.iter().any(|key| self.locked.get(key).is_some())
+        keys.iter().any(|key| self.is_locked(key))
     }
 
     fn is_first(&self, place: Number) -> bool {
@@ -126,7 +131,7 @@ impl State {
     }
 
     fn wake(&self, key: &Bytes) {
-        if self.queues.contains_key(key) && self.locked.get(key).is_none() {
+        if self.queues.contains_key(key) && !self.is_locked(key) {
             self.front(key)
                 .for_each(|place| self.waiters[&place].wake.notify_one());
         }
@@ -167,25 +172,26 @@ pub struct Place<'a>(&'a Line, Number);
 impl Line {
     /// Takes in that the state machine has locked keys.
     pub(crate) fn lock<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
-        (lock(&self.state).locked.single).extend(keys.map(|key| (key.clone(), None)));
+        lock(&self.state).locked.extend(keys.cloned());
     }
 
     /// The same for a large transaction in a shard. The keys are in their order.
     pub(crate) fn list<'a>(&self, of: (ShardId, TxnId), keys: impl Iterator<Item = &'a Bytes>) {
-        lock(&self.state).locked.list(Some(of), keys);
+        lock(&self.state).listed.list(of, keys);
     }
 
     /// Takes in that it has freed so many of the lowest of those.
     pub(crate) fn unlist(&self, of: (ShardId, TxnId), count: usize) {
         let mut state = lock(&self.state);
-        for key in state.locked.unlist(Some(of), count) {
+        for key in state.listed.unlist(of, count) {
             state.wake(&key);
         }
     }
 
     /// Number of the keys that are locked.
     pub fn locked(&self) -> usize {
-        lock(&self.state).locked.len()
+        let state = lock(&self.state);
+        state.locked.len() + state.listed.len()
     }
 
     /// Frees the place that is kept under this name, if there is one.
@@ -199,7 +205,7 @@ impl Line {
     pub(crate) fn unlock<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
         let mut state = lock(&self.state);
         for key in keys {
-            state.locked.single.remove(key);
+            state.locked.remove(key);
             state.wake(key);
         }
     }
@@ -259,9 +265,47 @@ impl Line {
         self.keeps.load(Relaxed)
     }
 
-    /// Whether a place is kept under this name.
-    pub fn is_kept(&self, name: Name) -> bool {
-        self.keeps_places() && self.present().kept.contains_key(&name)
+    /// Takes the places of a step that locks keys. Its shards share one, except those where a place
+    /// is kept for it or a flush waits.
+    ///
+    /// # Errors
+    /// The lowest shard in which somebody is ahead.
+    pub fn pass<'a>(
+        &self,
+        ticket: u64,
+        claims: impl Iterator<Item = (ShardId, &'a Claim)>,
+    ) -> Result<Vec<Place<'_>>, ShardId> {
+        let (mut all, mut together, state) = (Vec::new(), Vec::new(), self.present());
+        for own @ (shard, _) in claims {
+            let is_kept = state.kept.contains_key(&(shard, ticket));
+            let flush = state.flushes.range((shard, Number::default())..).next();
+            match is_kept || flush.is_some_and(|(of, _)| *of == shard) {
+                true => all.push((is_kept, vec![own])),
+                false => together.push(own),
+            }
+        }
+        drop(state);
+        all.extend((!together.is_empty()).then_some((false, together)));
+        let join = |(_, own): &(bool, Vec<(ShardId, &Claim)>)| {
+            let keys = own.iter().flat_map(|(_, claim)| claim.keys.keys().cloned());
+            self.join((own[0].0, ticket), keys.collect(), Intent::Lock)
+        };
+        let places = Vec::from_iter(all.iter().map(join));
+        // After its turn in one shard it passes the lines of the others. Else two might never meet
+        // with both their turns.
+        let has_waited = all.iter().any(|(is_kept, _)| *is_kept);
+        let behind = all
+            .iter()
+            .zip(&places)
+            .filter_map(|((is_kept, own), place)| {
+                (*is_kept == has_waited && !place.is_first()).then_some(())?;
+                let state = lock(&self.state);
+                let is_behind = |key| state.front(key).all(|first| first != place.1);
+                let mut claims = own.iter();
+                let found = claims.find(|(_, claim)| claim.keys.keys().any(is_behind));
+                Some(found.unwrap_or(&own[0]).0)
+            });
+        behind.min().map_or(Ok(places), Err)
     }
 
     /// Takes in writes, which carry no tickets: frees a place that was kept for each of their keys.
@@ -386,5 +430,23 @@ mod tests {
         assert!(earlier.is_first() && !again[1].is_first());
         drop(earlier);
         assert!(again[1].is_first() && !later[1].is_first());
+    }
+
+    #[test]
+    fn a_step_takes_one_place_and_learns_the_lowest_shard_where_it_is_behind() {
+        let (line, keys) = (Line::default(), ["a", "b", "c"].map(Bytes::from));
+        let claims = keys.clone().map(|key| Claim {
+            keys: [(key, false)].into(),
+            ..Claim::default()
+        });
+        let pass = || line.pass(7, (0..).zip(&claims)).map(|places| places.len());
+        assert_eq!(pass(), Ok(1));
+        let _other = line.join((2, 8), vec![keys[2].clone()], Intent::Lock);
+        assert_eq!(pass(), Err(2));
+        let _flush = line.join((1, 0), vec!["x".into()], Intent::Flush);
+        assert_eq!(pass(), Err(1));
+        // It has had its turn in shard 0.
+        (line.join((0, 7), vec![keys[0].clone()], Intent::Lock)).keep();
+        assert_eq!(pass(), Ok(3));
     }
 }

@@ -42,7 +42,8 @@ fn golden_transactions() {
         changes: vec![
             ("k".into(), Change::Delete),
             ("k".into(), Change::Set("v".into(), expires)),
-        ],
+        ]
+        .into(),
         notes: vec![
             Note::Published(message()),
             Note::Happened(Classes::STRING, "e".into(), "k".into()),

@@ -43,7 +43,14 @@ fn trimmed(levels: &[u32]) -> Cluster {
     let (changes, notes) = (vec![(key, Change::Patch(patch, None))], Vec::new());
     let group = cluster.owner();
     let id = begin(group, "k");
-    stage(group, id, &Part { changes, notes });
+    stage(
+        group,
+        id,
+        &Part {
+            changes: changes.into(),
+            notes,
+        },
+    );
     commit(group, id);
     proceed(group, id);
     assert!(bytes(group) > 50_000);

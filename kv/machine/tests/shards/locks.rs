@@ -41,7 +41,7 @@ pub fn begin(group: &mut Group, key: &'static str) -> TxnId {
 
 pub fn set(key: &'static str, value: impl Into<Bytes>) -> Arc<Part> {
     Arc::new(Part {
-        changes: vec![(key.into(), Change::Set(value.into(), None))],
+        changes: vec![(key.into(), Change::Set(value.into(), None))].into(),
         notes: Vec::new(),
     })
 }

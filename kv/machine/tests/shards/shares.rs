@@ -55,7 +55,7 @@ fn begin(group: &mut Group, shards: &[u32]) -> Result<TxnId, Stepped> {
 
 fn set(shards: &[u32]) -> Parts {
     let part = |shard| Part {
-        changes: vec![(key(shard), Change::Set("set".into(), None))],
+        changes: vec![(key(shard), Change::Set("set".into(), None))].into(),
         notes: Vec::new(),
     };
     shards
@@ -146,7 +146,15 @@ fn effects_are_not_taken_once_one_of_their_deadlines_has_passed() {
         let notes = Vec::new();
         Share::Effects(Box::new(Effects {
             seen: vec![absent(0)],
-            parts: [(0, Part { changes, notes }.into())].into(),
+            parts: [(
+                0,
+                Part {
+                    changes: changes.into(),
+                    notes,
+                }
+                .into(),
+            )]
+            .into(),
             adds: true,
         }))
     };
@@ -188,4 +196,14 @@ fn a_commit_finishes_in_its_group_and_keeps_a_record_only_for_the_others() {
         let kept: Option<Parts> = group.ask(&Query::Parts(id));
         assert_eq!(kept, (shards.len() > 2).then(|| set(&[2])));
     }
+}
+
+#[test]
+fn a_flush_of_several_shards_leaves_out_those_with_locks_and_those_elsewhere() {
+    let mut group = group();
+    let both = Batch(vec![append(0), append(1)]);
+    step(&mut group, 0, Step::Run(vec![both]));
+    begin(&mut group, &[1]).expect("it is free");
+    let flushed = step(&mut group, 0, Step::Flush([0, 1, 2].into(), None));
+    assert_eq!(flushed, Stepped::Confirmed(vec![true, false, false]));
 }

@@ -193,7 +193,13 @@ fn a_value_whose_time_is_over_at_once_is_not_left_in_part() {
         vec![("k".into(), Change::Set(vec![7; 200].into(), expires))],
         Vec::new(),
     );
-    let slices = slices::of_part(Part { changes, notes }, |_| 0);
+    let slices = slices::of_part(
+        Part {
+            changes: changes.into(),
+            notes,
+        },
+        |_| 0,
+    );
     let deadlines = slices.iter().map(|slice| slice.part.changes[0].1.expires());
     assert_eq!(Vec::from_iter(deadlines), [None, None, None, expires]);
     for slice in slices {

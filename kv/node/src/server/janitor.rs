@@ -16,7 +16,7 @@ use kv_machine::inspect::inspect;
 use kv_machine::query::Query;
 use kv_machine::txn::Chore;
 use kv_thresholds::Threshold;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,24 +79,29 @@ struct Notices(Client);
 
 impl Carrier for Notices {
     type Destination = Option<GroupId>;
-    type Item = (Addressed, oneshot::Sender<bool>);
+    /// Those of one transaction, and who is told which of them are confirmed.
+    type Item = (Vec<Addressed>, oneshot::Sender<Vec<bool>>);
 
     fn fit(&self, _: Option<GroupId>, items: &VecDeque<Self::Item>) -> usize {
-        let mut bytes = 0;
-        let fits = |((.., notice), _): &&Self::Item| {
-            if let Notice::Finish(part) = notice {
-                bytes += part.bytes();
+        let (mut count, mut bytes) = (0, 0);
+        let fits = |(notices, _): &&Self::Item| {
+            for (.., notice) in notices {
+                if let Notice::Finish(part) = notice {
+                    bytes += part.bytes();
+                }
             }
-            bytes <= Threshold::SharedRunBytes.get()
+            count += notices.len();
+            count <= MAX_BATCH && bytes <= Threshold::SharedRunBytes.get()
         };
-        items.iter().take(MAX_BATCH).take_while(fits).count()
+        items.iter().take_while(fits).count()
     }
 
     async fn send(&self, _: Option<GroupId>, items: Vec<Self::Item>) {
-        let (notices, owners): (_, Vec<_>) = items.into_iter().unzip();
-        let confirmed = self.0.with_timeout(SHARED).tell_all(notices).await;
-        for (owner, is_confirmed) in owners.into_iter().zip(confirmed) {
-            let _ = owner.send(is_confirmed);
+        let notices = items.iter().flat_map(|(own, _)| own.iter().cloned());
+        let client = self.0.with_timeout(SHARED);
+        let mut confirmed = client.tell_all(notices.collect()).await.into_iter();
+        for (own, owner) in items {
+            let _ = owner.send(confirmed.by_ref().take(own.len()).collect());
         }
     }
 }
@@ -155,17 +160,33 @@ impl Janitor {
             return false;
         };
         world::mark!("txn: its home begins to finish it");
-        let finish = |(shard, part)| self.tell(shard, id, Notice::Finish(part));
-        let confirmed = join_all(parts.into_iter().map(finish)).await;
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (shard, part) in parts {
+            let own = groups.entry(self.client.group_of(shard)).or_default();
+            own.push((shard, id, Notice::Finish(part)));
+        }
+        let tell = |(group, notices)| self.tell_group(group, notices);
+        let confirmed = join_all(groups.into_iter().map(tell)).await;
         !confirmed.contains(&false) && self.tell(id.home, id, Notice::Forget).await
     }
 
     /// Whether a shard has confirmed a notice from its log.
     async fn tell(&self, shard: ShardId, id: TxnId, notice: Notice) -> bool {
+        let group = self.client.group_of(shard);
+        self.tell_group(group, vec![(shard, id, notice)]).await
+    }
+
+    /// The same for all these shards, which seem to be of one group.
+    async fn tell_group(&self, group: Option<GroupId>, notices: Vec<Addressed>) -> bool {
         let (done, confirmed) = oneshot::channel();
-        let item = ((shard, id, notice.clone()), done);
-        self.notices.add(self.client.group_of(shard), item);
-        confirmed.await == Ok(true)
-            || self.client.call(shard, Call::Tell(id, notice)).await == Ok(Stepped::Done)
+        self.notices.add(group, (notices.clone(), done));
+        let mut confirmed = confirmed.await.unwrap_or_default().into_iter();
+        let open = notices
+            .into_iter()
+            .filter(|_| confirmed.next() != Some(true));
+        let open = Vec::from_iter(open).into_iter();
+        let alone = open.map(|(shard, id, notice)| self.client.call(shard, Call::Tell(id, notice)));
+        let answers = join_all(Vec::from_iter(alone)).await;
+        answers.iter().all(|answer| *answer == Ok(Stepped::Done))
     }
 }

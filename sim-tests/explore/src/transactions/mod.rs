@@ -56,7 +56,16 @@ fn staged(id: TxnId, parts: Parts) -> VecDeque<(u32, Step)> {
             vec![(key(*shard), Change::Set("half".repeat(64).into(), None))],
             Vec::new(),
         );
-        for (part, is_cut) in [(Part { changes, notes }, true), (Part::clone(part), false)] {
+        for (part, is_cut) in [
+            (
+                Part {
+                    changes: changes.into(),
+                    notes,
+                },
+                true,
+            ),
+            (Part::clone(part), false),
+        ] {
             let (slices, adds) = (vec![(*shard, Slice { part, is_cut })], true);
             steps.push_back((*shard, Step::Stage { id, slices, adds }));
         }

@@ -181,8 +181,8 @@ pub const MUTANTS: &[Mutant] = &[
         seen: "nobody knows of those locks",
         edits: &[edit(
             "kv-machine::lock_all",
-            "Stepped::Granted(_, look) => looks.insert(*shard, look),",
-            "Stepped::Granted(_, look) => { self.grant(shards, rows, holder, claim)?; looks.insert(*shard, look) }",
+            "Stepped::Granted(_, look) => looks.push((*shard, look)),",
+            "Stepped::Granted(_, look) => { self.grant(shards, rows, holder, claim)?; looks.push((*shard, look)) }",
         )],
         tests: &["kv-machine/shards::shares::a_step_locks"],
     },

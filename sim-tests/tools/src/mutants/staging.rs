@@ -83,7 +83,7 @@ pub const MUTANTS: &[Mutant] = &[
         edits: &[edit(
             "kv-machine::lock_more",
             "Lock::of(id, &target));",
-            "self.tables.get(&target.shard).and_then(|table| table.locks.get(&id)).map_or(Lock::of(id, &target), |held| held.0));",
+            "self.lock_of(target.shard, id).unwrap_or(Lock::of(id, &target)));",
         )],
         tests: &["kv-machine/shards::staging::a_key_that_is_locked_late"],
     },

@@ -384,4 +384,18 @@ edits: &[edit("kv-node::send", "Ok(Stepped::Shared(all)) => (all, None),", "Ok(S
         edits: &[edit("kv-machine::delete", "changes.level() >= 4", "false")],
         tests: &["sim-tests/redis::scripts::a_script_that_creates"],
     },
+    Mutant {
+        id: "O47",
+        star: false,
+        what: "a flush of several shards passes a lock",
+        seen: "a transaction writes back what it has read before the flush",
+        edits: &[edit(
+            "kv-machine::flush_each",
+            "self.txns.locked(shard).count() > 0",
+            "false",
+        )],
+        tests: &["kv-machine/shards::shares::a_flush_of_several"],
+    },
+Mutant {id:"O48",star:false,what:"a step shares one place in line although a flush waits in one of its shards",seen:"a flush starves",edits:&[edit("kv-machine::pass","*of == shard","*of == shard && false")],tests:&["kv-machine/lib::shared::line::tests::a_step"]},
+Mutant {id:"O49",star:false,what:"a group keeps the locks of a shard that it gives up",seen:"they are there twice when it returns",edits:&[edit("kv-machine::forget","self.grants.of(shard)","self.grants.of(shard).take(0)")],tests:&["sim-tests/campaign::campaign"]},
 ];

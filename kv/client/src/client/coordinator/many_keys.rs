@@ -81,7 +81,7 @@ impl Coordinator<'_> {
             for (shard, sent) in sent {
                 self.looks.remove(&shard);
                 self.locking.granted(shard, round.id);
-                self.moments.locked(shard, sent);
+                self.moments.locked(shard, sent..now());
             }
         }
         let mut has_all = true;

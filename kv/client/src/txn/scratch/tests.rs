@@ -135,7 +135,7 @@ fn a_key_that_one_write_creates_is_stored_although_the_next_deletes_it() {
         crate::txn::Change::Delete,
     ];
     assert_eq!(
-        scratch.into_parts()[&0].changes,
+        scratch.into_parts()[&0].changes[..],
         changes.map(|change| (key.clone(), change))
     );
 }

@@ -1,13 +1,16 @@
 //! What is left to do about transactions: for the group's leader, and for a backup.
 
 use super::Transactions;
+use super::table::Table;
 use crate::features::shards::Shards;
 use crate::formats::record::BATCH_BYTES;
-use crate::formats::txn::{Backlog, Chore, Fate, Unfinished};
+use crate::formats::txn::{Backlog, Chore, Fate, Lock, Unfinished};
 use crate::shared::kept::KeptSlices;
 use bytes::Bytes;
 use ctrler::report::OldLock;
+use ctrler_client::config::ShardId;
 use kv_client::txn::{MAX_KEYS, Parts, TxnId};
+use std::collections::BTreeMap;
 
 /// An open transaction is aborted after this long without a sign of life, milliseconds.
 const SILENCE_MS: u64 = 2000;
@@ -19,6 +22,15 @@ const LONGEST_MS: u64 = 600_000;
 const DOUBT_MS: u64 = 1000;
 
 impl Transactions {
+    /// The lock of each transaction in each shard.
+    fn locks(&self) -> impl Iterator<Item = (ShardId, Lock)> {
+        let small = self.grants.iter().map(|grant| (grant.shard, grant.lock));
+        small.chain(self.tables.iter().flat_map(|(shard, table)| {
+            let locks = table.locks.values();
+            locks.map(|lock| (*shard, *lock))
+        }))
+    }
+
     /// The chores of the served shards at a log time.
     pub(crate) fn chores(&self, shards: &Shards, log_ms: u64) -> Vec<Chore> {
         let mut chores = Vec::new();
@@ -38,19 +50,21 @@ impl Transactions {
                     chores.push(Chore::Abort(*id));
                 }
             }
-            let is_decided = |id| {
-                table
-                    .stagings
-                    .get(id)
-                    .is_some_and(|of| of.fate != Fate::Open)
-            };
-            let decided = table.stagings.keys().filter(|id| is_decided(id));
-            chores.extend(decided.map(|id| Chore::Proceed(*id, *shard)));
-            for (id, (lock, _)) in table.locks.iter().filter(|(id, _)| !is_decided(id)) {
-                if age(lock.now().log_ms) >= DOUBT_MS && !table.records.contains_key(id) {
-                    world::mark!("txn: a shard asks about an old lock");
-                    chores.push(Chore::Ask(*id, *shard));
-                }
+            let decided = table
+                .stagings
+                .iter()
+                .filter(|(_, of)| of.fate != Fate::Open);
+            chores.extend(decided.map(|(id, _)| Chore::Proceed(*id, *shard)));
+        }
+        for (shard, Lock { id, since, .. }) in self.locks() {
+            let has_record = |table: &Table| table.records.contains_key(&id);
+            if shards[shard].time(log_ms).saturating_sub(since.0) >= DOUBT_MS
+                && shards.serves(shard)
+                && self.fate(shard, id).is_none_or(|fate| fate == Fate::Open)
+                && !self.tables.get(&shard).is_some_and(has_record)
+            {
+                world::mark!("txn: a shard asks about an old lock");
+                chores.push(Chore::Ask(id, shard));
             }
         }
         chores
@@ -59,14 +73,14 @@ impl Transactions {
     /// Of all complete copies, at a log time.
     pub(crate) fn backlog(&self, shards: &Shards, log_ms: u64) -> Backlog {
         let mut backlog = Backlog::default();
-        for (shard, table) in self.tables.iter() {
-            let now_ms = shards[*shard].time(log_ms);
-            let locks = table.locks.values().map(|(lock, _)| OldLock {
-                age_ms: now_ms.saturating_sub(lock.now().log_ms),
-                shard: *shard,
-                home: lock.id.home,
-            });
-            backlog.oldest = backlog.oldest.max(locks.max());
+        let locks = self.locks().map(|(shard, lock)| OldLock {
+            age_ms: (shards[shard].time(log_ms)).saturating_sub(lock.now().log_ms),
+            shard,
+            home: lock.id.home,
+        });
+        backlog.oldest = locks.max();
+        backlog.locked = self.grants.iter().map(|grant| grant.keys.len()).sum();
+        for (_, table) in self.tables.iter() {
             backlog.records += table.records.len();
             backlog.locked += table.keys.len();
             let slices = table.stagings.values().map(|of| of.slices.len());
@@ -90,12 +104,21 @@ impl Transactions {
         unix_ms: u64,
     ) -> (Vec<Unfinished>, Vec<KeptSlices>) {
         let (mut all, mut staged) = (Vec::new(), Vec::new());
-        for (shard, table) in self.tables.iter() {
+        let mut locks = BTreeMap::<_, BTreeMap<_, _>>::new();
+        locks.extend((self.tables.iter()).map(|(shard, _)| (*shard, BTreeMap::new())));
+        for (shard, lock) in self.locks() {
+            locks.entry(shard).or_default().insert(lock.id, lock);
+        }
+        let none = Table::default();
+        for (shard, locks) in &locks {
+            let table = self.tables.get(shard).unwrap_or(&none);
             let now_ms = shards[*shard].time(log_ms);
-            for (id, (lock, _)) in &table.locks {
+            for (id, lock) in locks {
                 let (of, version) = ((*id, *shard), lock.version);
                 let unix_ms = unix_ms.saturating_sub(now_ms.saturating_sub(lock.now().log_ms));
-                let (mut keys, mut bytes) = (table.held(*id).iter().peekable(), 0);
+                let small = self.grants.get(*shard, *id).into_iter();
+                let keys = small.flat_map(|grant| &grant.keys).chain(table.held(*id));
+                let (mut keys, mut bytes) = (keys.peekable(), 0);
                 while keys.peek().is_some() {
                     let mut fits = |key: &&Bytes| {
                         bytes += key.len() + BATCH_BYTES / MAX_KEYS;

@@ -11,6 +11,7 @@
 pub(crate) mod across;
 mod chores;
 mod effects;
+mod grants;
 pub(crate) mod protocol;
 mod source;
 pub(crate) mod staging;
@@ -23,27 +24,27 @@ use crate::features::shards::Shards;
 use crate::formats::locked::Locked;
 use crate::formats::query::Query;
 use crate::formats::target::Target;
+use crate::formats::txn::Lock;
 use crate::shared::wakeup::Wakeup;
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use grants::{Grant, Grants};
 use kv_client::api::Op;
 use kv_client::step::Obstacle;
 use kv_client::txn::TxnId;
+use kv_redis::database;
 use raft::store::{Rows, StoreError};
+use smallvec::SmallVec;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
-use table::{Counts, Table};
-
-/// Most empty tables that are kept.
-const SPARE: usize = 256;
+use table::{Counts, Table, lock_row};
 
 /// The locks and records of the complete copies that have any.
 pub(crate) struct Transactions {
     tables: ByShard<Table>,
     /// The sums of [`Table::counts`].
     totals: Counts,
-    /// Empty tables, whose memory the next transactions use.
-    #[expect(clippy::vec_box, reason = "they go back into `tables` as they are")]
-    spare: Vec<Box<Table>>,
+    grants: Grants,
     wakeup: Arc<Wakeup>,
 }
 
@@ -52,14 +53,15 @@ impl Transactions {
         Transactions {
             tables: ByShard::default(),
             totals: Counts::default(),
-            spare: Vec::new(),
+            grants: Grants::default(),
             wakeup,
         }
     }
 
     /// Forgets all transactions, before they are read anew.
     pub(crate) fn clear(&mut self) {
-        for shard in Vec::from_iter(self.tables.iter().map(|(shard, _)| *shard)) {
+        let tables = self.tables.iter().map(|(shard, _)| *shard);
+        for shard in Vec::from_iter(tables.chain(self.grants.iter().map(|grant| grant.shard))) {
             self.forget(shard);
         }
     }
@@ -71,13 +73,16 @@ impl Transactions {
         rows: &Rows,
         shard: ShardId,
     ) -> Result<(), StoreError> {
-        self.with_table(shards, shard, |table| table.load(rows))?;
-        if let Some(Table { keys, .. }) = self.tables.get(&shard) {
+        let small = self.with_table(shards, shard, |table| table.load(rows))?;
+        self.wakeup.line().lock(small.iter().map(|(key, _)| key));
+        for (key, lock) in small {
+            self.grants.add(shard, lock, key);
+        }
+        for (id, list) in self.locked(shard).large.iter().flat_map(|all| all.lists()) {
+            self.wakeup.line().list((shard, *id), list.iter());
+        }
+        if self.has(shard) {
             world::mark!("txn: locks or records are read from their rows");
-            self.wakeup.line().lock(keys.single.keys());
-            for (id, list) in keys.lists() {
-                self.wakeup.line().list((shard, *id), list.iter());
-            }
         }
         self.wakeup.has_chores();
         Ok(())
@@ -87,28 +92,33 @@ impl Transactions {
     pub(crate) fn forget(&mut self, shard: ShardId) {
         if let Some(table) = self.tables.remove(&shard) {
             self.totals.replace(table.counts(), Counts::default());
-            let keys = &table.keys;
-            self.wakeup.line().unlock(keys.single.keys());
-            for id in keys.lists().keys() {
+            for id in table.keys.lists().keys() {
                 self.wakeup.line().unlist((shard, *id), usize::MAX);
             }
+        }
+        for id in Vec::from_iter(self.grants.of(shard).map(|grant| grant.lock.id)) {
+            let grant = self.grants.remove(shard, id);
+            (self.wakeup.line()).unlock(grant.iter().flat_map(|grant| &grant.keys));
         }
     }
 
     /// Whether a shard has locks or records.
     pub(crate) fn has(&self, shard: ShardId) -> bool {
-        self.tables.get(&shard).is_some()
+        self.tables.get(&shard).is_some() || self.grants.holders(shard).1 > 0
     }
 
     /// The locked keys of a shard.
     pub(crate) fn locked(&self, shard: ShardId) -> Locked<'_> {
-        Locked(self.tables.get(&shard).map(|table| &table.keys))
+        Locked {
+            shard,
+            small: self.grants.holders(shard),
+            large: self.tables.get(&shard).map(|table| &table.keys),
+        }
     }
 
     /// The time at which a key was locked, if it is.
     pub(crate) fn locked_at(&self, shard: ShardId, key: &[u8]) -> Option<kv_redis::Now> {
-        let table = self.tables.get(&shard)?;
-        Some(table.locks.get(&table.keys.get(key)?)?.0.now())
+        Some(self.lock_of(shard, self.locked(shard).holder(key)?)?.now())
     }
 
     /// The keys that a write to a served shard has to wait for, if one of them is locked.
@@ -123,7 +133,7 @@ impl Transactions {
             return None;
         }
         if is_flush(ops) {
-            return Some(self.tables[&shard].last_keys(None).cloned().collect());
+            return Some(self.last_keys(shards, shard..=shard, None));
         }
         let keys = || ops.iter().flat_map(Op::key_list);
         locked.has_any(keys()).then(|| keys().cloned().collect())
@@ -152,17 +162,56 @@ impl Transactions {
             Query::Sift(shard, .., sieve) => (shard..=shard, Some(sieve.database)),
             _ => (0..=ShardId::MAX, None),
         };
-        let with_locks = self.tables.range(range);
-        let served = with_locks.filter(|(shard, _)| shards[**shard].accepts());
-        served
-            .flat_map(|(_, table)| table.last_keys(database))
-            .cloned()
-            .collect()
+        self.last_keys(shards, range, database)
+    }
+
+    /// Keys that are free only when all present locks of these shards are gone, or those in one
+    /// database. Only served shards count.
+    fn last_keys(
+        &self,
+        shards: &Shards,
+        range: RangeInclusive<ShardId>,
+        only: Option<u8>,
+    ) -> Vec<Bytes> {
+        let mut grants = match range.start() == range.end() {
+            true => Vec::from_iter(self.grants.of(*range.start())),
+            false => Vec::from_iter(self.grants.iter().filter(|of| range.contains(&of.shard))),
+        };
+        grants.retain(|grant| shards.serves(grant.shard));
+        grants.sort_by_key(|grant| grant.shard);
+        let tables = self.tables.range(range);
+        let served = tables.filter(|(shard, _)| shards.serves(**shard));
+        let large = served.flat_map(|(_, table)| table.last_keys(only));
+        let all = grants.into_iter().flat_map(|of| &of.keys).chain(large);
+        let own = all.filter(|key| only.is_none_or(|only| only == database::of(key)));
+        own.cloned().collect()
+    }
+
+    /// The lock that a transaction has in a shard.
+    fn lock_of(&self, shard: ShardId, id: TxnId) -> Option<Lock> {
+        let small = self.grants.get(shard, id).map(|grant| grant.lock);
+        small.or_else(|| self.tables.get(&shard)?.locks.get(&id).copied())
+    }
+
+    /// Frees the keys of a small transaction in a shard that is here. The line is not told.
+    fn unlock(
+        &mut self,
+        shards: &Shards,
+        rows: &mut Rows,
+        (shard, id): (ShardId, TxnId),
+    ) -> Result<SmallVec<[Bytes; 1]>, StoreError> {
+        let Some(Grant { keys, .. }) = self.grants.remove(shard, id) else {
+            return Ok(SmallVec::new());
+        };
+        for key in &keys {
+            rows.delete(&lock_row(shard, shards[shard].incarnation, key))?;
+        }
+        Ok(keys)
     }
 
     /// A shard that is served here, as it was when a transaction locked its keys.
     fn target_of(&self, shards: &Shards, shard: ShardId, id: TxnId) -> Option<Target> {
-        let (lock, _) = self.tables.get(&shard)?.locks.get(&id)?;
+        let lock = self.lock_of(shard, id)?;
         let target = shards.target(shard, &shards[shard], 0, lock.version);
         let now = lock.now();
         Some(Target { now, ..target })
@@ -175,9 +224,8 @@ impl Transactions {
         shard: ShardId,
         change: impl FnOnce(&mut Table) -> T,
     ) -> T {
-        if !self.has(shard) {
-            let mut new = self.spare.pop().unwrap_or_default();
-            new.begin(shard, shards[shard].incarnation);
+        if self.tables.get(&shard).is_none() {
+            let new = Table::new(shard, shards[shard].incarnation);
             self.tables.insert(shard, new);
         }
         let table = self.tables.get_mut(&shard).expect("it was made");
@@ -185,9 +233,7 @@ impl Transactions {
         self.totals.replace(before, table.counts());
         if table.is_empty() {
             self.totals.replace(table.counts(), Counts::default());
-            let empty = self.tables.remove(&shard);
-            self.spare
-                .extend(empty.filter(|_| self.spare.len() < SPARE));
+            self.tables.remove(&shard);
         }
         changed
     }

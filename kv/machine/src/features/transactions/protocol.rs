@@ -1,12 +1,14 @@
 //! The steps and notices of a transaction: it locks keys, is decided in its home, and finishes.
 
 use super::Transactions;
-use super::table::weight;
+use super::grants::weight;
+use super::table::lock_row;
 use super::values::{check_claim, look_to_change, store_part};
 use crate::features::feeds::Feeds;
 use crate::features::keys::Keys;
 use crate::features::quota::Space;
 use crate::features::shards::Shards;
+use crate::formats::row::Row;
 use crate::formats::target::Target;
 use crate::formats::txn::{Fate, Lock, Record};
 use bytes::Bytes;
@@ -63,7 +65,7 @@ impl Transactions {
     }
 
     fn is_crowded(&self, more_bytes: usize) -> bool {
-        self.totals.bytes + more_bytes > MAX_BYTES
+        self.totals.bytes + self.grants.bytes + more_bytes > MAX_BYTES
     }
 
     /// Nothing else creates a record, so a transaction without one is over.
@@ -141,13 +143,13 @@ impl Transactions {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
         let room = Threshold::ShortValues.get() * ROOM_OF_ALL.div_ceil(claims.len());
-        let mut looks = BTreeMap::new();
+        let mut looks = Vec::with_capacity(claims.len());
         for (shard, claim) in claims {
             let holder = (shards.target_at(*shard, at), id);
             match self.judge_claim(shards, feeds, space, rows, holder, (claim, room))? {
-                Stepped::Granted(_, look) => looks.insert(*shard, look),
+                Stepped::Granted(_, look) => looks.push((*shard, look)),
                 refusal => return Ok(refusal),
-            };
+            }
         }
         for (shard, claim) in claims {
             self.grant(shards, rows, (shards.target_at(*shard, at), id), claim)?;
@@ -155,7 +157,7 @@ impl Transactions {
         if matches!(locker, Locker::Begin(_)) {
             self.open(shards, rows, id, first.now.log_ms)?;
         }
-        Ok(Stepped::GrantedAll(id, looks))
+        Ok(Stepped::GrantedAll(id, BTreeMap::from_iter(looks)))
     }
 
     /// Locks all keys of a claim, or none, in the place of those that the transaction holds in the
@@ -196,7 +198,7 @@ impl Transactions {
                 "its locks here are taken in slices".to_owned(),
             ));
         }
-        let holder = |key: &Bytes| self.tables.get(&shard)?.keys.get(key);
+        let holder = |key: &Bytes| self.locked(shard).holder(key);
         if claim
             .keys
             .keys()
@@ -230,18 +232,17 @@ impl Transactions {
         claim: &Claim,
     ) -> Result<(), StoreError> {
         let (shard, lock) = (target.shard, Lock::of(id, &target));
-        if self.target_of(shards, shard, id).is_some() {
-            let held = self.with_table(shards, shard, |table| table.unlock(rows, id))?;
-            self.wakeup
-                .line()
-                .unlock(held.iter().filter(|key| !claim.keys.contains_key(*key)));
+        let held = self.unlock(shards, rows, (shard, id))?;
+        if !held.is_empty() {
+            let freed = held.iter().filter(|key| !claim.keys.contains_key(key));
+            self.wakeup.line().unlock(freed);
         }
-        self.with_table(shards, shard, |table| {
-            claim
-                .keys
-                .keys()
-                .for_each(|key| table.lock(rows, key, lock))
-        });
+        let row = lock.to_row();
+        for key in claim.keys.keys() {
+            let name = lock_row(shard, target.incarnation, key);
+            rows.known(&name, None).set_copy(&row);
+            self.grants.add(shard, lock, key.clone());
+        }
         world::mark!("txn: keys are locked");
         self.wakeup.line().lock(claim.keys.keys());
         Ok(())
@@ -277,19 +278,21 @@ impl Transactions {
         {
             return Ok(Stepped::Full(reason));
         }
-        let mut others = parts.clone();
-        let mut own = vec![(home, others.remove(&home).unwrap_or_default())];
-        if commit != Commit::AtHome {
-            let served = others.keys().copied().filter(|shard| shards.serves(*shard));
-            let served: Vec<ShardId> = served.collect();
-            own.extend(served.iter().filter_map(|shard| others.remove_entry(shard)));
+        let (nothing, mut others) = (Part::default(), Vec::new());
+        let mut own = vec![(home, parts.get(&home).map_or(&nothing, |part| part))];
+        for (shard, part) in parts.iter().filter(|(shard, _)| **shard != home) {
+            match commit != Commit::AtHome && shards.serves(*shard) {
+                true => own.push((*shard, part)),
+                false => others.push((*shard, part.clone())),
+            }
         }
+        let others = Parts::from_iter(others);
         if self.is_crowded(others.values().map(|part| part.bytes()).sum()) {
             return Ok(Stepped::Stopped(Obstacle::Crowded));
         }
         let mut left = AT_ONCE;
         for (shard, part) in own {
-            self.finish_txn(shards, keys, feeds, rows, (shard, id), Some(&part))?;
+            self.finish_txn(shards, keys, feeds, rows, (shard, id), Some(part))?;
             self.hasten(shards, (keys, feeds), rows, (shard, id), &mut left)?;
         }
         world::mark!("txn: it is decided");
@@ -320,7 +323,7 @@ impl Transactions {
         let Some(target) = self.target_of(shards, shard, id) else {
             return Ok(());
         };
-        if let Some(staging) = self.tables[&shard].stagings.get(&id) {
+        if let Some(staging) = self.staging(shard, id) {
             if let Some(part) = part.filter(|_| staging.fate == Fate::Open) {
                 let holds = |key: &Bytes| self.tables[&shard].keys.get(key) == Some(id);
                 store_part(keys, feeds, rows, target, (id.into(), part, false), holds)?;
@@ -328,7 +331,7 @@ impl Transactions {
             let fate = part.map_or(Fate::Dropped, |_| Fate::Committed);
             return self.decide_staging(shards, rows, (shard, id), fate);
         }
-        let held = self.with_table(shards, shard, |table| table.unlock(rows, id))?;
+        let held = self.unlock(shards, rows, (shard, id))?;
         // They were locked, and are loaded, in their order.
         let holds = |key: &Bytes| held.binary_search(key).is_ok();
         if let Some(part) = part {

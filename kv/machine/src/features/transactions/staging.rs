@@ -15,9 +15,10 @@ use crate::features::feeds::Feeds;
 use crate::features::keys::Keys;
 use crate::features::quota::Space;
 use crate::features::shards::Shards;
+use crate::formats::keys;
 use crate::formats::row::Row;
 use crate::formats::target::Target;
-use crate::formats::txn::{Fate, Lock, Staging};
+use crate::formats::txn::{Fate, Lock, Stage, Staging};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::step::{Obstacle, Stepped};
@@ -31,7 +32,7 @@ use std::cell::Cell;
 pub const MAX_STAGED_LOCKS: usize = 512 << 20;
 
 impl Transactions {
-    fn staging(&self, shard: ShardId, id: TxnId) -> Option<&Staging> {
+    pub(super) fn staging(&self, shard: ShardId, id: TxnId) -> Option<&Staging> {
         self.tables.get(&shard)?.stagings.get(&id)
     }
 
@@ -77,11 +78,7 @@ impl Transactions {
         };
         let mut free = Vec::with_capacity(claim.keys.len());
         for key in claim.keys.keys() {
-            match self
-                .tables
-                .get(&shard)
-                .and_then(|table| table.keys.get(key))
-            {
+            match self.locked(shard).holder(key) {
                 None => free.push(key.clone()),
                 Some(holder) if holder == id => {}
                 Some(_) => return Ok(Stepped::Stopped(Obstacle::Locked(shard))),
@@ -107,8 +104,10 @@ impl Transactions {
         further: &[Bytes],
     ) -> Result<Stepped, StoreError> {
         let of = (shard, staging.lock.id);
-        let earlier = self.with_table(shards, shard, |table| {
-            table.put_staging(rows, staging, further)
+        // What it has held before its first staging moves into its lists.
+        let earlier = self.unlock(shards, rows, of)?;
+        self.with_table(shards, shard, |table| {
+            table.put_staging(rows, staging, &[&earlier, further])
         })?;
         let line = self.wakeup.line();
         line.list(of, earlier.iter());
@@ -147,11 +146,8 @@ impl Transactions {
         (shard, id): (ShardId, TxnId),
         (slice, adds): (&Slice, bool),
     ) -> Result<Stepped, StoreError> {
-        let held = self
-            .tables
-            .get(&shard)
-            .and_then(|table| table.locks.get(&id));
-        let Some(mut staging) = held.and_then(|(lock, _)| self.open_staging(shard, *lock)) else {
+        let held = self.lock_of(shard, id);
+        let Some(mut staging) = held.and_then(|lock| self.open_staging(shard, lock)) else {
             return Ok(Stepped::Over);
         };
         let stored = slice.part.stores().then(|| slice.part.bytes() as u64);
@@ -160,9 +156,8 @@ impl Transactions {
             return Ok(Stepped::Full(reason));
         }
         world::mark!("staged: a slice is kept");
-        staging.bytes += self.tables[&shard]
-            .stage(id)
-            .put(rows, staging.slices.end, slice) as u64;
+        let stage = Stage(keys::copy(shard, shards[shard].incarnation), id);
+        staging.bytes += stage.put(rows, staging.slices.end, slice) as u64;
         staging.slices.end += 1;
         self.keep_open(shards, rows, (shard, staging), &[])
     }
@@ -184,9 +179,7 @@ impl Transactions {
         }) else {
             return Ok(());
         };
-        self.with_table(shards, shard, |table| {
-            table.put_staging(rows, staging, &[]).map(drop)
-        })
+        self.with_table(shards, shard, |table| table.put_staging(rows, staging, &[]))
     }
 
     /// Does the rest of a decided one if the entry has so many slices `left`, and else tells the

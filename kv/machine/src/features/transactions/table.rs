@@ -1,7 +1,8 @@
-//! The locks and records of one shard, in memory and in their rows.
+//! The records and large transactions of one shard, in memory and in their rows.
 
+use super::grants::weight;
 use crate::formats::keys::{self, COPY_LEN, TRANSACTIONS};
-use crate::formats::locked::Holders;
+use crate::formats::locked::Lists;
 use crate::formats::row::{Row, scan};
 use crate::formats::txn::{LOCK, Lock, RECORD, Record, STAGING, Stage, Staging};
 use bytes::Bytes;
@@ -9,29 +10,30 @@ use ctrler_client::config::{ConfigNum, ShardId};
 use kv_client::txn::{Parts, TxnId};
 use kv_redis::database;
 use kv_thresholds::Threshold;
-use raft::store::{Rows, StoreError};
+use raft::store::{Key, Rows, StoreError};
 use std::collections::{BTreeMap, VecDeque};
 
-/// What a locked key counts besides its bytes.
-const LOCK_BYTES: usize = 96;
 /// Lists of keys that one entry deletes.
 const LISTS_AT_ONCE: u32 = 16;
 
-/// What locked keys count against the limit of the group.
-pub(super) fn weight<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> usize {
-    keys.into_iter().map(|key| key.len() + LOCK_BYTES).sum()
+/// The row with the lock of a small transaction's key.
+pub(super) fn lock_row(shard: ShardId, incarnation: ConfigNum, key: &[u8]) -> Key {
+    let mut row = Key::from_slice(&keys::copy(shard, incarnation));
+    row.extend_from_slice(&[TRANSACTIONS, LOCK]);
+    row.extend_from_slice(key);
+    row
 }
 
 /// The transactions of one copy of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     copy: [u8; COPY_LEN],
-    pub(super) keys: Holders<TxnId>,
-    /// Each transaction that holds keys, with those of a small one. See [`Table::held`].
-    pub(super) locks: BTreeMap<TxnId, (Lock, VecDeque<Bytes>)>,
+    pub(super) keys: Lists<TxnId>,
+    /// Each large transaction that holds keys.
+    pub(super) locks: BTreeMap<TxnId, Lock>,
     pub(super) stagings: BTreeMap<TxnId, Staging>,
     pub(super) records: BTreeMap<TxnId, Record>,
-    /// What counts against the limit of the group.
+    /// What its records count against the limit of the group.
     pub(super) bytes: usize,
     /// The same for the locks of large transactions, which have a limit of their own.
     pub(super) staged_bytes: usize,
@@ -55,11 +57,11 @@ impl Counts {
 }
 
 impl Table {
-    /// Makes an empty table that of a copy.
-    pub(super) fn begin(&mut self, shard: ShardId, incarnation: ConfigNum) {
-        self.copy = keys::copy(shard, incarnation);
-        (self.bytes, self.staged_bytes) = (0, 0);
-        debug_assert!(self.is_empty() && self.keys.len() == 0);
+    pub(super) fn new(shard: ShardId, incarnation: ConfigNum) -> Table {
+        Table {
+            copy: keys::copy(shard, incarnation),
+            ..Table::default()
+        }
     }
 
     pub(super) fn counts(&self) -> Counts {
@@ -70,8 +72,8 @@ impl Table {
         }
     }
 
-    /// Fills a new table from its rows.
-    pub(super) fn load(&mut self, rows: &Rows) -> Result<(), StoreError> {
+    /// Fills a new table from its rows. Returns the locks of small transactions.
+    pub(super) fn load(&mut self, rows: &Rows) -> Result<Vec<(Bytes, Lock)>, StoreError> {
         let of = |kind| scan(rows, &self.row(kind, &[]), &self.row(kind + 1, &[]));
         let (locks, records) = (of(LOCK)?, of(RECORD)?);
         for (_, staging) in of(STAGING)? {
@@ -83,12 +85,6 @@ impl Table {
             self.stagings.insert(lock.id, staging);
             self.list(lock, &keys);
         }
-        for (row, lock) in locks {
-            self.note(
-                Bytes::copy_from_slice(&row[COPY_LEN + 2..]),
-                Lock::from_row(&lock)?,
-            );
-        }
         for rows in records.chunk_by(|_, (next, _)| next.len() > COPY_LEN + 10) {
             let mut record = Record::from_row(&rows[0].1)?;
             let pieces: Vec<&[u8]> = rows[1..].iter().map(|(_, piece)| &piece[..]).collect();
@@ -99,7 +95,9 @@ impl Table {
             }
             self.records.insert(record.id, record);
         }
-        Ok(())
+        let key = |row: &[u8]| Bytes::copy_from_slice(&row[COPY_LEN + 2..]);
+        let locks = locks.iter();
+        (locks.map(|(row, lock)| Ok((key(row), Lock::from_row(lock)?)))).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -118,45 +116,19 @@ impl Table {
         [&self.record_row(id)[..], &(number as u32).to_be_bytes()].concat()
     }
 
-    fn note(&mut self, key: Bytes, lock: Lock) {
-        self.bytes += weight([&key]);
-        self.keys.single.insert(key.clone(), lock.id);
-        let (_, keys) = self.locks.entry(lock.id).or_insert((lock, VecDeque::new()));
-        keys.push_back(key);
-    }
-
-    /// The same for a large transaction. All its keys get this lock.
+    /// Locks keys of a large transaction. All its keys get this lock.
     fn list(&mut self, lock: Lock, keys: &[Bytes]) {
         self.staged_bytes += weight(keys);
         self.keys.list(lock.id, keys);
         if self.keys.lists().contains_key(&lock.id) {
-            self.locks.insert(lock.id, (lock, VecDeque::new()));
+            self.locks.insert(lock.id, lock);
         }
     }
 
-    /// The keys of a transaction, in their order.
+    /// The keys of a large transaction, in their order.
     pub(super) fn held(&self, id: TxnId) -> &VecDeque<Bytes> {
         static NONE: VecDeque<Bytes> = VecDeque::new();
-        let small = || self.locks.get(&id).map(|(_, keys)| keys);
-        self.keys.lists().get(&id).or_else(small).unwrap_or(&NONE)
-    }
-
-    /// Locks a key that is free.
-    pub(super) fn lock(&mut self, rows: &mut Rows, key: &Bytes, lock: Lock) {
-        rows.known(&self.row(LOCK, key), None)
-            .set(lock.to_row().into());
-        self.note(key.clone(), lock);
-    }
-
-    /// Frees the keys of a small transaction, and returns them.
-    pub(super) fn unlock(&mut self, rows: &mut Rows, id: TxnId) -> Result<Vec<Bytes>, StoreError> {
-        let keys = Vec::from(self.locks.remove(&id).map(|of| of.1).unwrap_or_default());
-        for key in &keys {
-            rows.delete(&self.row(LOCK, key))?;
-            self.keys.single.remove(key);
-        }
-        self.bytes -= weight(&keys);
-        Ok(keys)
+        self.keys.lists().get(&id).unwrap_or(&NONE)
     }
 
     /// Frees at most `count` keys of a large one, which are below a key. Returns their number.
@@ -171,46 +143,36 @@ impl Table {
         keys.len()
     }
 
-    /// Keys that are free only when all of the present locks are gone, or those in one database.
+    /// Keys that are free only when all of its locks are gone, or those in one database.
     pub(super) fn last_keys(&self, only: Option<u8>) -> impl Iterator<Item = &Bytes> {
-        let keys = self.locks.keys().flat_map(move |id| {
-            let keys = self.held(*id);
-            if !self.stagings.contains_key(id) {
-                return keys.range(..).chain(keys.range(..0));
-            }
+        self.keys.lists().values().flat_map(move |keys| {
             // It frees them in their order. Only database 0 has keys behind the next one.
             let next = database::key(only.unwrap_or(0).saturating_add(1), &Bytes::new());
             let end = keys.partition_point(|key| *key < next);
             let last = keys.range(end.max(keys.len() - 1)..);
             keys.range(end.saturating_sub(1)..end).chain(last)
-        });
-        keys.filter(move |key| only.is_none_or(|only| only == database::of(key)))
+        })
     }
 
     pub(super) fn stage(&self, id: TxnId) -> Stage {
         Stage(self.copy, id)
     }
 
-    /// Stores the staging of a transaction, and locks further keys that are free. The keys that it
-    /// has held before its first staging move into its lists, and are returned.
+    /// Stores the staging of a transaction, and locks lists of keys that are free.
     pub(super) fn put_staging(
         &mut self,
         rows: &mut Rows,
         mut staging: Staging,
-        further: &[Bytes],
-    ) -> Result<Vec<Bytes>, StoreError> {
+        lists: &[&[Bytes]],
+    ) -> Result<(), StoreError> {
         let (id, lock) = (staging.lock.id, staging.lock);
-        let earlier = match self.stagings.contains_key(&id) {
-            true => Vec::new(),
-            false => self.unlock(rows, id)?,
-        };
-        for keys in [&earlier, further] {
+        for keys in lists {
             self.stage(id).put_keys(rows, &mut staging.lists, keys);
             self.list(lock, keys);
         }
         rows.put(&self.stage(id).row(), &staging.to_row())?;
         self.stagings.insert(id, staging);
-        Ok(earlier)
+        Ok(())
     }
 
     /// Deletes some of the rows of one that has neither locks nor slices. Returns whether that is

@@ -74,7 +74,7 @@ fn look(
     mut room: u64,
 ) -> Result<Look, Failure> {
     let (now, mut found) = (view.now(), Vec::with_capacity(claim.keys.len()));
-    for (key, needed) in &claim.keys {
+    for (key, needed) in claim.keys.iter() {
         let one = look_at_key(view, hearers, key, needed.then_some(room))?;
         room -= one.value.as_ref().map_or(0, |_| one.len);
         found.push(one);

@@ -59,7 +59,7 @@ fn later_commands() -> Vec<Command> {
     };
     let (parts, adds) = (Default::default(), false);
     let overwrite = Part {
-        changes: vec![("k".into(), Change::Write(Default::default(), None))],
+        changes: vec![("k".into(), Change::Write(Default::default(), None))].into(),
         notes: Vec::new(),
     };
     let long = Record {

@@ -224,12 +224,9 @@ impl Transactor {
 }
 
 fn claims_of(members: &Members, unknown: &Claim) -> Claims {
-    let mut all = Claims::new();
-    for (shard, claim) in members
-        .jobs
-        .iter()
-        .flat_map(|job| job.claims(members.shards, unknown))
-    {
+    let mut each = (members.jobs.iter()).map(|job| job.claims(members.shards, unknown));
+    let mut all = each.next().unwrap_or_default();
+    for (shard, claim) in each.flatten() {
         let Some(sum) = all.get_mut(&shard) else {
             all.insert(shard, claim);
             continue;
@@ -239,9 +236,7 @@ fn claims_of(members: &Members, unknown: &Claim) -> Claims {
             .into_iter()
             .flatten()
             .reduce(|a, b| a + b);
-        for (key, needed) in claim.keys {
-            *sum.keys.entry(key).or_default() |= needed;
-        }
+        sum.keys.extend(claim.keys);
     }
     for key in &members.learned {
         world::mark!("script: it locks a key that it has needed before");

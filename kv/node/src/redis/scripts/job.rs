@@ -57,7 +57,7 @@ impl Job for Program {
             own.push((key, true));
         }
         let claim = |(shard, keys)| {
-            let keys = BTreeMap::from_iter(keys);
+            let keys = kv_client::txn::Claimed::from_iter(keys);
             (shard, Claim { keys, ..*unknown })
         };
         all.into_iter().map(claim).collect()

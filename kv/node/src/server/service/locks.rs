@@ -10,9 +10,9 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kv_client::api::{Op, Response};
 use kv_client::step::{Locker, Obstacle, Step, Stepped};
-use kv_client::txn::{Call, Claim, TxnId, check_keys};
+use kv_client::txn::{Call, TxnId, check_keys};
 use kv_machine::command::Command;
-use kv_machine::line::{Intent, Place};
+use kv_machine::line::Intent;
 use kv_machine::query::{Answer, Query};
 use kv_machine::reply::Reply;
 use kv_machine::write::is_flush;
@@ -63,22 +63,14 @@ impl KvService {
         watch: &Stopwatch,
     ) -> Served {
         let (line, grows) = (self.wakeup.line(), step.stores());
-        let join = |(shard, claim): (&ShardId, &Claim), secret| {
-            let (name, keys) = ((*shard, secret), claim.keys.keys().cloned().collect());
-            (
-                *shard,
-                line.is_kept(name),
-                line.join(name, keys, Intent::Lock),
-            )
-        };
-        let mut places = match &*step {
+        let places = match &*step {
             Step::Begin(secret, claim) | Step::Lock(TxnId { secret, .. }, claim) => {
-                vec![join((&shard, claim), *secret)]
+                line.pass(*secret, [(shard, claim)].into_iter())
             }
             Step::LockAll(Locker::Begin(secret) | Locker::Lock(TxnId { secret, .. }), claims) => {
-                claims.iter().map(|one| join(one, *secret)).collect()
+                line.pass(*secret, claims.iter().map(|(shard, claim)| (*shard, claim)))
             }
-            _ => Vec::new(),
+            _ => Ok(Vec::new()),
         };
         if let Step::LockMore(id, _) = *step {
             line.give_up((shard, id.secret));
@@ -87,14 +79,7 @@ impl KvService {
                 step = Arc::default();
             }
         }
-        // After its turn in one shard it passes the lines of the others. Else two might never meet
-        // with both their turns.
-        let has_waited = places.iter().any(|(_, is_kept, _)| *is_kept);
-        let is_behind = |(_, is_kept, place): &&(_, bool, Place<'_>)| {
-            *is_kept == has_waited && !place.is_first()
-        };
-        if let Some(&(behind, ..)) = places.iter().find(is_behind) {
-            places.clear();
+        if let Err(behind) = places {
             step = Arc::new(match behind == shard {
                 true => Step::Yield,
                 false => Step::YieldIn(behind),

@@ -168,7 +168,10 @@ fn commit(log: &mut Recorder) {
 
 fn part(key: &'static str, change: Change) -> Arc<Part> {
     let (changes, notes) = (vec![(key.into(), change)], Vec::new());
-    Arc::new(Part { changes, notes })
+    Arc::new(Part {
+        changes: changes.into(),
+        notes,
+    })
 }
 
 fn aborts(log: &mut Recorder) {

@@ -1,0 +1,136 @@
+//! The steps in which a coordinator asks for locks.
+
+use super::many_keys::Further;
+use super::{Coordinator, SILENCE, Way, refusal};
+use crate::client::looks::Looks;
+use crate::error::WriteError;
+use crate::router::Novelty;
+use crate::step::{Locker, Obstacle, Step, Stepped};
+use crate::txn::Claim;
+use ctrler_client::config::{GroupId, ShardId};
+use futures_util::future::join_all;
+use kv_thresholds::Threshold;
+use world::clock::now;
+
+impl Coordinator<'_> {
+    /// Asks for shards. False: the attempt must end.
+    pub(super) async fn lock_shards(
+        &mut self,
+        shards: &[ShardId],
+        by: Locker,
+    ) -> Result<bool, WriteError> {
+        let (steps, first) = (self.steps_from(shards), shards[0]);
+        if !self.lock_all(steps, by).await? || self.way != Way::Sliced || self.is_hasty {
+            return Ok(true);
+        }
+        Box::pin(self.lock_more(Further::Of(first))).await
+    }
+
+    /// What the first step in a shard asks for.
+    pub(super) fn first_claim(&self, shard: ShardId) -> Claim {
+        let claim = &self.claims[&shard];
+        let first = claim.keys.iter().take(1);
+        match self.way {
+            Way::Sliced => Claim {
+                keys: first.map(|(key, needed)| (key.clone(), *needed)).collect(),
+                ..*claim
+            },
+            Way::Usual | Way::Whole => claim.clone(),
+        }
+    }
+
+    /// The group of a shard, if it locks several shards in one step.
+    pub(super) fn group_of(&self, shard: ShardId) -> Option<GroupId> {
+        let group = self.client.group_of(shard);
+        group.filter(|group| self.client.may_have(*group, Novelty::Level4))
+    }
+
+    /// The shards of each of the steps that lock these, and others along with them.
+    fn steps_from(&self, wanted: &[ShardId]) -> Vec<Vec<ShardId>> {
+        let missing = self.locking.missing();
+        let missing = missing.map(|shard| (shard, self.group_of(shard)));
+        self.strides.steps(wanted, missing)
+    }
+
+    /// Sends steps that lock shards, all at once. Returns whether all are granted.
+    pub(super) async fn lock_all(
+        &mut self,
+        steps: Vec<Vec<ShardId>>,
+        by: Locker,
+    ) -> Result<bool, WriteError> {
+        let sent = now();
+        let locks = join_all(steps.iter().map(|shards| self.lock_step(shards, by)));
+        let (answers, mut result, mut all) = (self.alive(locks).await, Ok(()), true);
+        self.round_trip = sent.elapsed();
+        for answer in answers {
+            all &= matches!(answer, Ok(Stepped::GrantedAll(..)));
+            match answer {
+                Ok(Stepped::GrantedAll(id, looks)) => {
+                    world::mark!("txn: it hears that a shard is locked");
+                    for (shard, look) in looks {
+                        self.locking.granted(shard, id);
+                        self.looks.insert(shard, look);
+                        self.moments.locked(shard, sent..sent + self.round_trip);
+                    }
+                }
+                Ok(Stepped::Stopped(Obstacle::Locked(shard)))
+                    if self.claims.contains_key(&shard) =>
+                {
+                    self.locking.refused(shard);
+                    self.strides.refused();
+                }
+                Ok(Stepped::Stopped(Obstacle::Split)) => self.strides.split(),
+                Ok(other) => result = Err(refusal(other)),
+                Err(error) => result = Err(error),
+            }
+        }
+        result.map(|()| all)
+    }
+
+    /// Locks shards of one group. A grant has the looks at all of them.
+    async fn lock_step(&self, shards: &[ShardId], by: Locker) -> Result<Stepped, WriteError> {
+        let deadline = match by {
+            Locker::Begin(_) => self.patience.deadline(),
+            Locker::Lock(_) | Locker::Widen(_) => self.patience.deadline().min(now() + SILENCE),
+        };
+        let (client, first) = (self.client.until(deadline), shards[0]);
+        let claim = |shard: &ShardId| self.first_claim(*shard);
+        let answer = match (self.client.group_of(first), shards) {
+            (Some(group), [_, _, ..]) => {
+                world::mark!("txn: one step locks several shards");
+                let claims = shards.iter().map(|shard| (*shard, claim(shard))).collect();
+                let answer = client.step(first, Step::LockAll(by, claims).into()).await;
+                let answer = client.if_it_has(group, Novelty::Level4, answer);
+                answer.unwrap_or(Ok(Stepped::Stopped(Obstacle::Split)))?
+            }
+            (None, [_, _, ..]) => Stepped::Stopped(Obstacle::Split),
+            _ => {
+                let step = match by {
+                    Locker::Begin(secret) => Step::Begin(secret, claim(&first)),
+                    Locker::Lock(id) => Step::Lock(id, claim(&first)),
+                    Locker::Widen(id) => Step::Widen(id, claim(&first)),
+                };
+                client.step(first, step.into()).await?
+            }
+        };
+        let (id, mut looks) = match answer {
+            Stepped::Granted(id, look) => (id, Looks::from([(first, look)])),
+            Stepped::GrantedAll(id, looks) => (id, looks),
+            other => return Ok(other),
+        };
+        // The answer to a repeated step may lack them.
+        for shard in shards {
+            if looks.get(shard).is_none_or(|look| look.found.is_empty()) {
+                let (client, room) = (self.client.until(deadline), Threshold::ShortValues.get());
+                match client
+                    .look(*shard, Some(id), &claim(shard), room as u64)
+                    .await?
+                {
+                    Some(look) => looks.insert(*shard, look),
+                    None => return Ok(Stepped::Over),
+                };
+            }
+        }
+        Ok(Stepped::GrantedAll(id, looks))
+    }
+}

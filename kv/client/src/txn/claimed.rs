@@ -1,0 +1,144 @@
+//! The keys of a claim. With many shards most claims have one, and that needs no allocation.
+
+use bytes::Bytes;
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, btree_map};
+use std::iter::Chain;
+use std::option;
+
+/// Keys in their order, each with whether its value is needed. It is encoded as a map.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Claimed {
+    lowest: Option<(Bytes, bool)>,
+    others: BTreeMap<Bytes, bool>,
+}
+
+impl Claimed {
+    /// The number of keys.
+    pub fn len(&self) -> usize {
+        usize::from(self.lowest.is_some()) + self.others.len()
+    }
+
+    /// Whether it has none.
+    pub fn is_empty(&self) -> bool {
+        self.lowest.is_none()
+    }
+
+    /// Each key, and whether its value is needed.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&Bytes, &bool)> + Clone {
+        let lowest = self.lowest.iter().map(|(key, needed)| (key, needed));
+        lowest.chain(&self.others)
+    }
+
+    /// Each key.
+    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &Bytes> + Clone {
+        self.iter().map(|(key, _)| key)
+    }
+
+    /// Whether the value of each key is needed.
+    pub fn values(&self) -> impl Iterator<Item = &bool> {
+        self.iter().map(|(_, needed)| needed)
+    }
+
+    /// Each key.
+    pub fn into_keys(self) -> impl Iterator<Item = Bytes> {
+        self.into_iter().map(|(key, _)| key)
+    }
+
+    /// Whether it has a key.
+    pub fn contains_key(&self, key: &[u8]) -> bool {
+        self.lowest.as_ref().is_some_and(|(own, _)| own == key) || self.others.contains_key(key)
+    }
+
+    /// Adds a key. A value that was needed stays so. Returns whether the key is new.
+    pub fn insert(&mut self, key: Bytes, needed: bool) -> bool {
+        let before = self.len();
+        match &mut self.lowest {
+            Some(lowest) if lowest.0 == key => lowest.1 |= needed,
+            Some(lowest) if lowest.0 < key => *self.others.entry(key).or_default() |= needed,
+            lowest => self.others.extend(lowest.replace((key, needed))),
+        }
+        self.len() > before
+    }
+}
+
+impl Extend<(Bytes, bool)> for Claimed {
+    fn extend<I: IntoIterator<Item = (Bytes, bool)>>(&mut self, keys: I) {
+        for (key, needed) in keys {
+            self.insert(key, needed);
+        }
+    }
+}
+
+/// Of the same key the last one counts. Keys in their order take no search.
+impl FromIterator<(Bytes, bool)> for Claimed {
+    fn from_iter<I: IntoIterator<Item = (Bytes, bool)>>(keys: I) -> Claimed {
+        let mut keys = keys.into_iter();
+        let (first, second) = (keys.next(), keys.next());
+        if second.is_none() {
+            let (lowest, others) = (first, BTreeMap::new());
+            return Claimed { lowest, others };
+        }
+        let mut others = BTreeMap::from_iter(first.into_iter().chain(second).chain(keys));
+        let lowest = others.pop_first();
+        Claimed { lowest, others }
+    }
+}
+
+impl<const N: usize> From<[(Bytes, bool); N]> for Claimed {
+    fn from(keys: [(Bytes, bool); N]) -> Claimed {
+        keys.into_iter().collect()
+    }
+}
+
+impl IntoIterator for Claimed {
+    type Item = (Bytes, bool);
+    type IntoIter = Chain<option::IntoIter<(Bytes, bool)>, btree_map::IntoIter<Bytes, bool>>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.lowest.into_iter().chain(self.others)
+    }
+}
+
+impl Serialize for Claimed {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let mut map = to.serialize_map(Some(self.len()))?;
+        (self.iter()).try_for_each(|(key, needed)| map.serialize_entry(key, needed))?;
+        map.end()
+    }
+}
+
+impl<'de> Deserialize<'de> for Claimed {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Claimed, D::Error> {
+        super::few::<_, _, 2>(from)
+            .map(SmallVec::into_iter)
+            .map(Claimed::from_iter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_has_the_order_and_the_bytes_of_a_map() {
+        let (mut own, mut map) = (Claimed::default(), BTreeMap::<Bytes, bool>::new());
+        for (key, needed) in [
+            ("c", false),
+            ("a", true),
+            ("a", false),
+            ("c", true),
+            ("b", false),
+        ] {
+            let is_new = !map.contains_key(key.as_bytes());
+            *map.entry(key.into()).or_default() |= needed;
+            assert_eq!(own.insert(key.into(), needed), is_new);
+            let bytes = postcard::to_stdvec(&map).expect("it is encoded");
+            assert_eq!(postcard::to_stdvec(&own).as_ref(), Ok(&bytes));
+            assert_eq!(postcard::from_bytes(&bytes).as_ref(), Ok(&own));
+            assert!(own.contains_key(key.as_bytes()) && !own.contains_key(b"d"));
+        }
+    }
+}
