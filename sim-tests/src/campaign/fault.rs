@@ -88,6 +88,9 @@ pub enum Fault {
     Latency { most_ms: u64 },
     /// All frames from and to a server are lost, while its connections stay open.
     HalfOpen(Target),
+    /// All connections of a server to the other members break at once, `every_ms` to twice that
+    /// apart, as when a firewall forgets them.
+    Resets { who: Target, every_ms: u64 },
     /// All frames from a server to clients are lost, while connections stay open and servers hear
     /// each other. Without `hears`, so are the frames from clients to it.
     CutFromClients { who: Target, hears: bool },
@@ -296,6 +299,7 @@ impl Fault {
             | SlowLink { .. }
             | Latency { .. }
             | HalfOpen(_)
+            | Resets { .. }
             | CutFromClients { .. } => "messages",
             Down { .. }
             | Dies { .. }
@@ -347,6 +351,7 @@ impl Fault {
             | CutFromPeers(who)
             | Flap { who, .. }
             | HalfOpen(who)
+            | Resets { who, .. }
             | CutFromClients { who, .. }
             | Down { who, .. }
             | Dies { who, .. }

@@ -141,6 +141,9 @@ pub struct Options {
     /// The faults are so mild that every operation is answered within this time (ms; I31). 0: no
     /// such promise.
     pub answered_ms: u64,
+    /// Only the death of its process deposes the leader of the first group, and most deaths are
+    /// followed by an election within this time (ms; I52). 0: no such promise.
+    pub failover_ms: u64,
     /// The faults are so mild that no member needs a snapshot (I31).
     pub no_snapshots: bool,
     /// After the load phase only a quorum of each group is healed; the other members stay broken
@@ -285,6 +288,7 @@ impl Default for Options {
             long_pipelines: false,
             uncommitted_kib: 0,
             answered_ms: 0,
+            failover_ms: 0,
             no_snapshots: false,
             core_only: false,
             broken: Broken::Down,

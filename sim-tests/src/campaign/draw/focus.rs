@@ -5,6 +5,7 @@
 //! cost. The subjects take turns, so a few consecutive seeds cover them all.
 
 mod autopilot;
+mod brakes;
 mod clients;
 mod consensus;
 mod disks;
@@ -40,6 +41,8 @@ const FOCUSES: &[(&str, Focus)] = &[
     ("stuck state", Drawing::stuck_state),
     ("repairs", Drawing::repairs),
     ("growth", Drawing::growth),
+    ("failover", Drawing::dying_leaders),
+    ("brakes", Drawing::brakes),
 ];
 
 /// The group that most subjects are about.

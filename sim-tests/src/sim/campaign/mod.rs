@@ -10,6 +10,7 @@ mod cluster;
 pub mod damage;
 pub mod disk_filler;
 mod expiry;
+mod failover;
 pub mod healing;
 mod health;
 pub mod liveness;
@@ -90,7 +91,9 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
 
     // The load phase: clients and faults.
     let traffic = Traffic::start(cluster, &plan, &observed.recorder).await;
+    let elections = failover::Elections::follow();
     let orders = faults(&desk, &machines, &plan, &observed, &traffic).await;
+    elections.judge(&plan, &lock(&observed.bands));
     supervisor.abort();
     // An aborted task is dropped when it would run next.
     sleep(Duration::from_millis(1)).await;

@@ -83,6 +83,8 @@ struct State {
     black: BTreeMap<usize, ((u64, u64), Vanish)>,
     /// What happens to the next request or reply of a machine.
     next: Vec<(Key, Kind, Verdict)>,
+    /// The machine whose connections to other members break, and those whose turn is over.
+    resets: Option<((u64, u64), Vec<u64>)>,
     nodes: Option<Nodes>,
 }
 
@@ -213,7 +215,21 @@ pub fn next_frame(nodes: &Nodes, machine: Key, kind: Kind, verdict: Verdict) {
     });
 }
 
+/// Breaks each connection of a machine to another member at its next frame.
+pub fn reset_connections(machine: (u64, u64)) {
+    STATE.with_borrow_mut(|state| state.resets = Some((machine, Vec::new())));
+}
+
 impl State {
+    fn take_reset(&mut self, passing: &FrameInfo<'_>) -> Option<Verdict> {
+        let (from, done) = self.resets.as_mut()?;
+        let is_own = passing.kind == Kind::Mail && machine(passing.from) == Some(*from);
+        (is_own && !done.contains(&passing.to.node)).then(|| {
+            done.push(passing.to.node);
+            Verdict::Reset
+        })
+    }
+
     /// A server's own client does not say who it is, but frames are judged on their sender's node.
     fn take_next(&mut self, passing: &FrameInfo<'_>) -> Option<Verdict> {
         if self.next.is_empty() || passing.channel != kv_client::api::CHANNEL {
@@ -246,7 +262,12 @@ fn within(scope: Scope, from: &Hello, to: &Hello) -> bool {
 
 fn judge(passing: &FrameInfo<'_>) -> Verdict {
     let (from, to) = (passing.from, passing.to);
-    if let Some(verdict) = STATE.with_borrow_mut(|state| state.take_next(passing)) {
+    let aimed = |state: &mut State| {
+        state
+            .take_next(passing)
+            .or_else(|| state.take_reset(passing))
+    };
+    if let Some(verdict) = STATE.with_borrow_mut(aimed) {
         drop(Trouble::new(&[], AFTER_SILENCE));
         return verdict;
     }

@@ -6,6 +6,7 @@ use super::stages::{self, Stage};
 use super::table::Kill;
 use super::tree::Target;
 use crate::mutants::Mutant;
+use sim_tests::campaign::draw;
 use sim_tests::packages::LIB;
 use sim_tests::runner::{self, CAMPAIGN, Run};
 use std::path::Path;
@@ -22,10 +23,19 @@ pub struct Effort {
     pub limit: Duration,
     /// Run the campaign only.
     pub campaign_only: bool,
+    /// The campaign runs only the seeds that have one of these focuses. Empty: all.
+    pub focuses: &'static [String],
     /// Run only the tests that the mutant names.
     pub named_only: bool,
     /// Real time for minimising a failing plan.
     pub minimise: Duration,
+}
+
+impl Effort {
+    fn wants(&self, stage: &Stage, seed: u64) -> bool {
+        let is_free = stage.name != CAMPAIGN || self.focuses.is_empty();
+        is_free || self.focuses.contains(&draw::plan(seed).options.focus)
+    }
 }
 
 /// What the tests run against one mutant have cost.
@@ -100,7 +110,7 @@ pub fn kill(
             continue;
         }
         let tests = chosen(&stage, |target| bench.mutated(mutant, target))?;
-        let found = try_stage(&stage, &tests, effort.limit, &mut spent)?;
+        let found = try_stage(&stage, &tests, effort, &mut spent)?;
         let (id, runs, cpu) = (mutant.id, spent.runs, spent.cpu.as_secs_f64());
         eprintln!("{id}: {}: {runs} runs, {cpu:.1} CPU s so far", stage.name);
         if let Some(((subject, test), mut kill)) = found {
@@ -153,11 +163,15 @@ fn chosen(
 fn try_stage<'a>(
     stage: &Stage,
     tests: &'a [Chosen],
-    limit: Duration,
+    effort: Effort,
     spent: &mut Spent,
 ) -> Result<Option<(&'a Chosen, Kill)>, String> {
-    let share = limit.mul_f64(stage.share);
-    for seed in stage.seeds.clone() {
+    let share = effort.limit.mul_f64(stage.share);
+    for seed in stage
+        .seeds
+        .clone()
+        .filter(|seed| effort.wants(stage, *seed))
+    {
         for killer @ (subject, test) in tests {
             let Some(left) = share.checked_sub(spent.cpu).filter(|left| !left.is_zero()) else {
                 return Ok(None);

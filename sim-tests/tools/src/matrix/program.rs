@@ -5,7 +5,9 @@ use super::judge::{self, Effort};
 use super::table::{Row, Table};
 use crate::mutants::{self, Mutant};
 use clap::Parser;
+use sim_tests::campaign::draw;
 use sim_tests::{packages, runner};
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -38,6 +40,9 @@ struct Arguments {
     /// Run the campaign only: what do drawn faults notice without a test written for the bug?
     #[arg(long, conflicts_with = "named_only")]
     campaign_only: bool,
+    /// Of the campaign, run only the seeds with these focuses, such as `repairs,brakes` or `crowd`
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_focus)]
+    focus: Vec<String>,
     /// Run only the tests that each mutant names
     #[arg(long)]
     named_only: bool,
@@ -54,6 +59,11 @@ struct Arguments {
     /// Skip the named tests on the unchanged tree (a test that kills is verified there in any case)
     #[arg(long)]
     no_baseline: bool,
+}
+
+fn parse_focus(name: &str) -> Result<String, String> {
+    let all = BTreeSet::from_iter((1..=200).map(|seed| draw::plan(seed).options.focus));
+    (all.get(name).cloned()).ok_or_else(|| format!("expected one of {all:?}"))
 }
 
 /// The program `kill-matrix`. Exit code 0: all were killed; 1: some survived; 2: an error.
@@ -157,6 +167,7 @@ impl Record<'_> {
             effort: Effort {
                 limit: Duration::from_secs(arguments.limit),
                 campaign_only: arguments.campaign_only,
+                focuses: arguments.focus.clone().leak(),
                 named_only: arguments.named_only,
                 minimise: Duration::from_secs(arguments.minimise),
             },

@@ -146,4 +146,28 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["raft-protocol/membership::the_removal_of_a_learner"],
     },
+    Mutant {
+        id: "M45",
+        star: false,
+        what: "the voters choose another leader as soon as its connections end",
+        seen: "a firewall deposes a healthy leader",
+        edits: &[edit(
+            "raft-protocol::closed",
+            "self.suspicion.get_or_insert(0);",
+            "self.suspicion.get_or_insert(self.settings.heartbeat_ticks + 2);",
+        )],
+        tests: &["raft-protocol/failover::nobody_helps"],
+    },
+    Mutant {
+        id: "M46",
+        star: false,
+        what: "the end of the connection of the leader leaves no suspicion",
+        seen: "writes wait for an election timeout",
+        edits: &[edit(
+            "raft-protocol::closed",
+            "self.suspicion.get_or_insert(0);",
+            "self.suspicion = None;",
+        )],
+        tests: &["raft-protocol/failover::each_lower"],
+    },
 ];

@@ -419,4 +419,35 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/campaign::campaign"],
     },
+    Mutant {
+        id: "B41",
+        star: false,
+        what: "neither the leader nor the log refuses to cancel the move of a frozen shard",
+        seen: "two groups serve it",
+        edits: &[
+            edit(
+                "kv-machine::keep",
+                "Some(here) if !here.frozen",
+                "Some(here) if true || !here.frozen",
+            ),
+            edit(
+                "kv-machine::cancelling",
+                "|| copy.frozen => false",
+                "=> false",
+            ),
+        ],
+        tests: &["sim-tests/campaign::campaign"],
+    },
+    Mutant {
+        id: "B42",
+        star: false,
+        what: "the new owner gives a shard up before the old one has kept it",
+        seen: "no group serves it",
+        edits: &[edit(
+            "kv-machine::cancelling",
+            "ShardState::Arriving => cancel.is_kept,",
+            "ShardState::Arriving => true,",
+        )],
+        tests: &["sim-tests/campaign::campaign"],
+    },
 ];

@@ -9,18 +9,24 @@ use crate::campaign::plan::{SPARES, Spare};
 /// From then on, spares that were never down are trusted (ms).
 const TRUSTED: u64 = 64_000;
 
-fn tune(mode: Mode, replace_after_ms: u64) -> Fault {
+pub(super) fn tune(mode: Mode, replace_after_ms: u64) -> Fault {
     Fault::Order(Order::Tune(mode, replace_after_ms))
 }
 
 impl Drawing {
-    /// Returns for how long a member may be gone.
-    fn piloted(&mut self, groups: u64) -> u64 {
+    /// A cluster under a light load.
+    pub(super) fn light(&mut self, groups: u64, ctrlers: u64) {
         self.groups(groups);
         let options = &mut self.options;
-        (options.ctrlers, options.right_clocks) = (self.draw.pick(&[1, 3, 3]), true);
+        (options.ctrlers, options.right_clocks) = (ctrlers, true);
         (options.clients, options.pause_ms, options.load_ms) = (2, 1500, 150_000);
         (options.shards, options.keys) = (12, 16);
+    }
+
+    /// Returns for how long a member may be gone.
+    fn piloted(&mut self, groups: u64) -> u64 {
+        let ctrlers = self.draw.pick(&[1, 3, 3]);
+        self.light(groups, ctrlers);
         let after = self.draw.pick(&[10_000, 20_000, 20_000, 30_000]);
         let dry_ms = self.draw.pick(&[0, 0, TRUSTED + 10_000]);
         if dry_ms > 0 {
@@ -30,7 +36,7 @@ impl Drawing {
         after
     }
 
-    fn spare(&mut self, zone: u64, is_controller: bool) -> &mut Spare {
+    pub(super) fn spare(&mut self, zone: u64, is_controller: bool) -> &mut Spare {
         self.options.spares.push(Spare {
             zone,
             is_beside_members: self.draw.percent(30),
@@ -45,7 +51,7 @@ impl Drawing {
     }
 
     /// A server is not heard for a while, in one of several ways.
-    fn absence(&mut self, at: u64, for_ms: u64, who: Target) {
+    pub(super) fn absence(&mut self, at: u64, for_ms: u64, who: Target) {
         let fault = match self.draw.between(0, 5) {
             0 => Fault::Isolate(who),
             1 => Fault::Pause(who),
@@ -57,7 +63,7 @@ impl Drawing {
         self.add(at, for_ms, fault);
     }
 
-    fn drain(&mut self, at: u64, zone: u64, for_ms: Option<u64>) {
+    pub(super) fn drain(&mut self, at: u64, zone: u64, for_ms: Option<u64>) {
         let (_, machine) = self.options.location((1, zone));
         let order = Order::Drain(machine, for_ms);
         self.add(at, 0, Fault::Order(order));

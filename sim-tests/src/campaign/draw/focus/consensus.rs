@@ -65,6 +65,20 @@ impl Drawing {
         }
     }
 
+    /// The connections of the leader break over and over. Then leaders are killed in turn.
+    pub(super) fn dying_leaders(&mut self) {
+        let options = &mut self.options;
+        (options.failover_ms, options.answered_ms) = (300, 5000);
+        (options.load_ms, options.latency_ms, options.pause_ms) = (42_000, (1, 2), 300);
+        options.replicas = self.draw.pick(&[3, 5]);
+        let (who, how, every_ms) = (leader(GROUP), Down::Process, 200);
+        self.add(500, 9000, Fault::Resets { who, every_ms });
+        for at in (11_000..41_000).step_by(2500) {
+            let (at, long) = (at + self.draw.between(0, 100), self.draw.between(400, 1000));
+            self.add(at, long, Fault::Down { who, how });
+        }
+    }
+
     /// A follower is away for a short time, again and again. The log is kept for it, and it is
     /// served from the leader's disk.
     pub(super) fn absences(&mut self) {

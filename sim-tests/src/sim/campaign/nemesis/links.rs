@@ -4,6 +4,7 @@ use super::{Nemesis, Running, ms};
 use crate::campaign::fault::Fault;
 use crate::sim::campaign::network::{self, Cut, Rates, Slow, Vanish};
 use crate::sim::nodes::Key;
+use crate::sim::wire::unit;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -66,10 +67,22 @@ impl Nemesis {
     pub(super) async fn messages(&self, running: &Running<'_>) {
         match running.fault {
             Fault::HalfOpen(_) => self.black_hole(running, Vanish::Both).await,
+            Fault::Resets { every_ms, .. } => self.resets(running, ms(*every_ms)).await,
             Fault::CutFromClients { hears, .. } => {
                 self.black_hole(running, Vanish::Clients(!hears)).await;
             }
             _ => self.bad_links(running).await,
+        }
+    }
+
+    async fn resets(&self, running: &Running<'_>, every: Duration) {
+        let since = world::clock::now();
+        while since.elapsed() < running.long {
+            for key in &running.hit {
+                network::reset_connections(self.machines.site(*key));
+                self.works(running, true);
+            }
+            sleep(every.mul_f64(1.0 + unit())).await;
         }
     }
 
