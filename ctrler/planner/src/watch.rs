@@ -2,7 +2,7 @@
 //! watched, so a leader that is new, or was paused or cut off, takes nobody for dead.
 
 use crate::record::Record;
-use crate::survey::{Contact, DiskId, Survey};
+use crate::survey::{Contact, DiskId, Group, Survey};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -68,12 +68,16 @@ impl Watch {
             },
             _ => Counts::default(),
         };
-        // What the survey says of these comes below.
-        for disk in record.copies.values().map(|copy| copy.server.disk) {
-            self.0.insert(disk, absent(disk));
-        }
         for disk in survey.spares.iter().map(|spare| spare.server.disk) {
             self.0.insert(disk, well(disk));
+        }
+        // One that was given to a group is missed until it is a member, unless it answers and the
+        // group cannot admit it.
+        for (id, copy) in &record.copies {
+            let disk = copy.server.disk;
+            if !self.0.contains_key(&disk) || survey.groups.get(id).is_some_and(Group::is_at_rest) {
+                self.0.insert(disk, absent(disk));
+            }
         }
         for group in survey.groups.values() {
             for member in &group.members {

@@ -95,7 +95,7 @@ fn three_copies_run_at_once_and_the_controllers_come_first() {
     [5, 4, 3, 0, 2]
         .into_iter()
         .for_each(|group| model.kill(group, 0));
-    model.run(MINUTE);
+    model.run(9);
     assert_eq!(
         Vec::from_iter(model.log.iter().map(|one| one.group)),
         [0, 2, 3]
@@ -134,6 +134,19 @@ fn after_two_learners_have_died_the_group_rests() {
     assert_eq!((model.copies(), model.waits[&1]), (2, Wait::Resting));
     assert_eq!(model.group(1).members.len(), 3);
     model.skip_an_hour();
+    model.run(10);
+    assert!(model.is_whole(1));
+}
+
+#[test]
+fn a_spare_that_answers_and_is_never_admitted_is_given_up_for_another() {
+    let mut model = stocked(2);
+    model.late = Some(Vec::new());
+    model.kill(1, 0);
+    model.run(13);
+    let is_stuck = |one: &Decision| one.action == Action::Abandon && one.reason == Reason::Stuck;
+    assert!(model.log.iter().any(is_stuck), "{:?}", model.log);
+    model.late = None;
     model.run(10);
     assert!(model.is_whole(1));
 }

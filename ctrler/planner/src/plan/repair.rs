@@ -17,7 +17,10 @@ impl Planning<'_> {
             if role == Some(Role::Voter) {
                 self.decide(id, Action::Finish, Reason::Next);
             } else if self.watch.is_gone(server.disk, self.settings.replace_after) {
-                self.decide(id, Action::Abandon, Reason::Gone);
+                // The leader does not reach it, or an operator has removed it.
+                let answers = (self.survey.spares.iter()).any(|it| it.server.disk == server.disk);
+                let reason = if answers { Reason::Stuck } else { Reason::Gone };
+                self.decide(id, Action::Abandon, reason);
             } else if !has_place || role == Some(Role::Learner) {
                 // An operator has come between.
                 self.decide(id, Action::Abandon, Reason::Stuck);

@@ -450,4 +450,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/campaign::campaign"],
     },
+    Mutant {
+        id: "B43",
+        star: false,
+        what: "a spare that answers is waited for, although its group never admits it",
+        seen: "the repair never ends",
+        edits: &[edit(
+            "ctrler-planner::observe",
+            "survey.groups.get(id).is_some_and(Group::is_at_rest)",
+            "survey.groups.get(id).is_some_and(|_| false)",
+        )],
+        tests: &["ctrler-planner/repair::a_spare_that_answers"],
+    },
 ];

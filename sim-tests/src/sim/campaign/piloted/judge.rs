@@ -273,8 +273,20 @@ impl<'a> Judge<'a> {
         let was_unsure = !self.story.unsure.insert(group);
         match why {
             "gone" => demand(self.may_be_gone(at, new), "the learner is not gone"),
-            _ => demand(was_unsure, "nobody has come between"),
+            _ => demand(
+                was_unsure || self.has_lost_learner(at, group) || self.may_be_gone(at, new),
+                "nobody has come between",
+            ),
         }
+    }
+
+    /// Whether an operator has removed a learner of a group, so long ago that it is missed by now.
+    fn has_lost_learner(&self, at: i64, group: u64) -> bool {
+        let mut faults = self.witness.faults().into_iter();
+        faults.any(|(fault, band, (from, _))| {
+            let is_own = matches!(fault, Fault::RemoveLearner { group: of, .. } if *of == group);
+            is_own && band.effective && from + self.story.replace_after / 2 <= at
+        })
     }
 
     /// The text ends like "the shards [1, 2] from group 3, to even out size and load".
