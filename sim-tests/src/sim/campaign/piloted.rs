@@ -41,7 +41,8 @@ pub(super) fn start_spares(cluster: &KvCluster, options: &Options) {
 pub(super) async fn end(witness: Witness, recorder: Recorder, orders: Orders, stopped: Stopped) {
     let (machines, options) = (&witness.machines, &witness.plan.options);
     let cluster = &machines.cluster;
-    Judge::new(&witness, &cluster.overview().await);
+    let overview = cluster.overview().await;
+    Judge::new(&witness, &overview);
     if options.safety_only {
         return;
     }
@@ -50,7 +51,10 @@ pub(super) async fn end(witness: Witness, recorder: Recorder, orders: Orders, st
         mode,
         ..Tuning::default()
     };
-    cluster.order(Order::Tune(tuning)).await;
+    // Any order clears away the drains that are over, which must end without one.
+    if overview.settings.mode != mode {
+        cluster.order(Order::Tune(tuning)).await;
+    }
     let (healed, mut decided) = (now(), (0, now()));
     loop {
         sleep(Duration::from_secs(5)).await;

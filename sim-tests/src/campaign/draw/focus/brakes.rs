@@ -74,7 +74,7 @@ impl Drawing {
         let long = self.draw.between(22_000, 25_000);
         self.add(at, long, Fault::Down { who, how });
         self.slow_copies(at + 18_000, 12_000);
-        for second in [78, 84, 100] {
+        for second in [self.draw.pick(&[78, 84, 90]), 100] {
             let (at, group) = (self.about(second), 1);
             self.add(at, 0, Fault::RemoveLearner { group, node: 4 });
         }
