@@ -21,6 +21,9 @@ use world::sync::{apart, lock, spawn};
 /// After this long the next batch with a key begins beside the last, which may wait for a group
 /// that the next does not need. The groups' locks keep them apart.
 const BUSY: Duration = Duration::from_millis(250);
+/// One for the same groups waits for up to this long, and a third of the time of the last. Beside
+/// it, it would only lengthen the groups' lines, and make the batches behind it late too.
+const CROWDED: Duration = Duration::from_millis(1500);
 /// For this long after a read or a pop has tried in vain without locks, others of the keys of
 /// batches do not try that. Without an end, they alone would keep each other at the locks.
 const CONTENDED: Duration = Duration::from_millis(500);
@@ -197,9 +200,18 @@ impl Batches {
         Box::pin(async move {
             let keys = batch.iter().flat_map(|(_, one)| one.keys.iter().cloned());
             let keys: Vec<Bytes> = keys.collect();
+            let (began, class) = (now(), batch.first().and_then(|(_, one)| one.class.clone()));
+            let deadline = batch.iter().map(|(_, one)| one.job.deadline).min();
+            let time = deadline.unwrap_or(began).saturating_duration_since(began);
             let mut running = pin!(self.run(batch));
-            if let Ok(again) = timeout(BUSY, &mut running).await {
-                return self.begin(again, &keys, false);
+            loop {
+                if let Ok(again) = timeout(BUSY, &mut running).await {
+                    return self.begin(again, &keys, false);
+                } else if began.elapsed() >= CROWDED.min(time / 3)
+                    || lock(&self.forming).holds_up_others(&keys, &class)
+                {
+                    break;
+                }
             }
             world::mark!("batch: the next begins beside one that takes long");
             self.begin(Vec::new(), &keys, false);

@@ -66,6 +66,13 @@ impl<T> Forming<T> {
         keys.any(|key| self.busy.contains(key) || self.wanted.contains_key(key))
     }
 
+    /// Whether a job of another class waits for one of these keys.
+    pub(super) fn holds_up_others(&self, keys: &[Bytes], class: &Option<Class>) -> bool {
+        let keys = BTreeSet::from_iter(keys);
+        let mut others = self.waiting.values().filter(|job| job.class != *class);
+        others.any(|job| job.keys.iter().any(|key| keys.contains(key)))
+    }
+
     /// Takes in a job. Returns it as a batch if nobody else has or wants its keys.
     pub(super) fn arrive(&mut self, ticket: u64, job: Waiting<T>) -> Option<Batch<T>> {
         if self.has_any(job.keys.iter()) {
@@ -203,6 +210,23 @@ mod tests {
         forming.arrive(4, job("k", 1));
         assert_eq!(after(&mut forming, "k"), [[2]]);
         assert_eq!(after(&mut forming, "k"), [[4]]);
+    }
+
+    #[test]
+    fn only_a_job_for_other_groups_is_held_up_by_a_batch_with_its_key() {
+        let (mut forming, running) = (Forming::default(), job("a b", 1));
+        let jobs = [
+            job("a b", 1),
+            job("x", 1),
+            job("a", 1),
+            job("x", 2),
+            job("b", 2),
+        ];
+        for (ticket, job) in (0..).zip(jobs) {
+            forming.arrive(ticket, job);
+            let holds_up = forming.holds_up_others(&running.keys, &running.class);
+            assert_eq!(holds_up, ticket == 4);
+        }
     }
 
     #[test]
