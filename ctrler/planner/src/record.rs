@@ -185,6 +185,12 @@ impl Record {
         self.assigned.push_back(disk);
     }
 
+    /// Lets the groups whose copies have failed try again.
+    pub fn end_rests(&mut self) {
+        self.failures.clear();
+        self.resting.clear();
+    }
+
     /// Whether a disk has been given to a group.
     pub fn is_assigned(&self, disk: DiskId) -> bool {
         self.assigned.contains(&disk)

@@ -133,9 +133,13 @@ fn after_two_learners_have_died_the_group_rests() {
     }
     assert_eq!((model.copies(), model.waits[&1]), (2, Wait::Resting));
     assert_eq!(model.group(1).members.len(), 3);
+    let mut forgiven = model.clone();
+    forgiven.record.end_rests();
     model.skip_an_hour();
-    model.run(10);
-    assert!(model.is_whole(1));
+    for mut model in [model, forgiven] {
+        model.run(10);
+        assert!(model.is_whole(1));
+    }
 }
 
 #[test]

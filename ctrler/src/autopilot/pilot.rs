@@ -280,7 +280,7 @@ impl<'a> Pilot<'a> {
             }));
         }
         let waits = plan.waits.iter();
-        let waits = waits.map(|(group, wait)| words::waiting(*group, *wait));
+        let waits = waits.map(|(group, wait)| words::waiting(survey, *group, *wait));
         let spares = survey.spares.iter().map(|spare| spare.server.disk);
         let drain = |(machine, drain): (&String, &Drain)| {
             let groups = survey.groups.iter().filter(|(_, group)| {

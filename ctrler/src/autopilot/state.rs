@@ -122,6 +122,9 @@ impl State {
             Order::Tune(new) => {
                 // Nobody watches them from now on.
                 self.steady.retain(|_, _| new.mode != Mode::Off);
+                if settings.mode == Mode::Off {
+                    record.end_rests();
+                }
                 *settings = Settings {
                     mode: new.mode,
                     replace_after: new.replace_after.unwrap_or(settings.replace_after),

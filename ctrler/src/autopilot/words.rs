@@ -2,7 +2,7 @@
 
 use super::{Entry, Order, Waiting};
 use ctrler_client::config::GroupId;
-use ctrler_planner::{Action, Decision, Reason, Record, Survey, Wait};
+use ctrler_planner::{Action, Contact, Decision, Reason, Record, Survey, Wait};
 use world::clock::unix_ms;
 
 pub(super) fn order(order: &Order) -> String {
@@ -106,7 +106,7 @@ pub(super) fn decided(decision: &Decision, survey: &Survey, record: &Record) -> 
     }
 }
 
-pub(super) fn waiting(group: GroupId, wait: Wait) -> Waiting {
+pub(super) fn waiting(survey: &Survey, group: GroupId, wait: Wait) -> Waiting {
     let (cause, text) = match wait {
         Wait::Outage => ("outage", "over a third of all members are not heard"),
         Wait::NoMajority => ("no-majority", "a majority of its members is not heard"),
@@ -114,7 +114,8 @@ pub(super) fn waiting(group: GroupId, wait: Wait) -> Waiting {
         Wait::Copies => ("copies", "three other groups are getting a member"),
         Wait::Resting => (
             "resting",
-            "the last attempts have failed, so it rests for an hour",
+            "the last attempts have failed, so it rests for an hour, or until the autopilot is \
+             turned off and on",
         ),
         Wait::Maintenance => ("maintenance", "the member's machine is drained for a while"),
         Wait::Unconfirmed => (
@@ -131,9 +132,18 @@ pub(super) fn waiting(group: GroupId, wait: Wait) -> Waiting {
             "a spare would put more members in one zone or machine",
         ),
     };
+    // Somebody who starts a spare needs to know where.
+    let mut voters = survey
+        .groups
+        .get(&group)
+        .into_iter()
+        .flat_map(|of| of.voters());
+    let lost = voters.find(|one| one.contact == Contact::Lost && !one.server.zone.is_empty());
+    let lost = lost.filter(|_| matches!(wait, Wait::Crowded | Wait::NoSpare));
+    let zone = lost.map(|one| format!("; its missing member is in the zone {:?}", one.server.zone));
     Waiting {
         group,
         cause: cause.into(),
-        text: text.into(),
+        text: format!("{text}{}", zone.unwrap_or_default()),
     }
 }

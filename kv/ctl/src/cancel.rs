@@ -133,10 +133,15 @@ pub(super) async fn cancel(
             shards(late)
         ))),
         idle if !idle.is_empty() || kept.is_empty() => Err(Failure::no(format!(
-            "no leader that answers is handing over {}: see `kvctl status`. A move that waits \
-             behind another one is cancelled with it, by --to GROUP",
-            args.to
-                .map_or_else(|| shards(idle), |to| format!("a shard to group {to}"))
+            "no leader that answers is handing over {}",
+            match args.to {
+                Some(to) => format!("a shard to group {to}: see `kvctl status`"),
+                None => format!(
+                    "{}: see `kvctl status`. A move that waits behind another one is cancelled \
+                     with it, by --to GROUP",
+                    shards(idle)
+                ),
+            }
         ))),
         _ => Ok(()),
     }

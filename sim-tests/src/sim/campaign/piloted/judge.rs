@@ -181,6 +181,9 @@ impl<'a> Judge<'a> {
         let story = &mut self.story;
         match Vec::from_iter(text.split([' ', '"', ':']).filter(|word| !word.is_empty()))[..] {
             ["set", "to", mode, flag, time, ..] => {
+                if story.mode == "off" {
+                    story.failures.clear();
+                }
                 story.mode = mode.into();
                 if flag == "--replace-after" {
                     story.replace_after = after(0, time).expect("a duration");
