@@ -38,8 +38,9 @@ impl Watch {
         Watch(spares.into_iter().map(|disk| (disk, steady)).collect())
     }
 
-    /// Takes in a survey that has come `elapsed` after the last one.
-    pub fn observe(&mut self, survey: &Survey, record: &Record, elapsed: Duration) {
+    /// Takes in a survey that has come `elapsed` after the last one. The `record` is that whose
+    /// [`requests`](crate::requests) are sent: a dry run has none, and admits nobody.
+    pub fn observe(&mut self, survey: &Survey, record: Option<&Record>, elapsed: Duration) {
         let (time, before) = (elapsed.min(2 * INTERVAL), std::mem::take(&mut self.0));
         let of = |disk| before.get(&disk).copied().unwrap_or_default();
         let well = |disk| match before.get(&disk).map(|old| old.well + time) {
@@ -73,7 +74,7 @@ impl Watch {
         }
         // One that was given to a group is missed until it is a member, unless it answers and the
         // group cannot admit it.
-        for (id, copy) in &record.copies {
+        for (id, copy) in record.iter().flat_map(|record| &record.copies) {
             let disk = copy.server.disk;
             if !self.0.contains_key(&disk) || survey.groups.get(id).is_some_and(Group::is_at_rest) {
                 self.0.insert(disk, absent(disk));

@@ -167,6 +167,14 @@ impl Model {
         (0..surveys).for_each(|_| self.step(INTERVAL));
     }
 
+    /// Surveys of a dry run.
+    pub fn run_dry(&mut self, surveys: u32) {
+        for _ in 0..surveys {
+            self.cluster.now += INTERVAL;
+            self.watch.observe(&self.survey(), None, INTERVAL);
+        }
+    }
+
     pub fn survey(&self) -> Survey {
         let mut survey = self.cluster.clone();
         survey
@@ -204,7 +212,7 @@ impl Model {
             return;
         }
         let survey = self.survey();
-        self.watch.observe(&survey, &self.record, elapsed);
+        self.watch.observe(&survey, Some(&self.record), elapsed);
         let Plan { decisions, waits } = plan(&survey, &self.watch, &self.record, self.settings);
         assert!(decisions.len() <= 3, "{decisions:?}");
         self.waits = waits;

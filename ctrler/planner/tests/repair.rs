@@ -156,6 +156,20 @@ fn a_spare_that_answers_and_is_never_admitted_is_given_up_for_another() {
 }
 
 #[test]
+fn a_spare_is_not_given_up_for_the_time_in_which_a_dry_run_has_kept_it_out() {
+    let mut model = stocked(2);
+    model.late = Some(Vec::new());
+    model.kill(1, 0);
+    while model.copies() == 0 {
+        model.run(1);
+    }
+    model.run_dry(MINUTE);
+    model.late = None;
+    model.run(10);
+    assert!(model.is_whole(1) && model.copies() == 1, "{:?}", model.log);
+}
+
+#[test]
 fn an_emptied_member_is_admitted_once_an_hour_and_only_to_its_own_group() {
     let mut model = Model::new(2, &[], &[]);
     model.empty(1, 0);

@@ -93,7 +93,8 @@ impl<'a> Pilot<'a> {
         let survey = round.survey(&read.state, &self.loads, read.now);
         let members = survey.groups.values().flat_map(|group| &group.members);
         self.named = members.map(|one| one.server.address.clone()).collect();
-        self.watch.observe(&survey, &read.state.record, elapsed);
+        let acted_on = (read.state.settings.mode == Mode::On).then_some(&read.state.record);
+        self.watch.observe(&survey, acted_on, elapsed);
 
         let spares = survey.spares.iter().map(|spare| &spare.server);
         let steady = spares.filter(|one| self.watch.is_steady(one.disk));

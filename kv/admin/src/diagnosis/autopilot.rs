@@ -66,30 +66,35 @@ fn waiting(wait: &Waiting) -> Option<Finding> {
     })
 }
 
-/// What the autopilot does about a member that it misses, as a sentence after another.
+/// The addresses to which the autopilot copies the data of a group.
+pub(super) fn copies(survey: &Survey, group: &Group) -> Option<String> {
+    let own = running(survey)?.copies.iter();
+    let own = own.filter(|(id, _)| *id == group.id);
+    Some(list(own.map(|(_, address)| address.clone()))).filter(|all| !all.is_empty())
+}
+
+/// What the autopilot does about a member that it misses, as sentences after another.
 pub(super) fn outlook(survey: &Survey, group: &Group, server: &Server) -> Option<String> {
     let overview = running(survey)?;
-    let copies = overview.copies.iter().filter(|(id, _)| *id == group.id);
-    let new = list(copies.map(|(_, address)| address.clone()));
     let mut missing = overview.outlook.missing.iter();
     let (.., absence) = missing.find(|(_, address, _)| *address == server.address)?;
+    if let Some(new) = copies(survey, group) {
+        return Some(format!(" The autopilot is copying the data to {new}."));
+    }
+    let mut text = match overview.settings.replace_after.checked_sub(*absence) {
+        _ if server.sight().is_some_and(|sight| sight.is_empty) => {
+            " The autopilot admits an empty directory after 30 s, once an hour.".to_owned()
+        }
+        Some(left) => format!(" The autopilot looks for a spare in {}.", time(left)),
+        None => String::new(),
+    };
     // A server that does not answer cannot say where it runs.
-    let spared = overview.drains.iter().filter_map(|drain| {
+    let spared = list(overview.drains.iter().filter_map(|drain| {
         let (machine, left) = (drain.machine.escape_debug(), time(drain.ends_in?));
         Some(format!("{machine} for another {left}"))
-    });
-    let spared = list(spared);
-    Some(
-        match overview.settings.replace_after.checked_sub(*absence) {
-            _ if !new.is_empty() => format!(" The autopilot is copying the data to {new}."),
-            _ if !spared.is_empty() => {
-                format!(" The autopilot replaces it unless its machine is drained: {spared}.")
-            }
-            _ if server.sight().is_some_and(|sight| sight.is_empty) => {
-                " The autopilot admits an empty directory after 30 s, once an hour.".to_owned()
-            }
-            Some(left) => format!(" The autopilot looks for a spare in {}.", time(left)),
-            None => return None,
-        },
-    )
+    }));
+    if !spared.is_empty() {
+        text += &format!(" No member is replaced while its machine is drained: {spared}.");
+    }
+    Some(text)
 }

@@ -113,7 +113,14 @@ fn down(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     }
     let remedy = "Start it again. If its machine is gone for good, start a server with --join on \
                   another one, and let it take the place:";
-    let mend = (remedy, replace(group, server));
+    let mend = match super::autopilot::copies(survey, group) {
+        // A group takes one change at a time.
+        Some(_) => (
+            "Let the copy finish. To see how far it is:",
+            format!("kvctl member list {}", group.id),
+        ),
+        None => (remedy, replace(group, server)),
+    };
     let outlook = super::autopilot::outlook(survey, group, server).unwrap_or_default();
     Some(Finding::new(
         Check::Down,

@@ -415,11 +415,14 @@ fn the_finding_about_a_dead_member_says_what_the_autopilot_will_do() {
             survey.autopilot = Some(overview);
         });
         let down = findings.into_iter().find(|one| one.check == Down);
-        down.expect("a finding").problem
+        let down = down.expect("a finding");
+        format!("{} {}", down.problem, down.command)
     };
-    assert!(said(|_| {}).contains("looks for a spare in 2"));
+    let waiting = said(|_| {});
+    assert!(waiting.contains("looks for a spare in 2") && waiting.contains("member replace"));
     let copying = said(|it| it.copies.push((2, "10.0.9.1:7000".into())));
     assert!(copying.contains("copying the data to 10.0.9.1:7000"));
+    assert!(copying.ends_with("kvctl member list 2"), "{copying}");
     let drained = said(|it| {
         it.drains.push(Draining {
             machine: "m3".into(),
@@ -428,4 +431,5 @@ fn the_finding_about_a_dead_member_says_what_the_autopilot_will_do() {
         })
     });
     assert!(drained.contains("drained: m3 for another 10"), "{drained}");
+    assert!(drained.contains("looks for a spare in 2"), "{drained}");
 }
