@@ -2,9 +2,10 @@
 
 use super::cold::Reach;
 use super::current::{Current, Families, Manifest, PartEntry};
-use super::family::{Holes, Sums};
+use super::family::Holes;
 use super::runs::{Directory, Merged, Row, Run, Source, Span};
 use super::stamp::Meta;
+use super::sums::Sums;
 use super::totals::HashedKey;
 use super::{Stamp, StoreError};
 use bytes::Bytes;
@@ -76,7 +77,7 @@ impl Base {
         let mut sums = Sums::default();
         match families {
             Some(Families { totals, holes }) => {
-                sums.families = totals;
+                sums = Sums::of(all, totals);
                 for (part, holes) in base.parts.iter_mut().zip(holes) {
                     let insert = |(family, runs)| part.holes.insert(family, runs);
                     holes.into_iter().for_each(insert);
@@ -89,7 +90,8 @@ impl Base {
                 }
             }
         }
-        base.sums = Sums { all, ..sums };
+        sums.all = all;
+        base.sums = sums;
         Ok(base)
     }
 
@@ -107,7 +109,7 @@ impl Base {
         };
         let holes = self.parts.iter().map(|part| part.holes.iter().collect());
         let families = Families {
-            totals: self.sums.families.clone(),
+            totals: self.sums.families(),
             holes: holes.collect(),
         };
         // After an error a start may find either manifest, so the runs of both stay.

@@ -1,12 +1,10 @@
 //! Families: rows with a common prefix, which can be dropped without being read.
 //!
-//! The store keeps the [`Totals`] of each family, so a drop subtracts them at once. It leaves a
+//! The store keeps the totals of each family, so a drop subtracts them at once. It leaves a
 //! *hole*, which hides the family in older layers and runs until those are replaced.
 
-use super::Totals;
 use super::key::Key;
 use super::runs::Span;
-use super::totals::{HashedKey, Summand};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -44,7 +42,7 @@ impl Family {
     /// Every change of a row compares families, and numbers compare faster than bytes.
     /// The two halves overlap.
     #[inline]
-    fn numbers(&self) -> (u64, u64) {
+    pub(super) fn numbers(&self) -> (u64, u64) {
         let number = |half: Option<&[u8; 8]>| u64::from_be_bytes(*half.expect("it has 14 bytes"));
         (number(self.0.first_chunk()), number(self.0.last_chunk()))
     }
@@ -64,7 +62,7 @@ impl PartialOrd for Family {
 }
 
 /// The entries of the families that may have keys in a span.
-fn within<'a, T>(
+pub(super) fn within<'a, T>(
     map: &'a BTreeMap<Family, T>,
     span: Span<'a>,
 ) -> impl Iterator<Item = (&'a Family, &'a T)> {
@@ -72,64 +70,6 @@ fn within<'a, T>(
     first[..len].copy_from_slice(&span.from[..len]);
     let rest = map.range(Family(first)..);
     rest.take_while(move |(family, _)| span.is_before_end(family.start()))
-}
-
-/// The totals of all rows, and of each family that has some.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sums {
-    pub(super) all: Totals,
-    pub(super) families: BTreeMap<Family, Totals>,
-}
-
-impl Sums {
-    pub(super) fn add(&mut self, key: &[u8], value: &[u8]) {
-        self.insert(key, Summand::of(HashedKey::new(key), value));
-    }
-
-    pub(super) fn insert(&mut self, key: &[u8], row: Summand) {
-        self.all.insert(row);
-        if let Some(family) = Family::of(key) {
-            self.families.entry(family).or_default().insert(row);
-        }
-    }
-
-    /// Like a removal and an insertion, with one search for the family.
-    pub(super) fn replace(&mut self, key: &[u8], old: Option<Summand>, new: Summand) {
-        let family = Family::of(key).map(|family| self.families.entry(family).or_default());
-        for totals in family.into_iter().chain([&mut self.all]) {
-            if let Some(old) = old {
-                totals.remove(old);
-            }
-            totals.insert(new);
-        }
-    }
-
-    pub(super) fn remove(&mut self, key: &[u8], row: Summand) {
-        self.all.remove(row);
-        if let Some(family) = Family::of(key) {
-            let totals = self.families.get_mut(&family).expect("it has this row");
-            totals.remove(row);
-            if totals.rows == 0 {
-                self.families.remove(&family);
-            }
-        }
-    }
-
-    /// Subtracts a whole family. False if it has no rows.
-    pub(super) fn remove_family(&mut self, family: Family) -> bool {
-        let Some(totals) = self.families.remove(&family) else {
-            return false;
-        };
-        self.all.digest = self.all.digest.wrapping_sub(totals.digest);
-        self.all.rows -= totals.rows;
-        self.all.bytes -= totals.bytes;
-        true
-    }
-
-    /// The families that may have keys in a span, with their bytes.
-    pub(super) fn within<'a>(&'a self, span: Span<'a>) -> impl Iterator<Item = (Family, u64)> {
-        within(&self.families, span).map(|(family, totals)| (*family, totals.bytes))
-    }
 }
 
 /// Dropped families. Each is hidden in some number of the oldest sources of a stack.

@@ -65,7 +65,7 @@ fn the_stamp_of_changed_members_keeps_its_bytes() {
 
 #[test]
 fn the_digest_keeps_its_definition() {
-    let mut totals = family::Sums::default();
+    let mut totals = sums::Sums::default();
     totals.add(b"key", b"value");
     totals.add(b"", b"");
     assert_eq!(totals.all.digest, 6_126_099_300_240_480_628);

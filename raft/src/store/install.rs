@@ -2,9 +2,9 @@
 
 use super::base::Base;
 use super::chunk::open_chunk;
-use super::family::Sums;
 use super::filling::Filling;
 use super::runs::{Directory, Room};
+use super::sums::Sums;
 use super::{Stamp, StoreError};
 use bytes::{Buf, BytesMut};
 use std::path::PathBuf;

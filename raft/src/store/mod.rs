@@ -87,6 +87,7 @@ mod runs;
 mod scrub;
 mod snapshot;
 mod stamp;
+mod sums;
 mod totals;
 
 pub use crate::space::policy::Shortage;

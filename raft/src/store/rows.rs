@@ -6,12 +6,13 @@ use super::base::Base;
 use super::cache::Cache;
 use super::cold::Reach;
 use super::current::CURRENT;
-use super::family::{Family, Sums};
+use super::family::Family;
 use super::hot::{self, HotRow, HotRows, ShortValue};
 use super::key::Key;
 use super::layer::{Hides, Layer, LayerEntry, Sought};
 use super::pins::Pins;
 use super::runs::Span;
+use super::sums::Sums;
 use super::totals::{HashedKey, Summand};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -110,7 +111,7 @@ impl Entry<'_> {
     fn set_to(self, value: impl NewValue) {
         let hides = self.hides();
         let (old, row) = (self.summand(), Summand::of(self.key, &value));
-        self.sums.replace(self.key.bytes, old, row);
+        self.sums.replace(self.key.bytes, old, Some(row));
         *self.work += row.bytes + old.map_or(0, |old| old.bytes);
         self.slot.set(value, row.hash, hides);
     }

@@ -8,7 +8,8 @@ fn agrees(rows: &Rows, model: &Model) -> bool {
     let mut totals = Sums::default();
     model.iter().for_each(|(key, value)| totals.add(key, value));
     let all = rows.range(b"", b"", usize::MAX, usize::MAX).unwrap();
-    rows.sums == totals && all.into_iter().eq(model.clone())
+    (rows.sums.all, rows.sums.families()) == (totals.all, totals.families())
+        && all.into_iter().eq(model.clone())
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -10,11 +10,11 @@ mod header;
 
 use super::base::Base;
 use super::current::{CURRENT, Current, former_name};
-use super::family::Sums;
 use super::files::{leftovers, remove};
 use super::filling::Filling;
 use super::runs::{Directory, Room};
 use super::stamp::Meta;
+use super::sums::Sums;
 use super::{Rows, Stamp, StoreError, StoreOptions, Totals};
 use database::Place;
 use std::io;
