@@ -299,4 +299,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["sim-tests/redis::many_shards::a_watch_that_names"],
     },
+    Mutant {
+        id: "F40",
+        star: false,
+        what: "a topic is taken to be at the same place in every shard",
+        seen: "a watcher gets the events of another",
+        edits: &[edit(
+            "kv-machine::find",
+            ".is_some_and(is_it)",
+            ".is_some_and(|own| is_it(own) || true)",
+        )],
+        tests: &["kv-machine/lib::features::feeds::table::tests::a_key_finds"],
+    },
 ];

@@ -39,7 +39,8 @@ impl Feeds {
         shard: ShardId,
         topic: &Topic,
     ) -> Option<(u64, &Subscription)> {
-        self.copies.get(&shard)?.find(topic)
+        let found = self.copies.get(&shard)?.find(self.topics.get(topic)?)?;
+        Some((found.since(), found))
     }
 
     /// The subscription that has all entries from a position on.

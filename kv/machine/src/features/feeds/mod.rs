@@ -104,7 +104,7 @@ impl Feeds {
     pub(crate) fn report(&self, shard: ShardId) -> Report<'_> {
         Report {
             heat: Some(&self.wakeup.heat),
-            ..Report::new(self.copies.get(&shard))
+            ..Report::new(self.copies.get(&shard), &self.topics)
         }
     }
 

@@ -94,6 +94,7 @@ impl Queue {
         (pieces, grown): (&[Bytes], Option<&Grown>),
         time_ms: u64,
     ) -> Result<(), StoreError> {
+        let is_first = self.extent.end == 0;
         self.extent.oldest_ms = self.oldest_ms().unwrap_or(time_ms);
         for (left, bytes) in (0..pieces.len()).rev().zip(pieces) {
             let next = match (left, grown) {
@@ -108,6 +109,11 @@ impl Queue {
             });
             self.set(rows, self.key(PIECE, self.extent.end), None, Some(row));
             self.extent.end += 1;
+        }
+        // A prefix has a queue in every shard, so many entries are the first of theirs.
+        if is_first {
+            rows.create_hot(&self.name.row(EXTENT, &[]), &self.extent.to_row());
+            return Ok(());
         }
         self.store_extent(rows)
     }

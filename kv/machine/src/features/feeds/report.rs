@@ -2,6 +2,7 @@
 
 use super::queue::Grown;
 use super::table::Feed;
+use super::topics::Topics;
 use crate::formats::keys::Due;
 use crate::formats::value::Head;
 use crate::shared::heat::Heat;
@@ -41,7 +42,7 @@ pub struct Report<'a> {
 
 /// Who has subscribed in a shard.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Hearers<'a>(Option<&'a Feed>);
+pub(crate) struct Hearers<'a>(Option<&'a Feed>, Option<&'a Topics>);
 
 impl Hearers<'_> {
     /// The keyspace notifications that somebody may listen to.
@@ -58,20 +59,23 @@ impl Hearers<'_> {
         servers.map(|(_, count)| count).fold(0, u64::saturating_add)
     }
 
+    fn watchers(self, key: &[u8]) -> Option<Vec<u64>> {
+        Some(self.0?.watchers(self.1?, key))
+    }
+
     pub(crate) fn of(self, key: &Bytes) -> Audience {
         Audience {
-            watched: self
-                .0
-                .is_some_and(|feed| feed.names.is_some() || !feed.watchers(key).is_empty()),
+            watched: self.0.is_some_and(|feed| feed.names.is_some())
+                || self.watchers(key).is_some_and(|all| !all.is_empty()),
             subscribers: [false, true].map(|sharded| self.subscribers(key, sharded)),
         }
     }
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(feed: Option<&'a Feed>) -> Report<'a> {
+    pub(super) fn new(feed: Option<&'a Feed>, topics: &'a Topics) -> Report<'a> {
         Report {
-            hearers: Hearers(feed),
+            hearers: Hearers(feed, Some(topics)),
             ..Report::default()
         }
     }
@@ -121,7 +125,7 @@ impl<'a> Report<'a> {
 
     /// A key has changed. `event` gets the key.
     pub(crate) fn changed(&mut self, key: &[u8], event: impl FnOnce(Bytes) -> Event) {
-        let readers = self.hearers.0.map(|feed| feed.watchers(key));
+        let readers = self.hearers.watchers(key);
         self.add(readers, || {
             Entry::Changed(event(Bytes::copy_from_slice(key)))
         });

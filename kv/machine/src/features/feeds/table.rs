@@ -15,6 +15,7 @@ use kv_redis::eviction::Limit;
 use raft::store::{Rows, StoreError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use world::codec::encode;
 
 /// A topic in one shard. A prefix has one in every shard, so it is small.
@@ -124,6 +125,8 @@ pub(super) struct Feed {
     pub(super) prefixes: Vec<(Arc<Held>, u64)>,
     pub(super) servers: BTreeMap<u64, u64>,
     pub(super) names: Option<u64>,
+    /// The place of the subscription that was last found by its topic.
+    found: AtomicUsize,
 }
 
 impl Feed {
@@ -202,7 +205,11 @@ impl Feed {
     }
 
     fn place(&self, since: u64) -> Result<usize, usize> {
-        (self.subscriptions).binary_search_by_key(&since, Subscription::since)
+        let last = self.found.load(Relaxed);
+        match self.subscriptions.get(last) {
+            Some(found) if found.since() == since => Ok(last),
+            _ => (self.subscriptions).binary_search_by_key(&since, Subscription::since),
+        }
     }
 
     /// A subscription that exists.
@@ -279,34 +286,38 @@ impl Feed {
     }
 
     /// The open subscription of a topic.
-    pub(super) fn find(&self, topic: &Topic) -> Option<(u64, &Subscription)> {
-        let since = match topic {
-            Topic::Key(key) => self.keys.get(key),
-            Topic::Prefix(prefix) => {
-                let (held, since) = self.up_to(prefix).last()?;
-                (held.topic == *topic).then_some(since)
-            }
-            Topic::Messages(server) => self.servers.get(server),
-            Topic::Names => self.names.as_ref(),
-        }?;
-        Some((*since, self.get(*since)))
+    pub(super) fn find(&self, held: &Held) -> Option<&Subscription> {
+        let is_it = |own: &Subscription| std::ptr::eq(&*own.held, held) && own.renewed_ms.is_some();
+        let mut place = held.place.load(Relaxed);
+        if !self.subscriptions.get(place).is_some_and(is_it) {
+            place = self.place(self.since_of(&held.topic)?).ok()?;
+            held.place.store(place, Relaxed);
+        }
+        self.found.store(place, Relaxed);
+        self.subscriptions.get(place)
     }
 
-    /// The subscriptions that take the changes of a key. Each step shortens what is looked up, so
-    /// other prefixes cost little.
-    pub(super) fn watchers(&self, key: &[u8]) -> Vec<u64> {
+    fn since_of(&self, topic: &Topic) -> Option<u64> {
+        match topic {
+            Topic::Key(key) => self.keys.get(key).copied(),
+            Topic::Prefix(prefix) => {
+                let (held, since) = self.up_to(prefix).last()?;
+                (held.topic == *topic).then_some(*since)
+            }
+            Topic::Messages(server) => self.servers.get(server).copied(),
+            Topic::Names => self.names,
+        }
+    }
+
+    /// The subscriptions that take the changes of a key.
+    pub(super) fn watchers(&self, topics: &Topics, key: &[u8]) -> Vec<u64> {
         if kv_redis::database::of(key) > 0 {
             return Vec::new();
         }
-        let (mut found, mut rest) = (Vec::from_iter(self.keys.get(key).copied()), key);
-        while let Some((held, since)) = self.up_to(rest).last() {
-            let prefix = held.topic.name();
-            let common = prefix.iter().zip(rest).take_while(|(a, b)| a == b).count();
-            found.extend((common == prefix.len()).then_some(since));
-            let Some(shorter) = prefix.len().checked_sub(1) else {
-                break;
-            };
-            rest = &rest[..common.min(shorter)];
+        let mut found = Vec::from_iter(self.keys.get(key).copied());
+        if !self.prefixes.is_empty() {
+            let open = (topics.prefixes_of(key).into_iter()).filter_map(|held| self.find(held));
+            found.extend(open.map(Subscription::since));
         }
         found
     }
@@ -332,21 +343,32 @@ impl Feed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::collection::{btree_set, vec};
+    use proptest::collection::{btree_map, vec};
 
     proptest::proptest! {
         #[test]
-        fn a_key_finds_each_of_its_prefixes_once(
-            prefixes in btree_set(vec(0..3u8, 0..5), 0..20),
+        fn a_key_finds_each_of_its_prefixes_once_in_the_shards_that_have_it(
+            prefixes in btree_map(vec(0..3u8, 0..5), 0..4u8, 0..20),
             key in vec(0..3u8, 0..6),
         ) {
-            let (mut feed, mut topics) = (Feed::default(), Topics::default());
-            for (since, prefix) in (0..).zip(prefixes.iter().rev()) {
+            let (mut feeds, mut topics) = ([Feed::default(), Feed::default()], Topics::default());
+            let (mut own, mut rows) = ([Vec::new(), Vec::new()], Rows::in_memory());
+            topics.hold(&Topic::Key(key.clone().into()));
+            for (since, (prefix, fate)) in (0..).zip(prefixes.iter().rev()) {
                 let topic = Topic::Prefix(prefix.clone().into());
-                feed.insert(since, &Lease { topic, renewed_ms: Some(0), listened: 0 }, &mut topics);
+                let lease = Lease { topic, renewed_ms: Some(0), listened: 0 };
+                // It is in one of the shards, or in both, or has lapsed in the second.
+                for shard in (0..2).filter(|shard| shard != fate).map(usize::from) {
+                    feeds[shard].insert(since, &lease, &mut topics);
+                    match (shard, fate) {
+                        (1, 3) => feeds[shard].lapse(&mut rows, since).unwrap(),
+                        _ => own[shard].extend(key.starts_with(prefix).then_some(since)),
+                    }
+                }
             }
-            let own = (0..).zip(prefixes.iter().rev()).filter(|(_, one)| key.starts_with(one));
-            assert_eq!(feed.watchers(&key), own.map(|(since, _)| since).collect::<Vec<u64>>());
+            for shard in [0, 1, 0] {
+                assert_eq!(feeds[shard].watchers(&topics, &key), own[shard]);
+            }
         }
     }
 }

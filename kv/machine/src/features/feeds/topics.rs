@@ -1,9 +1,11 @@
 //! What the subscriptions of one topic share in a group: its name, and a list of its latest
 //! entries. With that list, a reader of many shards pays only for those that have changed.
 
+use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_client::feed::{Mark, Topic};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use world::random::random_u64;
 use world::sync::lock;
@@ -20,6 +22,9 @@ pub(super) struct Held {
     pub(super) topic: Topic,
     /// From the first mark on. It is in one member's memory, and no entry of the log depends on it.
     latest: Mutex<Option<Latest>>,
+    /// Where it was last found among the subscriptions of a shard. Topics mostly begin in all
+    /// shards at once, so that is its place in the others too.
+    pub(super) place: AtomicUsize,
 }
 
 struct Latest {
@@ -87,13 +92,33 @@ impl Topics {
         self.all.get(topic).map(|(held, _)| &**held)
     }
 
+    /// The prefixes of a key, the longest first. Each step shortens what is looked up, so other
+    /// prefixes cost little.
+    pub(super) fn prefixes_of(&self, key: &[u8]) -> Vec<&Held> {
+        let (mut found, mut rest) = (Vec::new(), Bytes::copy_from_slice(key));
+        let up_to = |rest: &Bytes| self.all.range(..=Topic::Prefix(rest.clone())).next_back();
+        while let Some((Topic::Prefix(prefix), (held, _))) = up_to(&rest) {
+            let common = prefix.iter().zip(&rest).take_while(|(a, b)| a == b).count();
+            found.extend((common == prefix.len()).then_some(&**held));
+            let Some(shorter) = prefix.len().checked_sub(1) else {
+                break;
+            };
+            rest.truncate(common.min(shorter));
+        }
+        found
+    }
+
     /// Counts a new subscription.
     pub(super) fn hold(&mut self, topic: &Topic) -> Arc<Held> {
         let len = topic.name().len();
         let (held, count) = self.all.entry(topic.clone()).or_insert_with(|| {
             self.names[0] += len;
-            let (topic, latest) = (topic.clone(), Mutex::new(None));
-            (Arc::new(Held { topic, latest }), 0)
+            let held = Held {
+                topic: topic.clone(),
+                latest: Mutex::new(None),
+                place: AtomicUsize::new(0),
+            };
+            (Arc::new(held), 0)
         });
         *count += 1;
         self.subscriptions += 1;
