@@ -145,6 +145,8 @@ mod obstacle;
 pub mod older;
 mod op;
 #[doc(hidden)]
+pub mod per_shard;
+#[doc(hidden)]
 pub mod question;
 #[doc(hidden)]
 pub mod route;

@@ -10,13 +10,13 @@ use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, Op, Outcome, check_write};
 use crate::question::{Answered, Stock};
 use crate::txn::effects::Effects;
 use crate::txn::slices::Slice;
-use crate::txn::{Claim, Claims, Look, MAX_SHARDS, Part, Parts, Presence, TxnId, in_order};
+use crate::txn::{Claim, Claims, Look, Looks, MAX_SHARDS, Part, Parts, Presence, TxnId};
 use crate::txn::{check_claims, check_keys, check_parts, check_recorded};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Most writes of one [`Step::Run`].
 pub const MAX_RUN: usize = Threshold::RunWrites.usual();
@@ -54,14 +54,13 @@ pub enum Step {
     /// Carries out the shares of several connections. An obstacle stops only its own. Level 4.
     Shared(#[serde(deserialize_with = "bounded")] Vec<Share>),
     /// Locks the keys of several shards of one group, all or none. Level 4.
-    LockAll(Locker, #[serde(deserialize_with = "in_order")] Claims),
+    LockAll(Locker, Claims),
     /// Like Commit, and finishes at once in all shards of the home's group. Unless it `adds` data,
     /// it may exceed the quota a little. Level 4.
     CommitAll {
         /// The transaction.
         id: TxnId,
         /// Its changes.
-        #[serde(deserialize_with = "in_order")]
         parts: Parts,
         /// It does more than move data or change deadlines.
         adds: bool,
@@ -140,10 +139,7 @@ pub enum Stepped {
     /// To Shared: what each share did. A `SET` without options may have no outcome: that is `OK`.
     Shared(Vec<Ran>),
     /// To LockAll: the keys are locked. The session keeps no looks.
-    GrantedAll(
-        TxnId,
-        #[serde(deserialize_with = "in_order")] BTreeMap<ShardId, Look>,
-    ),
+    GrantedAll(TxnId, Looks),
     /// To several notices, or to Flush: whether each shard has carried it out.
     Confirmed(Vec<bool>),
     /// To questions: the answers to the first of them, at least to one.

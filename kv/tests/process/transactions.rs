@@ -105,8 +105,9 @@ fn status_says_what_an_old_lock_waits_for() {
     let (ctrlers, pids) = (up.ctrlers.clone(), up.pids());
     let paused = block_on_test(async move {
         let client = Client::builder(ctrlers.split(',')).build().unwrap();
-        let mut claims = claims(&["a", "b"].map(|key| Op::Delete { key: key.into() }), 10);
-        let [(home, first), (other, second)] = [(); 2].map(|()| claims.pop_first().unwrap());
+        let mut claims =
+            claims(&["a", "b"].map(|key| Op::Delete { key: key.into() }), 10).into_iter();
+        let [(home, first), (other, second)] = [(); 2].map(|()| claims.next().unwrap());
         let Ok(Stepped::Granted(id, _)) = client.step(home, Step::Begin(7, first).into()).await
         else {
             panic!("it does not begin");

@@ -9,6 +9,7 @@ use crate::error::ReadError;
 use crate::question::{Answered, MAX_QUESTIONS, Question, Questions};
 use crate::router::Novelty;
 use crate::step::Stepped;
+pub(super) use crate::txn::Looks;
 use crate::txn::scratch::{Scratch, values_above};
 use crate::txn::{Call, Claim, Claims, Found, Look, TxnId, check_keys, slices};
 use ctrler_client::config::{GroupId, ShardId};
@@ -26,9 +27,6 @@ pub(super) const LEVEL: u32 = 4;
 
 /// Bytes of values that come with the look at each of many keys, and save a second one.
 const ROOM_PER_KEY: u64 = 128;
-
-/// A look at each shard of a transaction.
-pub(super) type Looks = BTreeMap<ShardId, Look>;
 
 /// The keys of a transaction with their values, and the memory for those.
 pub(super) type Loaded = (Scratch<'static>, Option<OwnedSemaphorePermit>);

@@ -2,8 +2,8 @@
 //! coordinator makes up for that, so that the transaction seems to happen at one.
 
 use super::looks::Looks;
+use crate::per_shard::PerShard;
 use ctrler_client::config::ShardId;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 use world::clock::Instant;
@@ -17,7 +17,7 @@ const MAX_SKEW: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct Moments {
     /// Each shard was locked at some moment in this time.
-    locks: BTreeMap<ShardId, Range<Instant>>,
+    locks: PerShard<Range<Instant>>,
     restarts: u32,
 }
 

@@ -12,6 +12,7 @@ use super::fanout::{Attempt, Fanout};
 use crate::error::{ReadError, WatchError};
 use crate::feed::{Call, Entry, Errand, Mark, Position, Told, Topic};
 use crate::older::is_refusal;
+use crate::per_shard::PerShard;
 use crate::router::{Novelty, Route};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::{Either, select};
@@ -31,7 +32,7 @@ pub type Pulled = (ShardId, u64, Entry);
 pub struct Reader {
     topic: Topic,
     /// `None`: the shard has yet to confirm a new subscription.
-    positions: BTreeMap<ShardId, Option<Position>>,
+    positions: PerShard<Option<Position>>,
     joining: BTreeSet<ShardId>,
     joins: Fanout,
     groups: BTreeMap<GroupId, Pull>,
@@ -59,7 +60,7 @@ impl Reader {
     pub fn new(client: &Client, topic: Topic) -> Reader {
         Reader {
             topic,
-            positions: BTreeMap::new(),
+            positions: PerShard::new(),
             joining: BTreeSet::new(),
             joins: Fanout::new(client),
             groups: BTreeMap::new(),
@@ -72,8 +73,8 @@ impl Reader {
     /// Follows those of these shards too that it does not yet: from a position, or from now on.
     pub fn add(&mut self, shards: impl IntoIterator<Item = (ShardId, Option<Position>)>) {
         let is_new = |(shard, _): &(ShardId, _)| !self.positions.contains_key(shard);
-        let new: BTreeMap<_, _> = shards.into_iter().filter(is_new).collect();
-        self.positions.extend(&new);
+        let new = PerShard::from_iter(shards.into_iter().filter(is_new));
+        self.positions.extend(new.clone());
         self.join(new.into_keys().collect(), 0);
     }
 

@@ -5,11 +5,11 @@ use super::{Client, copy};
 use crate::api::check_key;
 use crate::error::WatchError;
 use crate::feed::{Entry, Event, Position, Topic};
+use crate::per_shard::PerShard;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ctrler_client::config::ShardId;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::str::FromStr;
 use world::clock::{now, timeout};
@@ -53,7 +53,7 @@ impl Watched {
 pub struct Cursor {
     /// The checksum of its topic.
     topic: u32,
-    positions: BTreeMap<ShardId, Position>,
+    positions: PerShard<Position>,
 }
 
 impl fmt::Display for Cursor {
@@ -159,10 +159,9 @@ impl Watch {
     pub async fn next(&mut self) -> Result<Event, WatchError> {
         loop {
             if let Some((shard, ordinal, Entry::Changed(event))) = self.pulled.pop_front() {
-                self.cursor
-                    .positions
-                    .entry(shard)
-                    .and_modify(|at| at.ordinal = ordinal);
+                if let Some(at) = self.cursor.positions.get_mut(&shard) {
+                    at.ordinal = ordinal;
+                }
                 return Ok(event);
             }
             let reader = self.reader.as_mut().map_err(|end| end.clone())?;

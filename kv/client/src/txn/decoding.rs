@@ -3,7 +3,6 @@
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -33,14 +32,4 @@ pub(crate) fn few<'de, D: Deserializer<'de>, T: Deserialize<'de>, const N: usize
     from: D,
 ) -> Result<SmallVec<[T; N]>, D::Error> {
     from.deserialize_seq(Few(PhantomData))
-}
-
-/// A map, without a search for each entry.
-pub(crate) fn in_order<'de, D, K, V>(from: D) -> Result<BTreeMap<K, V>, D::Error>
-where
-    D: Deserializer<'de>,
-    K: Deserialize<'de> + Ord,
-    V: Deserialize<'de>,
-{
-    Vec::deserialize(from).map(BTreeMap::from_iter)
 }

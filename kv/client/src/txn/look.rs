@@ -1,12 +1,12 @@
 //! What a transaction asks of a shard's keys, and what it finds.
 
 use super::Claimed;
+use crate::per_shard::PerShard;
 use bytes::Bytes;
-use ctrler_client::config::ShardId;
 use kv_redis::channels::Classes;
 use kv_redis::{Deadline, Kind, Now};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use smallvec::SmallVec;
 
 /// Marks the version of an absent key. That of a key that exists is lower.
 pub const ABSENT: u64 = 1 << 63;
@@ -23,7 +23,10 @@ pub struct Claim {
 }
 
 /// What a transaction asks of each of its shards.
-pub type Claims = BTreeMap<ShardId, Claim>;
+pub type Claims = PerShard<Claim>;
+
+/// A look at each of them.
+pub type Looks = PerShard<Look>;
 
 /// The keys of a [`Claim`] at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +36,8 @@ pub struct Look {
     /// The group's time of day, or 0 if it keeps none.
     pub unix_ms: u64,
     /// The keys in their order. Empty if a session had no room for them.
-    pub found: Vec<Found>,
+    #[serde(deserialize_with = "super::few")]
+    pub found: SmallVec<[Found; 1]>,
     /// The keyspace notifications that somebody may listen to.
     pub classes: Classes,
 }

@@ -12,14 +12,15 @@ pub mod scratch;
 pub mod slices;
 
 pub use claimed::Claimed;
-pub(crate) use decoding::{few, in_order};
-pub use look::{ABSENT, Audience, Claim, Claims, Found, Look, Remaining};
+pub(crate) use decoding::few;
+pub use look::{ABSENT, Audience, Claim, Claims, Found, Look, Looks, Remaining};
 
 use crate::capacity::Capacity;
 pub use crate::capacity::{MAX_KEYS, MAX_SHARDS};
 use crate::feed::TransactionId;
 use crate::limits::bounded;
 use crate::op::{MAX_STRING, MAX_VALUE, Op};
+use crate::per_shard::PerShard;
 pub use crate::question::Presence;
 use crate::question::{Interest, Poll, Questions};
 use crate::{limits, slot};
@@ -32,8 +33,7 @@ use kv_redis::{Kind, Patch, Read, Write};
 use kv_thresholds::Threshold;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// What the deletion of a page counts, in bytes: every member reads it.
 const DELETED_PAGE: usize = 512;
@@ -169,9 +169,15 @@ pub struct Part {
 }
 
 /// A part for each shard that a transaction has locked, also if nothing changes there.
-pub type Parts = BTreeMap<ShardId, Arc<Part>>;
+pub type Parts = PerShard<Arc<Part>>;
 
 impl Part {
+    /// One without changes, which takes no allocation.
+    pub(crate) fn none() -> Arc<Part> {
+        static NONE: LazyLock<Arc<Part>> = LazyLock::new(Arc::default);
+        NONE.clone()
+    }
+
     fn each(&self) -> impl Iterator<Item = &Change> {
         self.changes.iter().map(|(_, change)| change)
     }

@@ -157,7 +157,7 @@ pub struct Scratch<'a> {
     /// What lacking keys are guessed from.
     models: Option<Arc<BTreeMap<Bytes, Found>>>,
     keys: IndexMap<Bytes, Key>,
-    parts: BTreeMap<ShardId, Part>,
+    parts: Parts,
     now: Now,
     level: u32,
     /// Bytes of values that were read or made.
@@ -208,7 +208,7 @@ impl Scratch<'_> {
             let key = Key::new(shard, look.version, look.classes, found, in_part);
             (name.clone(), key)
         };
-        self.parts.insert(shard, Part::default());
+        self.parts.insert(shard, Part::none());
         self.keys.extend(claim.keys.iter().zip(look.found).map(key));
     }
 

@@ -151,15 +151,17 @@ impl Sessions {
         shortened: impl FnOnce(&Response) -> Response,
     ) -> Result<Reply, StoreError> {
         let table = self.table(shards, shard);
-        let answer = encode(&response);
         // The looks of a grant are long, and can be had again.
         let is_grant = matches!(response, Response::Stepped(Stepped::GrantedAll(..)));
-        if answer.len() <= MAX_REPLY && !is_grant {
-            table.store(rows, at, seq, &answer)?;
-        } else {
-            table.store(rows, at, seq, &encode(&shortened(&response)))?;
+        let answer = (!is_grant).then(|| encode(&response));
+        match &answer {
+            Some(answer) if answer.len() <= MAX_REPLY => table.store(rows, at, seq, answer)?,
+            _ => table.store(rows, at, seq, &encode(&shortened(&response)))?,
         }
         observe_write(shards, at, shard, seq);
-        Ok(Reply::Written(response, answer))
+        Ok(match answer {
+            Some(answer) => Reply::Written(response, answer),
+            None => response.into(),
+        })
     }
 }

@@ -34,7 +34,8 @@ pub(super) fn encode<T: Serialize, More: Serialize>(value: T, more: Option<More>
         None => Versioned::V1(value),
         Some(more) => Versioned::V2(value, more),
     };
-    postcard::to_stdvec(&row).expect("rows are plain data")
+    // Most rows are shorter, and would grow to their length in several steps.
+    postcard::to_extend(&row, Vec::with_capacity(48)).expect("rows are plain data")
 }
 
 pub(super) fn decode<T: DeserializeOwned, More: DeserializeOwned>(

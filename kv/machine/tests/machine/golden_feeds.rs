@@ -78,14 +78,15 @@ fn golden_transactions() {
         watched: true,
         subscribers: [2, 3],
     };
-    let found = vec![Found {
+    let found = [Found {
         version: 8,
         len: 1,
         expires,
         value: Some("v".into()),
         audience,
         kind: kv_redis::Kind::String,
-    }];
+    }]
+    .into();
     let look = Look {
         version: 9,
         unix_ms: 6,

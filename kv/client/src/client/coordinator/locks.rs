@@ -67,11 +67,11 @@ impl Coordinator<'_> {
             match answer {
                 Ok(Stepped::GrantedAll(id, looks)) => {
                     world::mark!("txn: it hears that a shard is locked");
-                    for (shard, look) in looks {
+                    for &shard in looks.keys() {
                         self.locking.granted(shard, id);
-                        self.looks.insert(shard, look);
                         self.moments.locked(shard, sent..sent + self.round_trip);
                     }
+                    self.looks.extend(looks);
                 }
                 Ok(Stepped::Stopped(Obstacle::Locked(shard)))
                     if self.claims.contains_key(&shard) =>

@@ -55,7 +55,7 @@ impl Coordinator<'_> {
         let has_more = |(_, claim): &(&ShardId, &Claim)| claim.keys.len() > 1;
         let (claims, waits): (Vec<_>, _) = match further {
             Further::Of(shard) => {
-                let own = self.claims.range(shard..=shard);
+                let own = self.claims.iter().filter(|(own, _)| **own == shard);
                 (own.filter(has_more).collect(), u32::MAX)
             }
             Further::All => (self.claims.iter().filter(has_more).collect(), 1),

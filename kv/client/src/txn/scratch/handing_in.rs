@@ -11,7 +11,7 @@ use kv_thresholds::Threshold;
 use std::sync::Arc;
 
 impl Key {
-    fn hand_in(&mut self, name: &Bytes, part: &mut Part) {
+    fn hand_in(&mut self, name: &Bytes, part: &mut Arc<Part>) {
         if std::mem::take(&mut self.changed) {
             let set = |value| Change::Set(value, self.found.expires);
             let change = match (self.patch.take(), &mut self.blocks) {
@@ -21,7 +21,7 @@ impl Key {
                 }
                 (None, None) => self.found.value.clone().map_or(Change::Delete, set),
             };
-            part.changes.push((name.clone(), change));
+            Arc::make_mut(part).changes.push((name.clone(), change));
         }
     }
 
@@ -78,7 +78,7 @@ impl Scratch<'_> {
         self.keys.values_mut().for_each(|key| key.changed = false);
         self.parts
             .values_mut()
-            .for_each(|part| *part = Part::default());
+            .for_each(|part| *part = Part::none());
     }
 
     /// Its changes, with the keys that they rest on.
@@ -129,8 +129,8 @@ impl Scratch<'_> {
         for (name, key) in &mut self.keys {
             key.hand_in(name, self.parts.entry(key.shard).or_default());
         }
-        for (shard, part) in &mut self.parts {
-            for (name, change) in &mut part.changes {
+        for (shard, part) in self.parts.iter_mut() {
+            for (name, change) in &mut Arc::make_mut(part).changes {
                 let is_kept = |left| {
                     self.keys
                         .get(name)
@@ -142,8 +142,5 @@ impl Scratch<'_> {
             }
         }
         std::mem::take(&mut self.parts)
-            .into_iter()
-            .map(|(shard, part)| (shard, part.into()))
-            .collect()
     }
 }

@@ -11,6 +11,7 @@ use kv_redis::{Deadline, Keyspace, KeyspaceMut, Kind, Now, Patch, Stat, size_see
 use kv_thresholds::Threshold;
 use std::convert::Infallible;
 use std::ops::Range;
+use std::sync::Arc;
 
 impl Keyspace for Scratch<'_> {
     /// The limit that is exceeded.
@@ -196,7 +197,9 @@ impl KeyspaceMut for Scratch<'_> {
     fn notify(&mut self, class: Classes, event: &'static str, name: &Bytes) {
         if let Some(key) = self.keys.get(name).filter(|key| key.classes.has(class)) {
             let note = Note::Happened(class, event.into(), name.clone());
-            self.parts.entry(key.shard).or_default().notes.push(note);
+            Arc::make_mut(self.parts.entry(key.shard).or_default())
+                .notes
+                .push(note);
         }
     }
 
@@ -212,7 +215,9 @@ impl KeyspaceMut for Scratch<'_> {
             return 0;
         };
         let note = Note::Published(message.clone());
-        self.parts.entry(shard).or_default().notes.push(note);
+        Arc::make_mut(self.parts.entry(shard).or_default())
+            .notes
+            .push(note);
         audience.subscribers[usize::from(message.sharded)]
     }
 }

@@ -36,13 +36,14 @@ fn cost(db: &mut Memory, line: &str, work: u64) -> (bool, usize, usize) {
     let (Ok(Some(stat)), Ok(value)) = (db.stat(&key), db.get(&key)) else {
         panic!("{line}");
     };
-    let found = vec![Found {
+    let found = [Found {
         version: 1,
         len: stat.len as u64,
         kind: stat.kind,
         value,
         ..Found::default()
-    }];
+    }]
+    .into();
     let claim = Claim {
         keys: [(key.clone(), true)].into(),
         ..Claim::default()
@@ -119,10 +120,11 @@ fn a_key_that_one_write_creates_is_stored_although_the_next_deletes_it() {
         ..Claim::default()
     };
     let look = Look {
-        found: vec![Found {
+        found: [Found {
             version: crate::txn::ABSENT,
             ..Found::default()
-        }],
+        }]
+        .into(),
         ..Look::default()
     };
     scratch.add(0, &claim, look);

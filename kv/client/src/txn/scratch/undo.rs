@@ -3,9 +3,9 @@
 use super::{Key, Scratch};
 use crate::execute;
 use crate::op::{Op, Outcome};
+use crate::per_shard::PerShard;
 use bytes::Bytes;
-use ctrler_client::config::ShardId;
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 #[derive(Clone, Default)]
 pub(super) struct Undo {
@@ -14,7 +14,7 @@ pub(super) struct Undo {
     /// The number of the keys before it.
     known: usize,
     /// The numbers of the changes and notes of each part.
-    parts: BTreeMap<ShardId, (usize, usize)>,
+    parts: PerShard<(usize, usize)>,
 }
 
 impl Scratch<'_> {
@@ -93,10 +93,13 @@ impl Scratch<'_> {
         if self.source.is_none() {
             self.keys.truncate(undo.known);
         }
-        for (shard, part) in &mut self.parts {
+        for (shard, part) in self.parts.iter_mut() {
             let (changes, notes) = undo.parts.get(shard).copied().unwrap_or_default();
-            part.changes.truncate(changes);
-            part.notes.truncate(notes);
+            if (part.changes.len(), part.notes.len()) != (changes, notes) {
+                let part = Arc::make_mut(part);
+                part.changes.truncate(changes);
+                part.notes.truncate(notes);
+            }
         }
     }
 }

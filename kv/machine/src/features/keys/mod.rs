@@ -45,7 +45,7 @@ pub(crate) struct Keys {
     /// Shards whose size differs from its row. Only while an entry is applied.
     unstored: BTreeSet<ShardId>,
     /// Where the row of a plain `SET` is put together.
-    row: Vec<u8>,
+    pub(crate) row: Vec<u8>,
     /// No result depends on it, so members may differ.
     usage: RefCell<Usage>,
     wakeup: Arc<Wakeup>,

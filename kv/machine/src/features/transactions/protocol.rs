@@ -20,7 +20,6 @@ use kv_client::txn::{Claim, Claims, Notice, Part, Parts, TxnId, check_recorded};
 use kv_thresholds::Threshold;
 use raft::LogPosition;
 use raft::store::{Rows, StoreError};
-use std::collections::BTreeMap;
 
 /// Most records of a group. Shards that arrive may bring more.
 pub const MAX_RECORDS: usize = Threshold::Records.usual();
@@ -157,7 +156,7 @@ impl Transactions {
         if matches!(locker, Locker::Begin(_)) {
             self.open(shards, rows, id, first.now.log_ms)?;
         }
-        Ok(Stepped::GrantedAll(id, BTreeMap::from_iter(looks)))
+        Ok(Stepped::GrantedAll(id, looks.into_iter().collect()))
     }
 
     /// Locks all keys of a claim, or none, in the place of those that the transaction holds in the

@@ -24,6 +24,7 @@ use kv_client::txn::scratch::too_many_values;
 use kv_client::txn::{ABSENT, Change, Claim, Found, Look, Overwrite, Part, Remaining, TxnId};
 use kv_redis::{Keyspace, KeyspaceMut, Kind};
 use raft::store::{Rows, StoreError};
+use smallvec::SmallVec;
 
 pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Result<(), String> {
     if shards.level() < 3 {
@@ -73,7 +74,7 @@ fn look(
     version: u64,
     mut room: u64,
 ) -> Result<Look, Failure> {
-    let (now, mut found) = (view.now(), Vec::with_capacity(claim.keys.len()));
+    let (now, mut found) = (view.now(), SmallVec::with_capacity(claim.keys.len()));
     for (key, needed) in claim.keys.iter() {
         let one = look_at_key(view, hearers, key, needed.then_some(room))?;
         room -= one.value.as_ref().map_or(0, |_| one.len);
@@ -157,8 +158,9 @@ pub(super) fn store_part(
     (id, part, is_cut): (TransactionId, &Part, bool),
     holds: impl Fn(&Bytes) -> bool,
 ) -> Result<(), StoreError> {
-    keys.changing(feeds, rows, target, |rows, counters, report| {
-        let (mut expires, mut row) = (false, Vec::new());
+    let mut row = std::mem::take(&mut keys.row);
+    let stored = keys.changing(feeds, rows, target, |rows, counters, report| {
+        let mut expires = false;
         report.transaction = Some(id);
         let held = (1..).zip(&part.changes).filter(|(_, (key, _))| holds(key));
         for (count, (key, change)) in held {
@@ -191,7 +193,9 @@ pub(super) fn store_part(
         let notes = part.notes.iter().filter(|note| holds(note.subject()));
         notes.for_each(|note| report.note(note));
         Ok(((), expires))
-    })
+    });
+    keys.row = row;
+    stored
 }
 
 impl Transactions {

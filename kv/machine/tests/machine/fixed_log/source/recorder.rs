@@ -236,5 +236,5 @@ pub fn seq(session: u64, seq: u64) -> Seq {
 
 /// What requests on one shard ask of it.
 pub fn claim(requests: &str) -> Claim {
-    claims(&ops(requests), SHARDS).pop_first().expect("a key").1
+    (claims(&ops(requests), SHARDS).into_values().next()).expect("a key")
 }
