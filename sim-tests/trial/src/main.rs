@@ -99,7 +99,7 @@ fn run() -> i32 {
             #[arg(default_value_t = 256)]
             many: u32,
             /// Seconds of each load
-            #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u64).range(1..=3600))]
+            #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
             seconds: u64,
         },
         /// Puts into a group of three, 1 024 at a time: prints the servers' processor time per put

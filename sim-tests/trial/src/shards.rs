@@ -1,17 +1,20 @@
 //! Compares the rates of a cluster of many shards with those of one that has ten.
 
 use super::fleet::Fleet;
-use kv_client::{Client, Watched};
+use kv_client::{Client, Watched, WriteError};
 use redis::{Connection, RedisResult, cmd, pipe};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use tokio::task::JoinSet;
 use world::clock::{now, sleep};
 use world::random::random_u64;
 
 /// The keys that the loads choose from.
 const KEYS: u64 = 100_000;
 const WATCHERS: u64 = 1000;
+/// For how long one cluster is loaded before it is the other's turn.
+const TURN: Duration = Duration::from_secs(1);
 
 /// One request, or what belongs together.
 type Request = fn(&mut Connection) -> RedisResult<()>;
@@ -79,57 +82,100 @@ fn rate(
     Ok(f64::from(all) / began.elapsed().as_secs_f64())
 }
 
-/// Events per second, while each of the watchers has a prefix of its own.
-async fn watched(client: Client, time: Duration) -> Result<f64, String> {
-    let (seen, mut tasks) = (Arc::new(AtomicU64::new(0)), tokio::task::JoinSet::new());
-    for number in 0..WATCHERS {
-        let watch = client
-            .watch(Watched::prefix(format!("w{number}:").as_bytes()))
-            .await;
-        let mut watch = watch.map_err(|error| format!("watcher {number}: {error}"))?;
-        let seen = seen.clone();
-        tasks.spawn(async move {
-            while watch.next().await.is_ok() {
-                seen.fetch_add(1, Relaxed);
+/// Watchers with a prefix each, until this is dropped.
+struct Watchers {
+    client: Client,
+    seen: Arc<AtomicU64>,
+    _tasks: JoinSet<()>,
+}
+
+impl Watchers {
+    async fn start(client: Client) -> Result<Watchers, String> {
+        let (seen, mut tasks) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+        for number in 0..WATCHERS {
+            let watch = client
+                .watch(Watched::prefix(format!("w{number}:").as_bytes()))
+                .await;
+            let mut watch = watch.map_err(|error| format!("watcher {number}: {error}"))?;
+            let seen = seen.clone();
+            tasks.spawn(async move {
+                while watch.next().await.is_ok() {
+                    seen.fetch_add(1, Relaxed);
+                }
+            });
+        }
+        Ok(Watchers {
+            client,
+            seen,
+            _tasks: tasks,
+        })
+    }
+
+    /// Events per second, until all writes of this time have been seen.
+    async fn rate(&self, time: Duration) -> Result<f64, String> {
+        let (began, before, mut writers) = (now(), self.seen.load(Relaxed), JoinSet::new());
+        for client in std::iter::repeat_n(self.client.clone(), 64) {
+            writers.spawn(async move {
+                let key = || format!("w{}:{}", random_u64() % WATCHERS, random_u64() % 100);
+                let mut count = 0u32;
+                while began.elapsed() < time {
+                    client.put(key().as_bytes(), b"x").await?;
+                    count += 1;
+                }
+                Ok::<_, WriteError>(count)
+            });
+        }
+        let written: Result<u32, _> = writers.join_all().await.into_iter().sum();
+        let written = written.map_err(|error| error.to_string())?;
+        while self.seen.load(Relaxed) < before + u64::from(written) {
+            if began.elapsed() > time + self.client.timeout() {
+                return Err("the watchers lack events".into());
             }
-        });
+            sleep(Duration::from_millis(1)).await;
+        }
+        Ok(f64::from(written) / began.elapsed().as_secs_f64())
     }
-    for client in std::iter::repeat_n(client, 64) {
-        tasks.spawn(async move {
-            let key = || format!("w{}:{}", random_u64() % WATCHERS, random_u64() % 100);
-            while client.put(key().as_bytes(), b"x").await.is_ok() {}
-        });
-    }
-    sleep(time).await;
-    Ok(seen.load(Relaxed) as f64 / time.as_secs_f64())
 }
 
-/// The figures of one cluster. For all but the first, more is better.
-async fn measure(shards: u32, time: Duration) -> Result<Vec<Result<f64, String>>, String> {
-    let fleet = Fleet::start(Some(shards), 0).await?;
-    rate(&fleet, (16, mset), time / 2)?;
-    sleep(time / 2).await;
-    let before = fleet.processor_time()?;
-    sleep(time).await;
-    let idle = (fleet.processor_time()? - before).div_duration_f64(time);
-    let mut figures = vec![Ok(100.0 * idle)];
-    figures.extend(LOADS.map(|(_, clients, request)| rate(&fleet, (clients, request), time)));
-    figures.push(watched(fleet.client(), time).await);
-    Ok(figures)
-}
-
-/// Runs each load for `time` on two groups of three, with ten shards and then with `many`.
-pub async fn run(many: u32, time: Duration) -> Result<(), String> {
-    let (few, more) = (measure(10, time).await?, measure(many, time).await?);
-    let names = LOADS.map(|(name, ..)| format!("{name}, per second"));
-    let names = ["idle, % of a core".to_owned()].into_iter().chain(names);
-    let names = names.chain([format!("events of {WATCHERS} watchers, per second")]);
-    println!("{:<36} {:>9} {many:>9}  ratio", "shards", 10);
-    for (name, figures) in names.zip(few.into_iter().zip(more)) {
-        match figures {
-            (Ok(few), Ok(more)) => println!("{name:<36} {few:>9.1} {more:>9.1}  {:.2}", more / few),
-            (Err(why), _) | (_, Err(why)) => println!("{name:<36} {why}"),
+/// Prints the mean figure of each cluster. They take turns, since a machine's speed drifts.
+async fn compare(
+    name: &str,
+    time: Duration,
+    figure: impl AsyncFn(usize) -> Result<f64, String>,
+) -> Result<(), String> {
+    let (turns, mut means) = (time.div_duration_f64(TURN).ceil(), [0.0; 2]);
+    for turn in 0..turns as usize {
+        for cluster in [turn % 2, 1 - turn % 2] {
+            let own = figure(cluster).await;
+            means[cluster] += own.map_err(|why| format!("{name}: {why}"))? / turns;
         }
     }
+    let [few, more] = means;
+    println!("{name:<36} {few:>9.1} {more:>9.1}  {:.2}", more / few);
     Ok(())
+}
+
+/// Runs each load for `time` on two groups of three with ten shards, and on two with `many`.
+pub async fn run(many: u32, time: Duration) -> Result<(), String> {
+    let start = |shards| Fleet::start(Some(shards), 0);
+    let fleets = [start(10).await?, start(many).await?];
+    for fleet in &fleets {
+        rate(fleet, (16, mset), 3 * TURN)?;
+    }
+    sleep(3 * TURN).await;
+    println!("{:<36} {:>9} {many:>9}  ratio", "shards", 10);
+    let idle = async |at: usize| {
+        let before = fleets[at].processor_time()?;
+        sleep(TURN).await;
+        Ok(100.0 * (fleets[at].processor_time()? - before).div_duration_f64(TURN))
+    };
+    compare("idle, % of a core", time, idle).await?;
+    for (name, clients, request) in LOADS {
+        let figure = async |at: usize| rate(&fleets[at], (clients, request), TURN);
+        compare(&format!("{name}, per second"), time, figure).await?;
+    }
+    let watch = |at: usize| Watchers::start(fleets[at].client());
+    let watchers = [watch(0).await?, watch(1).await?];
+    let name = format!("events of {WATCHERS} watchers, per second");
+    compare(&name, time, async |at| watchers[at].rate(TURN).await).await
 }
