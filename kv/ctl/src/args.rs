@@ -2,30 +2,32 @@
 
 pub mod autopilot;
 pub mod backup;
+mod bench;
 mod data;
 mod doctor;
 pub mod follow;
+mod groups;
 mod inout;
 mod members;
 mod users;
 
 pub use super::values::GroupSpec;
+pub use bench::Bench;
 pub use data::{
     Batch, Cas, Count, Expire, Get, Incr, Json, Key, KeyValue, Mget, Put, Scan, Txn, Watch,
 };
 pub use doctor::Doctor;
+pub use groups::{Join, Leave, Move, Query, Status, Transfer, Unpin};
 pub use inout::{Check, Export, Format, Import, Loader, RedisAccess, RedisSource, Url};
 pub use members::{MemberCommand, Wait};
 pub use users::{NewPassword, UserCommand};
 
-use super::values::{parse_servers, parse_share, parse_time, parse_value_size, whole_seconds};
+use super::values::{parse_servers, parse_time};
 use autopilot::{AutopilotCommand, Cancel, Drain, GroupCommand};
 use backup::{Backup, Restore};
-use clap::builder::FalseyValueParser;
 use clap::{Args, Subcommand};
-use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use follow::{Follow, FollowCommand};
-use startup::{Addresses, parse_id, within};
+use startup::Addresses;
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -375,84 +377,6 @@ impl Command {
     }
 }
 
-/// `join`
-#[derive(Args, Clone, Debug)]
-pub struct Join {
-    /// Number of a group and the addresses of all its members
-    #[arg(required = true, value_name = "GID=HOST:PORT,…")]
-    pub groups: Vec<GroupSpec>,
-    /// Skip groups that have ever joined, also those that have left since; for scripts that run
-    /// more than once
-    #[arg(long, env = "KV_IF_ABSENT", value_parser = FalseyValueParser::new())]
-    pub if_absent: bool,
-    /// The output format.
-    #[command(flatten)]
-    pub json: Json,
-}
-
-/// `leave`
-#[derive(Args, Clone, Debug)]
-pub struct Leave {
-    /// Numbers of the groups
-    #[arg(required = true, value_name = "GID", value_parser = parse_id)]
-    pub groups: Vec<GroupId>,
-    /// Do not wait until the groups have handed over their data
-    #[arg(long, env = "KV_NO_WAIT", value_parser = FalseyValueParser::new())]
-    pub no_wait: bool,
-    /// Stop waiting after this time; the groups still leave. (--timeout limits one request to the
-    /// controllers)
-    #[arg(long, value_name = "TIME", value_parser = whole_seconds(31_536_000))]
-    pub wait: Option<u64>,
-    /// Allow the last group to leave; no shard is served until another group joins
-    #[arg(long)]
-    pub last: bool,
-    /// The output format.
-    #[command(flatten)]
-    pub json: Json,
-}
-
-/// `move`
-#[derive(Args, Clone, Debug)]
-pub struct Move {
-    /// Number of the shard, from 0
-    #[arg(value_parser = within(0..=ctrler_client::config::SHARDS.end() - 1))]
-    pub shard: ShardId,
-    /// Number of the group
-    #[arg(value_name = "GID", value_parser = parse_id)]
-    pub group: GroupId,
-    /// The output format.
-    #[command(flatten)]
-    pub json: Json,
-}
-
-/// `unpin`
-#[derive(Args, Clone, Debug)]
-pub struct Unpin {
-    /// Number of the shard, from 0
-    #[arg(value_parser = within(0..=ctrler_client::config::SHARDS.end() - 1))]
-    pub shard: ShardId,
-    /// The output format.
-    #[command(flatten)]
-    pub json: Json,
-}
-
-/// `transfer`
-#[derive(Args, Clone, Debug)]
-pub struct Transfer {
-    /// Number of the group; 0: the controllers
-    #[arg(value_parser = within(0..=GroupId::MAX), required_unless_present = "balance")]
-    pub group: Option<GroupId>,
-    /// Number of the new leader in the group [default: the member that lacks the least]
-    #[arg(long, value_name = "NODE", value_parser = within(1..=u64::MAX))]
-    pub to: Option<u64>,
-    /// Spread the leaders of all groups evenly over the machines, by the host names of the members
-    #[arg(long, conflicts_with_all = ["group", "to"])]
-    pub balance: bool,
-    /// The output format.
-    #[command(flatten)]
-    pub json: Json,
-}
-
 /// `upgrade`
 #[derive(Subcommand, Clone, Debug)]
 pub enum UpgradeCommand {
@@ -462,70 +386,4 @@ pub enum UpgradeCommand {
     /// of the servers, while one is older or does not answer. It waits until all groups have
     /// followed. To repeat it is safe.
     Finish(With<Json>),
-}
-
-/// `query`
-#[derive(Args, Clone, Debug)]
-pub struct Query {
-    /// Number of the configuration, from 0 [default: the newest]
-    #[arg(value_parser = within(0..=ConfigNum::MAX))]
-    pub num: Option<ConfigNum>,
-    /// The output format.
-    #[command(flatten)]
-    pub json: Json,
-}
-
-/// `status`
-#[derive(Args, Clone, Debug)]
-pub struct Status {
-    /// The output format.
-    #[command(flatten)]
-    pub json: Json,
-    /// Repeat until Ctrl-C, every 2 s unless TIME says otherwise
-    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "2", value_parser = parse_time)]
-    pub watch: Option<Duration>,
-    /// Print the size and the load of each shard instead, the busiest first
-    #[arg(long)]
-    pub shards: bool,
-    /// Print the hottest and the largest keys instead; that reads the head of every key
-    #[arg(long, conflicts_with = "shards")]
-    pub keys: bool,
-}
-
-/// `bench`
-#[derive(Args, Clone, Debug)]
-pub struct Bench {
-    /// Concurrent clients
-    #[arg(long, env = "KV_BENCH_CLIENTS", default_value_t = 64, value_parser = within(1..=65_536u32))]
-    pub clients: u32,
-    /// Operations that each client keeps in flight
-    #[arg(long, env = "KV_BENCH_DEPTH", default_value_t = 1, value_parser = within(1..=1024u32))]
-    pub depth: u32,
-    /// Length of a value, in bytes or as in 16K, 1M
-    #[arg(long, env = "KV_BENCH_VALUE", default_value_t = 256, value_parser = parse_value_size)]
-    pub value: usize,
-    /// Number of different keys
-    #[arg(long, env = "KV_BENCH_KEYS", default_value_t = 100_000, value_parser = within(1..=u64::MAX))]
-    pub keys: u64,
-    /// Share of reads, from 0 to 1
-    #[arg(long, env = "KV_BENCH_READS", default_value_t = 0.5, value_parser = parse_share)]
-    pub reads: f64,
-    /// Length of the measurement, in seconds or as in 90s, 5m
-    #[arg(long, env = "KV_BENCH_SECS", default_value_t = 10, value_parser = whole_seconds(86_400))]
-    pub secs: u64,
-    /// Connections to each server, shared by the clients
-    #[arg(long, env = "KV_BENCH_CONNECTIONS", default_value_t = 1, value_parser = within(1..=256u32))]
-    pub connections: u32,
-    /// Write every key once before measuring
-    #[arg(long, env = "KV_BENCH_PRELOAD", value_parser = FalseyValueParser::new())]
-    pub preload: bool,
-    /// Directory on the servers' disk, in which to measure how long a sync takes
-    #[arg(long, env = "KV_BENCH_DATA", default_value = ".", value_name = "DIR")]
-    pub data: String,
-    /// Keep the written keys (bench:N) instead of deleting them at the end
-    #[arg(long, env = "KV_BENCH_KEEP", value_parser = FalseyValueParser::new())]
-    pub keep: bool,
-    /// The output format.
-    #[command(flatten)]
-    pub json: Json,
 }

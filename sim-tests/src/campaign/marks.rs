@@ -238,7 +238,7 @@ pub const EXPECTED: &[&str] = &[
 pub const ELSEWHERE: &[(&str, &str)] = &[
     (
         "string: it gets pages",
-        "sim-tests/tests/redis/large.rs::a_long_string_is_changed_in_part_moved_and_restored",
+        "sim-tests/tests/redis/large/values.rs::a_long_string_is_changed_in_part_moved_and_restored",
     ),
     (
         "script: runs again with more memory",

@@ -1,9 +1,12 @@
 //! The connection of one client of a crowd. It sends requests, and records what comes of them.
 
-use super::chance::{one_in, pick};
+mod commands;
+mod outcome;
+
+use super::chance::pick;
 use super::round::{Round, Sent};
 use super::scene::{PASSWORD, Scene, Server, User};
-use super::words::{Names, Words, strings, words};
+use super::words::{Words, words};
 use crate::campaign::crowd::Habit;
 use crate::keyspace::{Seen, Step};
 use crate::serial::End;
@@ -13,21 +16,11 @@ use crate::sim::redis::{Connection, Failure, command, judge, redis_address};
 use crate::sim::trace::now_us;
 use crate::sim::{Key, RedisPort};
 use bytes::Bytes;
-use kv_client::older::TOO_NEW;
 use kv_redis::Reply;
 use std::time::Duration;
 use tokio::time::timeout;
 use world::random::random_u64;
 
-/// Runs the commands in its arguments, each behind the number of its words. An empty one fails.
-const SCRIPT: &str = "local replies, at = {}, 1
-    while at <= #ARGV do
-      local last = at + tonumber(ARGV[at])
-      if last == at then error('on purpose') end
-      replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, last))
-      at = last + 1
-    end
-    return replies";
 /// Limit for making a connection, and for logging in.
 const CONNECT: Duration = Duration::from_secs(1);
 /// Limit for a reply, unless the command blocks. It is above the servers' timeout.
@@ -249,85 +242,6 @@ impl Line {
         request.steps.chunks(each).map(call).collect()
     }
 
-    /// The commands of a request. The reply to the last one tells its outcome.
-    fn commands(&mut self, names: &Names, request: &Request) -> Vec<Words> {
-        let steps = &request.steps[..];
-        let plain = |step| names.command(step, request.ttl_ms);
-        let with = |verb: &str, rest: &dyn Fn(&Step) -> Words| {
-            vec![[words(verb), steps.iter().flat_map(rest).collect()].concat()]
-        };
-        let name = |step: &Step| vec![names.name(step.keys()[0])];
-        match request.way {
-            Way::Plain => vec![plain(&steps[0])],
-            Way::Blocking(ms) => vec![names.blocking(&steps[0], ms)],
-            Way::Together if steps[0].writes() => {
-                with("MSET", &|s| names.command(s, 0)[1..3].to_vec())
-            }
-            Way::Together => with("MGET", &name),
-            Way::Watch => with("WATCH", &name),
-            Way::Listing => vec![words(&format!("KEYS {}*", names.prefix))],
-            Way::Script { fails } => {
-                let mut words = self.script(names, request, steps, true);
-                words.extend(fails.then(|| "0".into()));
-                vec![words]
-            }
-            Way::Multi { scripted } => {
-                let (queued, scripted) = steps.split_at(steps.len() - scripted);
-                let queued = queued
-                    .iter()
-                    .filter(|step| !matches!(step, Step::Guard(..)));
-                let mut all = vec![words("MULTI")];
-                all.extend(queued.map(plain));
-                all.extend(
-                    (!scripted.is_empty()).then(|| self.script(names, request, scripted, false)),
-                );
-                all.push(words("EXEC"));
-                all
-            }
-        }
-    }
-
-    /// `may_fail`: an unknown digest would refuse all of the request.
-    fn script(
-        &mut self,
-        names: &Names,
-        request: &Request,
-        steps: &[Step],
-        may_fail: bool,
-    ) -> Words {
-        let mut declared: Vec<usize> = steps.iter().flat_map(Step::keys).collect();
-        declared.dedup();
-        let share = pick(&[1, 1, 2, 4]);
-        declared.retain(|_| one_in(share));
-        // Scripts with the same first key share a transaction.
-        if self.port == RedisPort::Proxy && one_in(2) {
-            declared.insert(0, 0);
-        }
-        let only_reads = if !steps.iter().any(Step::writes) && one_in(2) {
-            "_RO"
-        } else {
-            ""
-        };
-        let knows = std::mem::replace(&mut self.knows_script, true);
-        let mut all = match knows && may_fail && one_in(2) {
-            true => {
-                let code = kv_script::Code::script(SCRIPT.as_bytes());
-                vec![
-                    format!("EVALSHA{only_reads}"),
-                    code.expect("it compiles").digest,
-                ]
-            }
-            false => vec![format!("EVAL{only_reads}"), SCRIPT.into()],
-        };
-        all.push(declared.len().to_string());
-        all.extend(declared.into_iter().map(|key| names.name(key)));
-        for words in steps.iter().map(|step| names.command(step, request.ttl_ms)) {
-            all.push(words.len().to_string());
-            all.extend(words);
-        }
-        all
-    }
-
     /// Reads the replies to a request. `None`: the connection is lost, or given up.
     async fn last_reply(
         &mut self,
@@ -403,131 +317,4 @@ impl Line {
         }
         None
     }
-
-    /// What a reply says of a command's outcome.
-    ///
-    /// # Panics
-    /// When it has failed in a calm cluster.
-    pub(super) fn outcome(
-        &mut self,
-        scene: &Scene,
-        called: u64,
-        reply: Option<Reply>,
-    ) -> Result<Reply, End> {
-        let is_old = || !scene.levels.is_level_3_since(called);
-        if let Some(Reply::Error(text)) = &reply {
-            tracing::debug!(server = ?self.server, called, text, "an error");
-        }
-        let lost = || Err(Failure::Unknown("the connection is lost".into()));
-        let (end, why) = match reply.map_or_else(lost, judge) {
-            Ok(Reply::Error(text))
-                if (text.contains(TOO_NEW) || text.starts_with("CROSSSLOT")) && is_old() =>
-            {
-                self.is_too_new = true;
-                return Err(End::Refused);
-            }
-            Err(Failure::Unknown(why)) if why.contains(TOO_NEW) && is_old() => {
-                self.is_too_new = true;
-                return Err(End::Unknown);
-            }
-            Ok(reply) => return Ok(reply),
-            Err(moved) if moved.moved_to().is_some() => {
-                let part = |n| moved.moved_to()?.split(['.', ':']).nth(n)?.parse().ok();
-                self.moved_to = part(2).zip(part(3));
-                return Err(End::Refused);
-            }
-            Err(Failure::Refused(why)) => (End::Refused, why),
-            Err(Failure::Unknown(why)) => (End::Unknown, why),
-        };
-        let server = self.server;
-        assert!(
-            !was_calm(called, now_us()),
-            "I41: a command of {called} µs to server {server:?} has failed without a fault: {why}"
-        );
-        Err(end)
-    }
-
-    /// What was seen of each step of a request.
-    fn ended(
-        &mut self,
-        scene: &Scene,
-        (names, request): (&Names, &Request),
-        called: u64,
-        reply: Option<Reply>,
-    ) -> Result<Vec<Seen>, End> {
-        let (steps, told) = (&request.steps[..], reply.clone());
-        let reply = self.outcome(scene, called, reply).inspect_err(|end| {
-            let is_told = *end == End::Unknown && told.is_some();
-            assert!(
-                !is_told || !matches!(request.way, Way::Blocking(_)),
-                "I38: the worker of {called} µs may have lost a job, and is told {told:?}"
-            );
-        })?;
-        let is_denied = self.user == User::Reader && steps.iter().any(Step::writes);
-        let each = |steps: &[Step], replies: &[Reply]| -> Vec<Seen> {
-            let seen = steps.iter().zip(replies);
-            seen.map(|(step, reply)| names.seen(step, reply)).collect()
-        };
-        Ok(match (request.way, &reply) {
-            (_, Reply::Error(text)) if is_denied && text.starts_with("NOPERM") => {
-                return Err(End::Refused);
-            }
-            _ if is_denied => panic!("I42: a user who may only read has sent {steps:?}: {reply:?}"),
-            (Way::Script { fails: true }, Reply::Error(text)) if text.contains("on purpose") => {
-                vec![Seen::Anything; steps.len()]
-            }
-            (Way::Script { .. }, Reply::Error(text)) if text.starts_with("NOSCRIPT") => {
-                self.knows_script = false;
-                return Err(End::Refused);
-            }
-            (Way::Multi { .. }, Reply::Error(text))
-                if text.starts_with("EXECABORT") && is_guarded(steps) =>
-            {
-                return Err(End::Refused);
-            }
-            (Way::Multi { .. }, Reply::NullArray) if is_guarded(steps) => return Err(End::Refused),
-            (Way::Blocking(ms), Reply::NullArray | Reply::Null) => {
-                let is_early = ms == 0 || now_us() < called + 1000 * ms;
-                assert!(
-                    !is_early || !was_calm(called, now_us()),
-                    "I38: the worker of {called} µs has got nothing before its {ms} ms were over"
-                );
-                each(steps, &[reply])
-            }
-            (Way::Plain | Way::Blocking(_), _) => each(steps, &[reply]),
-            (Way::Watch | Way::Together, Reply::Simple(_)) => vec![Seen::Anything; steps.len()],
-            (Way::Together | Way::Script { fails: false }, Reply::Array(replies)) => {
-                each(steps, replies)
-            }
-            (Way::Listing, Reply::Array(_)) => {
-                let listed =
-                    Vec::from_iter(strings(&reply).into_iter().map(|name| names.find(name)));
-                names
-                    .keys()
-                    .map(|key| Seen::Number(listed.contains(&Some(key)).into()))
-                    .collect()
-            }
-            (Way::Multi { scripted }, Reply::Array(replies)) => {
-                let guards = steps
-                    .iter()
-                    .filter(|step| matches!(step, Step::Guard(..)))
-                    .count();
-                let mut replies = replies.clone();
-                match replies.pop_if(|_| scripted > 0) {
-                    Some(Reply::Array(of_script)) => replies.extend(of_script),
-                    other => replies.extend(other),
-                }
-                [
-                    vec![Seen::Anything; guards],
-                    each(&steps[guards..], &replies),
-                ]
-                .concat()
-            }
-            _ => panic!("I39: {request:?} of {called} µs was answered {reply:?}"),
-        })
-    }
-}
-
-fn is_guarded(steps: &[Step]) -> bool {
-    matches!(steps[0], Step::Guard(..))
 }

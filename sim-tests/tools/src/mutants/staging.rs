@@ -121,7 +121,7 @@ pub const MUTANTS: &[Mutant] = &[
             "is_cut && count",
             "false && is_cut && count",
         )],
-        tests: &["sim-tests/redis::large::a_watch_gets_one"],
+        tests: &["sim-tests/redis::large::values::a_watch_gets_one"],
     },
     Mutant {
         id: "I11",
