@@ -7,7 +7,7 @@ use crate::survey::{GroupId, NodeId, Role, Survey};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Admits a learner. The group must refuse it unless it still has this membership.
-    Add(Copy, u64),
+    Add(Copy, (u64, u64)),
     /// Removes a learner. The group must refuse it if that has got its vote.
     RemoveLearner(NodeId),
 }

@@ -32,7 +32,7 @@ pub struct Survey {
 }
 
 /// What a server has registered. It stays known when the server is dead.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
     /// Its data directory.
     pub disk: DiskId,
@@ -60,8 +60,8 @@ pub struct Spare {
 pub struct Group {
     /// By its leader's account, or else the last one known.
     pub members: Vec<Member>,
-    /// Differs for each of its memberships.
-    pub membership: u64,
+    /// Differs for each of its memberships: an era, and an index of the log.
+    pub membership: (u64, u64),
     /// The member that has answered as its leader.
     pub leader: Option<NodeId>,
     /// Its bootstrap id is the recorded one. Otherwise emptied servers have formed another group.

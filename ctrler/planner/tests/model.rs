@@ -290,7 +290,7 @@ impl Model {
                     .retain(|one| one.node != node || one.role == Role::Voter);
             }
         }
-        group.membership += 1;
+        group.membership.1 += 1;
     }
 
     fn elect_and_promote(&mut self) {
@@ -323,7 +323,7 @@ impl Model {
                     .leader
                     .filter(|old| Some(*old) != *replaces)
                     .or(Some(node));
-                group.membership += 1;
+                group.membership.1 += 1;
                 let is_as_good = group.voters().count() == voters && crowding(group) <= spread;
                 assert!(replaces.is_none() || is_as_good, "{group:?}");
             }

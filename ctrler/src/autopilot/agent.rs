@@ -15,8 +15,8 @@ use world::codec::decode_versioned;
 /// A change of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// Admits a learner, if the members are still those of this index.
-    Admit(Copy, u64),
+    /// Admits a learner, if the members are still those of this era and index.
+    Admit(Copy, (u64, u64)),
     /// Removes a learner, unless it has got its vote.
     RemoveLearner(u64),
     /// Hands over to a member, if the term is still this one.

@@ -20,7 +20,7 @@ mod survey;
 mod words;
 
 pub use agent::{Change, answer_as_member};
-pub use ctrler_planner::Server;
+pub use ctrler_planner::{Copy, Server};
 pub(crate) use desk::Desk;
 pub use overview::{Draining, Entry, Outlook, Overview, Spare, Waiting};
 pub use state::{Mode, Order, Settings, Tuning};

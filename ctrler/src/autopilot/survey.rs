@@ -152,7 +152,7 @@ impl Round {
         let members = members.map(|one| self.member(state, id, one, one.node == known.node));
         let mut group = Group {
             members: members.collect(),
-            membership: known.index,
+            membership: (sight.era, known.index),
             leader: Some(known.node),
             is_genuine: true,
             is_busy: sight.is_busy,

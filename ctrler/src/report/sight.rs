@@ -17,7 +17,7 @@ use world::net::Link;
 const SENDING: Duration = Duration::from_secs(10);
 
 /// Who a server is, and how it sees its group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sight {
     /// Where it runs.
     pub server: Server,
@@ -35,6 +35,8 @@ pub struct Sight {
     pub is_busy: bool,
     /// If it leads: its term, and its members.
     pub leads: Option<(u64, Members)>,
+    /// The era of its group.
+    pub era: u64,
     /// Only a member of a replica group has one.
     pub store: Option<Store>,
 }
@@ -118,6 +120,7 @@ impl Sight {
             is_sound: true,
             is_busy: false,
             leads: None,
+            era: 0,
             store: None,
         }
     }
@@ -134,6 +137,7 @@ impl Sight {
             is_sound: status.not_voting.is_none() && !replica.is_catching_up(),
             is_busy: heard.is_some_and(|then| then.elapsed() < SENDING),
             leads: (replica.is_leader()).then(|| (status.term, replica.members())),
+            era: replica.era(),
             ..sight
         }
     }

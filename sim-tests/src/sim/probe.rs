@@ -19,7 +19,8 @@ const SHORT: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(60);
 
 impl KvCluster {
-    async fn call(
+    /// Sends a call on any channel of a server. `None`: it does not answer.
+    pub async fn call(
         &self,
         group: GroupId,
         node: u64,

@@ -53,7 +53,7 @@ const ADMIT: Duration = Duration::from_secs(2);
 pub(crate) fn change(
     shared: &Arc<Shared>,
     change: MemberChange,
-    seen: Option<(DiskId, u64)>,
+    seen: Option<(DiskId, (u64, u64))>,
 ) -> Boxed<'_, Result<NodeId, ChangeError>> {
     Box::pin(async move {
         let (leader, _) = shared.raft.leader();
@@ -78,7 +78,11 @@ pub(crate) fn change(
             (Some((expected, _)), Change::Add { disk, address, .. }) if *disk != expected => {
                 return Err(ChangeError::Refused(format!("{address} has another disk")));
             }
-            (Some((_, index)), _) => Change::Since(index, Box::new(change)),
+            // A forced recovery may have cut the log, so its indexes say nothing.
+            (Some((_, (era, _))), _) if era != shared.members.era() => {
+                return Err(ChangeError::Refused("the group was recovered since".into()));
+            }
+            (Some((_, (_, index))), _) => Change::Since(index, Box::new(change)),
             (None, _) => change,
         };
         let (done, result) = oneshot::channel();

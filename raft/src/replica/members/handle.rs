@@ -84,12 +84,12 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Adds a learner, if the server at the address has this disk and the members are still those
-    /// of the [index](Members::index) `seen`. So a request that comes late has no effect.
+    /// of the era and the [index](Members::index) `seen`. So a late request has no effect.
     pub async fn admit(
         &self,
         (disk, address): (DiskId, String),
         goal: Goal,
-        seen: u64,
+        seen: (u64, u64),
     ) -> Result<NodeId, ChangeError> {
         let (address, goal) = (Some(address), Some(goal));
         let change = MemberChange::Add { address, goal };
@@ -99,6 +99,11 @@ impl<M: Machine> Replica<M> {
     /// The options with which this member was started, and its disk.
     pub fn setup(&self) -> (&Options, &Disk) {
         (&self.shared.options, &self.shared.disk)
+    }
+
+    /// The number of forced recoveries that its group has had.
+    pub fn era(&self) -> u64 {
+        self.shared.members.era()
     }
 
     /// Where this member is reached.

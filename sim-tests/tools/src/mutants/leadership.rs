@@ -170,4 +170,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["raft-protocol/failover::each_lower"],
     },
+    Mutant {
+        id: "M47",
+        star: false,
+        what: "a learner is admitted for the members of another era",
+        seen: "a late request changes a recovered group",
+        edits: &[edit(
+            "raft::change",
+            "era != shared.members.era()",
+            "era != shared.members.era() && false",
+        )],
+        tests: &["sim-tests/kv_scenarios::autopilot::repair::a_learner_is_admitted"],
+    },
 ];
