@@ -10,6 +10,7 @@ mod security;
 #[cfg(test)]
 mod tests;
 mod words;
+mod zones;
 
 pub use words::time;
 
@@ -67,6 +68,8 @@ pub enum Check {
     Follow,
     /// Repairs that the autopilot cannot make, and a lack of spares
     Autopilot,
+    /// Groups that the failure of one zone stops
+    Zone,
 }
 
 /// How urgent a finding is.
@@ -114,6 +117,7 @@ pub fn diagnose(survey: &Survey, expected: Expectations) -> Vec<Finding> {
     findings.extend(builds::check(survey));
     findings.extend(data::check(survey, expected));
     findings.extend(autopilot::check(survey));
+    findings.extend(zones::check(survey));
     findings.sort_by_key(|finding| (finding.severity, finding.check));
     findings
 }

@@ -433,3 +433,25 @@ fn the_finding_about_a_dead_member_says_what_the_autopilot_will_do() {
     assert!(drained.contains("drained: m3 for another 10"), "{drained}");
     assert!(drained.contains("looks for a spare in 2"), "{drained}");
 }
+
+#[test]
+fn a_majority_in_one_zone_is_reported_where_there_are_three_zones() {
+    let placed = |usual: [&'static str; 3], second: [&'static str; 3]| {
+        move |survey: &mut Survey| {
+            for (group, node) in all_servers() {
+                let zones = if group == 2 { second } else { usual };
+                survey.set_zone(group, node, zones[node as usize - 1]);
+            }
+        }
+    };
+    silent(placed(["a", "b", "c"], ["c", "a", "b"]));
+    silent(placed(["a", "b", "a"], ["a", "a", "a"]));
+    silent(placed(["a", "b", "c"], ["a", "", ""]));
+    let words = "zone \"b\" stops group 2: 2 of 3";
+    let finding = only(
+        (Zone, Warning),
+        words,
+        placed(["a", "b", "c"], ["b", "a", "b"]),
+    );
+    assert_eq!(finding.servers, ["10.0.2.1:7000", "10.0.2.3:7000"]);
+}

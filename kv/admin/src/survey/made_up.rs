@@ -1,7 +1,7 @@
 //! Surveys of clusters that do not exist, for tests of what judges and shows them.
 
 use super::{Answer, Group, Server, Survey, Timeline};
-use ctrler::report::{Activity, Backups, Report, Tls};
+use ctrler::report::{Activity, Backups, Report, Sight, Tls};
 use ctrler_client::config::{self, Config, GroupId, ShardId};
 use ctrler_client::level::Build;
 use kv_client::api::{ShardState, ShardStatus};
@@ -185,6 +185,12 @@ impl Survey {
     }
 
     /// Lets the leaders of two groups say this of backups.
+    pub fn set_zone(&mut self, group: GroupId, node: u64, zone: &str) {
+        let mut sight = Sight::default();
+        sight.server.zone = zone.to_owned();
+        self.report_mut(group, node).sight = Some(sight.into());
+    }
+
     pub fn set_backups(&mut self, last: Option<i64>, restoring: bool) {
         let last = last.map(|last| last as u64);
         self.report_mut(1, 1).backups = Some(Backups { last, restoring });
