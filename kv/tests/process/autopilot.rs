@@ -2,8 +2,10 @@
 //! been up for a minute, so `cargo trial repair` and the simulation show that.
 
 use crate::cluster::{Members, Up};
-use crate::machine::{turn, until};
+use crate::machine::{Ports, TempDir, turn, until};
+use crate::program::{KV, Server};
 use serde_json::{Value, json};
+use std::net::TcpListener;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -118,4 +120,19 @@ fn moves_to_a_group_that_is_down_are_cancelled() {
     assert_eq!(up.kvctl(&["get", "b"]).ok().trim(), "stays");
     new.servers.iter_mut().for_each(|server| server.start());
     up.settled();
+}
+
+#[test]
+fn a_spare_whose_redis_port_is_taken_says_so_at_its_start() {
+    let _turn = turn();
+    let (dir, ports) = (TempDir::new(), Ports::find());
+    let [own, proxy, ctrler] = [0, 1, 2].map(|n| format!("127.0.0.1:{}", ports.base + n));
+    let _taken = TcpListener::bind(&proxy).expect("it is free");
+    let flags = format!("--spare={own} --listen={own} --redis-proxy={proxy} --ctrlers={ctrler}");
+    let flags = flags.split(' ').map(String::from).collect();
+    let mut spare = Server::new(dir.path(), "spare", KV, flags);
+    spare.start();
+    let ended = spare.ended_within(PATIENCE).and_then(|it| it.code());
+    assert_eq!(ended, Some(1));
+    assert!(spare.said().contains(&format!("cannot listen on {proxy}")));
 }

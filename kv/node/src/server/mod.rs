@@ -34,6 +34,7 @@ use kv_machine::wakeup::Wakeup;
 use kv_machine::{KvMachine, level_1};
 use proposer::Proposer;
 use raft::Replica;
+use raft::identity::SPARE;
 use raft::replica::{Fatal, Options};
 use service::KvService;
 use std::future::Future;
@@ -93,6 +94,12 @@ fn run_with_restarts(
     watch: Watch<KvMachine>,
 ) -> Boxed<'static, Result<(), Fatal>> {
     Box::pin(async move {
+        // A spare that could not open its ports must not be counted on until it gets a group.
+        let ports = [&options.redis.cluster, &options.redis.proxy];
+        for address in (ports.into_iter().flatten()).filter(|_| options.replica.group == SPARE) {
+            let tried = Server::bind(address, options.replica.limits.clone()).await;
+            tried.map_err(|error| Fatal::Other(error.to_string()))?;
+        }
         let spare = Spare {
             listen: &options.listen,
             ctrlers: &options.ctrlers,
