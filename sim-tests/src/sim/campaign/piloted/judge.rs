@@ -283,12 +283,22 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Whether an operator has removed a learner of a group, so long ago that it is missed by now.
+    /// Whether an operator has removed the learner of a group's last copy, so long ago that it is
+    /// missed by now.
     fn has_lost_learner(&self, at: i64, group: u64) -> bool {
+        let begun = self.story.begun[&group].last().copied();
+        let learners = lock(&self.witness.seen).learners.get(&group).cloned();
         let mut faults = self.witness.faults().into_iter();
-        faults.any(|(fault, band, (from, _))| {
-            let is_own = matches!(fault, Fault::RemoveLearner { group: of, .. } if *of == group);
-            is_own && band.effective && from + self.story.replace_after / 2 <= at
+        faults.any(|(fault, band, (from, to))| {
+            let since = match fault {
+                Fault::RemoveLearner { group: of, node } if *of == group => {
+                    learners.as_ref().and_then(|all| all.get(node))
+                }
+                _ => None,
+            };
+            since.is_some_and(|since| begun <= Some(*since) && *since <= to)
+                && band.effective
+                && from + self.story.replace_after / 2 <= at
         })
     }
 
