@@ -1,7 +1,7 @@
 //! Draws the plan of a seed.
 //!
 //! Even seeds draw a *crowded* plan (`crowded`): a few seconds of many clients that use every
-//! feature at once, on several groups.
+//! feature at once, on several groups. In one of sixteen they only fight for locks (`contended`).
 //!
 //! Seeds 3, 9, 15, … draw a *mixed* plan, by swarm testing (Groce et al., ISSTA 2012): it turns
 //! each family of faults on or off and draws its rates, because faults that are all on at once hide
@@ -17,6 +17,7 @@
 
 mod aimed;
 mod backups;
+mod contended;
 mod crowded;
 mod families;
 mod focus;
@@ -59,6 +60,7 @@ pub fn plan(seed: u64) -> Plan {
     };
     let turn = seed / 2;
     match (seed % 2, turn % 3) {
+        (0, _) if turn.is_multiple_of(16) => drawing.contended(),
         (0, _) => drawing.crowded(),
         (_, 1) => drawing.mixed(seed),
         (_, rest) => drawing.focused(turn / 3 * 2 + rest / 2),

@@ -88,7 +88,7 @@ const WEATHERS: &[Weather] = {
 
 /// How long a fault may outlast the crowd's work (ms). That is beyond the time in which a majority
 /// must serve it.
-const LASTING_MS: u64 = 45_000;
+pub(super) const LASTING_MS: u64 = 45_000;
 
 impl Drawing {
     /// The time in which clients work (ms).
@@ -332,7 +332,8 @@ impl Drawing {
     /// Adds the crowd. In a plan that is not crowded, it is small and slow.
     pub(super) fn crowd(&mut self) {
         let is_crowded = self.options.focus == CROWDED;
-        if !is_crowded && (self.is_exact() || !self.draw.percent(35)) {
+        let has_one = self.options.crowd.teams > 0;
+        if has_one || !is_crowded && (self.is_exact() || !self.draw.percent(35)) {
             return;
         }
         let Style {

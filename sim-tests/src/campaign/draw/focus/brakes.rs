@@ -9,12 +9,16 @@ use crate::campaign::plan::SPARES;
 
 impl Drawing {
     pub(super) fn brakes(&mut self) {
-        for zone in [1, 2, 3, 1, 2, 3] {
-            self.spare(zone, false);
-        }
         match self.draw.percent(50) {
             true => self.many_at_once(),
             false => self.one_at_a_time(),
+        }
+    }
+
+    /// Two spares in each of these zones.
+    fn stock(&mut self, zones: &[u64]) {
+        for zone in zones.repeat(2) {
+            self.spare(zone, false);
         }
     }
 
@@ -33,6 +37,7 @@ impl Drawing {
 
     /// An outage, a planner that stands still, and four deaths together.
     fn many_at_once(&mut self) {
+        self.stock(&[1, 2, 3]);
         self.light(4, 1);
         self.options.load_ms = 180_000;
         self.add(0, 0, tune(Mode::On, 30_000));
@@ -56,10 +61,11 @@ impl Drawing {
         self.slow_copies(at + 25_000, 18_000);
     }
 
-    /// A member returns during its repair, its successor is removed late, two controllers go, and a
-    /// member dies while its machine is drained for a while.
+    /// A member returns during its repair, its successor is removed late, two controllers go, a
+    /// member dies while its machine is drained for a while, and one starts empty twice.
     fn one_at_a_time(&mut self) {
-        self.light(2, 3);
+        self.stock(&[2, 3]);
+        self.light(3, 3);
         self.add(0, 0, tune(Mode::On, 20_000));
 
         for zone in [1, 2] {
@@ -82,5 +88,11 @@ impl Drawing {
         let (at, who, how) = (self.about(95), node(2, 3), self.down());
         self.drain(at - 3000, 3, Some(40_000));
         self.add(at, 0, Fault::Dies { who, how });
+
+        // Its zone has no spare, which would take its place first.
+        for second in [5, 60] {
+            let at = self.about(second);
+            self.add(at, 1000, Fault::EmptyDisk(node(3, 1)));
+        }
     }
 }
