@@ -6,7 +6,6 @@ use bytes::Bytes;
 use kv_redis::channels::Classes;
 use kv_redis::{Deadline, Kind, Now};
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
 
 /// Marks the version of an absent key. That of a key that exists is lower.
 pub const ABSENT: u64 = 1 << 63;
@@ -36,8 +35,7 @@ pub struct Look {
     /// The group's time of day, or 0 if it keeps none.
     pub unix_ms: u64,
     /// The keys in their order. Empty if a session had no room for them.
-    #[serde(deserialize_with = "super::few")]
-    pub found: SmallVec<[Found; 1]>,
+    pub found: Vec<Found>,
     /// The keyspace notifications that somebody may listen to.
     pub classes: Classes,
 }

@@ -78,15 +78,14 @@ fn golden_transactions() {
         watched: true,
         subscribers: [2, 3],
     };
-    let found = [Found {
+    let found = vec![Found {
         version: 8,
         len: 1,
         expires,
         value: Some("v".into()),
         audience,
         kind: kv_redis::Kind::String,
-    }]
-    .into();
+    }];
     let look = Look {
         version: 9,
         unix_ms: 6,

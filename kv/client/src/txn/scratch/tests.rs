@@ -36,14 +36,13 @@ fn cost(db: &mut Memory, line: &str, work: u64) -> (bool, usize, usize) {
     let (Ok(Some(stat)), Ok(value)) = (db.stat(&key), db.get(&key)) else {
         panic!("{line}");
     };
-    let found = [Found {
+    let found = vec![Found {
         version: 1,
         len: stat.len as u64,
         kind: stat.kind,
         value,
         ..Found::default()
-    }]
-    .into();
+    }];
     let claim = Claim {
         keys: [(key.clone(), true)].into(),
         ..Claim::default()
@@ -120,11 +119,10 @@ fn a_key_that_one_write_creates_is_stored_although_the_next_deletes_it() {
         ..Claim::default()
     };
     let look = Look {
-        found: [Found {
+        found: vec![Found {
             version: crate::txn::ABSENT,
             ..Found::default()
-        }]
-        .into(),
+        }],
         ..Look::default()
     };
     scratch.add(0, &claim, look);

@@ -24,7 +24,6 @@ use kv_client::txn::scratch::too_many_values;
 use kv_client::txn::{ABSENT, Change, Claim, Found, Look, Overwrite, Part, Remaining, TxnId};
 use kv_redis::{Keyspace, KeyspaceMut, Kind};
 use raft::store::{Rows, StoreError};
-use smallvec::SmallVec;
 
 pub(super) fn check_claim(shards: &Shards, shard: ShardId, claim: &Claim) -> Result<(), String> {
     if shards.level() < 3 {
@@ -74,7 +73,7 @@ fn look(
     version: u64,
     mut room: u64,
 ) -> Result<Look, Failure> {
-    let (now, mut found) = (view.now(), SmallVec::with_capacity(claim.keys.len()));
+    let (now, mut found) = (view.now(), Vec::with_capacity(claim.keys.len()));
     for (key, needed) in claim.keys.iter() {
         let one = look_at_key(view, hearers, key, needed.then_some(room))?;
         room -= one.value.as_ref().map_or(0, |_| one.len);
