@@ -120,17 +120,23 @@ impl<'a> Planning<'a> {
         since.is_some_and(|since| self.survey.now < since + time)
     }
 
-    /// The spares that a group may get.
-    fn spares(&self, group: GroupId) -> Vec<&'a Server> {
+    /// The spares that a group may get once they are steady.
+    fn offered(&self, group: GroupId) -> Vec<&'a Server> {
         let all = self.survey.spares.iter();
         all.filter(|spare| spare.is_controller == (group == CONTROLLERS))
             .map(|spare| &spare.server)
             .filter(|server| {
-                self.watch.is_steady(server.disk)
-                    && !self.record.assigned.contains(&server.disk)
+                !self.record.assigned.contains(&server.disk)
                     && self.record.drain(server, self.survey.now).is_none()
             })
             .collect()
+    }
+
+    /// Those that it may get now.
+    fn spares(&self, group: GroupId) -> Vec<&'a Server> {
+        let mut all = self.offered(group);
+        all.retain(|server| self.watch.is_steady(server.disk));
+        all
     }
 }
 

@@ -107,9 +107,9 @@ fn three_copies_run_at_once_and_the_controllers_come_first() {
 fn a_spare_must_be_steady_large_enough_and_elsewhere() {
     let mut model = Model::new(2, &[], &["a"]);
     model.kill(1, 0);
-    model.spare("a", false).capacity = 98;
     model.run(10);
     assert_eq!(model.waits[&1], Wait::NoSpare);
+    model.spare("a", false).capacity = 98;
     model.run(MINUTE);
     assert_eq!(model.waits[&1], Wait::SmallDisk);
     model.spare("b", false);
@@ -119,6 +119,8 @@ fn a_spare_must_be_steady_large_enough_and_elsewhere() {
     assert_eq!(model.waits[&1], Wait::Crowded);
     // Within a 64th of the voters' 100.
     model.spare("a", false).capacity = 99;
+    model.run(10);
+    assert_eq!(model.waits[&1], Wait::NoSpare);
     model.run(2 * MINUTE);
     assert!(model.is_whole(1) && model.waits.is_empty());
 }

@@ -114,7 +114,7 @@ impl Planning<'_> {
             {
                 return Err(Wait::Unconfirmed);
             }
-            _ => self.spares(id),
+            _ => self.offered(id),
         };
         let mut keep = |fits: &dyn Fn(&Server) -> bool, otherwise| {
             spares.retain(|spare| fits(spare));
@@ -132,6 +132,11 @@ impl Planning<'_> {
             after[0] <= before[0] && after[1] <= before[1]
         };
         keep(&is_spread, Wait::Crowded)?;
+        // Last, or an operator who has just started the right spare would be told to start one.
+        if reason != Reason::Emptied {
+            let steady = self.spares(id);
+            keep(&|spare| steady.contains(&spare), Wait::NoSpare)?;
+        }
         furthest(spares, &others).cloned().ok_or(Wait::NoSpare)
     }
 }

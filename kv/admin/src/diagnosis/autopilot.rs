@@ -49,7 +49,7 @@ fn waiting(wait: &Waiting) -> Option<Finding> {
     };
     let mend = match wait.cause.as_str() {
         "copies" | "maintenance" | "unsettled" | "no-majority" => return None,
-        "no-spare" => ("Start a spare:", spare),
+        "no-spare" => ("Start a spare, unless one has just been started:", spare),
         "small-disk" => ("Start a spare with a larger disk:", spare),
         "crowded" => (
             "Start a spare in the zone of the member that is to go:",

@@ -29,7 +29,8 @@ fn crowded(group: &Group) -> Option<Finding> {
         group.name(),
         crowd.len()
     );
-    let remedy = "Start a server with --join in another zone, and let it take a place:";
+    let remedy =
+        "Start a server with --join in a zone that has none of them, and let it take a place:";
     let finding = Finding::new(
         Check::Zone,
         &problem,

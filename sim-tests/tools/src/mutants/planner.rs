@@ -93,7 +93,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a disk is assigned twice",
         seen: "two groups wait for one spare",
         edits: &[edit(
-            "ctrler-planner::spares",
+            "ctrler-planner::offered",
             "!self.record.assigned.contains(&server.disk)",
             "true",
         )],
@@ -177,7 +177,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a drained machine gives spares",
         seen: "its members come back to it",
         edits: &[edit(
-            "ctrler-planner::spares",
+            "ctrler-planner::offered",
             "self.record.drain(server, self.survey.now).is_none()",
             "true",
         )],
