@@ -105,9 +105,9 @@ impl<P: Payload> Writer<P> {
         match (sent, closed) {
             (true, true) => WriteError::Unknown("the client is shutting down".into()),
             (false, true) => WriteError::Unavailable("the client is shutting down".into()),
-            (true, false) => WriteError::Unknown(
-                errors().unknown(format!("sent, and not answered within {ms} ms")),
-            ),
+            (true, false) => WriteError::Unknown(errors().unknown(format!(
+                "sent, and not answered in the {ms} ms that were left"
+            ))),
             (false, false) => WriteError::Unavailable(
                 errors()
                     .unavailable()

@@ -49,7 +49,13 @@ pub(super) fn entry(entry: &Entry) -> String {
 /// What it does for some groups, and what it waits for.
 pub(super) fn doings(overview: &Overview, is_meant: impl Fn(GroupId) -> bool) -> Vec<String> {
     let copies = overview.copies.iter().filter(|(id, _)| is_meant(*id));
-    let copies = copies.map(|(id, to)| format!("{}: copying to {}", groups(&[*id]), plain(to)));
+    let unless = match overview.settings.mode {
+        Mode::On => "",
+        Mode::Dry | Mode::Off => ", if that is a learner already; otherwise when it is on again",
+    };
+    let copying =
+        |(id, to): &(_, String)| format!("{}: copying to {}{unless}", groups(&[*id]), plain(to));
+    let copies = copies.map(copying);
     let waits = overview.outlook.waits.iter();
     let waits = waits.filter(|of| is_meant(of.group));
     let waits = waits.map(|of| format!("{}: waiting, {}", groups(&[of.group]), plain(&of.text)));

@@ -135,6 +135,7 @@ pub(in crate::redis) fn in_part(error: &Reply) -> Reply {
     let Reply::Error(reason) = error else {
         return error.clone();
     };
+    let reason = reason.strip_prefix("UNKNOWN ").unwrap_or(reason);
     Reply::Error(format!(
         "UNKNOWN the command may have changed some of its keys: {reason}"
     ))
