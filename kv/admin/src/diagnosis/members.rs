@@ -116,7 +116,8 @@ fn down(survey: &Survey, group: &Group, server: &Server) -> Option<Finding> {
     let mend = match super::autopilot::copies(survey, group) {
         // A group takes one change at a time.
         Some(_) => (
-            "Let the copy finish. To see how far it is:",
+            "Start it again. If its machine is gone for good, let the copy finish. To see how far \
+             it is:",
             format!("kvctl member list {}", group.id),
         ),
         None => (remedy, replace(group, server)),

@@ -416,12 +416,13 @@ fn the_finding_about_a_dead_member_says_what_the_autopilot_will_do() {
         });
         let down = findings.into_iter().find(|one| one.check == Down);
         let down = down.expect("a finding");
-        format!("{} {}", down.problem, down.command)
+        format!("{} {} {}", down.problem, down.remedy, down.command)
     };
     let waiting = said(|_| {});
     assert!(waiting.contains("looks for a spare in 2") && waiting.contains("member replace"));
     let copying = said(|it| it.copies.push((2, "10.0.9.1:7000".into())));
     assert!(copying.contains("copying the data to 10.0.9.1:7000"));
+    assert!(copying.contains("Start it again"), "{copying}");
     assert!(copying.ends_with("kvctl member list 2"), "{copying}");
     let drained = said(|it| {
         it.drains.push(Draining {
