@@ -2,6 +2,7 @@
 
 use super::*;
 use kv_admin::backup::BackupOptions;
+use sim_tests::sim::Recorder;
 use sim_tests::sim::backups::Shelf;
 use world::random::random_u64;
 

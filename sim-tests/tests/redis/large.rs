@@ -10,6 +10,7 @@ use kv_client::step::Stepped;
 use kv_client::txn::{Call, Notice};
 use kv_client::{Event, Op};
 use kv_thresholds::Threshold;
+use sim_tests::sim::Recorder;
 use sim_tests::sim::backups::Shelf;
 use world::clock::now;
 

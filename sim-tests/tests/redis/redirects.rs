@@ -1,6 +1,7 @@
-//! The server that the cluster port names with `MOVED`.
+//! The cluster port: the server that it names with `MOVED`, and the keys that it refuses.
 
-use crate::redis::{a_shard, groups};
+use crate::redis::{PORTS, a_shard, groups};
+use kv_redis::Reply;
 use sim_tests::sim::RedisPort;
 use sim_tests::sim::redis::{Connection, command, redis_address};
 use std::time::Duration;
@@ -85,5 +86,29 @@ async fn a_leader_is_named_when_its_group_has_moved() {
     };
     let answer = cluster.nodes.run(asking).await;
     assert!(answer.is_ok(), "{answer:?}");
+    cluster.nodes.finish().await;
+}
+
+/// A command on keys of two slots is refused on the cluster port, also when one shard has them.
+#[madsim::test]
+async fn keys_of_two_slots_are_refused_though_one_shard_has_both() {
+    let cluster = groups(1).await;
+    let (one, two) = (cluster.key_of(0, 0), cluster.key_of(0, 1));
+    assert_ne!(kv_client::slot::slot(&one), kv_client::slot::slot(&two));
+    let c = cluster.clone();
+    let asking = async move {
+        for port in PORTS {
+            let mut redis = c.redis(port);
+            for (name, refused) in [(&one, false), (&two, port == RedisPort::Cluster)] {
+                let set = command(&[b"MSET", &one, b"1", name, b"2"]);
+                match redis.ask(&one, &[set]).await {
+                    Ok(Reply::Error(text)) if refused && text.starts_with("CROSSSLOT ") => {}
+                    Ok(Reply::Simple(_)) if !refused => {}
+                    other => panic!("{port:?}: {other:?}"),
+                }
+            }
+        }
+    };
+    cluster.nodes.run(asking).await;
     cluster.nodes.finish().await;
 }

@@ -94,7 +94,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &[
             "kv-machine/machine::redis::a_write_that_expects",
-            "sim-tests/redis::a_watched_key",
+            "sim-tests/redis::disruptions::a_watched_key",
         ],
     },
     Mutant {
@@ -107,7 +107,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "UNKNOWN the command may or may not have taken effect: {reason}",
             "TRYAGAIN {reason}",
         )],
-        tests: &["sim-tests/redis::a_word_that_means"],
+        tests: &["sim-tests/redis::disruptions::a_word_that_means"],
     },
     Mutant {
         id: "K09",
@@ -119,7 +119,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "self.writes.push_back(Slot::Write(write))",
             "self.writes.push_front(Slot::Write(write))",
         )],
-        tests: &["sim-tests/redis::a_pipeline_keeps"],
+        tests: &["sim-tests/redis::disruptions::a_pipeline_keeps"],
     },
     Mutant {
         id: "K10",
@@ -131,7 +131,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "        self == Phase::Any || (self == next && self != Phase::Alone)",
             "        self == Phase::Any || (next != Phase::Alone && self != Phase::Alone)",
         )],
-        tests: &["sim-tests/redis::a_pipeline_keeps"],
+        tests: &["sim-tests/redis::disruptions::a_pipeline_keeps"],
     },
     Mutant {
         id: "K12",
@@ -143,7 +143,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "!self.running.is_empty() || ",
             "",
         )],
-        tests: &["sim-tests/redis::a_pipeline_keeps"],
+        tests: &["sim-tests/redis::disruptions::a_pipeline_keeps"],
     },
     Mutant {
         id: "K13",
@@ -167,7 +167,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
                 "now() + time",
             ),
         ],
-        tests: &["sim-tests/redis::an_addition"],
+        tests: &["sim-tests/redis::disruptions::an_addition"],
     },
     Mutant {
         id: "K14",
@@ -179,7 +179,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "        if *found.get_or_insert(slot) != slot {",
             "        if *found.get_or_insert(slot) >> 10 != slot >> 10 {",
         )],
-        tests: &["sim-tests/redis::keys_of_two_slots"],
+        tests: &["sim-tests/redis::redirects::keys_of_two_slots"],
     },
     Mutant {
         id: "K15",
@@ -192,7 +192,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "                    Some(_) if rest.len() > 1 => rest = &rest[1..],
                     Some(behind) => {",
         )],
-        tests: &["sim-tests/redis::a_scan"],
+        tests: &["sim-tests/redis::disruptions::a_scan"],
     },
     Mutant {
         id: "K16",
@@ -235,7 +235,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "            .map(|(key, version)| Op::Expect { key, version })
             .skip(1)",
         )],
-        tests: &["sim-tests/redis::a_watched_key"],
+        tests: &["sim-tests/redis::disruptions::a_watched_key"],
     },
     Mutant {
         id: "K19",
