@@ -125,16 +125,27 @@ fn campaign() {
 }
 
 /// The same plan, run twice in one process, gives the same events (I22).
-#[test]
-fn same_seed_same_run() {
-    let plan = draw::plan(seed());
+fn replays(plan: &Plan) {
     let (one, two) = (
-        campaign::run("campaign", &plan, true),
-        campaign::run("campaign", &plan, true),
+        campaign::run("campaign", plan, true),
+        campaign::run("campaign", plan, true),
     );
     if let Some(difference) = report::divergence(&one, &two) {
         panic!("I22: seed {} does not replay: {difference}", plan.seed);
     }
     assert_eq!(one.summary, two.summary, "I22");
     judge(&one);
+}
+
+#[test]
+fn same_seed_same_run() {
+    replays(&draw::plan(seed()));
+}
+
+/// Many of its tasks are woken at the same moment.
+#[test]
+fn same_crowd_same_run() {
+    let is_large = |plan: &Plan| plan.options.crowd.teams > 0 && plan.options.crowd.clients >= 6;
+    let mut plans = (seed()..).map(draw::plan);
+    replays(&plans.find(is_large).expect("seeds do not end"));
 }

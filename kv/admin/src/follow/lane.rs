@@ -72,6 +72,7 @@ impl Follower<'_> {
             Some(position) => spool.resume(&position).await?,
             None => None,
         };
+        #[expect(clippy::disallowed_methods, reason = "it has one receiver")]
         let (history, mut changes) = watch::channel(resumed);
         let (shared, applied) = (&Mutex::default(), &Mutex::default());
         let (slots, psync) = ((&plan.slots[..], lane), &options.psync[..]);

@@ -26,6 +26,7 @@ mod library;
 mod line;
 mod listeners;
 mod native;
+mod present;
 mod requests;
 mod round;
 mod scene;
@@ -41,6 +42,7 @@ use super::{KvCluster, RedisPort};
 use crate::campaign::crowd::{Crowd, Habit};
 use chance::{one_in, pick};
 use line::{Line, Way};
+use present::Present;
 use round::Round;
 use scene::{Scene, User};
 use std::sync::Arc;
@@ -49,11 +51,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use world::net::BoxFuture;
 
-/// The round on which a team works. The channel closes after the last one.
-type Present = watch::Receiver<Option<Arc<Round>>>;
-
 /// A crowd at work.
-pub struct Running(Present);
+pub struct Running(watch::Receiver<()>);
 
 impl Running {
     /// Waits until its last round is closed.
@@ -70,7 +69,8 @@ pub async fn start(
     doubts: Doubts,
     records: (Rounds, Lists),
 ) -> Running {
-    let (alive, running) = watch::channel(None);
+    #[expect(clippy::disallowed_methods, reason = "one task waits")]
+    let (alive, running) = watch::channel(());
     if crowd.teams == 0 {
         return Running(running);
     }
@@ -105,7 +105,7 @@ pub async fn start(
 /// Starts the clients of a team, and gives them one round after the other.
 async fn team(scene: Arc<Scene>, number: u64, alive: Arc<impl Send + Sync + 'static>) {
     let database = scene.database_of(number);
-    let (rounds, present) = watch::channel(None);
+    let present = Arc::<Present>::default();
     for client in 0..scene.crowd.clients {
         let share = if scene.favours(Habit::ClusterPort) {
             3
@@ -132,7 +132,7 @@ async fn team(scene: Arc<Scene>, number: u64, alive: Arc<impl Send + Sync + 'sta
     while scene.is_busy() {
         let round = scene.rounds.open(&scene.crowd, scene.doubts, database);
         let followers = followers::start(&scene, &client, &round).await;
-        rounds.send_replace(Some(round.clone()));
+        present.begin(round.clone());
         while scene.is_busy() && !round.is_spent() {
             sleep(Duration::from_millis(5 + scene.crowd.pause_ms / 10)).await;
         }
@@ -143,37 +143,29 @@ async fn team(scene: Arc<Scene>, number: u64, alive: Arc<impl Send + Sync + 'sta
             drop(alive);
         });
     }
+    present.end();
 }
 
 /// The round for a client's next pipeline, after a pause. `None`: the team has ended.
-async fn next_round(scene: &Scene, present: &mut Present) -> Option<Arc<Round>> {
+async fn next_round(scene: &Scene, present: &Present) -> Option<Arc<Round>> {
     // Clients that act at the same moment share log entries and transactions. Others come just as
     // keys may expire.
     let pause = between(0, scene.crowd.pause_ms);
     let to_the_beat = Duration::from_micros(10_000 - now_us() % 10_000);
-    let dated = present
-        .borrow()
-        .clone()
-        .filter(|round| round.may(Habit::Dates, 8));
+    let dated = present.round().filter(|round| round.may(Habit::Dates, 8));
     sleep(match dated {
         Some(round) => round.names.until_date().saturating_sub(between(0, 8)),
         None if one_in(3) => to_the_beat,
         None => pause,
     })
     .await;
-    loop {
-        let round = present.borrow_and_update().clone();
-        match round.filter(|round| !round.is_spent()) {
-            Some(round) => return Some(round),
-            None => present.changed().await.ok()?,
-        }
-    }
+    present.unspent().await
 }
 
 /// One Redis client.
-async fn work(scene: Arc<Scene>, client: usize, way: (RedisPort, User, u8), mut present: Present) {
+async fn work(scene: Arc<Scene>, client: usize, way: (RedisPort, User, u8), present: Arc<Present>) {
     let mut line: Option<Line> = None;
-    while let Some(round) = next_round(&scene, &mut present).await {
+    while let Some(round) = next_round(&scene, &present).await {
         match &mut line {
             None => line = Line::open(&scene, way, scene.any_server()).await,
             Some(open) => {

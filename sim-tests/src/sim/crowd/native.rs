@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use tokio::time::{sleep, timeout};
 
-pub(super) async fn run(scene: Arc<Scene>, mut present: Present) {
+pub(super) async fn run(scene: Arc<Scene>, present: Arc<Present>) {
     let client = scene.native_client();
-    while let Some(round) = next_round(&scene, &mut present).await {
+    while let Some(round) = next_round(&scene, &present).await {
         let is_string = |key: &Key| round.names.kinds[*key] == Kind::String;
         let strings: Vec<Key> = round.names.keys().filter(is_string).collect();
         if strings.is_empty() || round.room() == 0 {

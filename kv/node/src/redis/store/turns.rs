@@ -2,16 +2,17 @@
 
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
+use futures_util::future::{FutureExt, Shared};
 use kv_client::{Client, ReadError};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use tokio::sync::watch;
+use tokio::sync::oneshot;
 use world::clock::{now, timeout};
 use world::sync::{lock, spawn};
 
 /// For each request that waits: whether it has got its turn.
 #[derive(Default)]
-pub(super) struct Turns(Mutex<BTreeMap<Vec<Bytes>, watch::Receiver<bool>>>);
+pub(super) struct Turns(Mutex<BTreeMap<Vec<Bytes>, Shared<oneshot::Receiver<bool>>>>);
 
 impl Turns {
     /// Waits, in the time of `client`, until it is the turn of a write at keys of a shard.
@@ -27,23 +28,23 @@ impl Turns {
             let left = deadline.saturating_duration_since(now());
             let begin = |keys: &Vec<Bytes>| {
                 let (own, client, keys) = (self.clone(), client.with_timeout(left), keys.clone());
-                let (turn, receiver) = watch::channel(false);
+                let (turn, receiver) = oneshot::channel();
                 spawn(async move {
                     let waited = client.await_keys(shard, keys.clone(), ticket).await;
                     lock(&own.0).remove(&keys);
                     // Any other answer than a lack of time shows again in the next try.
                     let _ = turn.send(!matches!(waited, Err(ReadError::Unavailable(_))));
                 });
-                receiver
+                receiver.shared()
             };
-            let mut turn = lock(&self.0)
+            let turn = lock(&self.0)
                 .entry(keys.clone())
                 .or_insert_with_key(begin)
                 .clone();
-            match timeout(left, turn.changed()).await {
-                Ok(Ok(())) if *turn.borrow() => return Ok(()),
+            match timeout(left, turn).await {
+                Ok(Ok(true)) => return Ok(()),
                 // The request had the time of an earlier write.
-                Ok(Ok(())) if now() < deadline => {}
+                Ok(Ok(false)) if now() < deadline => {}
                 _ => {
                     let reason = format!("a transaction has locked a key of shard {shard}");
                     return Err(ReadError::Unavailable(reason));
