@@ -32,6 +32,7 @@ pub use patience::LONG_RUN;
 pub use reader::Reader;
 pub use shards::ShardSize;
 pub use transaction::Transaction;
+pub use unlocked::Fits;
 pub use watch::{Cursor, Watch, Watched};
 
 use crate::answer::RouteError;

@@ -170,7 +170,7 @@ pub use client::{
     ShardSize, TimeToLive, Transaction, Watch, Watched,
 };
 #[doc(hidden)]
-pub use client::{Fanout, Job, LONG_RUN, Reader, Tried, keys_in};
+pub use client::{Fanout, Fits, Job, LONG_RUN, Reader, Tried, keys_in};
 pub use error::{BuildError, ReadError, WatchError, WriteError};
 #[doc(inline)]
 pub use feed::{Event, TransactionId};

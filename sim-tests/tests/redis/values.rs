@@ -47,25 +47,67 @@ async fn transactions_that_read_and_write_two_groups_share_their_locks() {
     .await;
 }
 
+/// Sixty transactions over two groups return so many bytes each. Returns the waits for memory.
+async fn waits_of_long_replies(cluster: &KvCluster, bytes: usize) -> u64 {
+    let ([near, far], long) = (two_keys(cluster).await, "x".repeat(bytes));
+    let mut redis = proxy(1).await;
+    ask(&mut redis, &format!("set {far} {long}")).await;
+    let client = |_, mut redis| {
+        let line = format!("multi;incr {near};get {far};exec");
+        async move { ask(&mut redis, &line).await }
+    };
+    let count = |reply: Reply| match reply {
+        Reply::Array(both) if both[1] == Reply::bulk(long.clone()) => number(&both[0]),
+        _ => panic!("not the value"),
+    };
+    let replies = crowd(60, first_proxy, client).await;
+    let mut counts = Vec::from_iter(replies.into_iter().map(count));
+    counts.sort_unstable();
+    assert_eq!(counts, Vec::from_iter(1..=60));
+    value_waits(&mut redis).await
+}
+
 #[madsim::test]
-async fn a_transaction_whose_reply_turns_out_long_waits_for_memory_and_counts_once() {
+async fn a_transaction_whose_reply_finds_no_room_waits_for_memory_and_counts_once() {
+    kv_thresholds::Threshold::LongReply.lower(1 << 10);
     on(2, |cluster| async move {
-        let ([near, far], long) = (two_keys(&cluster).await, "x".repeat(20 << 10));
+        assert!(waits_of_long_replies(&cluster, 60 << 10).await > 0);
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_crowd_of_long_replies_passes_the_locks_once() {
+    on(2, |cluster| async move {
+        assert_eq!(waits_of_long_replies(&cluster, 60 << 10).await, 0);
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_long_string_is_read_while_a_crowd_appends_to_it() {
+    on(1, |_| async move {
         let mut redis = proxy(1).await;
-        ask(&mut redis, &format!("set {far} {long}")).await;
-        let client = |_, mut redis| {
-            let line = format!("multi;incr {near};get {far};exec");
-            async move { ask(&mut redis, &line).await }
+        ask(&mut redis, &format!("set k {}", "x".repeat(20 << 10))).await;
+        let is_read = Arc::new(AtomicBool::new(false));
+        let client = |n, mut redis| {
+            let is_read = is_read.clone();
+            async move {
+                if n == 0 {
+                    sleep(Duration::from_millis(200)).await;
+                    ask(&mut redis, "get k").await;
+                    return is_read.store(true, Relaxed);
+                }
+                for _ in 0..100 {
+                    ask(&mut redis, "append k xxxxxxxx").await;
+                    if is_read.load(Relaxed) {
+                        return;
+                    }
+                }
+                panic!("the read waits for the end of the appends");
+            }
         };
-        let count = |reply: Reply| match reply {
-            Reply::Array(both) if both[1] == Reply::bulk(long.clone()) => number(&both[0]),
-            _ => panic!("not the value"),
-        };
-        let replies = crowd(60, first_proxy, client).await;
-        let mut counts = Vec::from_iter(replies.into_iter().map(count));
-        counts.sort_unstable();
-        assert_eq!(counts, Vec::from_iter(1..=60));
-        assert!(value_waits(&mut redis).await > 0);
+        crowd(30, first_proxy, client).await;
     })
     .await;
 }

@@ -125,7 +125,12 @@ impl<'a> Coordinator<'a> {
                     self.patience.progress();
                 }
                 let error = match self.attempt().await {
-                    Ok(Some(loaded)) => return Ok(loaded),
+                    Ok(Some(loaded)) => {
+                        let (took, waited) = (self.began.elapsed(), self.waited);
+                        let shards = self.claims.len();
+                        tracing::trace!(shards, ?took, ?waited, "a transaction has its locks");
+                        return Ok(loaded);
+                    }
                     Ok(None) => None,
                     Err(error) => Some(before_the_commit(error)),
                 };

@@ -19,8 +19,11 @@ use world::sync::apart;
 /// After this long no further try begins. Looks that have waited for locks would do so again.
 const QUICK: Duration = Duration::from_millis(100);
 
-/// A reply, or its bytes if they are above a limit.
+/// A reply, or its bytes if they do not fit.
 type Within = Result<Reply, u64>;
+
+/// Whether a reply of so many bytes may be kept. It may be asked often, and the last answer counts.
+pub type Fits = Arc<dyn Fn(usize) -> bool + Send + Sync>;
 
 impl Client {
     /// For Holdfast's own programs: like [`Client::read_within`] for one command, with keys in any
@@ -31,15 +34,18 @@ impl Client {
         read: Read,
         limit: u64,
     ) -> Boxed<'_, Result<Result<Reply, u64>, ReadError>> {
+        self.read_fitting(read, Arc::new(move |bytes| bytes as u64 <= limit))
+    }
+
+    /// For Holdfast's own servers: the same with a limit that is found when the length is known.
+    #[doc(hidden)]
+    pub fn read_fitting(&self, read: Read, fits: Fits) -> Boxed<'_, Result<Within, ReadError>> {
         Box::pin(async move {
             let patience = Patience::new(self.timeout);
-            if let Some(reply) = self.read_patiently(&read, limit, &patience).await? {
+            if let Some(reply) = self.read_patiently(&read, fits.clone(), &patience).await? {
                 return Ok(reply);
             }
-            let (claims, job) = self
-                .until(patience.deadline())
-                .reading(&read, limit)
-                .await?;
+            let (claims, job) = self.until(patience.deadline()).reading(&read, fits).await?;
             match self.locked(claims, job, patience.deadline()).await {
                 Ok(reply) => reply,
                 Err(WriteError::Invalid(reason)) => Err(ReadError::Invalid(reason)),
@@ -55,10 +61,10 @@ impl Client {
     pub fn read_unlocked<'a>(
         &'a self,
         read: &'a Read,
-        limit: u64,
+        fits: Fits,
     ) -> Boxed<'a, Result<Option<Within>, ReadError>> {
         Box::pin(async move {
-            self.read_patiently(read, limit, &Patience::new(self.timeout))
+            self.read_patiently(read, fits, &Patience::new(self.timeout))
                 .await
         })
     }
@@ -66,7 +72,7 @@ impl Client {
     async fn read_patiently(
         &self,
         read: &Read,
-        limit: u64,
+        fits: Fits,
         patience: &Arc<Patience>,
     ) -> Result<Option<Within>, ReadError> {
         if are_many(read.key_list().len()) {
@@ -74,7 +80,7 @@ impl Client {
         }
         let (client, read, own) = (self.clone(), read.clone(), patience.clone());
         let reading = async move {
-            let (claims, job) = client.reading(&read, limit).await?;
+            let (claims, job) = client.reading(&read, fits.clone()).await?;
             own.progress();
             let too_long = |looks: &Looks| {
                 let Read::GetAll(keys) = &read else {
@@ -82,31 +88,33 @@ impl Client {
                 };
                 let empty = (Reply::Null.size() * (1 + keys.len())) as u64;
                 let size = empty + needed(&claims, looks, |_| true);
-                (size > limit).then_some(Ok(Err(size)))
+                (!fits(size as usize)).then_some(Ok(Err(size)))
             };
             let is_eager = matches!(read, Read::GetAll(_));
             let found = client.unlocked((&claims, is_eager), &job, too_long, &own);
-            found.await?.transpose()
+            let found = found.await?;
+            give_back(&fits, found).transpose()
         };
         apart(Box::pin(reading), || patience.is_long()).await
     }
 
     /// For Holdfast's own servers: the same for a valid transaction that changes nothing. No
-    /// outcomes: its replies have more than `limit` bytes.
+    /// outcomes: the bytes of its replies do not fit.
     #[doc(hidden)]
     pub fn read_all_unlocked<'a>(
         &'a self,
         ops: &'a [Op],
-        limit: usize,
+        fits: Fits,
     ) -> Boxed<'a, Result<Option<Vec<Outcome>>, ReadError>> {
         Box::pin(async move {
             let patience = Patience::new(self.timeout);
             let claims = claims(ops, self.config().await?.shards.len() as u32);
             (self.capacity().check_claims(&claims)).map_err(ReadError::Invalid)?;
             let own = ops.to_vec();
-            let job: Job<_> = Arc::new(move |scratch| scratch.run_write_within(&own, limit));
-            self.unlocked((&claims, false), &job, |_| None, &patience)
-                .await
+            let judge = fits.clone();
+            let job: Job<_> = Arc::new(move |scratch| scratch.run_write_within(&own, &*judge));
+            let found = self.unlocked((&claims, false), &job, |_| None, &patience);
+            Ok(give_back(&fits, found.await?))
         })
     }
 
@@ -152,6 +160,7 @@ impl Client {
             }
         }
         world::mark!("read: its keys keep changing, and are locked");
+        tracing::trace!(took = ?began.elapsed(), "a read has failed without locks");
         Ok(None)
     }
 
@@ -159,7 +168,7 @@ impl Client {
     async fn reading(
         &self,
         read: &Read,
-        limit: u64,
+        fits: Fits,
     ) -> Result<(Claims, Job<Result<Within, ReadError>>), ReadError> {
         check_read(std::slice::from_ref(read)).map_err(ReadError::Invalid)?;
         let shards = self.config().await?.shards.len() as u32;
@@ -168,11 +177,19 @@ impl Client {
         let own = read.clone();
         let job: Job<_> = Arc::new(move |scratch| {
             let reply = own.execute(scratch).map_err(ReadError::Invalid)?;
-            let size = reply.size() as u64;
-            Ok(if size <= limit { Ok(reply) } else { Err(size) })
+            let size = reply.size();
+            Ok(fits(size).then_some(reply).ok_or(size as u64))
         });
         Ok((claims, job))
     }
+}
+
+/// A read without a result needs no room while it waits for its locks.
+fn give_back<T>(fits: &Fits, found: Option<T>) -> Option<T> {
+    if found.is_none() {
+        fits(0);
+    }
+    found
 }
 
 /// If these are equal in two looks, all keys were like this at one moment between them.

@@ -1,6 +1,7 @@
 //! Commands on keys. On the proxy port the keys may be anywhere. Below feature level 3, and above
 //! the limits of a transaction, MGET and EXISTS are carried out in parts, one for each shard.
 
+use super::room::Room;
 use super::store::{Kind, PARTS, Store, Unread, are_spread, divide};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
@@ -10,32 +11,33 @@ use kv_client::api::{MAX_VALUE, Op, Outcome};
 use kv_client::capacity::are_many;
 use kv_client::execute::HEAVY;
 use kv_redis::{Read, Reply, Write};
+use std::sync::Arc;
 
 /// Parts of one MGET that are read at once.
 const GETS: usize = 16;
 
-/// Carries out a command that changes nothing. `limit`: most bytes of the reply.
+/// Carries out a command that changes nothing.
 pub(super) async fn read(
     store: &Store,
     read: Read,
     read_only: bool,
-    limit: usize,
+    room: &Arc<Room>,
 ) -> Result<Reply, Unread> {
     let split = store.kind() == Kind::Proxy && read.key_list().len() > 1;
     let mut refusal = None;
     let is_large = store.level() >= 4 && are_many(read.key_list().len());
     if split && (is_large || are_spread(read.key_list())) {
         // Boxed, or the future of every read would be larger.
-        match Box::pin(store.read_across(&read, limit)).await? {
+        match Box::pin(store.read_across(&read, room)).await? {
             Ok(reply) => return Ok(reply),
             Err(never) => refusal = Some(never),
         }
     }
     match (read, refusal) {
-        (Read::GetAll(keys), _) if split => get_all(store, keys, limit).await,
+        (Read::GetAll(keys), _) if split => get_all(store, keys, room.own).await,
         (Read::Exists(keys), _) if split => exists(store, keys).await,
         (_, Some(refusal)) => Ok(refusal),
-        (read, None) => store.read(read, read_only, limit).await,
+        (read, None) => store.read(read, read_only, room.own).await,
     }
 }
 
@@ -95,7 +97,7 @@ async fn read_part(
         Ok(Ok(mut replies)) => Ok(replies.pop().unwrap_or_else(no_reply)),
         Ok(Err(bytes)) => Err(Unread::Long(bytes as usize)),
         Err(error) if error == Reply::error(HEAVY) => {
-            Ok(Box::pin(store.read_across(&read, limit)).await??)
+            Ok(Box::pin(store.read_across(&read, &Room::new(limit, None))).await??)
         }
         Err(error) => Err(error.into()),
     }

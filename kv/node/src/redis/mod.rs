@@ -30,6 +30,7 @@ mod options;
 mod port;
 mod pubsub;
 mod remote;
+mod room;
 mod routing;
 mod scripts;
 mod sentinel;

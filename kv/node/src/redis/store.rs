@@ -25,6 +25,7 @@ pub(super) use parts::{PARTS, divide};
 pub(super) use refusal::{cross_slot, in_part};
 pub(super) use writes::Outcomes;
 
+use super::room::Room;
 use super::routing::{Batches, Entries, Job, Routing, To};
 use super::timeouts::{Allowed, CommandTime, Place, Timeouts};
 use super::topology::Topology;
@@ -70,6 +71,8 @@ struct Behind {
     /// Each pipeline that goes to several groups holds a clone.
     spread: Arc<()>,
     listings: Semaphore,
+    /// The [pool](super::room::pool) for long replies.
+    replies: Arc<Semaphore>,
 }
 
 /// Why a read has no reply yet.
@@ -105,6 +108,7 @@ impl Store {
             turns: Arc::default(),
             spread: Arc::default(),
             listings: Semaphore::new(LONG_LISTINGS),
+            replies: super::room::pool(),
         };
         Store {
             port: Arc::new(port),
@@ -405,15 +409,20 @@ impl Store {
         self.port.kind == Kind::Proxy && (own.level() >= 3 || own.shards() == 0)
     }
 
+    /// For a reply that may have `own` bytes, and more while the port's pool has them.
+    pub(super) fn room(&self, own: usize) -> Arc<Room> {
+        Room::new(own, Some(&self.port.replies))
+    }
+
     /// A read of keys in any slots, at one moment. The inner error says why it cannot be one: it
     /// exceeds a limit, or the level of a group is too low.
     pub(super) async fn read_across(
         &self,
         read: &Read,
-        limit: usize,
+        room: &Arc<Room>,
     ) -> Result<Result<Reply, Reply>, Unread> {
         match self
-            .read_spread(read, self.shards().await?, limit as u64)
+            .read_spread(read, self.shards().await?, &room.judge())
             .await
         {
             Err(never) if never.stop().is_some() => Ok(self.told(Err(never.of(read.key_list())))),
@@ -440,7 +449,7 @@ impl Store {
         if matches!(found, Err(Refusal::Heavy))
             || matches!(found, Err(Refusal::Invalid(_))) && self.level() >= 4
         {
-            return Ok(Box::pin(self.read_across(&read, limit)).await??);
+            return Ok(Box::pin(self.read_across(&read, &Room::new(limit, None))).await??);
         }
         let mut replies = self
             .told(found)?

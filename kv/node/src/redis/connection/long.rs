@@ -43,12 +43,13 @@ impl Served<'_> {
     /// Repeats a read now that there is memory for its reply.
     pub(super) async fn repeat(&mut self, mut read: Box<LongRead>) {
         match self.session.repeat(&read).await {
-            Ok(reply) => {
+            Ok((reply, held @ Some(_))) => self.long = Some((Shown::Reply(reply), held)),
+            Ok((reply, None)) => {
                 let encoded = outbox::encode(reply, read.bytes, self.session.protocol()).await;
                 self.outbox.append(encoded);
             }
             Err(bytes) => {
-                read.bytes = bytes;
+                read.has_grown(bytes);
                 self.long = Some((Shown::Long(read), None));
             }
         }

@@ -1,5 +1,6 @@
 //! What a batch needs to know of a script, a transaction or a write.
 
+use crate::redis::room::Room;
 use bytes::Bytes;
 use kv_client::api::{Op, Outcome};
 use kv_client::capacity::Size;
@@ -46,17 +47,18 @@ pub(in crate::redis) trait Job: Send + Sync {
 /// The operations of one write.
 pub(in crate::redis) struct Plain {
     ops: Vec<Op>,
-    /// Most bytes of its replies. With more it has no outcomes, and no effect.
-    limit: usize,
+    /// If its replies do not fit there, it has no outcomes, and no effect.
+    room: Option<Arc<Room>>,
 }
 
 impl Plain {
     pub(in crate::redis) fn new(ops: Vec<Op>) -> Arc<Plain> {
-        Plain::within(ops, usize::MAX)
+        Arc::new(Plain { ops, room: None })
     }
 
-    pub(in crate::redis) fn within(ops: Vec<Op>, limit: usize) -> Arc<Plain> {
-        Arc::new(Plain { ops, limit })
+    pub(in crate::redis) fn within(ops: Vec<Op>, room: Arc<Room>) -> Arc<Plain> {
+        let room = Some(room);
+        Arc::new(Plain { ops, room })
     }
 }
 
@@ -82,10 +84,11 @@ impl Job for Plain {
     }
 
     fn run_on(&self, keys: &mut Scratch<'_>, _: i64, _: Instant) -> Done {
-        // A large one has the copy to itself, so its keys need no second one to be undone.
-        let outcomes = match self.limit == usize::MAX && self.is_large() {
-            true => keys.run(&self.ops),
-            false => keys.run_write_within(&self.ops, self.limit),
+        let outcomes = match &self.room {
+            Some(room) => keys.run_write_within(&self.ops, |bytes| room.fits(bytes)),
+            // A large one has the copy to itself, so its keys need no second one to be undone.
+            None if self.is_large() => keys.run(&self.ops),
+            None => keys.run_write(&self.ops),
         };
         (outcomes, Vec::new())
     }

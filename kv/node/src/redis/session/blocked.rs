@@ -6,6 +6,7 @@ use crate::access;
 use crate::redis::clients::Client;
 use crate::redis::errors::noperm;
 use crate::redis::port::Port;
+use crate::redis::room::Room;
 use crate::redis::store::{Store, Unread, is_unavailable};
 use crate::redis::waits::{PAUSE, Place};
 use crate::redis::{acl, keys};
@@ -290,7 +291,8 @@ impl Blocked {
         match op {
             Op::Write(write) => Box::pin(self.pop(write)).await,
             Op::Read(read) => {
-                match Box::pin(keys::read(store, read, self.read_only, MAX_FOUND_BYTES)).await {
+                let room = Room::new(MAX_FOUND_BYTES, None);
+                match Box::pin(keys::read(store, read, self.read_only, &room)).await {
                     Ok(reply) | Err(Unread::Error(reply)) => reply,
                     Err(Unread::Long(bytes)) => Reply::error(format_args!(
                         "the reply has {bytes} bytes, and the limit is {MAX_FOUND_BYTES}: give a COUNT"

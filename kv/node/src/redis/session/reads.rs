@@ -2,9 +2,10 @@
 
 use super::{Done, LongRead, Session};
 use crate::redis::keys;
-use crate::redis::store::Unread;
+use crate::redis::store::{Store, Unread};
 use kv_redis::{Read, Reply};
 use kv_thresholds::Threshold;
+use tokio::sync::OwnedSemaphorePermit;
 use world::net::BoxFuture;
 
 /// Reads that were begun one after the other. There is at least one.
@@ -37,13 +38,13 @@ impl Session {
     ) -> BoxFuture<(Vec<Done>, Option<Reads>)> {
         let (store, read_only) = (self.store(), reads.read_only);
         Box::pin(async move {
-            let short = Threshold::LongReply.get();
             let together = store.read_some(&reads.all, read_only, &mut reads.has_failed);
             let mut found = together.await;
             if found.is_empty() {
+                let first = reads.all.remove(0);
                 // Boxed, or the future of every GET would be larger.
-                let alone = Box::pin(keys::read(&store, reads.all[0].clone(), read_only, short));
-                found.push(alone.await);
+                let done = Box::pin(read_alone(&store, first, read_only)).await;
+                return (vec![done], (!reads.all.is_empty()).then_some(reads));
             }
             // A long one takes effect when it is repeated, so no short one may follow it.
             let is_long = |found: &&Result<Reply, Unread>| matches!(found, Err(Unread::Long(_)));
@@ -55,20 +56,33 @@ impl Session {
         })
     }
 
-    /// Repeats a read whose reply is long. `Err`: it has become longer.
-    pub(in crate::redis) async fn repeat(&self, long: &LongRead) -> Result<Reply, usize> {
+    /// Repeats a read whose reply is long. If that has become longer, it comes with memory of
+    /// the pool, or `Err` has its bytes.
+    pub(in crate::redis) async fn repeat(
+        &self,
+        long: &LongRead,
+    ) -> Result<(Reply, Option<OwnedSemaphorePermit>), usize> {
         world::mark!("read: a long one is repeated");
         let (read, mut store) = (long.read.clone(), self.store());
-        // Finding the length of a collection has taken as long as reading it will.
-        if long.room() > long.bytes || long.bytes > kv_redis::MAX_VALUE {
+        if long.is_of_collection() || long.bytes > kv_redis::MAX_VALUE {
             store = store.anew(std::time::Duration::ZERO);
         }
-        match keys::read(&store, read, long.read_only, long.room()).await {
+        let room = store.room(long.room());
+        match keys::read(&store, read, long.read_only, &room).await {
             Ok(reply) | Err(Unread::Error(reply)) => {
                 self.calls.count_long(&long.read, &reply);
-                Ok(reply)
+                Ok((reply, room.take()))
             }
             Err(Unread::Long(bytes)) => Err(bytes),
         }
+    }
+}
+
+async fn read_alone(store: &Store, read: Read, read_only: bool) -> Done {
+    let room = store.room(Threshold::LongReply.get());
+    let found = keys::read(store, read.clone(), read_only, &room).await;
+    Done {
+        permit: found.is_ok().then(|| room.take()).flatten(),
+        ..Done::read(found, read, read_only)
     }
 }

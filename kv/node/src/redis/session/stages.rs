@@ -5,9 +5,13 @@ use super::queued::Queued;
 use crate::redis::store::Unread;
 use kv_client::api::Op;
 use kv_redis::{Read, Reply};
+use kv_thresholds::Threshold;
 use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{Duration, Instant};
 use world::net::BoxFuture;
+
+/// Most bytes that are kept free for the growth of a long reply, besides a share of its own.
+const MAX_SLACK: usize = 2 << 20;
 
 /// Which commands may be under way at once. The reply to each is as if the one before was done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,12 +70,21 @@ pub(in crate::redis) struct Done {
 }
 
 impl LongRead {
-    /// Bytes that its next reply may have. A collection that grows all the time needs some slack.
+    /// Whether finding the length of its reply takes as long as making that.
+    pub(super) fn is_of_collection(&self) -> bool {
+        matches!(self.read, Read::Words(_) | Read::Dump(_))
+    }
+
+    /// Bytes that its next reply may have. Without slack, keys that grow all the time would never
+    /// be read.
     pub(super) fn room(&self) -> usize {
-        match self.read {
-            Read::Words(_) | Read::Dump(_) => self.bytes + self.bytes / 32,
-            _ => self.bytes,
-        }
+        self.bytes + self.bytes / 32 + self.slack
+    }
+
+    /// Takes in that its reply had no room again.
+    pub(in crate::redis) fn has_grown(&mut self, bytes: usize) {
+        let growth = bytes.saturating_sub(self.bytes);
+        (self.bytes, self.slack) = (bytes, (2 * growth).min(MAX_SLACK));
     }
 }
 
@@ -107,6 +120,7 @@ impl Shown {
 pub(in crate::redis) struct LongRead {
     /// Bytes of the reply.
     pub(in crate::redis) bytes: usize,
+    slack: usize,
     pub(super) read: Read,
     pub(super) read_only: bool,
 }
@@ -139,6 +153,7 @@ impl Done {
             Ok(reply) | Err(Unread::Error(reply)) => Shown::Reply(reply),
             Err(Unread::Long(bytes)) => Shown::Long(Box::new(LongRead {
                 bytes,
+                slack: Threshold::LongReply.get(),
                 read,
                 read_only,
             })),

@@ -1,6 +1,6 @@
 //! Writes that may return a long value. A write cannot be repeated when there is memory for its
 //! reply, so it takes one of the port's few permits first. Without one, it may still run under
-//! locks, and is taken back if its reply turns out long.
+//! locks, and is taken back if its reply then finds no [room](crate::redis::room).
 
 use super::{Begun, Done, Phase, Session};
 use crate::redis::port::Port;
@@ -8,6 +8,7 @@ use crate::redis::store::Store;
 use crate::redis::timeouts::Place;
 use kv_client::api::{Op, Outcome};
 use kv_redis::Reply;
+use kv_thresholds::Threshold;
 use tokio::sync::OwnedSemaphorePermit;
 use world::clock::{Duration, timeout};
 use world::net::Limited;
@@ -50,8 +51,9 @@ async fn carry_out(
         }
         if permit.is_none() {
             world::mark!("write: it has no memory for a long reply, and tries without");
-            if let Some(outcomes) = Box::pin(store.transact_if_short(&ops)).await? {
-                return Ok((outcomes, None));
+            let room = store.room(Threshold::LongReply.get());
+            if let Some(outcomes) = Box::pin(store.transact_within(&ops, &room)).await? {
+                return Ok((outcomes, room.take()));
             }
         }
     }

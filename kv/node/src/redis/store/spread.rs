@@ -6,25 +6,27 @@ use super::refusal::Refusal;
 use crate::redis::routing::Plain;
 use kv_client::api::{Op, Outcome};
 use kv_client::capacity::are_many;
-use kv_client::{Client, WriteError, slot};
+use kv_client::{Client, Fits, WriteError, slot};
 use kv_redis::{Read, Reply};
 
 impl Store {
-    /// The reply, or its bytes if they are above `limit`.
+    /// The reply, or its bytes if they do not fit.
     pub(super) async fn read_spread(
         &self,
         read: &Read,
         shards: u32,
-        limit: u64,
+        fits: &Fits,
     ) -> Result<Result<Reply, u64>, Refusal> {
         let (keys, batches) = (read.key_list(), &self.port.routing.batches);
-        let alone = |client: Client| async move { client.read_across(read.clone(), limit).await };
+        let alone =
+            |client: Client| async move { client.read_fitting(read.clone(), fits.clone()).await };
         if are_many(keys.len()) {
             return self.any_group().carry_across(&[], alone).await;
         }
         let named = Vec::from_iter(keys.iter().map(|key| slot::shard(key, shards)));
         if !batches.is_contended(&keys) {
-            let look = |client: Client| async move { client.read_unlocked(read, limit).await };
+            let look =
+                |client: Client| async move { client.read_unlocked(read, fits.clone()).await };
             match self.any_group().carry_across(&named, look).await? {
                 Some(reply) => return Ok(reply),
                 None => batches.note_contention(),
@@ -42,8 +44,8 @@ impl Store {
             }
         };
         if let Some(Outcome::Reply(reply)) = self.any_group().carry_across(&named, share).await? {
-            let size = reply.size() as u64;
-            return Ok(if size <= limit { Ok(reply) } else { Err(size) });
+            let size = reply.size();
+            return Ok(fits(size).then_some(reply).ok_or(size as u64));
         }
         // A read may have a longer reply than a write.
         self.any_group().carry_across(&named, alone).await

@@ -3,32 +3,35 @@
 
 use super::refusal::Refusal;
 use super::{Outcomes, Store};
+use crate::redis::room::Room;
 use crate::redis::routing::Plain;
 use ctrler_client::config::ShardId;
 use kv_client::api::{Op, Outcome};
 use kv_client::route::Span;
-use kv_client::{Client, slot};
+use kv_client::{Client, Fits, slot};
 use kv_redis::Reply;
-use kv_thresholds::Threshold;
+use std::sync::Arc;
 
 impl Store {
     /// Like [`Store::write`].
     pub(in crate::redis) async fn transact(&self, ops: Vec<Op>) -> Outcomes {
-        match Box::pin(self.read_unlocked(&ops, usize::MAX)).await? {
+        match Box::pin(self.read_unlocked(&ops, Arc::new(|_| true))).await? {
             Some(outcomes) => Ok(outcomes),
             None => self.write(ops).await,
         }
     }
 
-    /// The same if the reply is short and meets no limit. `None`: it has had no effect.
-    pub(in crate::redis) async fn transact_if_short(
+    /// The same if the reply has room and meets no limit. `None`: it has had no effect.
+    pub(in crate::redis) async fn transact_within(
         &self,
         ops: &[Op],
+        room: &Arc<Room>,
     ) -> Result<Option<Vec<Outcome>>, Reply> {
-        let (limit, shards) = (Threshold::LongReply.get(), self.shards().await?);
-        let outcomes = match self.read_unlocked(ops, limit).await? {
+        let shards = self.shards().await?;
+        let outcomes = match self.read_unlocked(ops, room.judge()).await? {
             None if self.work_of(ops, shards).is_ok() => {
-                let (job, named) = (Plain::within(ops.to_vec(), limit), shards_of(ops, shards));
+                let job = Plain::within(ops.to_vec(), room.clone());
+                let named = shards_of(ops, shards);
                 self.unless_stopped(self.in_a_batch(job, &named, shards).await.map(Some))?
             }
             outcomes => outcomes,
@@ -42,8 +45,8 @@ impl Store {
         Ok(self.sends_steps() && judged.is_ok_and(|(_, work)| work.span == Span::Groups))
     }
 
-    /// `None`: it needs another way. No outcomes: its replies have more than `limit` bytes.
-    async fn read_unlocked(&self, ops: &[Op], limit: usize) -> Result<Option<Vec<Outcome>>, Reply> {
+    /// `None`: it needs another way. No outcomes: its replies have no room.
+    async fn read_unlocked(&self, ops: &[Op], fits: Fits) -> Result<Option<Vec<Outcome>>, Reply> {
         let reads = |op: &Op| matches!(op, Op::Redis(kv_redis::Op::Read(_)) | Op::Expect { .. });
         if !ops.iter().all(reads) || !self.spans_groups(ops).await? {
             return Ok(None);
@@ -54,7 +57,7 @@ impl Store {
         }
         world::mark!("read: a transaction over groups takes no locks");
         let named = shards_of(ops, self.shards().await?);
-        let look = |client: Client| async move { client.read_all_unlocked(ops, limit).await };
+        let look = |client: Client| async move { client.read_all_unlocked(ops, fits).await };
         let found = self.any_group().carry_across(&named, look).await;
         if matches!(found, Ok(None)) {
             self.batches().note_contention();
