@@ -6,7 +6,7 @@ mod leaders;
 mod repair;
 
 use crate::record::{Action, Decision, Reason, Record};
-use crate::survey::{CONTROLLERS, GroupId, Server, Survey};
+use crate::survey::{CONTROLLERS, DiskId, GroupId, Server, Survey};
 use crate::watch::Watch;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,6 +69,8 @@ struct Planning<'a> {
     /// With the decisions so far.
     record: Record,
     plan: Plan,
+    /// The spares that would repair a group if that could begin a copy now.
+    promised: Vec<DiskId>,
 }
 
 /// Decides. `watch` has observed `survey`.
@@ -80,6 +82,7 @@ pub fn plan(survey: &Survey, watch: &Watch, record: &Record, settings: Settings)
         settings,
         record,
         plan,
+        promised: Vec::new(),
     };
     planning.end_copies();
     planning.repair();

@@ -280,6 +280,26 @@ fn a_new_group_spans_the_zones_and_waits_for_the_end_of_an_upgrade() {
 }
 
 #[test]
+fn a_new_group_leaves_the_spare_that_a_resting_group_needs() {
+    let mut model = Model::new(1, &["a", "a", "a", "b", "c"], &[]);
+    model.kill(1, 0);
+    for _ in 0..5 * MINUTE {
+        model.run(1);
+        model.kill_copies();
+    }
+    model.record.wanted_groups = 1;
+    model.run(MINUTE);
+    let waits = Vec::from_iter(model.waits.values().copied());
+    assert_eq!(waits, [Wait::Resting, Wait::NoSpare]);
+    model.spare("a", false);
+    model.run(2 * MINUTE);
+    assert_eq!(model.group(2).members.len(), 3);
+    model.skip_an_hour();
+    model.run(10);
+    assert!(model.is_whole(1));
+}
+
+#[test]
 fn a_new_group_whose_founder_dies_is_given_up_with_its_number() {
     let mut model = stocked(2);
     model.record.wanted_groups = 2;

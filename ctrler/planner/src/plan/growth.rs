@@ -2,7 +2,7 @@
 
 use super::{Planning, Wait, furthest};
 use crate::record::{Action, Copy, REST, Reason};
-use crate::survey::{GroupId, Member};
+use crate::survey::{GroupId, Member, Server};
 use std::time::Duration;
 
 /// The share of all quotas from which a cluster grows, in percent.
@@ -10,7 +10,7 @@ const FULL: u64 = 70;
 /// For how long after its last step a new group holds up the moves of shards.
 const AWAITED: Duration = Duration::from_secs(60);
 
-impl Planning<'_> {
+impl<'a> Planning<'a> {
     pub(super) fn grow(&mut self) {
         match self.record.forming {
             Some((id, since)) if !self.is_within(REST, Some(since)) || self.has_joined(id) => {
@@ -36,6 +36,13 @@ impl Planning<'_> {
         (self.survey.groups.get(&id)).is_some_and(|group| group.has_joined)
     }
 
+    /// The spares that no repair waits for.
+    fn unneeded(&self, id: GroupId) -> Vec<&'a Server> {
+        let mut all = self.spares(id);
+        all.retain(|spare| !self.promised.contains(&spare.disk));
+        all
+    }
+
     fn found(&mut self) {
         let (survey, id) = (self.survey, self.record.last_group + 1);
         let used: u64 = survey.shards.values().map(|shard| shard.bytes).sum();
@@ -46,7 +53,7 @@ impl Planning<'_> {
             .get(&self.record.last_group)
             .is_none_or(|last| last.is_settled);
         let is_full = is_known && quota > 0 && used >= quota / 100 * FULL;
-        let spares = self.spares(id);
+        let spares = self.unneeded(id);
         let is_surplus = |kept| spares.len() >= self.settings.replicas + kept;
         // Unasked, it leaves a spare for a repair.
         let (reason, kept) = match self.record.wanted_groups {
@@ -74,7 +81,7 @@ impl Planning<'_> {
         let action = if voters.len() >= self.settings.replicas {
             Action::Join
         } else {
-            let server = furthest(self.spares(id), &voters)
+            let server = furthest(self.unneeded(id), &voters)
                 .ok_or(Wait::NoSpare)?
                 .clone();
             Action::Begin(Copy {

@@ -53,7 +53,10 @@ impl Planning<'_> {
             if self.record.copies.contains_key(&id) {
                 continue;
             }
-            match self.successor((id, group), voter, reason) {
+            let successor = self.successor((id, group), voter, reason);
+            self.promised
+                .extend(successor.iter().map(|spare| spare.disk));
+            match self.may_copy(id, group).and(successor) {
                 Ok(server) => {
                     self.plan.waits.remove(&id);
                     let replaces = Some(voter.node);
@@ -102,7 +105,6 @@ impl Planning<'_> {
         voter: &Member,
         reason: Reason,
     ) -> Result<Server, Wait> {
-        self.may_copy(id, group)?;
         if let Some(Drain::Until(_)) = self.record.drain(&voter.server, self.survey.now) {
             return Err(Wait::Maintenance);
         }

@@ -462,4 +462,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
         tests: &["ctrler-planner/repair::a_spare_that_answers"],
     },
+    Mutant {
+        id: "B44",
+        star: false,
+        what: "a new group takes the spare that a repair waits for",
+        seen: "a group stays weak although there was a spare",
+        edits: &[edit(
+            "ctrler-planner::unneeded",
+            "!self.promised.contains(&spare.disk)",
+            "!self.promised.contains(&spare.disk) || true",
+        )],
+        tests: &["ctrler-planner/repair::a_new_group_leaves"],
+    },
 ];
