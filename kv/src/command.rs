@@ -165,7 +165,10 @@ async fn start(args: Args) -> Result<(), String> {
         let (answer, protocol) =
             startup::health(&listen, CHANNEL, encode(&Request::Status)).await?;
         return match kv_client::status_wire::from_bytes(&answer, protocol) {
-            _ if !args.ready || is_spare && ctrler::command::is_waiting(&listen).await => Ok(()),
+            _ if !args.ready => Ok(()),
+            _ if is_spare && ctrler::command::is_waiting(&listen).await => {
+                is_not_missed(&peers.0[&id], args.ctrlers.0).await
+            }
             Some(Response::Status(page)) => {
                 is_converted(&listen).await?;
                 ready(page.replica.group, &page, args.ctrlers.0).await
@@ -236,6 +239,20 @@ async fn is_converted(listen: &str) -> Result<(), String> {
             Err("still converting its data from feature level 1".to_owned())
         }
         _ => Ok(()),
+    }
+}
+
+/// Checks that a waiting spare is not a member that has lost its directory: a restart of another
+/// member would then stop their group. Without an answer of the controllers it passes.
+async fn is_not_missed(address: &str, ctrlers: Vec<String>) -> Result<(), String> {
+    let client = Client::new(ctrlers, Arc::new(Hello::server));
+    let overview = ctrler::autopilot::overview(&client, 0, READY_DEADLINE).await;
+    let mut missing = (overview.into_iter().flatten()).flat_map(|it| it.outlook.missing);
+    match missing.find(|(_, own, _)| own == address) {
+        Some((group, ..)) => Err(format!(
+            "group {group} misses its member at {address}, and this directory is empty"
+        )),
+        None => Ok(()),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use crate::cluster::{Members, Up};
 use crate::machine::{Ports, TempDir, turn, until};
-use crate::program::{KV, Server};
+use crate::program::{KV, Server, say};
 use serde_json::{Value, json};
 use std::net::TcpListener;
 use std::time::Duration;
@@ -135,4 +135,34 @@ fn a_spare_whose_redis_port_is_taken_says_so_at_its_start() {
     let ended = spare.ended_within(PATIENCE).and_then(|it| it.code());
     assert_eq!(ended, Some(1));
     assert!(spare.said().contains(&format!("cannot listen on {proxy}")));
+}
+
+#[test]
+fn a_spare_in_the_place_of_a_member_is_not_ready() {
+    let _turn = turn();
+    let up = Up::start(1, 1, 1);
+    let mut group = Members::new(up.dir.path(), 2, up.ports.base + 21, &up.ctrlers);
+    group.servers.iter_mut().for_each(|server| server.start());
+    up.kvctl(&["join", "--timeout=60", &group.spec()]).ok();
+    up.kvctl(&["autopilot", "on"]).ok();
+    let spare = |name, own: &str| {
+        let flags = format!("--spare={own} --listen={own} --ctrlers={}", up.ctrlers);
+        let flags = flags.split(' ').map(String::from).collect();
+        let mut spare = Server::new(up.dir.path(), name, KV, flags);
+        spare.start();
+        spare
+    };
+    let ready = |server: &Server| {
+        let mut command = server.command();
+        command.arg("--ready");
+        say(command, b"")
+    };
+    group.servers[2].kill();
+    let emptied = spare("emptied", &group.addresses[2]);
+    let new = spare("new", &format!("127.0.0.1:{}", up.ports.base + 25));
+    until("only the new spare is ready", PATIENCE, || {
+        let said = ready(&emptied);
+        let is_missed = said.code == Some(1) && said.err.contains("group 2 misses its member");
+        (is_missed && ready(&new).code == Some(0)).then_some(())
+    });
 }

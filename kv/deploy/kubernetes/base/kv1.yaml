@@ -33,7 +33,8 @@ spec:
   ordinals: { start: 1 }
   # One member alone never becomes ready.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  # A group can have pods of two sets, which must not roll at once: see kv/docs/deploy.md.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: { app.kubernetes.io/component: kv, holdfast/group: "1" }
   template:

@@ -32,7 +32,8 @@ spec:
   replicas: 1
   ordinals: { start: 1 }
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  # A group can have pods of two sets, which must not roll at once: see kv/docs/deploy.md.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: { app.kubernetes.io/component: spare }
   template:
