@@ -3,6 +3,7 @@
 use super::counts::{cost, first_proxy, on};
 use super::sharing::lock;
 use super::*;
+use sim_tests::sim::trace::marks;
 use world::clock::now;
 
 /// As redis-py sends a pipeline, and Celery's clients ask for a queue's length when they connect.
@@ -85,29 +86,20 @@ async fn a_crowd_of_long_replies_passes_the_locks_once() {
 }
 
 #[madsim::test]
-async fn a_long_string_is_read_while_a_crowd_appends_to_it() {
+async fn a_long_string_that_a_crowd_appends_to_is_read_with_one_repetition() {
+    const READS: u64 = 50;
     on(1, |_| async move {
-        let mut redis = proxy(1).await;
-        ask(&mut redis, &format!("set k {}", "x".repeat(20 << 10))).await;
-        let is_read = Arc::new(AtomicBool::new(false));
-        let client = |n, mut redis| {
-            let is_read = is_read.clone();
-            async move {
-                if n == 0 {
-                    sleep(Duration::from_millis(200)).await;
-                    ask(&mut redis, "get k").await;
-                    return is_read.store(true, Relaxed);
-                }
-                for _ in 0..100 {
-                    ask(&mut redis, "append k xxxxxxxx").await;
-                    if is_read.load(Relaxed) {
-                        return;
-                    }
-                }
-                panic!("the read waits for the end of the appends");
+        let long = "x".repeat(20 << 10);
+        ask(&mut proxy(1).await, &format!("set k {long}")).await;
+        let client = |n, mut redis| async move {
+            let line = if n == 0 { "get k" } else { "append k xxxxxxxx" };
+            for _ in 0..READS {
+                sleep(between(0, 5)).await;
+                ask(&mut redis, line).await;
             }
         };
         crowd(30, first_proxy, client).await;
+        assert_eq!(marks()["read: a long one is repeated"], READS);
     })
     .await;
 }

@@ -436,7 +436,7 @@ edits: &[edit("kv-node::send", "Ok(Stepped::Shared(all)) => (all, None),", "Ok(S
         id: "O51",
         star: false,
         what: "a long read is repeated with exactly the room that it has lacked",
-        seen: "a string that keeps growing is never read",
+        seen: "a string that keeps growing is read again and again",
         edits: &[edit(
             "kv-node::room",
             "self.bytes / 32 + self.slack",
