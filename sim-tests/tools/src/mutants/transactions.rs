@@ -439,8 +439,8 @@ edits: &[edit("kv-node::send", "Ok(Stepped::Shared(all)) => (all, None),", "Ok(S
         seen: "a string that keeps growing is read again and again",
         edits: &[edit(
             "kv-node::room",
-            "self.bytes / 32 + self.slack",
-            "(self.bytes / 32 + self.slack).min(0)",
+            "self.slack",
+            "self.slack.min(0)",
         )],
         tests: &["sim-tests/redis::values::a_long_string"],
     },

@@ -23,6 +23,12 @@ impl Served<'_> {
             self.memory
                 .poll_reply((held, self.inbox.backlog()), size, cx)
         );
+        if !fits
+            && let Some((Shown::Long(read), _)) = &mut self.long
+            && read.give_up_slack()
+        {
+            return self.poll_long(cx);
+        }
         if fits {
             self.memory.settle(held + size, self.inbox.backlog());
         }

@@ -78,13 +78,18 @@ impl LongRead {
     /// Bytes that its next reply may have. Without slack, keys that grow all the time would never
     /// be read.
     pub(super) fn room(&self) -> usize {
-        self.bytes + self.bytes / 32 + self.slack
+        self.bytes + self.slack
+    }
+
+    /// For a reply that a connection cannot hold with its slack. False if it had none.
+    pub(in crate::redis) fn give_up_slack(&mut self) -> bool {
+        std::mem::take(&mut self.slack) > 0
     }
 
     /// Takes in that its reply had no room again.
     pub(in crate::redis) fn has_grown(&mut self, bytes: usize) {
         let growth = bytes.saturating_sub(self.bytes);
-        (self.bytes, self.slack) = (bytes, (2 * growth).min(MAX_SLACK));
+        (self.bytes, self.slack) = (bytes, bytes / 32 + (2 * growth).min(MAX_SLACK));
     }
 }
 
@@ -153,7 +158,7 @@ impl Done {
             Ok(reply) | Err(Unread::Error(reply)) => Shown::Reply(reply),
             Err(Unread::Long(bytes)) => Shown::Long(Box::new(LongRead {
                 bytes,
-                slack: Threshold::LongReply.get(),
+                slack: bytes / 32 + Threshold::LongReply.get(),
                 read,
                 read_only,
             })),
