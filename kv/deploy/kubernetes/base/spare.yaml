@@ -104,7 +104,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Unlike /readyz, this passes while it waits for a group, so a new image can roll out.
+          # Unlike /readyz, this passes while it waits for a group, so it blocks no drain.
           readinessProbe:
             exec: { command: [kv, --ready] }
             periodSeconds: 5
