@@ -14,7 +14,7 @@ pub type ConfigNum = u64;
 /// The possible numbers of shards in a cluster.
 pub const SHARDS: std::ops::RangeInclusive<u32> = 1..=16_384;
 /// Number of shards unless `ctrler --shards` sets another when the cluster is bootstrapped.
-pub const DEFAULT_SHARDS: u32 = 10;
+pub const DEFAULT_SHARDS: u32 = 64;
 
 /// Most groups of one configuration.
 pub const MAX_GROUPS: usize = 1024;

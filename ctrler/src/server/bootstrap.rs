@@ -33,7 +33,8 @@ pub(super) async fn run(
     reads: u32,
 ) -> Result<(), Fatal> {
     let (cluster, fixed) = until_known(&replica, shards, reads).await;
-    if fixed != shards {
+    // The default has differed between releases, and nobody has asked for it.
+    if fixed != shards && shards != ctrler_client::config::DEFAULT_SHARDS {
         warn!(
             fixed,
             given = shards,

@@ -43,7 +43,7 @@ pub struct Up {
     /// Number of controllers [default: 3, or as in DIR]
     #[arg(long, env = "KV_UP_CTRLERS", value_name = "N", value_parser = within(1..=MAX_MEMBERS))]
     pub ctrlers: Option<u16>,
-    /// Number of shards [default: 10, or as in DIR]
+    /// Number of shards [default: 64, or as in DIR]
     #[arg(long, env = "KV_UP_SHARDS", value_name = "N", value_parser = within(ctrler_client::config::SHARDS))]
     pub shards: Option<u32>,
     /// Number of spares [default: 0, or as in DIR]. With any, there is also a spare controller, the

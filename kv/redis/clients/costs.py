@@ -100,7 +100,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         cluster = Cluster(args.kvctl.resolve(), args.port, directory, groups=2)
         try:
-            cluster.ctl("move", 2, 1).check_returncode()
+            cluster.ctl("move", 12, 1).check_returncode()
             port = args.port + 2010 + cluster.leader(1)
             for name in args.only:
                 parts[name](Redis("127.0.0.1", port), port)

@@ -29,7 +29,6 @@ REPEAT_PIPELINES = {"redis-py"}
 IMPATIENT = {"valkey-glide", "redis-rs-async"}
 # The group whose proxy ports are used, and whose members are stopped in turn.
 GROUP = 1
-SHARDS = 10
 # Time for every client to get replies again, seconds.
 PATIENCE = 60
 
@@ -118,9 +117,9 @@ def disturb(cluster: Any, servers: list[str], clients: dict[str, Client], count:
         servers[:] = servers[1:] + servers[:1]
         cluster.kill(GROUP, number % 3 + 1, "TERM")
         progress(clients)
-        shard = number % SHARDS
-        owner = json.loads(cluster.ctl("status", "--json").stdout)["config"]["shards"][shard]
-        target = owner % 3 + 1
+        owners = json.loads(cluster.ctl("status", "--json").stdout)["config"]["shards"]
+        shard = number * len(owners) // count
+        target = owners[shard] % 3 + 1
         moved = cluster.ctl("move", shard, target)
         print(f"move {shard} to group {target}: {moved.stdout.strip() or moved.stderr.strip()}", flush=True)
     progress(clients)

@@ -47,7 +47,7 @@ impl Up {
         });
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts it and waits until it is ready. It has ten shards, so that tests can name each.
     pub fn start(groups: u16, replicas: u16, ctrlers: u16) -> Up {
         Up::start_with(groups, replicas, ctrlers, &[])
     }
@@ -62,7 +62,19 @@ impl Up {
         Up::launch(program, [groups, replicas, ctrlers], &[])
     }
 
-    fn launch(program: &Path, [groups, replicas, ctrlers]: [u16; 3], more: &[&str]) -> Up {
+    /// The same with the number of shards that users get.
+    pub fn with_default_shards(groups: u16, replicas: u16, ctrlers: u16) -> Up {
+        Up::launch_with_only(&path_of(KVCTL), [groups, replicas, ctrlers], &[])
+    }
+
+    fn launch(program: &Path, shape: [u16; 3], more: &[&str]) -> Up {
+        let has_shards = more.iter().any(|flag| flag.starts_with("--shards"));
+        let ten: &[&str] = if has_shards { &[] } else { &["--shards=10"] };
+        Up::launch_with_only(program, shape, &[ten, more].concat())
+    }
+
+    fn launch_with_only(program: &Path, shape: [u16; 3], more: &[&str]) -> Up {
+        let [groups, replicas, ctrlers] = shape;
         let ports = Ports::find();
         let addresses: Vec<String> = (0..ctrlers)
             .map(|n| format!("127.0.0.1:{}", ports.base + n))
@@ -119,8 +131,13 @@ impl Up {
 
     /// Changes the value of a flag for the next start.
     pub fn set(&mut self, flag: &str, value: u16) {
-        self.flags.retain(|f| !f.starts_with(&format!("{flag}=")));
+        self.unset(flag);
         self.flags.push(format!("{flag}={value}"));
+    }
+
+    /// Leaves a flag out at the next start.
+    pub fn unset(&mut self, flag: &str) {
+        self.flags.retain(|f| !f.starts_with(&format!("{flag}=")));
     }
 
     pub fn data(&self) -> PathBuf {

@@ -46,7 +46,7 @@ fn follow(page: &str) {
     assert!(commands.len() > 5, "too few commands: {commands:?}");
     let (first, servers) = &commands[0];
     assert_eq!(*first, UP);
-    let up = Up::start(2, 3, 3);
+    let up = Up::with_default_shards(2, 3, 3);
     up.settled();
     for (command, shown) in &commands {
         let printed = match command.split(' ').collect::<Vec<_>>()[..] {

@@ -18,6 +18,16 @@ fn config(up: &Up) -> String {
 }
 
 #[test]
+fn a_cluster_keeps_its_number_of_shards_without_the_flag() {
+    let _turn = turn();
+    let mut up = Up::start(1, 1, 1);
+    up.kill_all();
+    up.unset("--shards");
+    up.again();
+    assert!(up.kvctl(&["query"]).ok().contains("group 1  10 shards"));
+}
+
+#[test]
 fn join_if_absent_adds_no_group_again() {
     let _turn = turn();
     let up = Up::start(2, 1, 1);

@@ -39,7 +39,7 @@ pub struct KvOptions {
     pub groups: u64,
     /// Members of each group.
     pub replicas: u64,
-    /// Number of shards.
+    /// Number of shards. Ten unless it is set, so that scenarios can name each.
     pub shards: u32,
     /// Latency, capacity and faults of every disk.
     pub disk: SimDiskOptions,
@@ -59,7 +59,7 @@ impl Default for KvOptions {
             ctrlers: 3,
             groups: 1,
             replicas: 3,
-            shards: ctrler_client::config::DEFAULT_SHARDS,
+            shards: 10,
             disk: SimDiskOptions::default(),
             adjust: Arc::new(|_| {}),
             deadline: Duration::from_secs(60),
