@@ -48,6 +48,7 @@ pub fn downgrade(flags: &Downgrade, io: &mut Io<'_>) -> Result<(), Failure> {
         Err(StoreError::Newer { level, .. }) => {
             let advice = match level {
                 3 => "0.3.0 starts on it without a conversion",
+                4 => "0.4.0 starts on it without a conversion",
                 _ => "there is no way back after `kvctl upgrade finish`",
             };
             return Err(Failure::no(format!(

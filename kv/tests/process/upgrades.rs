@@ -107,7 +107,10 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
     for name in ["ctrler-1", "kv-1-1", "kv-1-2"] {
         mixed.as_newer(name);
     }
-    assert_eq!(mixed.shows(1, 2, [4, 4, 2])["upgrade_finish_due"], false);
+    assert_eq!(
+        mixed.shows(1, 2, [LEVEL, LEVEL, 2])["upgrade_finish_due"],
+        false
+    );
     let third = format!("node 3 of group 1 at {}", mixed.plan.groups()[0].servers[2]);
     let finish = ["upgrade", "finish"];
     let older = format!("{third} runs an older build");
@@ -121,9 +124,9 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
         mixed.as_newer(name);
     }
     join(&mixed.plan, 2);
-    mixed.shows(2, 2, [4; 3]);
+    mixed.shows(2, 2, [LEVEL; 3]);
     std::thread::sleep(Duration::from_secs(1));
-    let status = mixed.shows(1, 2, [4; 3]);
+    let status = mixed.shows(1, 2, [LEVEL; 3]);
     assert_eq!(status["level"], 2);
     assert_eq!(status["upgrade_finish_due"], true);
     assert_eq!(status["ctrlers"][0]["build"], env!("CARGO_PKG_VERSION"));
@@ -132,14 +135,18 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
         text.contains("feature level 2: run `kvctl upgrade finish`"),
         "{text}"
     );
-    assert!(text.contains(", level 2, reads levels up to 4\n"), "{text}");
+    let levels = format!(", level 2, reads levels up to {LEVEL}\n");
+    assert!(text.contains(&levels), "{text}");
     assert!(text.lines().all(|line| line.len() <= 100), "{text}");
 
     let said = mixed.kvctl(&finish).ok();
-    assert_eq!(said, "the cluster has risen from feature level 2 to 4\n");
+    assert_eq!(
+        said,
+        format!("the cluster has risen from feature level 2 to {LEVEL}\n")
+    );
     let status: Value = serde_json::from_str(&mixed.kvctl(&["status", "--json"]).ok()).unwrap();
     for (group, member) in [0, 1].into_iter().flat_map(|g| [0, 1, 2].map(|m| (g, m))) {
-        assert_eq!(status["groups"][group]["members"][member]["level"], 4);
+        assert_eq!(status["groups"][group]["members"][member]["level"], LEVEL);
     }
     assert_eq!(mixed.kvctl(&["get", "k"]).ok(), "v\n");
 
@@ -147,7 +154,7 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
     mixed.stop("kv-1-3");
     let again: Value =
         serde_json::from_str(&mixed.kvctl(&["upgrade", "finish", "--json"]).ok()).unwrap();
-    assert_eq!(again, json!({ "level": 4, "previous_level": 4 }));
+    assert_eq!(again, json!({ "level": LEVEL, "previous_level": LEVEL }));
 
     fs::remove_dir_all(mixed.dir.path().join("kv-1-3")).expect("its directory");
     mixed.as_older("kv-1-3");
@@ -155,7 +162,7 @@ fn only_finish_raises_the_level_and_only_when_all_servers_are_new() {
         crate::cluster::page(&mixed.plan.groups()[0].servers[2])
     });
     let replace = mixed.kvctl(&["member", "replace", "1", "3"]);
-    replace.fails(1, "expected a build that reads level 4");
+    replace.fails(1, &format!("expected a build that reads level {LEVEL}"));
 }
 
 #[test]
@@ -165,15 +172,15 @@ fn a_group_that_joins_takes_the_level_of_the_cluster_as_its_members_allow() {
     for name in ["ctrler-1", "kv-1-1", "kv-1-2", "kv-1-3", "kv-2-1", "kv-2-2"] {
         mixed.as_newer(name);
     }
-    mixed.shows(1, 2, [4; 3]);
+    mixed.shows(1, 2, [LEVEL; 3]);
     mixed.kvctl(&["upgrade", "finish"]).ok();
     mixed.as_older("kv-2-3");
     join(&mixed.plan, 2);
-    mixed.shows(2, 2, [4, 4, 2]);
+    mixed.shows(2, 2, [LEVEL, LEVEL, 2]);
     let finish = mixed.kvctl(&["upgrade", "finish"]);
     finish.fails(1, "node 3 of group 2");
     mixed.as_newer("kv-2-3");
-    mixed.shows(2, 4, [4; 3]);
+    mixed.shows(2, LEVEL, [LEVEL; 3]);
 }
 
 fn stop(up: &mut Up) -> Plan {
@@ -199,9 +206,9 @@ fn up_finishes_an_upgrade_before_it_is_ready() {
 
     up.again();
     let said = up.said();
-    let upgraded = "upgraded from feature level 2 to 4\n\nready\n";
-    assert!(said.contains(upgraded), "{said}");
-    assert_eq!(up.status()["groups"][0]["members"][0]["level"], 4);
+    let upgraded = format!("upgraded from feature level 2 to {LEVEL}\n\nready\n");
+    assert!(said.contains(&upgraded), "{said}");
+    assert_eq!(up.status()["groups"][0]["members"][0]["level"], LEVEL);
     assert_eq!(up.kvctl(&["get", "k"]).ok(), "v\n");
 }
 

@@ -142,7 +142,7 @@ impl Drawing {
         self.options.long_pipelines = self.options.redis > 0 && self.draw.percent(30);
         // Their keys only grow, and must be there in the end. A crowd has no such needs.
         let options = &self.options;
-        if options.previous_release || options.disk_kib > 0 || self.is_exact() {
+        if options.begins_below(4) || options.disk_kib > 0 || self.is_exact() {
             return;
         }
         let share = if options.clients == 0 { 0 } else { 32 };
@@ -180,7 +180,7 @@ impl Drawing {
                 .theme
                 .is_some_and(|of| of.thresholds.contains(threshold));
             // A shard that has a string with pages never moves to a group below level 4.
-            let has_older = self.options.old_member || self.options.previous_release;
+            let has_older = self.options.old_member || self.options.begins_below(4);
             let is_barred = self.is_exact() || has_older && *threshold == Threshold::PagedString;
             if self.draw.percent(if is_own { 70 } else { share }) && !is_barred {
                 let name = format!("{threshold:?}");

@@ -185,6 +185,11 @@ pub struct Spare {
 }
 
 impl Options {
+    /// Whether the cluster begins below this feature level.
+    pub fn begins_below(&self, level: u32) -> bool {
+        self.previous_release && self.previous_level < level
+    }
+
     /// The spare at a place.
     pub fn spare(&self, (group, node): (u64, u64)) -> Option<Spare> {
         (group == SPARES).then(|| self.spares[node as usize - 1])

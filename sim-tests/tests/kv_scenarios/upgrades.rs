@@ -69,17 +69,26 @@ async fn every_server_can_go_back_until_the_upgrade_is_finished() {
 
 #[madsim::test]
 async fn a_cluster_of_level_3_can_go_back_until_the_upgrade_is_finished() {
+    back_and_forth(cluster_of_level(3).await, 3).await;
+}
+
+#[madsim::test]
+async fn a_cluster_of_level_4_can_go_back_until_the_upgrade_is_finished() {
+    back_and_forth(cluster_of_level(4).await, 4).await;
+}
+
+async fn cluster_of_level(level: u32) -> KvCluster {
     let options = KvOptions {
         groups: 2,
-        adjust: Arc::new(|replica| {
+        adjust: Arc::new(move |replica| {
             small(replica);
-            replica.level = 3;
+            replica.level = level;
         }),
         ..KvOptions::default()
     };
     let cluster = KvCluster::with_groups(options, &[1, 2]).await;
     cluster.settled().await;
-    back_and_forth(cluster, 3).await;
+    cluster
 }
 
 /// Upgrades a cluster of the level `from` under load, with one way back in between.

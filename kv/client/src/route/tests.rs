@@ -88,7 +88,9 @@ fn longest(tried: Route, stops: usize, work: Work, view: View, depth: usize) -> 
 fn all_work_ends_after_a_few_routes() {
     for kind in KINDS {
         for span in [Span::Shard, Span::Group, Span::Groups] {
-            for view in (2..=4).flat_map(|level| [view(level, false), view(level, true)]) {
+            for view in (2..=kv_redis::level::NEWEST)
+                .flat_map(|level| [view(level, false), view(level, true)])
+            {
                 for is_large in [false, true] {
                     let work = Work {
                         is_large,

@@ -1,7 +1,6 @@
 //! The feature levels by which a server makes operations of commands.
 
 use crate::server::service::KvService;
-use kv_machine::command::LEVEL;
 use kv_redis::Op;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -10,6 +9,9 @@ use world::clock::sleep;
 
 /// The pause between two questions to the controllers.
 const POLL: Duration = Duration::from_millis(500);
+
+/// The last level that has changed the way of a message.
+const LAST_FOR_MESSAGES: u32 = 4;
 
 /// What a server knows at one moment.
 #[derive(Clone, Copy)]
@@ -39,13 +41,13 @@ impl ClusterLevel {
         Levels { group, cluster }
     }
 
-    /// Asks the controllers until it is the highest.
+    /// Asks the controllers until a further rise would change nothing.
     pub(super) async fn follow(
         &self,
         own: &KvService,
         ctrlers: ctrler_client::Client,
     ) -> Infallible {
-        while self.beside(own.wakeup.level()).cluster < LEVEL {
+        while self.beside(own.wakeup.level()).cluster < LAST_FOR_MESSAGES {
             if let Ok(Some(level)) = ctrlers.level(4 * POLL).await {
                 self.0.fetch_max(level, Relaxed);
             }

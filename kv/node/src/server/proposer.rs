@@ -3,7 +3,7 @@
 
 use ctrler_client::config::ShardId;
 use kv_machine::KvMachine;
-use kv_machine::command::{Command, LEAST_LEVEL, LEVEL};
+use kv_machine::command::{Command, LEAST_LEVEL};
 use kv_machine::level_1::LEVEL_1;
 use kv_machine::wakeup::Wakeup;
 use raft::Replica;
@@ -12,6 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use world::clock::timeout;
 use world::fair_gate::FairGate;
+
+/// Below this level, a member that was just elected lets commands wait until it knows the level.
+/// From it on they go at once, and one that needs more is sent again.
+const AWAITED_LEVEL: u32 = 4;
 
 /// Why a command is not proposed.
 pub(super) enum Unfit {
@@ -88,7 +92,9 @@ impl Proposer {
     /// Whether this member was elected and has yet to apply entries, which may raise the level. Its
     /// first writes need the time of day most: they may follow an outage.
     fn may_learn_level(&self) -> bool {
-        self.wakeup.level() < LEVEL && self.replica.is_elected() && !self.replica.is_leader()
+        self.wakeup.level() < AWAITED_LEVEL
+            && self.replica.is_elected()
+            && !self.replica.is_leader()
     }
 
     async fn learn_level(&self) {

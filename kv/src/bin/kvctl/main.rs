@@ -73,7 +73,7 @@ enum Task {
     /// Prepare the directory of a stopped server for release 0.2.0
     ///
     /// Writes its state in the format of 0.2.0. Possible until `kvctl upgrade finish`. The next
-    /// start of this release converts it again. Going back to 0.3.0 needs no conversion.
+    /// start of this release converts it again. Going back to 0.3.0 or later needs no conversion.
     #[command(after_help = "Example:\n  kvctl downgrade --data /var/kv")]
     Downgrade(Downgrade),
     /// Print a shell script that completes commands and flags

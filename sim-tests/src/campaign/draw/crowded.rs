@@ -303,7 +303,7 @@ impl Drawing {
             }
         }
         let (options, has_collections) = (&self.options, self.takes_collections());
-        let is_new = !options.previous_release;
+        let is_new = !options.begins_below(4);
         let has_all = is_new && options.joined == options.groups && options.focus == CROWDED;
         habits.retain(|habit| match habit {
             Habit::FlushAll => options.clients == 0,

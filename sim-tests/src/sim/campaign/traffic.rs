@@ -169,7 +169,7 @@ fn doubts(plan: &Plan) -> Doubts {
         clock_faults: plan.has_clock_faults(),
         wrong_clocks: super::cluster::has_wrong_clocks(options),
         skew_ms: options.skew_ms,
-        older_level: options.previous_release || options.joined < options.groups,
+        older_level: options.begins_below(4) || options.joined < options.groups,
         loses_events: options.thresholds.contains_key("FeedBytes")
             || options.disk_kib > 0
             || plan.events.iter().any(|event| is_quota(&event.fault)),
