@@ -7,5 +7,6 @@ mod history;
 mod levels;
 mod log;
 mod rebalance;
+mod released;
 mod report;
 mod server;
