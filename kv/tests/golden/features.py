@@ -28,6 +28,9 @@ def named(shard: int, name: str, prefix: str = "redis:") -> str:
 class Features:
     """Writes to the cluster, and keeps account."""
 
+    # The transactions and the locked keys that each group has when it is killed.
+    UNFINISHED = ((2, 2), (1, 7))
+
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         # The kind of each key, by database and name.
@@ -38,6 +41,7 @@ class Features:
         self.before_kill: list[tuple[str, str]] = []
         self.code: list[str] = []
         self.logins = ["ACL LIST"]
+        self.settings = ["CONFIG GET notify-keyspace-events"]
         self.events = 0
         # Clients that do not log in keep all rights.
         cluster.order("user", "add", "default", "--grant=admin", "--no-password")
@@ -158,8 +162,8 @@ class Features:
     def check(self) -> None:
         """Two transactions are decided, one is aborted at its home only, and one is open."""
         names = ("transactions", "locked_keys")
-        found = [[self.cluster.metric(group, name) for name in names] for group in (1, 2)]
-        assert found == [[2, 2], [1, 7]], found
+        found = tuple(tuple(self.cluster.metric(group, name) for name in names) for group in (1, 2))
+        assert found == self.UNFINISHED, found
 
     def reads(self, without: Iterable[str] = ()) -> list[str]:
         commands = []
@@ -193,6 +197,6 @@ class Features:
             "writes": self.replies(line for of in paged for line in kinds.change_and_undo(*of)),
             "code": self.replies(self.code),
             "logins": self.replies(self.logins),
-            "settings": self.replies(["CONFIG GET notify-keyspace-events"]),
+            "settings": self.replies(self.settings),
             "watch": {"prefix": WATCHED, "cursor": self.cursor, "events": events},
         }

@@ -48,6 +48,8 @@ def read(kind: str, key: str) -> list[str]:
     """Reads all of it. No reply depends on the time of day."""
     return [f"TYPE {key}", f"PEXPIRETIME {key}"] + {
         "string": [f"GET {key}"],
+        "sparse": [f"STRLEN {key}", f"BITCOUNT {key}", f"BITPOS {key} 1", f"GETRANGE {key} -4 -1"],
+        "timed": [f"HLEN {key}", f"HGETALL {key}", f"HPEXPIRETIME {key} FIELDS 4 f0 f1 f2 f3"],
         "hash": [f"HLEN {key}", f"HGETALL {key}", f"HGET {key} f5"],
         "list": [f"LLEN {key}", f"LRANGE {key} 0 -1", f"LINDEX {key} 30"],
         "set": [f"SCARD {key}", f"SMEMBERS {key}", f"SISMEMBER {key} {element(5)}"],

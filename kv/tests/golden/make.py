@@ -4,7 +4,7 @@
 Usage: make.py OLD_BIN LEVEL
 
 OLD_BIN has the programs `kv`, `ctrler` and `kvctl` of the release: df87bec for level 1, bd3f6d6 for
-level 2, 970c62b for level 3. An archive is made once, and never changes.
+level 2, 970c62b for level 3, b43d3ea1 for level 4. An archive is made once, and never changes.
 
 | server | its state file | only in its log |
 |---|---|---|
@@ -13,9 +13,9 @@ level 2, 970c62b for level 3. An archive is made once, and never changes.
 | kv-1-3 | nothing | everything |
 | kv-2-1 | two rounds; the beginning of the log is gone | two rounds, and that shard 3 is frozen |
 
-At level 3 the move of shard 3 is cut off while group 2 still serves it. The state files of kv-2-1
+From level 3 on the move of shard 3 is cut off while group 2 still serves it. The state files of kv-2-1
 have three rounds and a journal of that move. They, those of kv-1-2 and the logs have locks and
-records of transactions. `features.py` says what else that level adds.
+records of transactions. `features.py` says what else level 3 adds, and `level_4.py` the next.
 
 `contents.json` in the archive lists the keys with the lengths of their values, and the open
 sessions. The bytes of a value follow from its key: see `value`.
@@ -35,6 +35,7 @@ from typing import Any
 import wire
 from cluster import SERVERS, SHARDS, Cluster, name_of, shard_of, tagged, until
 from features import Features
+from level_4 import Level4, cancel_move
 
 PIECE = 16 << 10
 LONGEST_KEY = 64 << 10
@@ -42,6 +43,7 @@ LONGEST_VALUE = 8 << 20
 DAY = 86_400
 # The shard that is on its way from group 2 to group 1.
 MOVING = 3
+FEATURES = {3: Features, 4: Level4}
 
 
 def value(key: bytes, length: int) -> bytes:
@@ -63,7 +65,7 @@ class Contents:
         self.lifetimes: dict[bytes, int] = {}
         self.versions: dict[bytes, int] = {}
         self.replies: list[tuple[str, str]] = []
-        self.features = Features(cluster) if cluster.level >= 3 else None
+        self.features = FEATURES[cluster.level](cluster) if cluster.level >= 3 else None
         # In a backup or an export a lifetime becomes a date, which must not come.
         self.lifetime = 100_000 * DAY if self.features else DAY
 
@@ -187,6 +189,8 @@ def fill(cluster: Cluster) -> Contents:
     for group in (1, 2):
         cluster.order("join", "--if-absent", f"{group}=" + ",".join(cluster.addresses(group)))
     move(cluster, {0: 1, 1: 1, 2: 2, 3: 2})
+    if cluster.level >= 4:
+        cancel_move(cluster, MOVING)
     if cluster.level >= 2:
         # Logs and identities then name members that are not the initial ones.
         for group in (0, 1):
@@ -264,8 +268,8 @@ def pack(directory: Path, archive: Path) -> None:
 
 
 def main() -> None:
-    if len(sys.argv) != 3 or sys.argv[2] not in ("1", "2", "3"):
-        sys.exit("expected: make.py OLD_BIN LEVEL, with a level of 1, 2 or 3")
+    if len(sys.argv) != 3 or sys.argv[2] not in ("1", "2", "3", "4"):
+        sys.exit("expected: make.py OLD_BIN LEVEL, with a level from 1 to 4")
     level = int(sys.argv[2])
     directory = Path(tempfile.mkdtemp())
     print(f"working in {directory}, which stays after a failure")

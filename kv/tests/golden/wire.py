@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 HELLO, REQUEST, REPLY = 1, 3, 4
 # Variants of `Request`, `Response` and `Stepped`.
-STEP, STEPPED, GRANTED = 12, 21, 2
+STEP, STEPPED, GRANTED, DONE = 12, 21, 2, 4
 # A client that speaks version 1 of the protocol, and says nothing else of itself.
 CLIENT = bytes([0, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0])
 HEAD = struct.Struct("<BBBBIQI")
@@ -97,15 +97,26 @@ class Session:
     def begin(self, key: bytes) -> bytes:
         """Begins a transaction that locks a key. Returns its id: home, version and secret."""
         secret, home = number(7), number(self.shard)
-        granted = self.granted(b"\2" + secret + claim(key))
+        granted = self.step(b"\2" + secret + claim(key), GRANTED)
         return home + number(read_number(granted[len(home) :])) + secret
 
     def lock(self, transaction: bytes, key: bytes) -> None:
-        self.granted(b"\3" + transaction + claim(key))
+        self.step(b"\3" + transaction + claim(key), GRANTED)
 
-    def granted(self, step: bytes) -> bytes:
+    def stage(self, transaction: bytes, key: bytes, value: bytes) -> None:
+        """Locks a further key, and keeps a slice that sets it. From level 4 on."""
+        self.step(b"\x0b" + transaction + claim(key), DONE)
+        part = b"\1" + string(key) + b"\1" + string(value) + b"\0\0"
+        self.step(b"\x0c" + transaction + b"\1" + number(self.shard) + part + b"\0\1", DONE)
+
+    def commit(self, transaction: bytes, shards: Sequence[int]) -> None:
+        """With no changes but those that are staged."""
+        parts = b"".join(number(shard) + b"\0\0" for shard in shards)
+        self.step(b"\4" + transaction + number(len(shards)) + parts, DONE)
+
+    def step(self, step: bytes, expected: int) -> bytes:
         self.seq += 1
         numbers = (STEP, self.shard, self.id, self.seq, self.seq - 1)
         answer = self.ask(b"".join(map(number, numbers)) + step, STEPPED)
-        assert answer[0] == GRANTED, answer
+        assert answer[0] == expected, answer
         return answer[1:]
