@@ -100,7 +100,7 @@ async fn follow(
         Some(Ok(End::Finished)) => io.note("the cluster has cut over"),
         Some(Ok(End::Cancelled)) => io.note("following was cancelled"),
         _ if is_followed(client).await => {
-            io.note("note: the cluster waits for a follower. No copied key expires until `follow finish` or `follow cancel`")
+            io.note("note: the cluster waits for a copier. No copied key expires until `follow finish` or `follow cancel`")
         }
         _ => {}
     }

@@ -177,7 +177,7 @@ async fn drain(
     }
 }
 
-/// The replicas that a master names. A follower has no port.
+/// The replicas that a master names. A copier has no port.
 fn replicas(info: &Info) -> Vec<String> {
     let replica = |line: &String| {
         let field = |name| line.split(',').find_map(|pair| pair.strip_prefix(name));
@@ -242,7 +242,7 @@ async fn settings(
     Ok(all)
 }
 
-/// Ends a plan if its lanes have reached these marks. From then on no follower writes.
+/// Ends a plan if its lanes have reached these marks. From then on no copier writes.
 async fn close(client: &Client, plan: &Plan, end: End, marks: Vec<Mark>) -> Result<(), Stop> {
     let (ended, count) = (
         Plan {

@@ -50,7 +50,7 @@ impl Default for Options {
     }
 }
 
-pub(super) struct Follower<'a> {
+pub(super) struct Copier<'a> {
     pub client: &'a Client,
     pub source: &'a Source,
     pub spool: &'a Disk,
@@ -58,9 +58,9 @@ pub(super) struct Follower<'a> {
     pub tell: Tell<'a>,
 }
 
-impl Follower<'_> {
+impl Copier<'_> {
     pub async fn lane(&self, plan: &Plan, lane: usize, owner: u64) -> Result<Infallible, Stop> {
-        let Follower {
+        let Copier {
             client,
             source,
             options,

@@ -20,8 +20,8 @@ pub enum Stop {
     /// The copy cannot be continued, and must begin again.
     #[error("{0}")]
     Anew(String),
-    /// Another program has changed what the cluster knows of the follower.
-    #[error("the cluster has another follower now, or none")]
+    /// Another program has changed what the cluster knows of the copier.
+    #[error("the cluster has another copier now, or none")]
     Lost,
 }
 

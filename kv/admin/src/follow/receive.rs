@@ -92,7 +92,7 @@ impl Receiver<'_> {
 
     fn warn(&self, replication: &Info) {
         if !replication.get("min_slaves_good_slaves").is_empty() {
-            let warning = "the source counts the follower for min-replicas-to-write, although it cannot take over";
+            let warning = "the source counts the copier for min-replicas-to-write, although it cannot take over";
             (self.tell)(Notice::Warning(warning.into()));
         }
     }
@@ -118,7 +118,7 @@ impl Receiver<'_> {
                     self.spool.rename(&history, id).await?;
                 }
                 (self.tell)(Notice::Note(format!(
-                    "{} goes on where the follower has left off",
+                    "{} goes on where the copier has left off",
                     link.address
                 )));
                 Ok(history)

@@ -1,6 +1,6 @@
-//! A follower: it begins or resumes the plan, and runs its lanes.
+//! A copier: it begins or resumes the plan, and runs its lanes.
 
-use super::lane::{Follower, Options};
+use super::lane::{Copier, Options};
 use super::notice::{Notice, Stop, Tell, persist};
 use super::source::{Finder, Slots, Source};
 use super::spool;
@@ -34,7 +34,7 @@ pub fn follow<'a>(
     tell: Tell<'a>,
 ) -> Boxed<'a, Result<End, Stop>> {
     Box::pin(
-        Follower {
+        Copier {
             client,
             source,
             spool,
@@ -45,7 +45,7 @@ pub fn follow<'a>(
     )
 }
 
-impl Follower<'_> {
+impl Copier<'_> {
     async fn run(self) -> Result<End, Stop> {
         let (mut plan, mut owner) = self.begin().await?;
         loop {
@@ -135,7 +135,7 @@ impl Follower<'_> {
             .find(|size| size.keys > 0 && size.database < database::COUNT)
         {
             Some(size) => Err(Stop::Refused(format!(
-                "database {} of the cluster has keys, which a follower would delete: expected an empty cluster",
+                "database {} of the cluster has keys, which a copier would delete: expected an empty cluster",
                 size.database
             ))),
             None => Ok(()),
@@ -269,7 +269,7 @@ impl Follower<'_> {
         let end = match persist(self.tell, || state::plan(self.client)).await? {
             Some(Plan { end: None, .. }) => {
                 return Err(Stop::Refused(
-                    "another follower has taken over, or somebody has flushed the cluster".into(),
+                    "another copier has taken over, or somebody has flushed the cluster".into(),
                 ));
             }
             found => found.and_then(|plan| plan.end),

@@ -143,7 +143,7 @@ impl Spool {
             Ok((disk.read(&format!("{dir}/head"), 1 << 20)?, disk.list(dir)?))
         };
         let (head, files) = self.job(read).await?;
-        // Another follower may have gone on with another master, whose commands are not these.
+        // Another copier may have gone on with another master, whose commands are not these.
         let fits = |head: &Head| head.copy == position.copy && head.ids.contains(&position.id);
         let Some(history) = decode_versioned(&head)
             .filter(fits)

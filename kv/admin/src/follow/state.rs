@@ -1,4 +1,4 @@
-//! What the cluster knows of its follower: a plan and a record for each lane, as keys of the hidden
+//! What the cluster knows of its copier: a plan and a record for each lane, as keys of the hidden
 //! database, and the [`Pause`] of each shard. A flush of a shard deletes its keys.
 //!
 //! ```text
@@ -42,7 +42,7 @@ pub enum End {
 /// The record of a lane. It exists until the plan ends.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Lane {
-    /// Drawn by the last follower that has begun. No other one writes.
+    /// Drawn by the last copier that has begun. No other one writes.
     pub owner: u64,
     pub position: Option<Position>,
     /// For a comparison, no command beyond this offset is applied.

@@ -53,7 +53,7 @@ pub(super) async fn reach(
             let is_own = |at: &Position| at.id == mark.id;
             if last.is_some() && !record.position.as_ref().is_some_and(is_own) {
                 return Err(Stop::Unavailable(
-                    "the follower has another master than this source".into(),
+                    "the copier has another master than this source".into(),
                 ));
             }
             (last, since) = (record.position, now());
@@ -68,7 +68,7 @@ pub(super) async fn reach(
 }
 
 /// Compares a source with the cluster that follows it, and notes there whether they are the same.
-/// It waits for a follower that is behind, and up to `patience` for one that does not advance.
+/// It waits for a copier that is behind, and up to `patience` for one that does not advance.
 ///
 /// # Errors
 /// Why it has not come to an end.
@@ -79,7 +79,7 @@ pub fn verify<'a>(
     tell: Tell<'a>,
 ) -> Boxed<'a, Result<Verified, Stop>> {
     Box::pin(async move {
-        // A follower that was started just now may have no plan yet.
+        // A copier that was started just now may have no plan yet.
         let retry = Retry::every(Duration::from_millis(100)).within(patience.min(source.timeout));
         while state::plan(client).await?.is_none() && retry.again().await {}
         let client = &client.with_timeout(patience.max(client.timeout()));
@@ -136,9 +136,9 @@ async fn verify_once(
         let note = move |record: &mut Lane| {
             record.is_verified = is_clean;
             let is_same = record.position.as_ref().map(|at| at.copy) == copy;
-            is_same.then_some(()).ok_or(Stop::Unavailable(
-                "the follower has begun a new copy".into(),
-            ))
+            is_same
+                .then_some(())
+                .ok_or(Stop::Unavailable("the copier has begun a new copy".into()))
         };
         state::change(client, lane, note).await?;
     }

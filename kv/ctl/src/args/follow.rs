@@ -74,7 +74,7 @@ pub struct Verify {
     /// Accept that keys which Holdfast cannot hold are missing
     #[arg(long)]
     pub skip_bad: bool,
-    /// How long to wait for a follower that does not advance, or for a failover
+    /// How long to wait for a copier that does not advance, or for a failover
     #[arg(long, default_value = "60s", value_name = "TIME", value_parser = parse_time)]
     pub wait: Duration,
     /// The output format.

@@ -1,4 +1,4 @@
-//! Prints what a follower, a comparison or a cut-over tells, without repeating itself.
+//! Prints what a copier, a comparison or a cut-over tells, without repeating itself.
 
 use crate::Io;
 use crate::data::put_bytes;
@@ -72,7 +72,7 @@ impl<'a, 'io> Printer<'a, 'io> {
         }
     }
 
-    /// A follower goes on although nobody reads.
+    /// A copier goes on although nobody reads.
     fn line(&mut self, line: impl std::fmt::Display) {
         let _ = writeln!(self.io.out, "{line}").and_then(|()| self.io.out.flush());
     }
@@ -92,7 +92,7 @@ impl<'a, 'io> Printer<'a, 'io> {
     fn show(&mut self, lane: usize, progress: &Progress) {
         if progress.is_losing() {
             self.warn(format!(
-                "{} writes faster than the cluster applies, so the follower cannot catch up. Wait for a quieter \
+                "{} writes faster than the cluster applies, so the copier cannot catch up. Wait for a quieter \
                  time, or give the cluster faster machines",
                 progress.master
             ));

@@ -73,7 +73,7 @@ pub(super) fn source(args: &Followed, timeout: Duration) -> Result<Source, Failu
         let login = Login::new(url, &args.access, timeout)?;
         if login.database() != 0 {
             return Err(usage(
-                "a follower copies all databases: expected a URL without one",
+                "a copier copies all databases: expected a URL without one",
             ));
         } else if has_tls(&login) != has_tls(&first) {
             return Err(usage("expected rediss:// in all URLs, or in none"));

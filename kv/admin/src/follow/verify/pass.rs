@@ -205,7 +205,7 @@ impl Pass<'_, '_> {
             self.hold(Some(0)).await?;
         }
         Err(Stop::Unavailable(
-            "the follower does not wait for the comparison: is another one running?".into(),
+            "the copier does not wait for the comparison: is another one running?".into(),
         ))
     }
 
@@ -354,7 +354,7 @@ fn dumped(scratch: &mut Scratch, key: &Bytes, outcome: Outcome) -> Result<Option
         .map_err(Stop::Refused)?
         .and_then(|stat| stat.deadline);
     match outcome {
-        // A deadline without a time of day is none that a follower has set.
+        // A deadline without a time of day is none that a copier has set.
         Outcome::Reply(Reply::Bulk(payload)) => Ok(Some((
             payload,
             deadline.map(|at| at.unix_ms.unwrap_or(u64::MAX)),
