@@ -1,5 +1,9 @@
 name: ci
-on: [push, pull_request]
+on:
+  push:
+    branches: ["**"]
+  pull_request:
+  workflow_call:
 permissions:
   contents: read
 jobs:
@@ -9,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [lint, test, release, extra]
+        part: [lint, test, release]
     steps:
       - uses: actions/checkout@v4
       - run: rustup update --no-self-update stable
@@ -17,6 +21,21 @@ jobs:
         with:
           key: ${{ matrix.part }}
       - run: .ci/run ${{ matrix.part }}
+  # The parts of the long tier that have fixed seeds, and need no build besides those above.
+  extra:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [seeds, plans, searches, start, imports, packages]
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup update --no-self-update stable
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.part }}
+      - run: .ci/long ${{ matrix.part }}
   macos:
     runs-on: macos-latest
     timeout-minutes: 30

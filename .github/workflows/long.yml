@@ -1,5 +1,8 @@
 name: long
 on:
+  # Each day has seeds and known bugs of its own.
+  schedule:
+    - cron: "17 2 * * *"
   workflow_dispatch:
 permissions:
   contents: read
@@ -10,7 +13,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [mutants, seeds, plans, searches, start, imports, packages, queues, real, docs, sweep, matrix, containers, install, upgrade, fuzz]
+        part: [mutants, seeds, plans, searches, autopilot, start, imports, packages, newer, queues, follow,
+          real, docs, sweep, matrix, containers, install, upgrade, fuzz]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -20,6 +24,11 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.part }}
+      # It installs Redis 8.8 and Valkey.
+      - if: matrix.part == 'newer'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/long ${{ matrix.part }}
       - if: always()
         uses: actions/upload-artifact@v4
