@@ -29,6 +29,7 @@
 //! ```
 //!
 //! [`report`] is what any server, also a member of a group, says of its own health.
+//! [`finding`] is how it keeps up with where all others are.
 //! The [`autopilot`] repairs and balances the cluster, and [`cancel`] ends moves that are stuck.
 //!
 //! Requests, answers and the types of a configuration are in the package `ctrler-client`, which
@@ -40,6 +41,7 @@ pub mod cancel;
 pub mod change;
 #[cfg(feature = "command")]
 pub mod command;
+pub mod finding;
 pub mod history;
 pub mod machine;
 pub mod rebalance;

@@ -12,10 +12,12 @@ pub use watched::{Watch, Watched};
 
 use crate::access::Guard;
 use crate::autopilot::{Desk, spare::Spare};
+use crate::finding;
 use crate::machine::{Command, CommandV1, Controller, LEVEL};
 use crate::report::{self, Reporter};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Request, Response};
+use ctrler_client::finder::Finder;
 use ctrler_client::status_wire;
 use guarded::Guarded;
 use raft::measure::Stopwatch;
@@ -155,7 +157,10 @@ async fn start(
         reads,
         watch: Stopwatch::default(),
     };
+    let finder = Finder::of_server(Vec::new(), 0);
+    let mut finding = Box::pin(finding::as_controller(finder.clone(), replica.clone()));
     let mut serving = server.serve(Arc::new(Guarded {
+        finder,
         guard,
         inner,
         desk: desk.clone(),
@@ -183,6 +188,7 @@ async fn start(
             reason = &mut following => break Err(Fatal::Other(reason)),
             () = &mut serving => break Err(Fatal::Other("the port was closed".into())),
             never = &mut sampling => match never {},
+            never = &mut finding => match never {},
             never = &mut piloting => match never {},
         }
     };
@@ -371,7 +377,7 @@ impl CtrlerService {
     }
 
     fn address(&self, leader: Option<u64>) -> Option<(u64, String)> {
-        leader.and_then(|id| Some((id, self.replica.address(id)?)))
+        self.replica.referral(leader)
     }
 }
 

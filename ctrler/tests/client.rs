@@ -38,7 +38,10 @@ impl Service for Fake {
     fn mail(&self, _: &Hello, _: u8, _: Bytes) {}
 
     fn call(&self, _: &Hello, channel: u8, _: Duration, body: Bytes) -> BoxFuture<Bytes> {
-        assert_eq!(channel, CHANNEL);
+        if channel != CHANNEL {
+            let unknown = Response::Malformed(format!("channel {channel}"));
+            return Box::pin(std::future::ready(encode(&unknown)));
+        }
         let request: Request = postcard::from_bytes(&body).unwrap();
         let answer = (self.script.lock().unwrap())(&request);
         Box::pin(async move {

@@ -6,8 +6,10 @@ use crate::api::{Change, Request, Response};
 use crate::config::{Config, ConfigNum, Group, GroupId, MembershipIndex, Record, ShardId};
 use crate::connection::{ControllerConn, Failure};
 use crate::error::{ClientError, unexpected};
+use crate::finder::Finder;
 use crate::level;
 use crate::session::Session;
+use futures_util::future::join_all;
 use raft_api::{MemberChange, Members, ReplicaStatus};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,8 +39,25 @@ impl Client {
     /// A client of the controllers at these addresses, `host:port` each. `hello` returns the
     /// greeting for each new connection.
     pub fn new(servers: Vec<String>, hello: Arc<dyn Fn() -> Hello + Send + Sync>) -> Client {
+        Client::of(Finder::new(servers, hello.clone()), hello)
+    }
+
+    /// For Holdfast's own servers: a client that shares their finder, and talks only to the cluster
+    /// that it has found.
+    #[doc(hidden)]
+    pub fn with_finder(finder: &Finder, hello: Arc<dyn Fn() -> Hello + Send + Sync>) -> Client {
+        let shared = finder.clone();
+        let hello = move || {
+            let own = hello();
+            let cluster = own.cluster.or_else(|| shared.cluster());
+            Hello { cluster, ..own }
+        };
+        Client::of(finder.clone(), Arc::new(hello))
+    }
+
+    fn of(finder: Finder, hello: Arc<dyn Fn() -> Hello + Send + Sync>) -> Client {
         Client {
-            conn: Arc::new(ControllerConn::new(servers, hello)),
+            conn: Arc::new(ControllerConn::new(finder, hello)),
             session: Arc::new(Mutex::new(Session::default())),
             waiting: Arc::new(Semaphore::new(MAX_WAITING)),
         }
@@ -223,7 +242,15 @@ impl Client {
 
     /// The controllers, as their leader knows them, or else one that answers.
     pub async fn members(&self, deadline: Duration) -> Result<Members, ClientError> {
-        let best = Members::best(self.conn.members(deadline).await);
+        let mut best = Members::best(self.conn.members(deadline).await);
+        // Those that are known may all have been removed.
+        if best.as_ref().is_some_and(|best| best.leader.is_none()) {
+            let known = self.seeds();
+            join_all(known.iter().map(|server| self.finder().exchange(server))).await;
+            if self.seeds() != known {
+                best = Members::best(self.conn.members(deadline).await).or(best);
+            }
+        }
         best.ok_or_else(|| ClientError::Unavailable("no controller answers".to_owned()))
     }
 
@@ -247,7 +274,13 @@ impl Client {
     /// The addresses of the present controllers by their own account; empty until a request was
     /// answered.
     pub fn controllers(&self) -> Vec<String> {
-        self.conn.learned()
+        self.conn.finder.addresses(0, &[])
+    }
+
+    /// For Holdfast's own programs: what knows where the controllers and the groups are.
+    #[doc(hidden)]
+    pub fn finder(&self) -> &Finder {
+        &self.conn.finder
     }
 
     /// For Holdfast's own programs: the addresses at which it looks for controllers.

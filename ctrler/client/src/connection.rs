@@ -6,6 +6,7 @@ mod level;
 mod users;
 
 use crate::api::{CHANNEL, Request, Response};
+use crate::finder::Finder;
 use bytes::Bytes;
 use raft_api::Members;
 use std::collections::BTreeMap;
@@ -23,9 +24,6 @@ const ATTEMPT: Duration = Duration::from_millis(1000);
 /// Pause after a failed attempt. Doubles each time all servers have failed, up to [`MAX_PAUSE`].
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(200);
-/// How often a client asks for the addresses of the controllers, and the first pause when none of
-/// them knew. That one doubles, up to the other.
-const LEARN: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(2));
 /// Most links to addresses that are known only from hints. Above it, all of those are dropped.
 const MAX_HINTED: usize = 16;
 
@@ -40,20 +38,14 @@ pub(crate) struct Failure {
 
 /// Connections to the controllers.
 pub(crate) struct ControllerConn {
-    /// The addresses that the caller has given.
-    given: Vec<String>,
+    /// Knows where the controllers are.
+    pub finder: Finder,
     hello: Arc<dyn Fn() -> Hello + Send + Sync>,
     known: Mutex<Known>,
 }
 
 #[derive(Default)]
 struct Known {
-    /// The addresses of the present controllers by their own account, if they were asked.
-    learned: Vec<String>,
-    /// Index of the log entry that names them.
-    learned_at: u64,
-    /// A task asks for them.
-    learns: bool,
     links: BTreeMap<String, Link>,
     /// The server that served the last request, or that a hint has named since.
     leader: Option<String>,
@@ -61,29 +53,10 @@ struct Known {
     turn: usize,
 }
 
-impl Known {
-    /// Takes in what a controller says of itself and the others. One that was removed while it was
-    /// down names those of its time, and one that waits for its admission names nobody. False when
-    /// it is of no use.
-    fn take_in(&mut self, found: Members) -> bool {
-        let is_new = found.committed && found.leader.is_some() && found.index >= self.learned_at;
-        if !is_new || found.members.is_empty() {
-            return false;
-        }
-        self.learned_at = found.index;
-        let addresses = found.members.into_iter().filter_map(|m| m.address);
-        self.learned = addresses.collect();
-        true
-    }
-}
-
 impl ControllerConn {
-    pub fn new(
-        servers: Vec<String>,
-        hello: Arc<dyn Fn() -> Hello + Send + Sync>,
-    ) -> ControllerConn {
+    pub fn new(finder: Finder, hello: Arc<dyn Fn() -> Hello + Send + Sync>) -> ControllerConn {
         ControllerConn {
-            given: servers,
+            finder,
             hello,
             known: Mutex::default(),
         }
@@ -92,50 +65,13 @@ impl ControllerConn {
     /// All addresses at which a controller may be: those of the present controllers, then the
     /// others that the caller has given.
     pub fn servers(&self) -> Vec<String> {
-        let mut servers = self.learned();
-        let more = self.given.iter().filter(|given| !servers.contains(given));
-        let more: Vec<String> = more.cloned().collect();
-        servers.extend(more);
-        servers
+        self.finder.controllers()
     }
 
-    /// The addresses of the present controllers by their own account; empty if it is not known.
-    pub fn learned(&self) -> Vec<String> {
-        self.known().learned.clone()
-    }
-
-    /// Begins to ask every 30 s who the controllers are, as long as this value is used. So a client
-    /// that runs for long finds them after all of them were replaced.
-    pub fn learn(self: &Arc<Self>) {
-        if std::mem::replace(&mut self.known().learns, true) {
-            return;
-        }
-        let conn = Arc::downgrade(self);
-        world::sync::spawn(async move {
-            let mut retry = LEARN.1;
-            while let Some(conn) = conn.upgrade() {
-                let known = conn.look_up().await;
-                drop(conn);
-                let pause = if known { LEARN.0 } else { retry };
-                retry = if known {
-                    LEARN.1
-                } else {
-                    LEARN.0.min(2 * retry)
-                };
-                world::clock::sleep(pause).await;
-            }
-        });
-    }
-
-    /// Learns from all controllers who the others are. One alone may be the last to hear of a
-    /// change, or be gone, and then the next ones might be replaced before this client hears of
-    /// them. False when none knew.
-    async fn look_up(self: &Arc<Self>) -> bool {
-        let mut known = false;
-        for found in self.members(ATTEMPT).await {
-            known |= self.known().take_in(found);
-        }
-        known
+    /// Begins to follow where the controllers are. One has just served a request.
+    pub fn learn(&self) {
+        let served = self.known().leader.clone();
+        self.finder.follow(served);
     }
 
     /// Asks all controllers at once who they are. Returns the answers that come in time.
@@ -199,7 +135,7 @@ impl ControllerConn {
                 in_doubt: false,
                 reason: "no time was left to ask".into(),
             };
-            if self.given.is_empty() {
+            if self.servers().is_empty() {
                 failure.reason = "no controllers are given".into();
                 return Err(failure);
             }
@@ -261,6 +197,11 @@ impl ControllerConn {
 
     /// Pauses after this number of failed attempts, at most until `until`.
     async fn pause(&self, failures: u32, until: Instant) {
+        // Until somebody has let it in, more connections would only repeat a refused login.
+        let is_connected = || self.known().links.values().any(|it| it.peer().is_some());
+        if failures > 1 && (self.finder.cluster().is_some() || is_connected()) {
+            self.finder.search();
+        }
         let rounds = failures / self.servers().len() as u32;
         let pause = (MIN_PAUSE * (1 << rounds.min(8))).min(MAX_PAUSE);
         let left = until.saturating_duration_since(now());

@@ -9,7 +9,11 @@ mod bounded;
 mod client;
 pub mod config;
 mod connection;
+#[doc(hidden)]
+pub mod directory;
 mod error;
+#[doc(hidden)]
+pub mod finder;
 #[doc(hidden)]
 pub mod leader;
 pub mod level;

@@ -90,7 +90,8 @@ impl<'a> Spare<'a> {
     }
 
     async fn ask(&self, mut own: Identity, waiting: &Waiting) -> Result<Identity, Fatal> {
-        let ctrlers = Client::new(self.ctrlers.to_vec(), Arc::new(Hello::server));
+        let given = [self.ctrlers, &own.later.controllers].concat();
+        let ctrlers = Client::new(given, Arc::new(Hello::server));
         let mut warnings = LogBackoff::default();
         while own.group == SPARE {
             sleep(POLL).await;
@@ -100,10 +101,16 @@ impl<'a> Spare<'a> {
             let server = lock(&waiting.0).server.clone();
             let request = Request::Offer(server, self.is_controller);
             let answer = ctrlers.call_leader((CHANNEL, &request), false, DEADLINE);
-            match answer
-                .await
-                .and_then(|it| it.ok_or_else(ctrler_client::leader::older_build))
-            {
+            let answer = answer.await;
+            // All that the flags name may be gone by its next start, or when it begins a group.
+            let found = ctrlers.controllers();
+            let has_news =
+                found != own.later.controllers && found.iter().any(|at| !self.ctrlers.contains(at));
+            if has_news && answer.is_ok() {
+                own.later.controllers = found;
+            }
+            match answer.and_then(|it| it.ok_or_else(ctrler_client::leader::older_build)) {
+                Ok(Assignment::Wait) if has_news => {}
                 Ok(Assignment::Wait) => continue,
                 Ok(Assignment::Member(group)) => own.group = group,
                 Ok(Assignment::Founder(group)) => (own.group, own.node) = (group, 1),

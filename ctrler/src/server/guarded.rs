@@ -4,11 +4,12 @@
 use super::{CtrlerService, MAX_DEADLINE, leading, users};
 use crate::access::{Guard, Refusal, audit};
 use crate::autopilot::{self, Desk};
-use crate::{cancel, report};
+use crate::{cancel, finding, report};
 use bytes::Bytes;
 use ctrler_client::api::{CHANNEL, Change, Request, Response};
-use ctrler_client::level;
+use ctrler_client::finder::Finder;
 use ctrler_client::users::wire;
+use ctrler_client::{directory, level};
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use world::net::{BoxFuture, Hello, Service};
 
 pub(super) struct Guarded {
     pub(super) guard: Guard,
+    pub(super) finder: Finder,
     pub(super) inner: CtrlerService,
     pub(super) desk: Arc<Desk>,
 }
@@ -76,6 +78,10 @@ impl Guarded {
         deadline: Duration,
         body: Bytes,
     ) -> BoxFuture<Bytes> {
+        if channel == directory::CHANNEL {
+            let server = (&self.finder, &self.inner.replica);
+            return finding::answer(server, (&self.guard, peer), &body);
+        }
         if channel == autopilot::CHANNEL
             && let Some(request) = decode_versioned(&body)
         {
@@ -108,7 +114,7 @@ impl Guarded {
                 }
                 _ => guard.check_user(peer)?,
             },
-            report::CHANNEL => guard.check_user(peer)?,
+            report::CHANNEL | directory::CHANNEL => guard.check_user(peer)?,
             autopilot::CHANNEL => match decode_versioned(body) {
                 Some(autopilot::Request::Overview(_)) | None => guard.check_user(peer)?,
                 Some(request) => return guard.check_admin(peer).map(|()| request.audited()),

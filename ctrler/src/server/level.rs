@@ -79,5 +79,5 @@ fn not_leader(replica: &Replica<Controller>) -> Response {
 pub(super) fn leader(replica: &Replica<Controller>) -> Option<String> {
     let own = replica.identity().node;
     let leader = replica.leader().0.filter(|leader| *leader != own);
-    leader.and_then(|leader| replica.address(leader))
+    replica.referral(leader).map(|(_, address)| address)
 }

@@ -286,7 +286,7 @@ impl Client {
     /// Its writes do not queue behind those of this client.
     pub fn separate(&self) -> Client {
         Client::new(
-            self.inner.controllers.clone(),
+            self.ctrlers().seeds(),
             self.timeout,
             Hello::client,
             self.inner.credentials.clone(),

@@ -5,6 +5,7 @@
 
 use crate::api::{Request, Response};
 use ctrler_client::config::GroupId;
+use ctrler_client::finder::Finder;
 use std::sync::Arc;
 use std::time::Duration;
 use world::net::BoxFuture;
@@ -13,6 +14,11 @@ use world::net::BoxFuture;
 pub trait LocalServer: Send + Sync {
     /// Its address, if it leads this group of this cluster.
     fn leads(&self, cluster: u128, group: GroupId) -> Option<String>;
+
+    /// What knows where its cluster is. `None`: the client finds that out by itself.
+    fn finder(&self) -> Option<&Finder> {
+        None
+    }
 
     /// Answers a request as its port would. Writes keep the order in which their futures are first
     /// polled.

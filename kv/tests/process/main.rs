@@ -51,6 +51,7 @@ mod redis_outage;
 mod refusals;
 mod released_copies;
 mod released_data;
+mod replaced;
 mod scripts;
 mod stops;
 mod survival;

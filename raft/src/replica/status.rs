@@ -15,7 +15,10 @@ impl<M: Machine> Replica<M> {
     pub fn status(&self) -> ReplicaStatus {
         let shared = &self.shared;
         let status = shared.raft.status();
+        let removal = shared.members.removal();
+        let leader = status.leader.filter(|_| removal.is_none());
         let not_voting = match status.abstain {
+            _ if removal.is_some() => removal,
             Some(abstain) => Some(format!(
                 "damage has destroyed synced log entries; it abstains until its log matches a \
                  leader's through term {} index {}",
@@ -32,7 +35,7 @@ impl<M: Machine> Replica<M> {
             node: shared.options.node,
             role: status.role,
             term: status.term,
-            leader: status.leader,
+            leader,
             last: status.last_index,
             commit: status.commit,
             applied: shared.apply.applied(),

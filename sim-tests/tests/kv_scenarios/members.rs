@@ -102,9 +102,6 @@ async fn all_servers_are_replaced_at_other_addresses() {
                     !recorded(&cluster).await.contains(&address)
                 })
                 .await;
-            } else {
-                // Clients ask for the controllers every 30 s.
-                sleep(Duration::from_secs(40)).await;
             }
             cluster.retire(group, old);
             load.recorder().progress(50).await;

@@ -22,7 +22,7 @@ impl ControllerConn {
         let until = now() + deadline;
         let mut reason = "no controllers are given, or no time was left to ask".to_owned();
         let (mut in_doubt, mut failures) = (false, 0);
-        while now() < until && !self.given.is_empty() {
+        while now() < until && !self.servers().is_empty() {
             let (server, mut leader) = (self.next(), None);
             let left = until.saturating_duration_since(now()).min(ATTEMPT);
             reason = match self.link(&server).call(channel, body.clone(), left).await {

@@ -18,7 +18,7 @@ impl ControllerConn {
         let until = now() + deadline;
         let mut reason = "no controllers are given, or no time was left to ask".to_owned();
         let (mut in_doubt, mut failures) = (false, 0);
-        while now() < until && !self.given.is_empty() {
+        while now() < until && !self.servers().is_empty() {
             let mut is_older = false;
             let mut round = self.servers();
             let first = self.next();

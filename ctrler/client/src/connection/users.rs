@@ -26,7 +26,7 @@ impl ControllerConn {
         let mut reason = "no controllers are given, or no time was left to ask".to_owned();
         let (mut in_doubt, mut failures) = (false, 0);
         let (mut met_older, mut met_newer) = (false, false);
-        while now() < until && !self.given.is_empty() {
+        while now() < until && !self.servers().is_empty() {
             let (server, mut leader) = (self.next(), None);
             let left = until.saturating_duration_since(now());
             let link = self.link(&server);

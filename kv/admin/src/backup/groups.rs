@@ -87,7 +87,8 @@ impl<'a> Groups<'a> {
     pub(super) fn members(&self, group: GroupId) -> Vec<String> {
         let known = lock(&self.known);
         let record = known.records.get(&group);
-        let mut servers = record.map_or(Vec::new(), |record| record.group.servers.clone());
+        let recorded = record.map_or(&[][..], |record| &record.group.servers);
+        let mut servers = self.ctrlers.finder().addresses(group, recorded);
         servers.sort_by_key(|server| known.leaders.get(&group) == Some(server));
         servers
     }

@@ -88,6 +88,9 @@ impl Surveyor {
             ctrlers.level(deadline),
             ctrler::autopilot::overview(&ctrlers, DECISIONS, deadline)
         );
+        for (id, known) in &mut self.known {
+            known.addresses.extend(ctrlers.finder().addresses(*id, &[]));
+        }
         let unix_ms = unix_ms();
         if let Some(timeline) = &mut self.timeline {
             timeline.advance(unix_ms);

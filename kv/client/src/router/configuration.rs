@@ -28,6 +28,9 @@ impl Router {
                 return config;
             }
             self.refresh();
+            if self.error().is_some() {
+                self.ctrlers.finder().suspect(0);
+            }
             failures += 1;
             let _ = world::clock::timeout(backoff(failures), changed).await;
         }
@@ -67,7 +70,10 @@ impl Router {
             let (cluster, ..) = self.ctrlers.cluster(REFRESH_DEADLINE).await?;
             self.cluster.get_or_init(|| cluster);
         }
-        self.ctrlers.query(None, REFRESH_DEADLINE).await
+        // The servers with which a group has joined may all be silent by now.
+        let config = self.ctrlers.query(None, REFRESH_DEADLINE).await?;
+        self.ctrlers.finder().first_asked().await;
+        Ok(config)
     }
 
     /// Takes over another router's way to the shard of a key: its configuration, if that is newer,
@@ -102,14 +108,17 @@ impl Router {
         {
             return false;
         }
+        self.ctrlers.finder().note_groups(&config);
         for (group, info) in &config.groups {
             let known = state.groups.entry(*group).or_default();
             // A record may have brought newer addresses. Only a new join replaces those.
             if known.joined != info.servers {
                 known.joined.clone_from(&info.servers);
                 known.set_servers(&info.servers);
+                known.located.clear();
             }
         }
+        state.followed = None;
         let state = &mut *state;
         let before = state.config.take();
         let stays = |shard: ShardId| {

@@ -1,5 +1,5 @@
 //! Finds a shard that the newest configuration does not lead to. It may be with the group that a
-//! refusal named, at new addresses of its group, or still with its former owner.
+//! refusal named, or still with its former owner.
 
 use super::Router;
 use super::configuration::REFRESH_DEADLINE;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Shortest time between two requests about the same group or the same shard.
-const LOOK_UP_SPACING: Duration = Duration::from_millis(250);
+pub(super) const LOOK_UP_SPACING: Duration = Duration::from_millis(250);
 /// How many old configurations are searched for a shard's former owner, and how many are cached.
 const LOOK_BACK: usize = 64;
 
@@ -111,26 +111,5 @@ impl Router {
             state.past.pop_first();
         }
         Some(config)
-    }
-
-    /// Requests a group's current addresses in the background. Does nothing while a request for it
-    /// is running. Configurations do not suffice: they have the addresses with which a group
-    /// joined, and none of a group that left.
-    pub(super) fn look_up(self: &Arc<Self>, group: GroupId) {
-        if !self.state().looking_up.insert(group) {
-            return;
-        }
-        let router = self.clone();
-        world::sync::spawn(async move {
-            if let Ok(Some(record)) = router.ctrlers.record(group, REFRESH_DEADLINE).await {
-                let servers = &record.group.servers;
-                let mut state = router.state();
-                state.groups.entry(group).or_default().set_servers(servers);
-                drop(state);
-                router.changed.notify_waiters();
-            }
-            world::clock::sleep(LOOK_UP_SPACING).await;
-            router.state().looking_up.remove(&group);
-        });
     }
 }

@@ -15,7 +15,10 @@ const FORWARD: Duration = Duration::from_secs(10);
 pub struct Group {
     /// The addresses with which the group joined, by the newest configuration.
     pub joined: Vec<String>,
-    /// The current addresses: those of `joined`, or newer ones from the controllers' record.
+    /// Where the directory had the group when it last changed. Empty if it has not.
+    pub located: Vec<String>,
+    /// The current addresses: those of `joined`, or newer ones from the directory or the
+    /// controllers' record.
     servers: Vec<String>,
     /// The presumed leader, which is asked first. Empty when no server is known.
     leader: String,

@@ -1,9 +1,11 @@
 //! Finds the server to ask for a shard.
 //!
 //! [`Router`] caches the newest configuration, the presumed leader of each group, and one [`Link`]
-//! per server. [`configuration`] keeps the configuration current, [`recover`] learns from failed
-//! attempts, and [`former_owner`] finds a shard that the newest configuration does not lead to.
+//! per server. [`configuration`] keeps the configuration current and [`addresses`] the groups'
+//! servers, [`recover`] learns from failed attempts, and [`former_owner`] finds a shard that the
+//! newest configuration does not lead to.
 
+mod addresses;
 mod configuration;
 mod former_owner;
 mod group;
@@ -76,6 +78,8 @@ struct State {
     /// Old configurations that were read.
     past: BTreeMap<ConfigNum, Arc<Config>>,
     links: BTreeMap<(GroupId, String), Link>,
+    /// How many changes of the directory the groups' addresses follow. `None`: look again.
+    followed: Option<u64>,
     /// The latest configuration is being requested.
     refreshing: bool,
     /// Groups whose record is being requested.
@@ -96,7 +100,7 @@ impl State {
 }
 
 impl Router {
-    /// A router that asks the controllers at these addresses.
+    /// A router that asks the controllers at these addresses, or those that its server has found.
     pub fn new(
         ctrlers: Vec<String>,
         limits: Limits,
@@ -109,8 +113,13 @@ impl Router {
             cluster: known.get().copied(),
             ..own()
         });
+        let server = local.as_ref().and_then(Weak::upgrade);
+        let ctrlers = match server.as_deref().and_then(LocalServer::finder) {
+            Some(finder) => ctrler_client::Client::with_finder(finder, hello.clone()),
+            None => ctrler_client::Client::new(ctrlers, hello.clone()),
+        };
         Arc::new(Router {
-            ctrlers: ctrler_client::Client::new(ctrlers, hello.clone()),
+            ctrlers,
             limits,
             hello,
             cluster,
@@ -143,6 +152,7 @@ impl Router {
     pub fn route(&self, shard: ShardId) -> Result<Route, RouteError> {
         let mut state = self.state();
         let config = state.config.as_ref().ok_or(RouteError::NoConfig)?.num;
+        self.follow_directory(&mut state);
         let nobody = RouteError::NoOwner { shard, config };
         let group = state.group_of(shard).ok_or(nobody.clone())?;
         let (server, forwarded, local) = match self.local_leader(group) {

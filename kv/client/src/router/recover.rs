@@ -20,8 +20,9 @@ const ELECTION: u32 = 64;
 const FORWARD_FAILURES: u32 = 8;
 /// A new hint is followed without a pause up to this number of failures in a row.
 const QUICK_FAILURES: u32 = 2;
-/// Each time this number of failures in a row is reached, the client leaves a busy server for
-/// another one, and looks for the shard's former owner when the group has no leader.
+/// Each time this number of failures in a row is reached, the client looks the group up, leaves a
+/// busy server for another one, and looks for the shard's former owner when the group has no
+/// leader.
 const BUSY_FAILURES: u32 = 8;
 /// Number of failures in a row after which the client looks for the shard's former owner, if no
 /// connection could be made.
@@ -83,6 +84,10 @@ impl Router {
         error: &RouteError,
         failures: u32,
     ) -> Next {
+        // Whatever answers at a former member's address, it is not the group.
+        if failures.is_multiple_of(BUSY_FAILURES) {
+            self.look_up(at.group);
+        }
         match error {
             RouteError::NotLeader(Some((_, leader))) => self.follow_leader(at, leader, failures),
             RouteError::NotLeader(None) => {

@@ -102,7 +102,7 @@ impl MoveHandler<'_> {
     }
 
     fn leader(&self, leader: Option<NodeId>) -> MoveReply {
-        MoveReply::NotLeader(leader.and_then(|node| self.replica.address(node)))
+        MoveReply::NotLeader(self.replica.referral(leader).map(|(_, address)| address))
     }
 
     async fn query<T: TryFrom<Answer>>(&self, query: &Query) -> Result<T, MoveReply> {

@@ -1,4 +1,4 @@
-//! Calls to other groups, at the addresses that the controllers have recorded.
+//! Calls to other groups, where the directory and the controllers' records have them.
 
 use super::wire::{GroupRef, MAX_SHARDS, MoveCall, MoveReply, MoveRequest};
 use bytes::Bytes;
@@ -158,7 +158,11 @@ impl Peers {
             request,
         }
         .to_bytes();
-        let answer = self.call(group, record.group.servers, lane, &body).await;
+        let servers = self
+            .ctrlers
+            .finder()
+            .addresses(group, &record.group.servers);
+        let answer = self.call(group, servers, lane, &body).await;
         let mut known = self.known();
         match &answer {
             Ok((server, _)) => {

@@ -9,8 +9,8 @@ use crate::mover::wire::{MoveCall, MoveReply};
 use bytes::Bytes;
 use ctrler::access::{Caller, Guard, Refusal, Rights, audit, sessions};
 use ctrler::{autopilot, report};
-use ctrler_client::level;
 use ctrler_client::users::Right;
+use ctrler_client::{directory, level};
 use kv_client::api::{CHANNEL, FORWARD_CHANNEL, GROUP_CHANNEL, Request, Response};
 use kv_machine::wire::backups as backup;
 use std::future::ready;
@@ -55,7 +55,7 @@ impl Service for Guarded {
             raft::replica::CHANNEL => Ok(pass(body)),
             CHANNEL | FORWARD_CHANNEL => self.client(peer, body, pass),
             GROUP_CHANNEL => self.check_mover(peer, &body).map(|()| pass(body)),
-            level::CHANNEL => self.guard.check_user(peer).map(|()| pass(body)),
+            level::CHANNEL | directory::CHANNEL => self.guard.check_user(peer).map(|()| pass(body)),
             report::CHANNEL => self.report(peer, body, pass),
             autopilot::CHANNEL => self.guard.check_admin(peer).map(|()| {
                 let request = decode_versioned::<autopilot::Request>(&body);

@@ -2,6 +2,7 @@
 
 use super::service::KvService;
 use ctrler_client::config::GroupId;
+use ctrler_client::finder::Finder;
 use kv_client::api::{Request, Response};
 use kv_client::local::LocalServer;
 use raft::protocol::NodeId;
@@ -42,6 +43,10 @@ impl LocalServer for Local {
         // group that they know by this number may be another one.
         let is_member = group == self.service.group && self.cluster() == Some(cluster);
         (is_member && replica.is_leader()).then(|| replica.address(self.node))?
+    }
+
+    fn finder(&self) -> Option<&Finder> {
+        Some(&self.service.finder)
     }
 
     fn call(self: Arc<Self>, request: Request, deadline: Duration) -> BoxFuture<Response> {

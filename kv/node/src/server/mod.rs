@@ -19,10 +19,12 @@ use crate::redis::{LightRuns, RedisOptions, RedisPorts, Stop};
 use backup::BackupService;
 use ctrler::access::Guard;
 use ctrler::autopilot::spare::Spare;
+use ctrler::finding;
 use ctrler::report::Reporter;
 use ctrler::server::Watch;
 use ctrler_client::Client;
 use ctrler_client::config::GroupId;
+use ctrler_client::finder::Finder;
 use ctrler_client::users::wire::HOLD;
 use forwarder::Forwarder;
 use futures_util::future::join;
@@ -47,8 +49,6 @@ use world::net::{Hello, HelloSource, Limits, Server};
 
 /// Pause between two attempts to learn the id of the cluster.
 const STAMP_PAUSE: Duration = Duration::from_millis(500);
-/// How often the addresses of the controllers are compared with those on disk.
-const LEARN_PAUSE: Duration = Duration::from_secs(5);
 /// Time limit for one request to the controllers.
 const STAMP_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -231,14 +231,15 @@ impl Member {
     ) -> String {
         let flags = controllers;
         let controllers = self.with_known(flags.clone());
-        let service = self.service(&redis);
+        let finder = Finder::of_server(controllers.clone(), self.group);
+        let service = self.service(&redis, finder.clone());
         let replica = self.replica.clone();
         let hello: HelloSource = Arc::new(move || replica.hello(None));
         let replica = self.replica.clone();
         // Controllers of another cluster refuse a member's hello. This client can ask them for
         // their cluster.
         let anonymous = Client::new(controllers.clone(), Arc::new(Hello::server));
-        let ctrlers = Client::new(controllers.clone(), hello.clone());
+        let ctrlers = Client::with_finder(&finder, hello.clone());
         let mover = Arc::new(self.mover(ctrlers.clone(), hello));
 
         let mut identified = false;
@@ -259,7 +260,7 @@ impl Member {
         let mut cancelling = Box::pin(mover.follow_cancels());
         let mut counting = Box::pin(count_uses(self.wakeup.clone()));
         let mut guarding = Box::pin(follow_users(self.guard.clone(), ctrlers.clone()));
-        let mut learning = Box::pin(remember_controllers(replica, ctrlers, flags));
+        let mut finding = Box::pin(finding::as_member(finder, replica, flags));
         let mut expiring = Box::pin(expiry::run(
             self.replica.clone(),
             self.wakeup.clone(),
@@ -296,7 +297,7 @@ impl Member {
                 () = &mut serving => return "the port was closed".to_owned(),
                 () = &mut redis => return "a Redis port was closed".to_owned(),
                 reason = &mut guarding => return reason,
-                () = &mut learning => return "the look-up of controllers ended".to_owned(),
+                never = &mut finding => match never {},
                 () = &mut expiring => return "the expiry of keys ended".to_owned(),
                 () = &mut tidying => return "the finishing of transactions ended".to_owned(),
                 () = &mut trimming => return "the trimming of feeds ended".to_owned(),
@@ -317,7 +318,7 @@ impl Member {
         controllers
     }
 
-    fn service(&self, redis: &RedisPorts) -> KvService {
+    fn service(&self, redis: &RedisPorts, finder: Finder) -> KvService {
         // A forwarded request takes the clients' memory on the leader, not the members'.
         let replica = self.replica.clone();
         let as_client: HelloSource = Arc::new(move || Hello {
@@ -335,6 +336,7 @@ impl Member {
             arrivals: Arc::default(),
             forwarder: Arc::new(forwarder),
             guard: self.guard.clone(),
+            finder,
             backups: Arc::new(backups),
             reporter: self.reporter.clone(),
             ports: Arc::new(redis.addresses()),
@@ -406,19 +408,6 @@ async fn count_uses(wakeup: Arc<Wakeup>) {
 async fn follow_users(guard: Guard, ctrlers: Client) -> String {
     let watch = |known| ctrlers.watch_users(known, 2 * HOLD);
     guard.follow(watch).await
-}
-
-/// Records where the controllers are, if the flags do not say it. All that the flags name may have
-/// been replaced before the next start.
-async fn remember_controllers(replica: Replica<KvMachine>, ctrlers: Client, flags: Vec<String>) {
-    loop {
-        world::clock::sleep(LEARN_PAUSE).await;
-        let controllers = ctrlers.controllers();
-        let recorded = !replica.identity().later.controllers.is_empty();
-        if recorded || controllers.iter().any(|at| !flags.contains(at)) {
-            replica.set_controllers(controllers).await;
-        }
-    }
 }
 
 /// Compares the cluster id on this server's disk with that of the controllers, when they answer.

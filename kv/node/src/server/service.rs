@@ -22,10 +22,11 @@ use super::served::Served;
 use crate::mover::handler::MoveHandler;
 use bytes::Bytes;
 use ctrler::access::Guard;
-use ctrler::autopilot;
 use ctrler::report::{self, Reporter};
+use ctrler::{autopilot, finding};
 use ctrler_client::config::GroupId;
-use ctrler_client::level;
+use ctrler_client::finder::Finder;
+use ctrler_client::{directory, level};
 use kv_client::api::{
     CHANNEL, FORWARD_CHANNEL, GROUP_CHANNEL, Op, Request, Response, check_key, check_read,
     check_write,
@@ -63,6 +64,7 @@ pub(crate) struct KvService {
     pub(crate) group: GroupId,
     pub(crate) replica: Replica<KvMachine>,
     pub(crate) guard: Guard,
+    pub(crate) finder: Finder,
     pub(crate) wakeup: Arc<Wakeup>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) arrivals: Arc<Arrivals>,
@@ -95,6 +97,9 @@ impl Service for KvService {
     fn call(&self, peer: &Hello, channel: u8, deadline: Duration, body: Bytes) -> BoxFuture<Bytes> {
         if channel == raft::replica::CHANNEL {
             return self.replica.call(peer, deadline, body);
+        }
+        if channel == directory::CHANNEL {
+            return finding::answer((&self.finder, &self.replica), (&self.guard, peer), &body);
         }
         let (service, protocol) = (self.clone(), peer.protocol);
         let deadline = deadline.min(MAX_DEADLINE);
@@ -297,7 +302,7 @@ impl KvService {
     }
 
     fn not_leader(&self, leader: Option<NodeId>) -> Response {
-        Response::NotLeader(leader.and_then(|id| Some((id, self.replica.address(id)?))))
+        Response::NotLeader(self.replica.referral(leader))
     }
 
     async fn page(&self) -> Option<Page> {

@@ -8,7 +8,7 @@ use crate::replica::handle::Replica;
 use crate::replica::options::Options;
 use raft_api::{Goal, MemberChange, Members};
 use raft_protocol::{DiskId, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use world::clock::Instant;
 use world::disk::Disk;
 
@@ -16,6 +16,11 @@ impl<M: Machine> Replica<M> {
     /// The present identity of this member.
     pub fn identity(&self) -> Identity {
         self.shared.identity.read().clone()
+    }
+
+    /// The cluster to which this data directory belongs, once that is recorded.
+    pub fn cluster(&self) -> Option<u128> {
+        self.shared.identity.read().cluster
     }
 
     /// Records durably to which cluster this data directory belongs. An error if it belongs to
@@ -135,6 +140,32 @@ impl<M: Machine> Replica<M> {
         let addresses = self.shared.members.voters();
         // It may have changed in between.
         (self.shared.committed_membership()? == at).then_some((at, addresses))
+    }
+
+    /// Tells this member who the members of its group were at an era and a committed index, and
+    /// where the voters are. So it learns of its removal also if it was away then.
+    pub fn heard_of_members(
+        &self,
+        at: (u64, u64),
+        members: &BTreeSet<NodeId>,
+        voters: BTreeMap<NodeId, String>,
+    ) {
+        self.shared.members.heard_of(at, members, voters);
+    }
+
+    /// If the removal of this member is committed: where the voters of its group are now.
+    pub fn successors(&self) -> Option<BTreeMap<NodeId, String>> {
+        Some(self.shared.members.successors()?.1)
+    }
+
+    /// Where to send a caller that needs the leader. A member that was removed knows none, and
+    /// names a voter: each time any, because one may be down.
+    pub fn referral(&self, leader: Option<NodeId>) -> Option<(NodeId, String)> {
+        let Some(voters) = self.successors() else {
+            return leader.and_then(|node| Some((node, self.address(node)?)));
+        };
+        let any = world::random::random_u64().checked_rem(voters.len() as u64)?;
+        voters.into_iter().nth(any as usize)
     }
 
     /// Tells this member the era of its group, as others know it; see

@@ -5,7 +5,7 @@ use crate::advice;
 use crate::replica::options::Options;
 use raft_api::{Member, MemberKind};
 use raft_protocol::{Core, DiskId, Index, Membership, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -68,7 +68,12 @@ pub(crate) struct Roster {
     levels: Mutex<BTreeMap<NodeId, u32>>,
     /// The addresses of members whose hellos say that their own logs name them.
     registered: Mutex<BTreeMap<NodeId, String>>,
+    /// If this member was removed: what others have said of the group since.
+    successors: Mutex<Option<Successors>>,
 }
+
+/// The voters of a group that has removed this member, and an index at which they were in force.
+type Successors = (Index, BTreeMap<NodeId, String>);
 
 impl Roster {
     pub(crate) fn new(options: Arc<Options>, identity: Arc<IdentityFile>, core: &Core) -> Roster {
@@ -78,6 +83,7 @@ impl Roster {
             known: Mutex::new(Known::of(core, options.tick)),
             levels: Mutex::default(),
             registered: Mutex::default(),
+            successors: Mutex::default(),
             options,
             identity,
         }
@@ -90,16 +96,61 @@ impl Roster {
 
     /// Takes in what the log says now.
     pub(crate) fn publish(&self, known: Known) {
-        let (group, node) = (self.options.group, self.options.node);
-        let mut own = lock(&self.known);
-        if known.has_left(node) && !own.has_left(node) {
+        let was_removed = self.is_removed();
+        *lock(&self.known) = known;
+        self.log_removal(was_removed);
+    }
+
+    /// Takes in who was a member at a committed index. One that is away when it is removed never
+    /// gets that entry. Numbers do not return, so it is enough that later members lack its own.
+    pub(crate) fn heard_of(
+        &self,
+        (era, index): (u64, Index),
+        members: &BTreeSet<NodeId>,
+        voters: BTreeMap<NodeId, String>,
+    ) {
+        let (node, was_removed) = (self.options.node, self.is_removed());
+        let is_later = {
+            let known = lock(&self.known);
+            let was_member = was_removed || known.membership.is_member(node);
+            was_member && known.membership.era == era && known.index < index
+        };
+        if is_later && !members.contains(&node) {
+            *lock(&self.successors) = Some((index, voters));
+            self.log_removal(was_removed);
+        }
+    }
+
+    fn is_removed(&self) -> bool {
+        let has_left = lock(&self.known).has_left(self.options.node);
+        has_left || lock(&self.successors).is_some()
+    }
+
+    fn log_removal(&self, was_removed: bool) {
+        if !was_removed && let Some(why) = self.removal() {
             tracing::warn!(
-                group,
-                node,
-                "this server was removed from its group, and can be stopped"
+                group = self.options.group,
+                node = self.options.node,
+                "{why}"
             );
         }
-        *own = known;
+    }
+
+    /// `None` unless the removal of this member is committed.
+    pub(crate) fn successors(&self) -> Option<Successors> {
+        let told = lock(&self.successors).clone();
+        let index = lock(&self.known).index;
+        told.or_else(|| self.is_removed().then(|| (index, self.voters())))
+    }
+
+    /// That, in words.
+    pub(crate) fn removal(&self) -> Option<String> {
+        let (index, voters) = self.successors()?;
+        Some(format!(
+            "this server can be stopped, and its directory deleted; it was removed from the group by \
+             entry {index}, and the group is now at {}",
+            Vec::from_iter(voters.into_values()).join(", ")
+        ))
     }
 
     /// Where the others reach this member.
@@ -339,12 +390,6 @@ impl Roster {
     pub(crate) fn not_voting(&self) -> Option<String> {
         let known = lock(&self.known);
         let node = self.options.node;
-        if known.has_left(node) {
-            return Some(format!(
-                "this server can be stopped, and its directory deleted; it was removed from the group by entry {}",
-                known.index
-            ));
-        }
         let learns = known.membership.learners.contains_key(&node);
         learns.then(|| "a learner: it receives the log and has no vote".to_owned())
     }
