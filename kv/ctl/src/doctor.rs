@@ -7,7 +7,7 @@ use super::follow::is_followed;
 use super::table::{WIDTH, count};
 use super::{Failure, Io, exit};
 use clap::ValueEnum;
-use kv_admin::diagnosis::{Check, Expectations, Finding, STUCK, Severity, diagnose};
+use kv_admin::diagnosis::{Check, Expectations, Finding, STUCK, Severity, diagnose, unreached};
 use kv_admin::survey::{Survey, Surveyor};
 use kv_client::Client;
 use serde_json::json;
@@ -29,6 +29,9 @@ pub(super) async fn doctor(
     let deadline = common.deadline().min(CTRLERS_DEADLINE);
     let surveyor = Surveyor::new(common.ctrlers.0.clone(), Hello::operator, deadline);
     let (survey, mut findings) = examine(surveyor, args, io).await;
+    if !args.ignore.contains(&Check::Reach) {
+        findings.splice(0..0, unreached(client, &survey).await);
+    }
     if !args.ignore.contains(&Check::Follow) && is_followed(client).await {
         findings.push(Finding::following());
     }

@@ -8,6 +8,7 @@ mod challenges;
 mod controllers;
 mod disks;
 mod failover;
+mod finding;
 mod first_release;
 mod many_groups;
 mod members;

@@ -6,6 +6,7 @@ mod builds;
 mod data;
 mod machines;
 mod members;
+mod reach;
 mod security;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ pub use words::time;
 
 pub use data::STUCK;
 pub use machines::taken;
+pub use reach::unreached;
 pub use security::{PlainText, plain_text};
 
 use crate::survey::{Group, Server, Survey};
@@ -34,6 +36,8 @@ pub enum Check {
     Leader,
     /// Shards that no group can serve
     Shards,
+    /// Groups that a new client does not reach
+    Reach,
     /// Servers that do not answer
     Down,
     /// Members that do not vote
