@@ -5,6 +5,7 @@ mod blocking;
 mod collections;
 mod connections;
 mod counts;
+mod cut_off;
 mod deadlines;
 mod disruptions;
 mod eviction;

@@ -171,11 +171,16 @@ impl<'a> Served<'a> {
 
     async fn run(&mut self, running: &Running, is_large: &AtomicBool) -> io::Result<()> {
         let mut stops = pin!(seldom(running.stops()));
+        let mut dismissed = pin!(seldom(self.port.shared.dismissal.next()));
         loop {
             let poll = |cx: &mut Context<'_>| {
                 if self.watch.stops.is_none() && stops.as_mut().poll(cx).is_ready() {
-                    self.watch.stops = Some(now());
+                    self.watch.leave("the server is stopping");
                     self.session.hang_up();
+                }
+                if self.watch.stops.is_none() && dismissed.as_mut().poll(cx).is_ready() {
+                    self.watch.leave("the server is cut off from the cluster");
+                    self.session.end_waits();
                 }
                 let polled = self.poll(cx);
                 let bytes = self.inbox.held() + self.pending_bytes + self.session.held();

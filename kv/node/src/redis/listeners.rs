@@ -2,11 +2,12 @@
 
 use super::acl::Acl;
 use super::connection::serve;
+use super::cut_off;
 use super::options::RedisOptions;
 use super::port::{Port, Shared};
 use super::pubsub::Hub;
 use super::sentinel::Sentinel;
-use super::stop::Running;
+use super::stop::{Dismissal, Running};
 use super::store::Kind;
 use super::topology::Topology;
 use super::tracking::Tracking;
@@ -110,7 +111,7 @@ impl RedisPorts {
         let (Ok(client), Ok(waiting)) = (build(), build()) else {
             return;
         };
-        let asking = ctrler_client::Client::new(ctrlers, Arc::new(Hello::server));
+        let asking = ctrler_client::Client::with_finder(&service.finder, Arc::new(Hello::server));
         let acl = Acl::new(asking.clone());
         let tracking = Tracking::new(client.clone(), self.options.memory.unwrap_or(u64::MAX));
         let topology = Topology::new(service.clone(), asking.clone(), limits);
@@ -119,19 +120,21 @@ impl RedisPorts {
             Hub::new(self.options.memory.unwrap_or(u64::MAX)),
         );
         let waits = Waits::new(waiting, client.clone());
+        let dismissal = Dismissal::new();
         let sentinel = Sentinel::new(
             &self.options,
             (topology.clone(), proxy.clone()),
-            hub.clone(),
+            (hub.clone(), dismissal.clone()),
         );
         let shared = Shared::new(
-            (hub.clone(), sentinel),
+            (hub.clone(), sentinel, dismissal.clone()),
             (waits, tracking.clone(), acl),
             (&service, &client),
             &self.options,
         );
         let mut reading = Box::pin(async { join(hub.run(client.clone()), tracking.run()).await.0 });
         let following = Box::pin(shared.routing.level.follow(&service, asking));
+        let watching = Box::pin(cut_off::watch(&service, &dismissal));
         let run = async |kind, listener: Option<StreamPort>| match listener {
             Some(listener) => {
                 let port = Port::new(
@@ -154,6 +157,7 @@ impl RedisPorts {
             () = run(Kind::Proxy, self.proxy) => return,
             never = &mut reading => match never {},
             never = following => match never {},
+            never = watching => match never {},
             // Last, so that connections which the kernel has completed are accepted and not reset.
             () = running.stops() => {}
         }

@@ -18,6 +18,7 @@ mod clients;
 mod cluster;
 mod commands;
 mod connection;
+mod cut_off;
 mod errors;
 mod eviction;
 mod info;

@@ -8,6 +8,7 @@ use super::pubsub::Hub;
 use super::routing::Routing;
 use super::scripts::Scripts;
 use super::sentinel::Sentinel;
+use super::stop::Dismissal;
 use super::store::{Kind, Store};
 use super::timeouts::TIMEOUT;
 use super::topology::Topology;
@@ -29,6 +30,7 @@ use world::sync::lock;
 pub(super) struct Shared {
     pub(super) hub: Arc<Hub>,
     pub(super) sentinel: Arc<Sentinel>,
+    pub(super) dismissal: Arc<Dismissal>,
     pub(super) waits: Arc<Waits>,
     pub(super) tracking: Arc<Tracking>,
     pub(super) acl: Acl,
@@ -40,7 +42,7 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(
-        (hub, sentinel): (Arc<Hub>, Arc<Sentinel>),
+        (hub, sentinel, dismissal): (Arc<Hub>, Arc<Sentinel>, Arc<Dismissal>),
         (waits, tracking, acl): (Arc<Waits>, Arc<Tracking>, Acl),
         (service, client): (&KvService, &Client),
         options: &RedisOptions,
@@ -49,6 +51,7 @@ impl Shared {
         Arc::new(Shared {
             hub,
             sentinel,
+            dismissal,
             waits,
             tracking,
             acl,

@@ -6,6 +6,7 @@
 use super::names::{SWITCH, host_and_port, id};
 use super::options::RedisOptions;
 use super::pubsub::Hub;
+use super::stop::Dismissal;
 use super::topology::{Proxy, Topology};
 use bytes::Bytes;
 use kv_redis::Reply;
@@ -30,14 +31,9 @@ pub(super) struct Sentinel {
     /// This server, if it has a proxy port.
     own: Option<Proxy>,
     hub: Arc<Hub>,
+    dismissal: Arc<Dismissal>,
     /// Held by the task that tells the subscribers.
     watching: tokio::sync::Mutex<()>,
-}
-
-/// The proxy port that a server names, among those that work. `None`: it knows of no server yet.
-fn choose<'a>(own: Option<&'a Proxy>, working: Option<&'a [Proxy]>) -> Option<&'a Proxy> {
-    let works = |own: &&Proxy| working.is_none_or(|all| all.contains(own));
-    own.filter(works).or_else(|| working?.first())
 }
 
 impl Sentinel {
@@ -45,7 +41,7 @@ impl Sentinel {
     pub(super) fn new(
         options: &RedisOptions,
         (topology, own): (Arc<Topology>, Option<String>),
-        hub: Arc<Hub>,
+        (hub, dismissal): (Arc<Hub>, Arc<Dismissal>),
     ) -> Arc<Sentinel> {
         let (group, node) = (topology.group(), topology.node());
         Arc::new(Sentinel {
@@ -60,8 +56,17 @@ impl Sentinel {
             }),
             topology,
             hub,
+            dismissal,
             watching: Default::default(),
         })
+    }
+
+    /// The proxy port that this server names, among those that work. `None`: it knows of none.
+    fn choose<'a>(&'a self, working: Option<&'a [Proxy]>) -> Option<&'a Proxy> {
+        let is_cut_off = self.dismissal.is_cut_off();
+        let works = |own: &&Proxy| !is_cut_off && working.is_none_or(|all| all.contains(own));
+        let other = || working?.iter().find(|it| Some(*it) != self.own.as_ref());
+        self.own.as_ref().filter(works).or_else(other)
     }
 
     /// Answers a subcommand. `args`: those behind it.
@@ -69,7 +74,7 @@ impl Sentinel {
         let own = (self.topology.group(), self.topology.node());
         let view = self.topology.glance().await;
         let working = view.and_then(|view| view.working_proxies(own.0));
-        let master = choose(self.own.as_ref(), working.as_deref());
+        let master = self.choose(working.as_deref());
         let others = working
             .iter()
             .flatten()
@@ -129,7 +134,7 @@ impl Sentinel {
     async fn look(&self, misses: &mut BTreeMap<String, u32>) {
         let view = self.topology.view().await;
         let working = view.working_proxies(self.topology.group());
-        let Some(master) = choose(self.own.as_ref(), working.as_deref()) else {
+        let Some(master) = self.choose(working.as_deref()) else {
             return;
         };
         misses.values_mut().for_each(|count| *count += 1);

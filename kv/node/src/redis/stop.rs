@@ -1,14 +1,16 @@
-//! How the ports of a server that stops end.
+//! How the connections of a server end when it stops, or is [cut off](super::cut_off).
 //!
 //! A client that loses its connection sends again what has no reply: its last command, or its whole
 //! pipeline. So the ports accept no more, and each connection is closed when it is quiet, with all
 //! that it has taken answered. [`connection`](super::connection) says when that is.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::warn;
 use world::clock::timeout;
+use world::sync::lock;
 
 /// Time after which a server stops although connections are left. It is less than the 10 s after
 /// which container runtimes kill a server by default.
@@ -52,5 +54,39 @@ impl Running {
     /// Resolves when the server stops.
     pub(super) async fn stops(&self) {
         let _ = self.asked.acquire().await;
+    }
+}
+
+/// Asks the connections that are open to end, while the ports accept further ones.
+pub(super) struct Dismissal {
+    /// Has no permits. It is closed to ask, and replaced.
+    asked: Mutex<Arc<Semaphore>>,
+    is_cut_off: AtomicBool,
+}
+
+impl Dismissal {
+    pub(super) fn new() -> Arc<Dismissal> {
+        Arc::new(Dismissal {
+            asked: Mutex::new(Arc::new(Semaphore::new(0))),
+            is_cut_off: AtomicBool::new(false),
+        })
+    }
+
+    /// Each call with `true` asks.
+    pub(super) fn set_cut_off(&self, is: bool) {
+        self.is_cut_off.store(is, Relaxed);
+        if is {
+            std::mem::replace(&mut *lock(&self.asked), Arc::new(Semaphore::new(0))).close();
+        }
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.is_cut_off.load(Relaxed)
+    }
+
+    /// Resolves when it asks the next time.
+    pub(super) async fn next(&self) {
+        let asked = lock(&self.asked).clone();
+        let _ = asked.acquire().await;
     }
 }

@@ -1,5 +1,5 @@
 //! What the clock decides about a connection: whether its client is too slow or idle, and when it
-//! is closed because the server stops.
+//! is closed because the server stops or is cut off.
 //!
 //! # Closing a connection that is in use
 //!
@@ -61,8 +61,9 @@ pub(super) enum Verdict {
 
 /// The times that a connection remembers.
 pub(super) struct Watch {
-    /// Since when the server stops.
+    /// Since when the connection is to end, and why.
     pub(super) stops: Option<Instant>,
+    reason: &'static str,
     /// When bytes last passed.
     pub(super) active: Instant,
     /// When the connection last did not read, for reasons of its own.
@@ -76,11 +77,17 @@ impl Watch {
     pub(super) fn new() -> Watch {
         Watch {
             stops: None,
+            reason: "",
             active: now(),
             held_back: now(),
             hoards: None,
             alarm: Alarm::default(),
         }
+    }
+
+    /// The connection is to end.
+    pub(super) fn leave(&mut self, reason: &'static str) {
+        (self.stops, self.reason) = (Some(now()), reason);
     }
 
     /// Has the task woken at `due`, or before.
@@ -131,7 +138,7 @@ impl Served<'_> {
             return Verdict::Changed;
         }
         if matches!(self.intake, Intake::Open) && longer(self.watch.stops, REFUSE) {
-            self.refuse("the server is stopping");
+            self.refuse(self.watch.reason);
             return Verdict::Changed;
         }
         if matches!(self.intake, Intake::Open) && self.has_overflowed() {

@@ -104,6 +104,11 @@ impl Session {
     pub(in crate::redis) fn hang_up(&self) {
         self.client.interrupt.hang_up();
     }
+
+    /// See [`Interrupt::end_waits`](crate::redis::waits::Interrupt::end_waits).
+    pub(in crate::redis) fn end_waits(&self) {
+        self.client.interrupt.end_waits();
+    }
 }
 
 impl Blocked {

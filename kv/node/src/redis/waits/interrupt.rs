@@ -11,6 +11,8 @@ pub(in crate::redis) struct Interrupt {
     is_blocked: AtomicBool,
     /// The client has closed the connection, or the server stops.
     is_gone: AtomicBool,
+    /// That, or the server is cut off.
+    waits_no_more: AtomicBool,
     reply: Mutex<Option<Reply>>,
     changed: Notify,
 }
@@ -33,10 +35,17 @@ impl Interrupt {
         self.is_blocked.swap(false, Relaxed)
     }
 
-    /// No command of the connection waits any more.
+    /// No command of the connection waits for an element any more. A pop that is under way still
+    /// waits for its outcome, or the element would be lost.
+    pub(in crate::redis) fn end_waits(&self) {
+        self.waits_no_more.store(true, Relaxed);
+        self.changed.notify_one();
+    }
+
+    /// No command of the connection waits for anything any more.
     pub(in crate::redis) fn hang_up(&self) {
         if !self.is_gone.swap(true, Relaxed) {
-            self.changed.notify_one();
+            self.end_waits();
         }
     }
 
@@ -49,7 +58,7 @@ impl Interrupt {
 
     /// The reply with which the wait ends.
     pub(in crate::redis) async fn reply(&self) -> Reply {
-        while !self.is_gone.load(Relaxed) {
+        while !self.waits_no_more.load(Relaxed) {
             if let Some(reply) = lock(&self.reply).take() {
                 return reply;
             }

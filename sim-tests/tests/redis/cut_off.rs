@@ -1,0 +1,120 @@
+//! A server lets go of its clients when others could serve them, and only then.
+
+use super::counts::on;
+use super::*;
+use sim_tests::sim::nodes::Key;
+use tokio::time::timeout;
+
+/// By then a server that is cut off has closed its connections.
+const SOON: Duration = Duration::from_secs(15);
+
+/// An idle, a blocked and a subscribed connection to the first server of group 1.
+async fn clients(cluster: &KvCluster) -> [Connection; 3] {
+    let [mut idle, mut blocked, mut subscribed] = [proxy(1).await, proxy(1).await, proxy(1).await];
+    let [one, other] = two_keys(cluster).await;
+    pipe(&mut idle, &format!("get {one};get {other}")).await;
+    let pop = commands(&format!("brpop {one} {other} 0"));
+    blocked.send(&pop).await.expect("it is open");
+    ask(&mut subscribed, "subscribe news").await;
+    sleep(Duration::from_secs(3)).await;
+    [idle, blocked, subscribed]
+}
+
+/// Whether each is closed within `limit`.
+async fn are_closed(all: [Connection; 3], limit: Duration) -> Vec<bool> {
+    let waits = all.map(|mut connection| {
+        let end = async move { while connection.reply().await.is_ok() {} };
+        tokio::spawn(async move { timeout(limit, end).await.is_ok() })
+    });
+    let mut closed = Vec::new();
+    for wait in waits {
+        closed.push(wait.await.expect("no panic"));
+    }
+    closed
+}
+
+/// Clients still reach both sides.
+fn part(cluster: &KvCluster, one: &[Key], other: &[Key]) {
+    for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
+        cluster.nodes.cut(a, b);
+        cluster.nodes.cut(b, a);
+    }
+}
+
+fn all_but(cluster: &KvCluster, these: &[Key]) -> Vec<Key> {
+    Vec::from_iter(cluster.all().into_iter().filter(|key| !these.contains(key)))
+}
+
+#[madsim::test]
+async fn a_server_that_is_cut_off_lets_go_of_every_client() {
+    on(2, |cluster| async move {
+        let own = cluster.key(1, 1);
+        let machine = [own, cluster.key(0, 1), cluster.key(2, 1)];
+        let peers = [cluster.key(1, 2), cluster.key(1, 3)];
+        for (side, others) in [
+            (&[own][..], all_but(&cluster, &[own])),
+            (&machine, all_but(&cluster, &machine)),
+            (&[own], peers.into()),
+            (&[own], cluster.group(2)),
+        ] {
+            let all = clients(&cluster).await;
+            part(&cluster, side, &others);
+            assert_eq!(are_closed(all, SOON).await, [true; 3], "from {others:?}");
+            let asked = "sentinel get-master-addr-by-name mymaster";
+            let named = ask(&mut proxy(1).await, asked).await;
+            let own = Reply::Array(["10.0.1.1", "9000"].map(Reply::bulk).into());
+            assert_ne!(named, own);
+            cluster.nodes.heal();
+            sleep(SOON).await;
+        }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn a_command_that_is_under_way_gets_its_reply_before_the_end() {
+    on(1, |cluster| async move {
+        let mut redis = proxy(1).await;
+        ask(&mut redis, "incr n").await;
+        let own = [cluster.key(1, 1)];
+        part(&cluster, &own, &all_but(&cluster, &own));
+        sleep(Duration::from_secs(1)).await;
+        // The end follows a reply at once, so no command meets it.
+        let mut errors = 0;
+        loop {
+            redis.send(&commands("get n")).await.expect("it is open");
+            let reply = redis.reply().await.expect("each command is answered");
+            assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
+            errors += 1;
+            assert!(errors < 4, "it keeps the connection");
+            if let Ok(end) = timeout(Duration::from_millis(20), redis.reply()).await {
+                assert!(end.is_err(), "{end:?}");
+                break;
+            }
+        }
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn clients_stay_through_elections_and_outages_that_all_servers_feel() {
+    on(2, |cluster| async move {
+        let all = clients(&cluster).await;
+        let watching = tokio::spawn(are_closed(all, Duration::from_secs(80)));
+        for group in [1, 2, 0] {
+            let leader = cluster.key(group, cluster.leader(group).await);
+            cluster.nodes.pause(leader);
+            sleep(Duration::from_secs(2)).await;
+            cluster.nodes.resume(leader);
+        }
+        let lacking = [cluster.key(1, 2), cluster.key(1, 3)];
+        for down in [&lacking[..], &cluster.group(2), &cluster.group(0)] {
+            down.iter().for_each(|key| cluster.nodes.kill(*key));
+            sleep(SOON).await;
+            down.iter().for_each(|key| cluster.nodes.start(*key));
+            sleep(Duration::from_secs(5)).await;
+        }
+        assert_eq!(watching.await.expect("no panic"), [false; 3]);
+    })
+    .await;
+}
