@@ -114,10 +114,12 @@ impl Drawing {
         self.leave_one();
     }
 
-    /// Whether the plan promises times, or that nobody needs a snapshot, or takes minutes. It is
-    /// sized for its own clients and faults then.
+    /// Whether the plan promises times, or that nobody needs a snapshot, or replaces its servers.
+    /// It is sized for its own clients and faults then.
     fn is_exact(&self) -> bool {
-        self.options.answered_ms > 0 || self.options.no_snapshots || !self.options.spares.is_empty()
+        let options = &self.options;
+        let has_further_servers = !options.spares.is_empty() || !options.successors.is_empty();
+        options.answered_ms > 0 || options.no_snapshots || has_further_servers
     }
 
     /// Whether every group will take collections. One that joins while a member is away does not,

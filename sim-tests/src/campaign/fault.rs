@@ -2,7 +2,7 @@
 //! can keep.
 
 pub use super::target::{
-    Blow, DiskOp, Down, Member, Mode, Moment, Order, Part, Scope, Strike, Target, Whom,
+    Blow, DiskOp, Down, Fate, Member, Mode, Moment, Order, Part, Scope, Strike, Target, Whom,
 };
 use serde::{Deserialize, Serialize};
 
@@ -214,6 +214,9 @@ pub enum Fault {
     Readdress(Target),
     /// An operator removes a member that runs. Then the server is added again, with an empty disk.
     Remove(Target),
+    /// An operator replaces a first member by the [successor](super::plan::Options::successors)
+    /// with this number.
+    Succeed { node: u64, by: u64, fate: Fate },
     /// An operator asks the leader of a group to hand over.
     HandOver { group: u64 },
     /// An operator asks that a learner be removed, which may have its vote by then.
@@ -329,7 +332,7 @@ impl Fault {
             | DiskHang { .. } => "disk",
             ClockRate { .. } | ClockJump { .. } => "clock",
             Replace(_) | Readdress(_) | Remove(_) | HandOver { .. } => "members",
-            RemoveLearner { .. } | Order(_) | NextSpareFails { .. } => "members",
+            RemoveLearner { .. } | Order(_) | NextSpareFails { .. } | Succeed { .. } => "members",
             Upgrade { .. } | Downgrade { .. } | Finish => "upgrade",
             Backups { .. } => "backup",
             Move { .. }
@@ -397,7 +400,7 @@ impl Fault {
             | Backups { .. }
             | AtMark { .. }
             | Barrage(_) => Aim::Nobody,
-            RemoveLearner { .. } | Order(_) | NextSpareFails { .. } => Aim::Nobody,
+            RemoveLearner { .. } | Order(_) | NextSpareFails { .. } | Succeed { .. } => Aim::Nobody,
             Move { .. }
             | Join(_)
             | Leave { .. }

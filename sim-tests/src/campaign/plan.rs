@@ -161,6 +161,8 @@ pub struct Options {
     /// The servers that wait for a group. With any, the members have zones and machines, and the
     /// autopilot mends the cluster instead of an operator.
     pub spares: Vec<Spare>,
+    /// The group that each further server waits to join. Faults name them like spares.
+    pub successors: Vec<u64>,
     /// The run ends with the load phase, to find a smaller plan sooner.
     pub safety_only: bool,
     /// The families of faults that are on; see [`super::fault::FAMILIES`].
@@ -192,7 +194,7 @@ impl Options {
 
     /// The spare at a place.
     pub fn spare(&self, (group, node): (u64, u64)) -> Option<Spare> {
-        (group == SPARES).then(|| self.spares[node as usize - 1])
+        (group == SPARES).then(|| self.spares.get(node as usize - 1).copied())?
     }
 
     /// The zone and the machine of a server, in a plan with spares.
@@ -301,6 +303,7 @@ impl Default for Options {
             over_budget: false,
             shrinks: false,
             spares: Vec::new(),
+            successors: Vec::new(),
             safety_only: false,
             families: Vec::new(),
         }

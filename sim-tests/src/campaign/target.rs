@@ -35,6 +35,17 @@ pub enum Down {
     Graceful,
 }
 
+/// What becomes of a server that was replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fate {
+    /// Nobody stops it.
+    Runs,
+    /// It goes down for good.
+    Dies(Down),
+    /// It starts with its old flags and an empty disk.
+    Emptied,
+}
+
 /// Which frames a fault of the network affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scope {

@@ -81,18 +81,22 @@ impl KvOptions {
     /// The program of a server: the same entry point that its binary calls.
     fn program(&self, setup: &Setup, group: GroupId, node: u64) -> Program {
         let replica = Options::new(group, node, members(group, self.members(group)));
-        self.program_of(setup, node, replica)
+        self.program_of(setup, (group, node), replica)
     }
 
     /// The program of a server that waits to join a group.
-    fn joining(&self, setup: &Setup, group: GroupId, place: u64) -> Program {
-        self.program_of(setup, place, Options::new(group, 0, BTreeMap::new()))
+    fn joining(&self, setup: &Setup, group: GroupId, machine: (GroupId, u64)) -> Program {
+        self.program_of(setup, machine, Options::new(group, 0, BTreeMap::new()))
     }
 
     /// Each start gets the present addresses of the server and of the controllers, and the first
     /// ones of its peers.
-    fn program_of(&self, setup: &Setup, place: u64, mut replica: Options) -> Program {
-        let group = replica.group;
+    fn program_of(
+        &self,
+        setup: &Setup,
+        (group, place): (GroupId, u64),
+        mut replica: Options,
+    ) -> Program {
         if self.previous_release {
             replica.level = PREVIOUS;
         }
@@ -108,7 +112,7 @@ impl KvOptions {
             let own = setup.address(group, place);
             replica.peers.insert(replica.node, own);
             let listen = format!("0.0.0.0:{}", setup.port(group, place));
-            if group == 0 {
+            if replica.group == 0 {
                 let options = ctrler::server::ServerOptions {
                     replica,
                     listen,
@@ -255,7 +259,12 @@ impl KvCluster {
     /// machine of the group has: it stands for the machine from now on, like the id of an initial
     /// member. Its number in the group is another one.
     pub fn start_joining(&self, group: GroupId, place: u64) {
-        let program = self.options.joining(&self.setup, group, place);
+        self.start_joining_at(group, (group, place));
+    }
+
+    /// The same on a machine that need not count as one of that group.
+    pub fn start_joining_at(&self, joins: GroupId, (group, place): (GroupId, u64)) {
+        let program = self.options.joining(&self.setup, joins, (group, place));
         let name = format!("joins-{group}-{place}");
         let disk = self.options.disk.clone();
         let key = self.nodes.add(&name, ip(group, place), disk, program);

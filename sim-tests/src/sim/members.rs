@@ -2,12 +2,19 @@
 
 use super::kv_cluster::KvCluster;
 use super::nodes::eventually;
+use ctrler_client::api;
 use ctrler_client::config::GroupId;
 use kv_client::api::{Request, Response};
 use raft::replica::unsafe_recovery::{self, Survivor};
 use raft_api::{Goal, MemberChange, MemberKind, Members};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::time::sleep;
+use world::codec::{decode, encode};
+
+/// The group and the place by which a machine is named.
+type Machine = (GroupId, u64);
 
 /// Limit for one question.
 const SHORT: Duration = Duration::from_secs(2);
@@ -18,50 +25,81 @@ impl KvCluster {
     /// The members of a group (0: the controllers), as the leader knows them, or else one that
     /// answers.
     pub async fn membership(&self, group: GroupId) -> Option<Members> {
+        self.membership_among(group, &self.machines_of(group)).await
+    }
+
+    /// The same by the servers on these machines.
+    pub async fn membership_among(&self, group: GroupId, machines: &[Machine]) -> Option<Members> {
         let mut answers = Vec::new();
-        for place in self.members(group) {
-            if !self.nodes.is_up(self.key(group, place)) {
-                continue;
+        for machine in machines {
+            if self.nodes.is_up(self.key(machine.0, machine.1)) {
+                answers.extend(self.membership_on(group, *machine).await);
             }
-            answers.extend(self.membership_at(group, place).await);
         }
         Members::best(answers)
     }
 
     /// The members of a group, as one server knows them.
     pub async fn membership_at(&self, group: GroupId, place: u64) -> Option<Members> {
+        self.membership_on(group, (group, place)).await
+    }
+
+    async fn membership_on(&self, group: GroupId, machine: Machine) -> Option<Members> {
         if group == 0 {
-            let asked = ctrler_client::api::Request::Members;
-            return match self.ask_controller(place, &asked, SHORT).await {
-                Some(ctrler_client::api::Response::Members(members)) => Some(members),
+            return match self.ask_on(machine, &api::Request::Members).await? {
+                api::Response::Members(members) => Some(members),
                 _ => None,
             };
         }
-        match self.ask(group, place, &Request::Members, SHORT).await {
-            Some(Response::Members(members)) => Some(members),
+        match self.ask_on(machine, &Request::Members).await? {
+            Response::Members(members) => Some(members),
             _ => None,
         }
+    }
+
+    fn machines_of(&self, group: GroupId) -> Vec<Machine> {
+        Vec::from_iter(self.members(group).into_iter().map(|place| (group, place)))
+    }
+
+    /// Controllers and members take their requests on the same channel.
+    async fn ask_on<T: DeserializeOwned>(
+        &self,
+        (group, place): Machine,
+        request: &impl Serialize,
+    ) -> Option<T> {
+        let body = encode(request).to_vec();
+        let reply = self.call(group, place, api::CHANNEL, body, SHORT).await?;
+        Some(decode(&reply).expect("a server answers with valid bytes"))
     }
 
     /// Asks every server once to change the members. The number of the member that this concerns,
     /// or why none did it.
     pub async fn try_change(&self, group: GroupId, change: &MemberChange) -> Result<u64, String> {
+        (self.try_change_among(group, &self.machines_of(group), change)).await
+    }
+
+    /// The same with the servers on these machines.
+    pub async fn try_change_among(
+        &self,
+        group: GroupId,
+        machines: &[Machine],
+        change: &MemberChange,
+    ) -> Result<u64, String> {
         let mut why = "no server is up".to_owned();
-        for place in self.members(group) {
-            if !self.nodes.is_up(self.key(group, place)) {
+        for &machine @ (_, place) in machines {
+            if !self.nodes.is_up(self.key(machine.0, place)) {
                 continue;
             }
             let refusal = if group == 0 {
-                use ctrler_client::api::{Request, Response};
-                let asked = Request::ChangeMembers(change.clone());
-                match self.ask_controller(place, &asked, SHORT).await {
-                    Some(Response::Member(node)) => return Ok(node),
-                    Some(Response::Invalid(reason)) => return Err(reason),
+                let asked = api::Request::ChangeMembers(change.clone());
+                match self.ask_on(machine, &asked).await {
+                    Some(api::Response::Member(node)) => return Ok(node),
+                    Some(api::Response::Invalid(reason)) => return Err(reason),
                     other => format!("{other:?}"),
                 }
             } else {
                 let asked = Request::ChangeMembers(change.clone());
-                match self.ask(group, place, &asked, SHORT).await {
+                match self.ask_on(machine, &asked).await {
                     Some(Response::Member(node)) => return Ok(node),
                     Some(Response::Invalid(reason)) => return Err(reason),
                     other => format!("{other:?}"),

@@ -10,6 +10,7 @@ mod clients;
 mod consensus;
 mod disks;
 mod shards;
+mod succession;
 
 use super::Drawing;
 use crate::campaign::fault::{Fault, Member, Scope, Target};
@@ -27,6 +28,7 @@ const FOCUSES: &[(&str, Focus)] = &[
     ("hanging disks", Drawing::hanging_disks),
     ("configurations", Drawing::configurations),
     ("damage", Drawing::damaged_disks),
+    ("successions", Drawing::successions),
     ("members", Drawing::changing_members),
     ("timeouts", Drawing::timeouts),
     ("late replies", Drawing::late_replies),

@@ -6,10 +6,11 @@
 
 use super::health::health;
 use super::machines::Machines;
-use crate::campaign::plan::{Broken, Options};
+use crate::campaign::plan::{Broken, Options, SPARES};
 use crate::sim::nodes::Key;
 use crate::sim::recorder::Recorder;
 use ctrler_client::config::{Config, GroupId, Record, ShardId};
+use kv_client::Client;
 use kv_client::api::{KvStatus, ShardState};
 use raft::protocol::Role;
 use raft::store::listed_files;
@@ -17,6 +18,7 @@ use raft_api::{Member, MemberKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::sleep;
+use world::random::random_u64;
 
 /// Limit for all of it, after healing.
 pub(super) const LIMIT: Duration = Duration::from_secs(90);
@@ -350,11 +352,36 @@ pub(super) async fn leading(machines: &Machines, group: GroupId) -> Option<(Key,
     None
 }
 
-/// Reads every key, writes a new key beside each, and reads one key of every shard that has an
-/// owner.
+/// A new client that knows only one of the present controllers.
+pub(super) async fn newcomer(machines: &Machines) -> Client {
+    let (cluster, since) = (&machines.cluster, world::clock::now());
+    loop {
+        let all = machines.all().into_iter();
+        let all = all.filter(|key| machines.serves(*key) && !machines.lost().contains(key));
+        let mut all = Vec::from_iter(all.map(|key| machines.site(key)));
+        all.retain(|(group, _)| [0, SPARES].contains(group));
+        let any = random_u64() as usize % all.len().max(1);
+        all.rotate_left(any);
+        for (group, place) in all {
+            let address = cluster.address(group, place);
+            let client = Client::builder([address]).timeout(AT_REST);
+            let client = client.build().expect("a well-formed address");
+            let (_, status) = client.ctrlers().status(SHORT).await.remove(0);
+            if status.is_ok_and(|it| it.leader.is_some() && it.not_voting.is_none()) {
+                return client;
+            }
+        }
+        assert!(since.elapsed() < LIMIT, "I17: no controller has a leader");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// A [`newcomer`] reads every key, writes a new key beside each, and reads one key of every shard
+/// that has an owner.
 pub(super) async fn fresh(machines: &Machines, options: &Options, recorder: &Recorder, id: &str) {
     use crate::history::Call;
-    let recording = recorder.recording(machines.cluster.client_within(AT_REST), 0);
+    let client = newcomer(machines).await;
+    let recording = recorder.recording(client.clone(), 0);
     let seconds: &[bool] = match options.work {
         crate::campaign::plan::Work::Batches => &[false, true],
         _ => &[false],
@@ -381,7 +408,7 @@ pub(super) async fn fresh(machines: &Machines, options: &Options, recorder: &Rec
             health(machines).await
         );
     }
-    let config = machines.cluster.controller().query(None, AT_REST).await;
+    let config = client.ctrlers().query(None, AT_REST).await;
     let config = config.unwrap_or_else(|e| panic!("{id}: the controllers do not answer: {e:?}"));
     let owned = (0..).zip(&config.shards).filter(|(_, o)| o.is_some());
     let owned: Vec<ShardId> = owned.map(|(shard, _)| shard).collect();

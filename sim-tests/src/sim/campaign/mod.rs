@@ -3,7 +3,7 @@
 //!
 //! [`nemesis`] does what the plan lists, on [`machines`] and [`network`]. `traffic` uses the
 //! cluster meanwhile. [`healing`] ends the faults, and [`liveness`] waits until the cluster has
-//! converged. In a plan with spares, `piloted` does.
+//! converged. In a plan with spares `piloted` does, and in one with successors `succession`.
 
 mod aim;
 mod cluster;
@@ -24,6 +24,7 @@ mod piloted;
 mod redis;
 pub mod rows;
 mod shrinking;
+mod succession;
 mod synced;
 mod traffic;
 mod upgrade;
@@ -110,6 +111,11 @@ async fn body(plan: Arc<Plan>, observed: Observed, whole: bool) {
     if !options.spares.is_empty() {
         let ends = piloted::end(witness, observed.recorder.clone(), orders, stopped);
         desk.spawn(ends).await.expect("the liveness phase panicked");
+    } else if !options.successors.is_empty() && !options.safety_only {
+        let (machines, plan, recorder) =
+            (machines.clone(), plan.clone(), observed.recorder.clone());
+        let ends = async move { succession::end(machines, &plan, recorder, stopped).await };
+        desk.spawn(ends).await.expect("the liveness phase panicked");
     } else if !options.over_budget && !options.safety_only {
         let (machines, recorder) = (machines.clone(), observed.recorder.clone());
         let converges = converge(
@@ -159,6 +165,7 @@ async fn bootstrap(plan: &Plan, observed: &Observed, whole: bool) -> Machines {
     network::install();
     world::clock::inject::clear();
     piloted::start_spares(&cluster, options);
+    succession::start_successors(&cluster, options);
     let machines = Machines::new(cluster.clone(), options.groups);
     synced::install(&machines);
     let groups = (0..=options.groups).map(|group| cluster.group(group));

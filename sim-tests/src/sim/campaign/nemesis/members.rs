@@ -3,6 +3,7 @@
 use super::{Nemesis, Running, ms};
 use crate::campaign::fault::{Down, Fault, Mode, Order};
 use crate::campaign::plan::SPARES;
+use crate::sim::campaign::succession;
 use crate::sim::nodes::Key;
 use ctrler::autopilot;
 use ctrler_client::config::GroupId;
@@ -42,6 +43,13 @@ impl Nemesis {
                     self.machines.want_removed(*key);
                     self.admit(running, *key).await;
                 }
+            }
+            Fault::Succeed { node, by, fate } => {
+                let options = &self.plan.options;
+                succession::replace(&self.machines, options, *node, *by).await;
+                let group = options.successors[*by as usize - 1];
+                succession::retire(&self.machines, (group, *node), *fate).await;
+                self.works(running, true);
             }
             Fault::HandOver { group } => self.hand_over(running, *group).await,
             Fault::RemoveLearner { group, node } => {
