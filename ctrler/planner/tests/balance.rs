@@ -182,3 +182,80 @@ fn a_shard_that_is_too_hot_for_any_group_stays() {
     comes_to_rest(&mut model);
     assert_eq!(model.cluster.shards[&0].owner, 1);
 }
+
+/// Groups with equal runs of so many shards, each with its bytes and its requests.
+fn cluster(groups: u64, shards: ShardId, load: impl Fn(ShardId) -> [u64; 2]) -> Model {
+    let mut model = Model::new(groups, &[], &[]);
+    let shard = |id| Shard {
+        owner: 1 + u64::from(id) * groups / u64::from(shards),
+        is_pinned: false,
+        bytes: load(id)[0],
+        requests: load(id)[1],
+    };
+    model.cluster.shards = (0..shards).map(|id| (id, shard(id))).collect();
+    model
+}
+
+const MEASURES: [fn(&Shard) -> u64; 2] = [|one| one.bytes, |one| one.requests];
+
+/// Shard 0 has so many percent of one measure. All else is even: 20 MB and 200 000 requests.
+fn lopsided(groups: u64, shards: ShardId, measure: usize, percent: u64) -> Model {
+    cluster(groups, shards, |id| {
+        let mut load = [20_000_000, 200_000].map(|all| all / u64::from(shards));
+        let first = u64::from(id == 0 && percent > 0) * u64::from(shards);
+        load[measure] += load[measure] * first * percent / (100 - percent);
+        load
+    })
+}
+
+#[test]
+fn nothing_moves_for_the_sake_of_one_hot_or_huge_shard() {
+    for (groups, shards) in [(2, 10), (2, 64), (4, 64), (2, 256)] {
+        for measure in 0..2 {
+            let mut model = lopsided(groups, shards, measure, 95);
+            comes_to_rest(&mut model);
+            assert_eq!(model.log, [], "{groups} groups, {shards} shards, {measure}");
+        }
+    }
+}
+
+#[test]
+fn relief_in_one_measure_leaves_the_other_within_its_bounds() {
+    for (groups, shards) in [(2, 10), (2, 64), (4, 64)] {
+        for (measure, percent) in [(0, 30), (0, 70), (1, 30), (1, 45), (1, 70)] {
+            let mut model = lopsided(groups, shards, measure, percent);
+            let before = score(&model, MEASURES[measure]);
+            comes_to_rest(&mut model);
+            let [own, other] = [measure, 1 - measure].map(|of| score(&model, MEASURES[of]));
+            let case = format!("{groups} groups, {shards} shards, {percent} % of {measure}");
+            assert!(own <= before && other <= 1.25, "{case}: {own}, {other}");
+            let all = sums(&model, MEASURES[1 - measure]);
+            assert!(
+                4 * groups * all[0] >= 3 * all.iter().sum::<u64>(),
+                "{case}: {all:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn two_hot_shards_part_and_nothing_else_moves() {
+    let mut model = cluster(2, 64, |id| {
+        [1 << 20, if id < 2 { 1 << 20 } else { 100 + u64::from(id) }]
+    });
+    comes_to_rest(&mut model);
+    assert_eq!(sums(&model, |_| 1), [31, 33]);
+    assert!(score(&model, MEASURES[1]) < 1.1);
+}
+
+#[test]
+fn a_hot_shard_keeps_no_bytes_from_becoming_even() {
+    for hot in [0, 63] {
+        let mut model = cluster(2, 64, |id| {
+            let bytes = if id < 32 { 9 << 20 } else { 1 << 20 };
+            [bytes, if id == hot { 1 << 20 } else { 100 }]
+        });
+        comes_to_rest(&mut model);
+        assert!(score(&model, MEASURES[0]) <= 1.1, "{hot}");
+    }
+}

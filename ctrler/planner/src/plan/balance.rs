@@ -1,7 +1,8 @@
 //! Moves shards from groups that carry much to those that carry little.
 //!
-//! The *score* of a group is the larger of its used share of its quota and its requests, each over
-//! the mean. No move leaves its target above its source, so no shard goes back and forth.
+//! A group has two *measures*: its used share of its quota and its requests, each over the mean. Its
+//! *score* is the larger. A move must lower the higher of its two groups in one measure, by more than
+//! it costs in the other. So no shard goes back and forth, and none moves for another's sake.
 
 use super::Planning;
 use crate::record::{Action, REST, Reason};
@@ -19,6 +20,15 @@ const GOING_ON: Duration = Duration::from_secs(600);
 /// The bytes and the requests of the mean shard, below which they count less. Below both, a weight
 /// is added to every shard, so that an idle cluster balances by count.
 const LEAST: (f64, f64) = (1e6, 300.0);
+/// The same for a group, in such shards. Above it, a measure that counts less is still not spoiled.
+const LEAST_SPARED: f64 = 4.0;
+/// A shard below this share of the mean shard is not worth a move.
+const SLIGHT: f64 = 0.25;
+/// What a move must gain for each unit by which it makes the other measure uneven: while that stays
+/// within [`BEGIN`], and beyond.
+const PRICE: (f64, f64) = (0.5, 4.0);
+/// Equal shards must not fail by a rounding.
+const ROUNDING: f64 = 1e-9;
 /// The share of its quota that a target must stay below.
 const ROOM: f64 = 0.8;
 /// Most shards of one move.
@@ -47,9 +57,62 @@ impl Load {
     }
 
     /// `all`: the sum of so many groups.
-    fn score(self, (all, groups): (Load, f64)) -> f64 {
+    fn measures(self, (all, groups): (Load, f64)) -> [f64; 2] {
         let by_bytes = self.bytes / self.quota / (all.bytes / all.quota);
-        by_bytes.max(self.requests / (all.requests / groups))
+        [by_bytes, self.requests / (all.requests / groups)]
+    }
+
+    fn score(self, all: (Load, f64)) -> f64 {
+        let [bytes, requests] = self.measures(all);
+        bytes.max(requests)
+    }
+
+    /// With at least what so many shards of [`LEAST`] have.
+    fn at_least(self, shards: f64) -> Load {
+        Load {
+            bytes: self.bytes.max(shards * LEAST.0),
+            requests: self.requests.max(shards * LEAST.1),
+            ..self
+        }
+    }
+}
+
+/// What the groups are compared with.
+struct Scale {
+    /// The sum of so many groups, for what a move gains.
+    all: (Load, f64),
+    /// The same for what it spoils.
+    spared: (Load, f64),
+    shards: f64,
+}
+
+impl Scale {
+    /// In which measures a source is to give to a target.
+    fn due(&self, source: Load, target: Load, (low, high): (f64, f64)) -> [bool; 2] {
+        let is_low = target.score(self.all) < low;
+        (source.measures(self.all)).map(|own| own > high || is_low)
+    }
+
+    /// What the move of a shard gains in a measure, less its price. `None`: it does not help.
+    fn worth(&self, shard: &Shard, source: Load, target: Load, measure: usize) -> Option<f64> {
+        let (less, more) = (source.with(shard, -1.0), target.with(shard, 1.0));
+        let of = |load: Load| load.measures(self.all)[measure];
+        let (weight, gain) = (of(source) - of(less), of(source) - of(less).max(of(more)));
+        let mean = self.all.1 / self.shards;
+        let share = weight * [source.quota * self.all.1 / self.all.0.quota, 1.0][measure];
+        // Else the target mostly takes the place of the source.
+        let helps = share >= SLIGHT * mean && gain >= weight / 2.0;
+
+        let other = |load: Load| load.measures(self.spared)[1 - measure];
+        let is_within = other(more) <= BEGIN.1.min(of(source) - gain) + ROUNDING
+            && other(less) >= BEGIN.0 - ROUNDING;
+        let price = match other(more) <= other(less) + ROUNDING {
+            true => 0.0,
+            false if is_within => PRICE.0,
+            false => PRICE.1,
+        };
+        let worth = gain - price * (other(more) - other(target));
+        (helps && worth > 0.0 && more.bytes < ROOM * more.quota).then_some(worth)
     }
 }
 
@@ -79,24 +142,26 @@ impl Planning<'_> {
                 (*load, all) = (load.with(shard, 1.0), all.with(shard, 1.0));
             }
         }
-        all.bytes = all.bytes.max(count * LEAST.0);
-        all.requests = all.requests.max(count * LEAST.1);
-        let all = (all, loads.len() as f64);
+        let groups = loads.len() as f64;
+        let scale = Scale {
+            all: (all.at_least(count), groups),
+            spared: (all.at_least(count.min(LEAST_SPARED * groups)), groups),
+            shards: count,
+        };
         let last = self.record.moved.values().max().copied();
-        let (low, high) = if self.is_within(GOING_ON, last) {
+        let band = if self.is_within(GOING_ON, last) {
             END
         } else {
             BEGIN
         };
         let mut able = Vec::from_iter(loads.into_iter().filter(|(id, _)| self.may_move(*id)));
-        able.sort_by(|a, b| a.1.score(all).total_cmp(&b.1.score(all)));
-        for (rank, source) in able.iter().enumerate().rev() {
-            for target in &able[..rank] {
-                if source.1.score(all) > high || target.1.score(all) < low {
-                    let shards = self.shards_for(*source, *target, all);
-                    if !shards.is_empty() {
-                        return self.decide(target.0, Action::Place(shards), Reason::Uneven);
-                    }
+        able.sort_by(|a, b| a.1.score(scale.all).total_cmp(&b.1.score(scale.all)));
+        for (from, source) in able.iter().rev() {
+            let free = self.free_shards(*from);
+            for target in able.iter().filter(|(to, _)| to != from) {
+                let shards = self.shards_for((&free, *source), *target, &scale, band);
+                if !shards.is_empty() {
+                    return self.decide(target.0, Action::Place(shards), Reason::Uneven);
                 }
             }
         }
@@ -112,31 +177,40 @@ impl Planning<'_> {
             && !self.record.copies.contains_key(&id)
     }
 
-    /// The shards that relieve a source most, one after the other.
+    /// Those that a group may give away.
+    fn free_shards(&self, owner: GroupId) -> Vec<ShardId> {
+        let is_free = |(id, shard): &(&ShardId, &Shard)| {
+            let is_resting = || self.is_within(REST, self.record.moved.get(id).copied());
+            shard.owner == owner && !shard.is_pinned && !is_resting()
+        };
+        let free = self.survey.shards.iter().filter(is_free);
+        free.map(|(id, _)| *id).collect()
+    }
+
+    /// The `free` shards of a source whose moves are worth most, one after the other. The first
+    /// needs a measure outside `band`.
     fn shards_for(
         &self,
-        (from, mut source): (GroupId, Load),
+        (free, mut source): (&[ShardId], Load),
         (to, mut target): (GroupId, Load),
-        all: (Load, f64),
+        scale: &Scale,
+        band: (f64, f64),
     ) -> Vec<ShardId> {
         let (shards, mut chosen) = (&self.survey.shards, Vec::new());
-        while chosen.len() < BATCH && (source.score(all) > END.1 || target.score(all) < END.0) {
+        let mut due = scale.due(source, target, band);
+        while chosen.len() < BATCH && due.contains(&true) {
             let is_there = |id: ShardId| {
                 chosen.contains(&id) || shards.get(&id).is_some_and(|shard| shard.owner == to)
             };
-            let free = shards.iter().filter(|(id, shard)| {
-                let is_resting = self.is_within(REST, self.record.moved.get(id).copied());
-                shard.owner == from && !shard.is_pinned && !is_resting && !chosen.contains(id)
-            });
-            let judged = free.filter_map(|(id, shard)| {
-                let (less, more) = (source.with(shard, -1.0), target.with(shard, 1.0));
-                // Equal shards must not fail by a rounding.
-                let fits =
-                    more.score(all) <= less.score(all) + 1e-9 && more.bytes < ROOM * more.quota;
+            let left = free.iter().filter(|id| !chosen.contains(id));
+            let judged = left.filter_map(|&id| {
+                let worth = |measure| scale.worth(&shards[&id], source, target, measure);
+                let each = (0..2).filter(|measure| due[*measure]).filter_map(worth);
+                let worth = each.reduce(|a, b| a + b)?;
                 let is_apart = !is_there(id.wrapping_sub(1)) && !is_there(id + 1);
-                fits.then_some((less.score(all), is_apart, *id))
+                Some((worth, is_apart, id))
             });
-            let Some((.., id)) = judged.min_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)))
+            let Some((.., id)) = judged.min_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(&b.1)))
             else {
                 break;
             };
@@ -145,6 +219,7 @@ impl Planning<'_> {
                 target.with(&shards[&id], 1.0),
             );
             chosen.push(id);
+            due = scale.due(source, target, END);
         }
         chosen
     }
