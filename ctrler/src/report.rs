@@ -44,6 +44,8 @@ pub enum Request {
     Hottest,
     /// Asks a member for the largest among some keys of a shard, from a cursor of a scan on.
     Largest(u32, u64),
+    /// Asks a member for the families of keys in the transactions across groups that it has finished.
+    Families,
 }
 
 /// The answer to a [`Request`].
@@ -64,6 +66,22 @@ pub enum Response {
     Hottest(Vec<(Bytes, Rate)>),
     /// To Largest, likewise. `None`: it does not serve the shard.
     Largest(Option<Sizes>),
+    /// To Families: those of which the caller may read a key.
+    Families(Vec<Family>),
+}
+
+/// Keys without a hash tag whose names begin alike, and that transactions across groups keep
+/// changing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Family {
+    /// What their names begin with.
+    pub prefix: Bytes,
+    /// One of them, as it is stored.
+    pub example: Bytes,
+    /// The transactions since the last long pause.
+    pub transactions: u64,
+    /// The time from the first of those to the last, milliseconds.
+    pub lasted_ms: u64,
 }
 
 /// The bytes of rows that a group may have, and has.

@@ -78,7 +78,9 @@ impl<M: Machine> Reporter<M> {
             }
             Some(Request::Quota) => Response::Quota(None),
             Some(Request::Sight) => Response::Sight(Box::new(Sight::of(&self.replica).await)),
-            Some(Request::Hottest | Request::Largest(..)) | None => Response::Unknown,
+            Some(Request::Hottest | Request::Largest(..) | Request::Families) | None => {
+                Response::Unknown
+            }
         };
         response.to_bytes()
     }

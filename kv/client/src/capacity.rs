@@ -6,7 +6,7 @@ use kv_thresholds::Threshold;
 
 /// Most keys of one log entry.
 pub const MAX_KEYS: usize = 16 << 10;
-/// Most shards of a transaction that takes locks, or of a read at one moment.
+/// Most shards that one step locks or flushes, and those of a transaction below feature level 4.
 pub const MAX_SHARDS: usize = 256;
 /// A transaction with more keys waits until its client runs only a few like it.
 pub const UNADMITTED_KEYS: usize = 256;

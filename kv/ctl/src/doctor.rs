@@ -35,6 +35,9 @@ pub(super) async fn doctor(
     if !args.ignore.contains(&Check::Follow) && is_followed(client).await {
         findings.push(Finding::following());
     }
+    if !args.ignore.contains(&Check::Tag) {
+        findings.extend(Finding::untagged(&survey.families(Hello::operator).await));
+    }
     let printed = match args.json.json {
         true => io.json(&json!({
             "healthy": findings.is_empty(),

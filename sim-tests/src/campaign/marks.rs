@@ -249,6 +249,14 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
         "sim-tests/tests/redis/scripts.rs::a_full_store_of_scripts_takes_the_next_one",
     ),
     (
+        "staged: several shards proceed in one entry",
+        "sim-tests/tests/redis/large/shards.rs::light_shards_list_their_locks_and_proceed_together",
+    ),
+    (
+        "staged: the locks of a shard with few keys are listed",
+        "sim-tests/tests/redis/large/shards.rs::light_shards_list_their_locks_and_proceed_together",
+    ),
+    (
         "store: parts are dropped unread",
         "raft/tests/store_family.rs::a_family_is_dropped_without_reading_it",
     ),

@@ -57,7 +57,7 @@ async fn the_sets_of_64_connections_share_their_entries_on_every_port() {
 }
 
 /// Counts the requests to kv servers that come from another server.
-fn count_requests() -> Arc<AtomicU64> {
+pub(super) fn count_requests() -> Arc<AtomicU64> {
     let requests = Arc::<AtomicU64>::default();
     let counted = requests.clone();
     set_judge(Some(Box::new(move |frame| {

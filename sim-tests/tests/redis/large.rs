@@ -1,5 +1,6 @@
 //! Writes that take many log entries, and what they cost.
 
+mod shards;
 mod values;
 
 use super::counts::{cost, on};
@@ -75,7 +76,25 @@ async fn more_keys_than_an_entry_takes_are_set_read_and_deleted() {
 #[madsim::test]
 async fn large_writes_are_atomic_and_count_once_while_leaders_die_and_shards_move() {
     tiny_slices();
-    let (cluster, count) = (groups(2).await, 60);
+    through_faults(groups(2).await, 60).await;
+}
+
+#[madsim::test]
+async fn so_are_those_with_few_keys_in_each_shard() {
+    Threshold::SliceKeys.lower(12);
+    Threshold::SliceBytes.lower(3000);
+    let options = KvOptions {
+        groups: 2,
+        shards: 64,
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1, 2]).await;
+    cluster.settled().await;
+    through_faults(cluster, 160).await;
+}
+
+/// Two clients increment and read so many keys, while shards move and leaders die.
+async fn through_faults(cluster: KvCluster, count: usize) {
     let (stop, node) = (
         Arc::new(AtomicBool::new(false)),
         cluster.nodes.client_node(),

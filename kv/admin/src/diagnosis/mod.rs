@@ -8,6 +8,7 @@ mod machines;
 mod members;
 mod reach;
 mod security;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -74,6 +75,8 @@ pub enum Check {
     Autopilot,
     /// Groups that the failure of one zone stops
     Zone,
+    /// Keys that keep paying for transactions across groups
+    Tag,
 }
 
 /// How urgent a finding is.

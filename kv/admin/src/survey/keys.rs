@@ -2,7 +2,7 @@
 
 use super::{Group, Server, Survey};
 use bytes::Bytes;
-use ctrler::report::{self, Rate, Request, Response};
+use ctrler::report::{self, Family, Rate, Request, Response};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
 use kv_client::api::ShardState;
@@ -94,6 +94,21 @@ impl Survey {
         }
         all.trim();
         all
+    }
+}
+
+impl Survey {
+    /// Asks the leaders for the families of keys, of those that the caller may see, that take part in
+    /// transactions across groups.
+    pub async fn families(&self, hello: fn() -> Hello) -> Vec<Family> {
+        let groups = self.groups.iter().filter(|group| group.id > 0);
+        let each = groups.filter_map(Group::leader).map(|leader| async move {
+            match ask(&link(leader, hello), Request::Families).await {
+                Some(Response::Families(families)) => families,
+                _ => Vec::new(),
+            }
+        });
+        join_all(Vec::from_iter(each)).await.concat()
     }
 }
 

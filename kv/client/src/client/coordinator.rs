@@ -1,6 +1,7 @@
 //! Drives one transaction: sends what [`Locking`] says, and keeps the record alive.
 
 mod ending;
+mod light;
 mod locks;
 mod many_keys;
 mod staging;
@@ -20,9 +21,10 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::{Either, join_all, select};
 use kv_thresholds::Threshold;
+use light::Light;
 use many_keys::Further;
 use staging::Pulse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -49,7 +51,7 @@ const LATE: Duration = Duration::from_millis(750);
 enum Way {
     /// One step locks the keys of a shard. Its changes are staged if they are many.
     Usual,
-    /// Its keys are locked in slices too.
+    /// Its steps have the weight of a slice, so a shard with many keys takes several.
     Sliced,
     /// One of its groups is below level 4, so it has the limits of one entry.
     Whole,
@@ -66,9 +68,12 @@ pub(super) struct Coordinator<'a> {
     round_trip: Duration,
     patience: Arc<Patience>,
     way: Way,
-    /// It locks one key of each shard first, and then the slices of all groups side by side. Once
+    /// It takes the first locks of each shard, and then the slices of all groups side by side. Once
     /// it has met others, it locks all keys in their order.
     is_hasty: bool,
+    /// It replaces so many bytes in some shard that only slices can lock them.
+    is_bulky: bool,
+    light: Light,
     /// It needs whole values from the start.
     pub(super) is_eager: bool,
     /// It keeps that through all attempts.
@@ -94,6 +99,8 @@ impl<'a> Coordinator<'a> {
             patience,
             way: Way::Usual,
             is_hasty: true,
+            is_bulky: false,
+            light: Light::default(),
             is_eager: false,
             turn: None,
             memory: None,
@@ -148,8 +155,12 @@ impl<'a> Coordinator<'a> {
                         }
                     }
                     // The values in one shard are more than one entry may replace.
-                    Some(limit) if limit.stop() == Some(Stop::Limit) && self.way == Way::Usual => {
-                        self.way = Way::Sliced;
+                    Some(limit)
+                        if limit.stop() == Some(Stop::Limit)
+                            && self.way != Way::Whole
+                            && !self.is_bulky =>
+                    {
+                        (self.way, self.is_bulky) = (Way::Sliced, true);
                     }
                     Some(error) => return Err(error),
                 }
@@ -188,7 +199,7 @@ impl<'a> Coordinator<'a> {
                     match refused {
                         Some(shard) if self.await_turn(shard, brief).await.is_ok() => {}
                         _ => {
-                            self.strides.aborted();
+                            self.strides.keep_order();
                             return Ok(None);
                         }
                     }
@@ -260,9 +271,9 @@ impl<'a> Coordinator<'a> {
         };
         // A second copy of many keys costs more than another look at them, which few need.
         let hand_over = |(shard, look): (&ShardId, &mut Look)| {
-            let found = match self.way {
-                Way::Sliced => std::mem::take(&mut look.found),
-                Way::Usual | Way::Whole => look.found.clone(),
+            let found = match self.light.is_listed(*shard) {
+                true => std::mem::take(&mut look.found),
+                false => look.found.clone(),
             };
             (*shard, Look { found, ..*look })
         };
@@ -328,14 +339,23 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Returns whether all are locked. It does not wait, so they need no order.
-    async fn lock_further(&mut self, id: TxnId, more: Claims) -> Result<bool, WriteError> {
-        if self.way != Way::Sliced {
-            let wanted = Vec::from_iter(more.into_keys());
-            let all = wanted.iter().map(|shard| (*shard, self.group_of(*shard)));
-            let steps = self.strides.steps(&wanted, all);
-            return self.lock_all(steps, Locker::Widen(id)).await;
+    async fn lock_further(&mut self, id: TxnId, mut more: Claims) -> Result<bool, WriteError> {
+        if !self.reserve(false).await {
+            return Ok(false);
         }
-        Ok(self.reserve(false).await && Box::pin(self.lock_more(Further::Unnamed(&more))).await?)
+        let mut wanted = Vec::from_iter(more.keys().copied());
+        wanted.retain(|shard| self.takes_one_step(*shard) && !self.light.is_listed(*shard));
+        more.retain(|shard, _| wanted.binary_search(shard).is_err());
+        wanted.iter().for_each(|shard| self.light.forget(*shard));
+        while !wanted.is_empty() {
+            let steps = self.steps(&wanted, wanted.iter().copied());
+            let sent = BTreeSet::from_iter(steps.iter().flatten().copied());
+            wanted.retain(|shard| !sent.contains(shard));
+            if !self.list_locks().await? || !self.lock_all(steps, Locker::Widen(id)).await? {
+                return Ok(false);
+            }
+        }
+        Ok(more.is_empty() || Box::pin(self.lock_more(Further::Unnamed(&more))).await?)
     }
 
     /// The home of the present attempt.
@@ -393,6 +413,9 @@ fn refusal(answer: Stepped) -> WriteError {
     match answer {
         Stepped::Full(reason) => WriteError::Full(reason),
         Stepped::Invalid(reason) => WriteError::Invalid(reason),
+        Stepped::Nothing => {
+            WriteError::Invalid("a group has too little --memory to lock so many keys".into())
+        }
         Stepped::Over => WriteError::Unavailable("the transaction has lost its locks".into()),
         Stepped::Stopped(_) => WriteError::Unavailable("a group has too many transactions".into()),
         other => unexpected(&other).into(),

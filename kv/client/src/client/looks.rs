@@ -4,7 +4,7 @@ use super::Client;
 use super::patience::Patience;
 use crate::answer::Answer;
 use crate::api::{MAX_FOUND_BYTES, MAX_VALUE, Request};
-use crate::capacity::{Capacity, are_many};
+use crate::capacity::{Capacity, MAX_SHARDS, are_many};
 use crate::error::ReadError;
 use crate::question::{Answered, MAX_QUESTIONS, Question, Questions};
 use crate::router::Novelty;
@@ -45,6 +45,18 @@ pub(super) enum Fetching {
 /// Whether the keys of a claim are too many for one request.
 fn is_large(claim: &Claim) -> bool {
     are_many(claim.keys.len()) || claim.keys.len() > 1 && check_keys(claim.keys.keys()).is_err()
+}
+
+/// Those claims of a group that share requests, for each request.
+fn packs<'a>(claims: &[(ShardId, &'a Claim)]) -> Vec<Vec<(ShardId, &'a Claim)>> {
+    if claims.len() <= MAX_QUESTIONS
+        && !are_many(claims.iter().map(|(_, claim)| claim.keys.len()).sum())
+        && !claims.iter().any(|(_, claim)| is_large(claim))
+    {
+        return vec![claims.to_vec()];
+    }
+    let light = claims.iter().filter(|(_, claim)| slices::is_light(claim));
+    slices::packs(light.copied(), |(_, claim)| slices::claim_weight(claim))
 }
 
 /// Bytes of the values that are needed, of the keys that `counts` chooses.
@@ -186,31 +198,28 @@ impl Client {
         claims: &[(ShardId, &Claim)],
         room: u64,
     ) -> Result<(Looks, usize), ReadError> {
-        let (mut looks, deadline) = (Looks::new(), now() + self.timeout);
-        if let Some(group) = group.filter(|group| self.may_have(*group, Novelty::Questions))
-            && (2..=MAX_QUESTIONS).contains(&claims.len())
-            && !are_many(claims.iter().map(|(_, claim)| claim.keys.len()).sum())
-            && !claims.iter().any(|(_, claim)| is_large(claim))
-        {
-            let ask = |(shard, claim): &(ShardId, &Claim)| {
-                Question::Look(*shard, Box::new(Claim::clone(claim)), room)
-            };
-            let (all, limit) = (claims.iter().map(ask).collect(), 0);
-            let call = Call::Questions(Questions { all, limit }.into());
-            let answer = self.call(claims[0].0, call).await;
-            if let Err(late @ ReadError::Unavailable(_)) = answer {
-                return Err(late);
-            }
-            if let Some(Ok(Stepped::Answered(all))) =
-                self.if_it_has(group, Novelty::Questions, answer)
+        let (mut looks, mut answers) = (Looks::new(), 0);
+        let mut deadline = now() + self.timeout;
+        for pack in packs(claims) {
+            let mut rest = &pack[..];
+            while let Some(group) = group.filter(|group| self.may_have(*group, Novelty::Questions))
+                && rest.len() > 1
             {
+                deadline = now() + self.timeout;
+                let answered = self.look_together(group, rest, room).await?;
+                let (asked, later) = rest.split_at(answered.len().min(rest.len()));
                 let looked = |((shard, claim), answered): (&(ShardId, &Claim), _)| match answered {
                     Answered::Looked(look) if look.found.len() == claim.keys.len() => {
                         Some((*shard, *look))
                     }
                     _ => None,
                 };
-                looks.extend(claims.iter().zip(all).filter_map(looked));
+                let before = looks.len();
+                looks.extend(asked.iter().zip(answered).filter_map(looked));
+                if looks.len() == before {
+                    break;
+                }
+                (rest, answers) = (later, answers + 1);
             }
         }
         // Alone, a look waits for locks, the disk and moves.
@@ -219,18 +228,38 @@ impl Client {
                 .iter()
                 .filter(|(shard, _)| !looks.contains_key(shard)),
         );
-        let (client, answers) = (
-            self.until(deadline),
-            usize::from(!looks.is_empty()) + open.len(),
-        );
+        let (client, answers) = (self.until(deadline), answers + open.len());
         let mut alone = Vec::new();
         for (shard, claim) in &open {
             alone.push(client.look(*shard, None, claim, room));
         }
-        for ((shard, _), look) in open.iter().zip(join_all(alone).await) {
+        let alone: Vec<_> = stream::iter(alone).buffered(MAX_SHARDS).collect().await;
+        for ((shard, _), look) in open.iter().zip(alone) {
             looks.insert(*shard, look?.unwrap_or_default());
         }
         Ok((looks, answers))
+    }
+
+    /// The answers of a group to the first of these looks, if it has any.
+    async fn look_together(
+        &self,
+        group: GroupId,
+        claims: &[(ShardId, &Claim)],
+        room: u64,
+    ) -> Result<Vec<Answered>, ReadError> {
+        let ask = |(shard, claim): &(ShardId, &Claim)| {
+            Question::Look(*shard, Box::new(Claim::clone(claim)), room)
+        };
+        let (all, limit) = (claims.iter().map(ask).collect(), 0);
+        let call = Call::Questions(Questions { all, limit }.into());
+        let answer = self.call(claims[0].0, call).await;
+        if let Err(late @ ReadError::Unavailable(_)) = answer {
+            return Err(late);
+        }
+        Ok(match self.if_it_has(group, Novelty::Questions, answer) {
+            Some(Ok(Stepped::Answered(all))) => all,
+            _ => Vec::new(),
+        })
     }
 
     /// An empty copy.

@@ -374,6 +374,12 @@ fn needs_values(op: &Op) -> bool {
 /// # Errors
 /// The reason names the limit.
 pub fn check_claims(claims: &Claims) -> Result<(), String> {
+    if claims.len() > MAX_SHARDS {
+        let shards = claims.len();
+        return Err(format!(
+            "keys of {shards} shards in one transaction: the limit is {MAX_SHARDS}"
+        ));
+    }
     Capacity::ENTRY.check_claims(claims)
 }
 
@@ -383,12 +389,6 @@ impl Capacity {
     /// # Errors
     /// The reason names the limit.
     pub fn check_claims(self, claims: &Claims) -> Result<(), String> {
-        if claims.len() > MAX_SHARDS {
-            let shards = claims.len();
-            return Err(format!(
-                "keys of {shards} shards in one transaction: the limit is {MAX_SHARDS}"
-            ));
-        }
         self.check_keys(claims.values().flat_map(|claim| claim.keys.keys()))
     }
 }

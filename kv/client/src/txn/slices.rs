@@ -3,7 +3,7 @@
 //! A shard's slices have its keys in their order, so it frees each key when it is past that.
 
 use super::{Change, Claim, Overwrite, Part};
-use crate::op::{MAX_BATCH, MAX_VALUE};
+use crate::op::{MAX_BATCH, MAX_BATCH_BYTES, MAX_VALUE};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use kv_redis::Patch;
@@ -30,6 +30,27 @@ pub struct Slice {
 /// The least weight of a key, so that one limit stands for keys and bytes.
 fn key_weight(key: &Bytes) -> usize {
     key.len() + Threshold::SliceBytes.get() / Threshold::SliceKeys.get()
+}
+
+/// What it costs to lock the keys of a claim, or to look at them.
+pub fn claim_weight(claim: &Claim) -> usize {
+    claim.keys.keys().map(key_weight).sum()
+}
+
+/// Whether a claim weighs at most a quarter of a slice. It then shares its requests with those of
+/// other shards.
+pub fn is_light(claim: &Claim) -> bool {
+    4 * claim.keys.len() <= Threshold::SliceKeys.get()
+        && 4 * claim_weight(claim) <= Threshold::SliceBytes.get()
+}
+
+/// Divides what the shards of a group have to do into requests, each of about a slice's weight and
+/// for at most [`MAX_BATCH`] shards.
+pub fn packs<T>(items: impl IntoIterator<Item = T>, weigh: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let least = Threshold::SliceBytes.get().div_ceil(MAX_BATCH);
+    let mut all = lists(items, |item| weigh(item).max(least));
+    all.retain(|pack| !pack.is_empty());
+    all
 }
 
 /// Claims that together have the keys of this one, in their order.
@@ -218,13 +239,33 @@ pub fn of_part(part: Part, stored: impl Fn(&Bytes) -> usize) -> Vec<Slice> {
     cutter.done
 }
 
-/// Divides the slices for a group into the steps that stage them. A member only keeps those, so
-/// they weigh what they bring, and not what they change.
+/// A member only keeps a slice, so it weighs what it brings, and not what it changes.
+fn staged_weight(Slice { part, .. }: &Slice) -> usize {
+    part.bytes().max(part.subjects().map(key_weight).sum())
+}
+
+/// The slices of a group, from those of each of its shards. The entry that brings the outcome
+/// applies every light slice that is alone in its shard. Beyond what one entry may change, an empty
+/// slice goes first, and so leaves that to later entries.
+pub fn of_group(shards: Vec<(ShardId, Vec<Slice>)>) -> Vec<(ShardId, Slice)> {
+    let (mut all, mut at_once) = (Vec::new(), 0);
+    for (shard, slices) in shards {
+        if let [only] = &slices[..]
+            && 4 * staged_weight(only) <= Threshold::SliceBytes.get()
+        {
+            at_once += staged_weight(only);
+            all.extend((at_once > MAX_BATCH_BYTES).then(|| (shard, Slice::default())));
+        }
+        all.extend(slices.into_iter().map(|slice| (shard, slice)));
+    }
+    all
+}
+
+/// Divides the slices for a group into the steps that stage them.
 pub fn steps(slices: Vec<(ShardId, Slice)>) -> Vec<Vec<(ShardId, Slice)>> {
     let (mut all, mut sum) = (Vec::<Vec<_>>::new(), 0);
     for placed in slices {
-        let part = &placed.1.part;
-        let weight = part.bytes().max(part.subjects().map(key_weight).sum());
+        let weight = staged_weight(&placed.1);
         sum += weight;
         match all.last_mut() {
             Some(step)
@@ -304,6 +345,17 @@ mod tests {
         };
         let slices = |stored| of_part(part.clone(), |_| stored).len();
         assert_eq!([0, MAX_VALUE, MAX_VALUE + 1].map(slices), [1, 64, 1]);
+    }
+
+    #[test]
+    fn one_entry_applies_the_light_slices_of_only_so_many_shards() {
+        let part = Part {
+            changes: [("k".into(), Change::Set(vec![7; 100 << 10].into(), None))].into(),
+            ..Part::default()
+        };
+        let all = of_group((0..500).map(|shard| (shard, whole(part.clone()))).collect());
+        let alone = all.chunk_by(|a, b| a.0 == b.0).filter(|own| own.len() == 1);
+        assert_eq!(alone.count(), MAX_BATCH_BYTES / part.bytes());
     }
 
     #[test]

@@ -115,6 +115,7 @@ pub(super) fn refusal(query: &Query) -> Option<Answer> {
         | Query::Chores(_)
         | Query::Backlog(_)
         | Query::Parts(_)
+        | Query::Remains(_)
         | Query::Unlocked(_)
         | Query::Feeds(_)
         | Query::Converted => None,

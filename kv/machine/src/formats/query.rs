@@ -142,6 +142,9 @@ pub enum Query {
     Backlog(Option<u64>),
     /// The changes in a committed record. Answered with `Option<Parts>`.
     Parts(TxnId),
+    /// The shards that know the outcome of a large transaction and have some of it left, divided
+    /// among the entries in which they proceed. Answered with `Vec<Vec<ShardId>>`.
+    Remains(TxnId),
     /// A `Scan` or `Sizes` that is answered with [`Answer::Locked`] while its shards have locks.
     Unlocked(Box<Query>),
     /// An errand that changes nothing. Answered with a `Response`.
@@ -258,6 +261,8 @@ pub enum Answer {
     Backlog(Backlog),
     /// To `Parts`.
     Parts(Option<Parts>),
+    /// To `Remains`.
+    Remains(Vec<Vec<ShardId>>),
     /// To `Feeds`.
     Feeds(Summary),
     /// To `Stocks`.
@@ -318,6 +323,7 @@ contents!(
     Chores(Vec<Chore>),
     Backlog(Backlog),
     Parts(Option<Parts>),
+    Remains(Vec<Vec<ShardId>>),
     Feeds(Summary),
     Stocks(Vec<Stock>),
     Chosen(Box<Chosen>),

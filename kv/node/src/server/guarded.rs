@@ -137,7 +137,9 @@ impl Guarded {
         pass: impl Fn(Bytes) -> BoxFuture<Bytes>,
     ) -> Result<BoxFuture<Bytes>, Refusal> {
         use report::{Request, Response};
-        let Some(Request::Hottest | Request::Largest(..)) = Request::from_bytes(&body) else {
+        let Some(Request::Hottest | Request::Largest(..) | Request::Families) =
+            Request::from_bytes(&body)
+        else {
             return self.guard.check_user(peer).map(|()| pass(body));
         };
         let (rights, answer) = (self.guard.rights(Caller::of(peer))?, pass(body));
@@ -145,6 +147,7 @@ impl Guarded {
             let mut response = Response::from_bytes(&answer.await).unwrap_or(Response::Unknown);
             match &mut response {
                 Response::Hottest(keys) => keys.retain(|(key, _)| crate::may_see(&rights, key)),
+                Response::Families(all) => all.retain(|of| crate::may_see(&rights, &of.example)),
                 Response::Largest(Some(of)) => of.keys.retain(|of| crate::may_see(&rights, &of.0)),
                 _ => {}
             }

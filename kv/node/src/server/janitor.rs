@@ -21,7 +21,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
-use world::clock::{sleep, timeout};
+use world::clock::{now, sleep, timeout};
 use world::net::{Hello, Limits};
 
 /// Time between two looks for chores that come with age, and before one is tried again.
@@ -58,12 +58,26 @@ pub(super) async fn run(service: KvService, controllers: Vec<String>, limits: Li
         for chore in &ended {
             begun.remove(chore);
         }
-        for chore in chores {
+        for (chore, shards) in by_transaction(chores) {
             if begun.insert(chore) {
-                running.push(janitor.carry_out(chore));
+                running.push(janitor.carry_out(chore, shards));
             }
         }
     }
+}
+
+/// Makes one chore, which names the home, of those that differ only in their shards.
+fn by_transaction(chores: Vec<Chore>) -> BTreeMap<Chore, Vec<ShardId>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for chore in chores {
+        let (chore, shard) = match chore {
+            Chore::Ask(id, shard) => (Chore::Ask(id, id.home), shard),
+            Chore::Proceed(id, shard) => (Chore::Proceed(id, id.home), shard),
+            Chore::Finish(id) | Chore::Abort(id) => (chore, id.home),
+        };
+        all.entry(chore).or_default().push(shard);
+    }
+    all
 }
 
 struct Janitor {
@@ -119,20 +133,56 @@ impl Janitor {
         inspect(replica, query).await.unwrap_or_default()
     }
 
-    async fn carry_out(&self, chore: Chore) -> Chore {
+    async fn carry_out(&self, chore: Chore, shards: Vec<ShardId>) -> Chore {
         let is_done = match chore {
             Chore::Finish(id) => self.finish_all(id).await,
             Chore::Abort(id) => self.tell(id.home, id, Notice::Abort).await,
-            Chore::Proceed(id, shard) => self.proceed(id, shard).await,
-            Chore::Ask(id, shard) => {
+            Chore::Proceed(id, _) => self.proceed_all(id).await,
+            Chore::Ask(id, _) => {
+                let releases = shards.into_iter().map(|shard| (shard, id, Notice::Release));
                 self.client.call(id.home, Call::Ask(id)).await == Ok(Stepped::Over)
-                    && self.tell(shard, id, Notice::Release).await
+                    && self.tell_each(releases.collect()).await
             }
         };
         if !is_done {
             sleep(TICK).await;
         }
         chore
+    }
+
+    /// Returns whether nothing is left of a transaction in the shards that know its outcome.
+    async fn proceed_all(&self, id: TxnId) -> bool {
+        let replica = &self.service.replica;
+        while replica.is_leader()
+            && let Some(packs) = inspect::<Vec<Vec<ShardId>>>(replica, Query::Remains(id)).await
+        {
+            if packs.is_empty() {
+                return true;
+            }
+            let each = Vec::from_iter(packs.iter().map(|pack| self.proceed_in(id, pack)));
+            if join_all(each).await.contains(&false) {
+                break;
+            }
+        }
+        false
+    }
+
+    /// Returns whether these shards have advanced.
+    async fn proceed_in(&self, id: TxnId, shards: &[ShardId]) -> bool {
+        if let [shard] = shards {
+            return self.proceed(id, *shard).await;
+        }
+        world::mark!("staged: several shards proceed in one entry");
+        let _turn = self.turns.acquire().await;
+        let notices = shards.iter().map(|shard| (*shard, id, Notice::Proceed));
+        let (client, call) = (
+            self.client.with_timeout(SHARED),
+            Call::TellAll(notices.collect()),
+        );
+        matches!(
+            client.call(shards[0], call).await,
+            Ok(Stepped::Confirmed(_))
+        )
     }
 
     /// Returns whether nothing is left of a transaction in a shard.
@@ -160,14 +210,41 @@ impl Janitor {
             return false;
         };
         world::mark!("txn: its home begins to finish it");
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for (shard, part) in parts {
-            let own = groups.entry(self.client.group_of(shard)).or_default();
-            own.push((shard, id, Notice::Finish(part)));
+        let finishes = parts
+            .iter()
+            .map(|(shard, part)| (*shard, id, Notice::Finish(part.clone())));
+        let is_confirmed = self.tell_each(finishes.collect()).await;
+        if is_confirmed {
+            let own = Some(self.service.group);
+            let others = parts
+                .iter()
+                .filter(|(shard, _)| self.client.group_of(**shard) != own);
+            let changes = others.flat_map(|(_, part)| &part.changes);
+            self.service
+                .families
+                .note(changes.map(|(key, _)| key), now());
         }
-        let tell = |(group, notices)| self.tell_group(group, notices);
-        let confirmed = join_all(groups.into_iter().map(tell)).await;
-        !confirmed.contains(&false) && self.tell(id.home, id, Notice::Forget).await
+        is_confirmed && self.tell(id.home, id, Notice::Forget).await
+    }
+
+    /// Whether all shards have confirmed their notices. Those of a group share entries.
+    async fn tell_each(&self, notices: Vec<Addressed>) -> bool {
+        // Before its first request, the client knows the group of no shard.
+        if self.client.config().await.is_err() {
+            return false;
+        }
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for notice in notices {
+            let own = groups.entry(self.client.group_of(notice.0)).or_default();
+            own.push(notice);
+        }
+        let mut each = Vec::new();
+        for (group, own) in &groups {
+            let tell = |notices: &[Addressed]| self.tell_group(*group, notices.to_vec());
+            each.extend(own.chunks(MAX_BATCH).map(tell));
+        }
+        let confirmed = join_all(each).await;
+        !confirmed.contains(&false)
     }
 
     /// Whether a shard has confirmed a notice from its log.

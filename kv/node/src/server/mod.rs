@@ -4,6 +4,7 @@ mod arrivals;
 mod backup;
 mod eviction;
 mod expiry;
+mod families;
 mod forwarder;
 mod guarded;
 mod janitor;
@@ -334,6 +335,7 @@ impl Member {
             wakeup: self.wakeup.clone(),
             proposer: Arc::new(Proposer::new(self.replica.clone(), self.wakeup.clone())),
             arrivals: Arc::default(),
+            families: Arc::default(),
             forwarder: Arc::new(forwarder),
             guard: self.guard.clone(),
             finder,

@@ -68,6 +68,7 @@ pub(crate) struct KvService {
     pub(crate) wakeup: Arc<Wakeup>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) arrivals: Arc<Arrivals>,
+    pub(super) families: Arc<super::families::Families>,
     pub(super) forwarder: Arc<Forwarder>,
     pub(super) backups: Arc<BackupService>,
     pub(super) reporter: Arc<Reporter<KvMachine>>,

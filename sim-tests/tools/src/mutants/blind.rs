@@ -101,7 +101,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the janitor forgets a committed transaction once any shard has confirmed its part",
         seen: "half of an acknowledged transaction is lost",
         edits: &[edit(
-            "kv-node::finish_all",
+            "kv-node::tell_each",
             "!confirmed.contains(&false)",
             "(confirmed.is_empty() || confirmed.contains(&true))",
         )],

@@ -203,9 +203,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "half a transaction is lost with a leader",
         edits: &[edit(
             "kv-node::finish_all",
-            "let confirmed =",
+            "let is_confirmed =",
             "self.tell(id.home, id, Notice::Forget).await;
-            let confirmed =",
+            let is_confirmed =",
         )],
         tests: &["sim-tests/kv_scenarios::transactions::they_are"],
     },

@@ -1,12 +1,12 @@
 //! How a coordinator ends an attempt: it commits, or gives up its locks.
 
-use super::{Coordinator, Way, refusal, tell};
+use super::{Coordinator, Light, Way, refusal, tell};
 use crate::error::WriteError;
-use crate::op::MAX_VALUE;
+use crate::op::{MAX_BATCH, MAX_VALUE};
 use crate::router::Novelty;
 use crate::step::{Step, Stepped};
 use crate::txn::scratch::Scratch;
-use crate::txn::{Notice, Part, Parts, TxnId, check_recorded, slices};
+use crate::txn::{Addressed, Notice, Part, Parts, TxnId, check_recorded, slices};
 use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::join_all;
@@ -148,6 +148,7 @@ impl Coordinator<'_> {
     pub(in crate::client) fn abandon(&mut self) -> Boxed<'_, ()> {
         Box::pin(async move {
             self.looks.clear();
+            self.light = Light::default();
             (self.pulse, self.memory) = (OnceLock::new(), None);
             let Some((id, held)) = self.locking.restart() else {
                 return;
@@ -162,8 +163,9 @@ impl Coordinator<'_> {
                 let group = groups.entry(self.client.group_of(shard)).or_default();
                 group.push((shard, id, notice));
             }
-            let tell = |notices| tell(self.client.clone(), notices);
-            let told = world::sync::spawn(join_all(groups.into_values().map(tell)));
+            let tell = |notices: &[Addressed]| tell(self.client.clone(), notices.to_vec());
+            let each = groups.values().flat_map(|own| own.chunks(MAX_BATCH));
+            let told = world::sync::spawn(join_all(Vec::from_iter(each.map(tell))));
             let _ = timeout(RELEASE, told).await;
         })
     }

@@ -6,7 +6,7 @@ use crate::client::looks::Looks;
 use crate::error::WriteError;
 use crate::router::Novelty;
 use crate::step::{Locker, Obstacle, Step, Stepped};
-use crate::txn::Claim;
+use crate::txn::{Claim, slices};
 use ctrler_client::config::{GroupId, ShardId};
 use futures_util::future::join_all;
 use kv_thresholds::Threshold;
@@ -19,8 +19,14 @@ impl Coordinator<'_> {
         shards: &[ShardId],
         by: Locker,
     ) -> Result<bool, WriteError> {
-        let (steps, first) = (self.steps_from(shards), shards[0]);
-        if !self.lock_all(steps, by).await? || self.way != Way::Sliced || self.is_hasty {
+        if !self.list_locks().await? {
+            return Ok(false);
+        }
+        let (steps, first) = (self.steps(shards, self.locking.missing()), shards[0]);
+        if !self.lock_all(steps, by).await? {
+            // A group may have turned out too old for so many keys.
+            return Ok(self.way != Way::Sliced || self.may_slice());
+        } else if self.is_hasty || self.takes_one_step(first) {
             return Ok(true);
         }
         Box::pin(self.lock_more(Further::Of(first))).await
@@ -30,12 +36,12 @@ impl Coordinator<'_> {
     pub(super) fn first_claim(&self, shard: ShardId) -> Claim {
         let claim = &self.claims[&shard];
         let first = claim.keys.iter().take(1);
-        match self.way {
-            Way::Sliced => Claim {
+        match self.takes_one_step(shard) {
+            true => claim.clone(),
+            false => Claim {
                 keys: first.map(|(key, needed)| (key.clone(), *needed)).collect(),
                 ..*claim
             },
-            Way::Usual | Way::Whole => claim.clone(),
         }
     }
 
@@ -45,11 +51,20 @@ impl Coordinator<'_> {
         group.filter(|group| self.client.may_have(*group, Novelty::Level4))
     }
 
-    /// The shards of each of the steps that lock these, and others along with them.
-    fn steps_from(&self, wanted: &[ShardId]) -> Vec<Vec<ShardId>> {
-        let missing = self.locking.missing();
+    /// The shards of the next steps that lock these, and `missing` ones along with them.
+    pub(super) fn steps(
+        &self,
+        wanted: &[ShardId],
+        missing: impl Iterator<Item = ShardId>,
+    ) -> Vec<Vec<ShardId>> {
+        let weigh = |shard| match self.way {
+            Way::Usual | Way::Whole => 0,
+            // Its slices come before any higher shard.
+            Way::Sliced if !self.is_hasty && !self.takes_one_step(shard) => usize::MAX,
+            Way::Sliced => slices::claim_weight(&self.first_claim(shard)),
+        };
         let missing = missing.map(|shard| (shard, self.group_of(shard)));
-        self.strides.steps(wanted, missing)
+        self.strides.steps(wanted, missing, weigh)
     }
 
     /// Sends steps that lock shards, all at once. Returns whether all are granted.
@@ -70,7 +85,10 @@ impl Coordinator<'_> {
                     for &shard in looks.keys() {
                         self.locking.granted(shard, id);
                         self.moments.locked(shard, sent..sent + self.round_trip);
+                        self.note_loose(shard);
                     }
+                    self.strides.granted(looks.len());
+                    self.patience.progress();
                     self.looks.extend(looks);
                 }
                 Ok(Stepped::Stopped(Obstacle::Locked(shard)))

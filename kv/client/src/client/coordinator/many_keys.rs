@@ -14,7 +14,7 @@ use world::clock::{Duration, Instant, now};
 /// The longest wait in a shard's line. Somebody ahead may wait for keys that are held already.
 const BEHIND_OTHERS: Duration = Duration::from_millis(50);
 
-/// Which keys are locked besides the first of each shard.
+/// Which keys are locked besides those of the first step in each shard.
 #[derive(Clone, Copy)]
 pub(super) enum Further<'a> {
     /// Those of the highest shard that it holds. So it may wait for them.
@@ -52,7 +52,7 @@ struct Round {
 impl Coordinator<'_> {
     /// Locks keys beside those that it holds, in all groups at once. False: the attempt must end.
     pub(super) async fn lock_more(&mut self, further: Further<'_>) -> Result<bool, WriteError> {
-        let has_more = |(_, claim): &(&ShardId, &Claim)| claim.keys.len() > 1;
+        let has_more = |(shard, _): &(&ShardId, &Claim)| !self.takes_one_step(**shard);
         let (claims, waits): (Vec<_>, _) = match further {
             Further::Of(shard) => {
                 let own = self.claims.iter().filter(|(own, _)| **own == shard);
@@ -80,6 +80,7 @@ impl Coordinator<'_> {
             self.waited += waited;
             for (shard, sent) in sent {
                 self.looks.remove(&shard);
+                self.light.listed(shard);
                 self.locking.granted(shard, round.id);
                 self.moments.locked(shard, sent..now());
             }
@@ -134,10 +135,6 @@ impl Coordinator<'_> {
                 Stepped::Stopped(Obstacle::Locked(_)) => {
                     self.patience.stands_in_line();
                     waits = waits.checked_sub(1).ok_or(Halt::Refused)?;
-                }
-                Stepped::Nothing => {
-                    let why = "a group has too little --memory to lock so many keys";
-                    return Err(Halt::Failed(WriteError::Invalid(why.into())));
                 }
                 other => return Err(Halt::Failed(refusal(other))),
             }

@@ -67,7 +67,7 @@ impl Coordinator<'_> {
     pub(super) fn slow_down(&mut self) {
         self.is_hasty = false;
         self.locking.be_careful();
-        self.strides.shard_by_shard();
+        self.strides.keep_order();
     }
 
     /// Waits for its turn, if it has many keys and none yet. It holds no locks.
@@ -178,20 +178,26 @@ impl Coordinator<'_> {
                 (part, false) => slices::whole(part),
             };
             let group = groups.entry(self.client.group_of(shard)).or_default();
-            group.extend(slices.into_iter().map(|slice| (shard, slice)));
+            group.push((shard, slices));
         }
         drop(scratch);
-        let each = Vec::from_iter(
-            groups
-                .into_values()
-                .map(|own| self.stage_in((id, adds), own)),
-        );
+        let groups = groups.into_values().map(slices::of_group).collect();
+        Ok(self.stage_all((id, adds), groups).await?.then_some(left))
+    }
+
+    /// Sends the slices of all groups side by side. False: the attempt must end.
+    pub(super) async fn stage_all(
+        &mut self,
+        of: (TxnId, bool),
+        groups: Vec<Vec<(ShardId, slices::Slice)>>,
+    ) -> Result<bool, WriteError> {
+        let each = Vec::from_iter(groups.into_iter().map(|own| self.stage_in(of, own)));
         match self.alive(try_join_all(each)).await {
-            Ok(_) => Ok(Some(left)),
+            Ok(_) => Ok(true),
             Err(Some(error)) => Err(error),
             Err(None) => {
                 self.way = Way::Whole;
-                Ok(None)
+                Ok(false)
             }
         }
     }
@@ -229,10 +235,25 @@ impl Coordinator<'_> {
         let client = self
             .client
             .with_timeout(RENEW + 2 * self.patience.elapsed());
+        // A group finishes its light shards in their order, so the last stands for them all.
+        let (mut awaited, mut light) = (Vec::new(), BTreeMap::new());
+        for own @ (shard, claim) in &self.claims {
+            match slices::is_light(claim) {
+                true => drop(light.insert(self.client.group_of(*shard), own)),
+                false => awaited.push(own),
+            }
+        }
+        // Unlike a wait, a look keeps no place in the line, which would stop that command too.
         let last = |(shard, claim): (&ShardId, &Claim)| {
-            let last = claim.keys.keys().next_back().cloned();
-            client.await_keys(*shard, Vec::from_iter(last), self.secret)
+            let last = claim.keys.keys().next_back();
+            let last = Claim {
+                keys: last.map(|key| (key.clone(), false)).into_iter().collect(),
+                ..Claim::default()
+            };
+            let (client, shard) = (&client, *shard);
+            async move { client.look(shard, None, &last, 0).await }
         };
-        join_all(Vec::from_iter(self.claims.iter().map(last))).await;
+        awaited.extend(light.into_values());
+        join_all(Vec::from_iter(awaited.into_iter().map(last))).await;
     }
 }

@@ -9,7 +9,8 @@ use crate::shared::kept::KeptSlices;
 use bytes::Bytes;
 use ctrler::report::OldLock;
 use ctrler_client::config::ShardId;
-use kv_client::txn::{MAX_KEYS, Parts, TxnId};
+use kv_client::txn::{MAX_KEYS, Parts, TxnId, slices};
+use kv_thresholds::Threshold;
 use std::collections::BTreeMap;
 
 /// An open transaction is aborted after this long without a sign of life, milliseconds.
@@ -68,6 +69,28 @@ impl Transactions {
             }
         }
         chores
+    }
+
+    /// See [`Query::Remains`](crate::formats::query::Query::Remains). Light shards share an entry:
+    /// those with at most half a slice, perhaps behind an empty one.
+    pub(crate) fn remains(&self, shards: &Shards, id: TxnId) -> Vec<Vec<ShardId>> {
+        let (mut all, mut light) = (Vec::new(), Vec::new());
+        let slice = Threshold::SliceBytes.get();
+        for (shard, table) in self.tables.iter() {
+            let decided = table.stagings.get(&id).filter(|of| of.fate != Fate::Open);
+            let Some(staging) = decided.filter(|_| shards[*shard].accepts()) else {
+                continue;
+            };
+            let keys = table.held(id).len() * slice / Threshold::SliceKeys.get();
+            let weight = keys.max(staging.bytes as usize);
+            match staging.slices.len() <= 2 && 2 * weight <= slice {
+                true => light.push((*shard, weight)),
+                false => all.push(vec![*shard]),
+            }
+        }
+        let packs = slices::packs(light, |(_, weight)| *weight).into_iter();
+        all.extend(packs.map(|pack| pack.into_iter().map(|(shard, _)| shard).collect()));
+        all
     }
 
     /// Of all complete copies, at a log time.

@@ -9,7 +9,6 @@ use kv_client::api::{Op, Outcome, check_write};
 use kv_client::capacity::Size;
 use kv_client::route::{self, Next, Route, Span, Stop, View, Work};
 use kv_client::step::{Batch, Lane, Share, Written};
-use kv_client::txn::MAX_SHARDS;
 use kv_client::{Client, Tried, keys_in, slot};
 use kv_redis::{Reply, Write};
 use kv_thresholds::Threshold;
@@ -145,7 +144,7 @@ impl Store {
             _ if ops.iter().any(returns_value) => route::Kind::WriteWithValue,
             _ => route::Kind::Write,
         };
-        if self.is_large(ops, shards) {
+        if self.is_large(ops) {
             let home = keys().next().map_or(0, |key| slot::shard(key, shards));
             let (span, needs_steps, is_large) = (Span::Groups, true, true);
             return Ok((
@@ -180,12 +179,11 @@ impl Store {
         ))
     }
 
-    /// Whether a write takes [`Route::Staged`]. One that fits into an entry may have any number of
-    /// shards there.
-    fn is_large(&self, ops: &[Op], shards: u32) -> bool {
+    /// Whether a write takes [`Route::Staged`].
+    fn is_large(&self, ops: &[Op]) -> bool {
         match Size::of(ops) {
             Size::Small => false,
-            Size::Slow => self.level() >= 4 && shards as usize <= MAX_SHARDS,
+            Size::Slow => self.level() >= 4,
             Size::Large => self.level() >= 4 || self.sends_steps(),
         }
     }

@@ -24,6 +24,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use world::clock::now;
 
+/// Whether a step only adds to the locks of large transactions, as empty slices do.
+fn lists_locks(step: &Step) -> bool {
+    match step {
+        Step::LockMore(..) => true,
+        Step::Stage { .. } => step.parts().all(|part| part.subjects().next().is_none()),
+        _ => false,
+    }
+}
+
 impl KvService {
     /// Like [`KvService::write`]. A write that meets a lock is proposed again in its turn.
     pub(super) async fn write_in_turn(
@@ -74,10 +83,10 @@ impl KvService {
         };
         if let Step::LockMore(id, _) = *step {
             line.give_up((shard, id.secret));
-            // Members keep all locks in memory.
-            if line.locked() > 2 * self.capacity.keys {
-                step = Arc::default();
-            }
+        }
+        // Members keep all locks in memory.
+        if lists_locks(&step) && line.locked() > 2 * self.capacity.keys {
+            step = Arc::default();
         }
         if let Err(behind) = places {
             step = Arc::new(match behind == shard {

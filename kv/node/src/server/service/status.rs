@@ -58,6 +58,7 @@ impl KvService {
             Some(Request::Quota) => Response::Quota(self.quota().await),
             Some(Request::Sight) => Response::Sight(Box::new(self.sight().await)),
             Some(Request::Hottest) => Response::Hottest(self.wakeup.heat.rates().keys),
+            Some(Request::Families) => Response::Families(self.families.at(world::clock::now())),
             Some(Request::Largest(shard, from)) => {
                 let sizes = inspect::<Option<_>>(&self.replica, Query::Largest(shard, from));
                 Response::Largest(sizes.await.flatten())
