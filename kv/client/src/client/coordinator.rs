@@ -21,7 +21,7 @@ use bytes::Bytes;
 use ctrler_client::config::ShardId;
 use futures_util::future::{Either, join_all, select};
 use kv_thresholds::Threshold;
-use light::Light;
+use light::{LOOSE_IN_A_SEARCH, Light};
 use many_keys::Further;
 use staging::Pulse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -351,7 +351,9 @@ impl<'a> Coordinator<'a> {
             let steps = self.steps(&wanted, wanted.iter().copied());
             let sent = BTreeSet::from_iter(steps.iter().flatten().copied());
             wanted.retain(|shard| !sent.contains(shard));
-            if !self.list_locks().await? || !self.lock_all(steps, Locker::Widen(id)).await? {
+            if !self.list_locks(LOOSE_IN_A_SEARCH).await?
+                || !self.lock_all(steps, Locker::Widen(id)).await?
+            {
                 return Ok(false);
             }
         }

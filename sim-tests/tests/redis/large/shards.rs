@@ -100,6 +100,10 @@ async fn light_shards_list_their_locks_and_proceed_together() {
         let all = ask(&mut proxy(2).await, &format!("mget{}", keys(1000))).await;
         let is = |value| all == Reply::Array(vec![Reply::bulk(value); 1000]);
         assert!(is("1") || is("2"));
+        let [.., (script, reply), _] = writes(1000);
+        let write = async { assert_eq!(ask(&mut proxy(1).await, &script).await, reply) };
+        let spent = cost(&cluster, write).await;
+        assert!(spent <= 128, "{spent} entries for a script");
     })
     .await;
 }

@@ -11,6 +11,11 @@ use ctrler_client::config::ShardId;
 use kv_thresholds::Threshold;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The weight of the loose locks that a transaction may have in a group, in slices.
+pub(super) const LOOSE: usize = AT_ONCE;
+/// The same while it finds further keys, which would cost an entry for each listed shard.
+pub(super) const LOOSE_IN_A_SEARCH: usize = 8 * LOOSE;
+
 /// How the shards of one attempt keep their locks.
 #[derive(Default)]
 pub(super) struct Light {
@@ -54,8 +59,8 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Lets each group list its loose locks, if they have become many. False: the attempt must end.
-    pub(super) async fn list_locks(&mut self) -> Result<bool, WriteError> {
+    /// Lets each group list its loose locks, if they weigh `most` slices. False: the attempt must end.
+    pub(super) async fn list_locks(&mut self, most: usize) -> Result<bool, WriteError> {
         let Some(id) = self.locking.id() else {
             return Ok(true);
         };
@@ -65,7 +70,7 @@ impl Coordinator<'_> {
             own.push((*shard, Slice::default()));
             *sum += weight;
         }
-        groups.retain(|_, (_, sum)| *sum >= AT_ONCE * Threshold::SliceBytes.get());
+        groups.retain(|_, (_, sum)| *sum >= most * Threshold::SliceBytes.get());
         let groups = Vec::from_iter(groups.into_values().map(|(own, _)| own));
         for (shard, _) in groups.iter().flatten() {
             world::mark!("staged: the locks of a shard with few keys are listed");

@@ -1,5 +1,6 @@
 //! The steps in which a coordinator asks for locks.
 
+use super::light::LOOSE;
 use super::many_keys::Further;
 use super::{Coordinator, SILENCE, Way, refusal};
 use crate::client::looks::Looks;
@@ -19,7 +20,7 @@ impl Coordinator<'_> {
         shards: &[ShardId],
         by: Locker,
     ) -> Result<bool, WriteError> {
-        if !self.list_locks().await? {
+        if !self.list_locks(LOOSE).await? {
             return Ok(false);
         }
         let (steps, first) = (self.steps(shards, self.locking.missing()), shards[0]);
