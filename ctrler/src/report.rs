@@ -44,7 +44,7 @@ pub enum Request {
     Hottest,
     /// Asks a member for the largest among some keys of a shard, from a cursor of a scan on.
     Largest(u32, u64),
-    /// Asks a member for the families of keys in the transactions across groups that it has finished.
+    /// Asks a member for the families of keys in its transactions across groups.
     Families,
 }
 

@@ -1,8 +1,8 @@
 //! Moves shards from groups that carry much to those that carry little.
 //!
-//! A group has two *measures*: its used share of its quota and its requests, each over the mean. Its
-//! *score* is the larger. A move must lower the higher of its two groups in one measure, by more than
-//! it costs in the other. So no shard goes back and forth, and none moves for another's sake.
+//! A group has two *measures*: its used share of its quota and its requests, each over the mean.
+//! Its *score* is the larger. A move must lower the higher of its two groups in one measure, by
+//! more than it costs in the other. So no shard goes back and forth, or moves for another's sake.
 
 use super::Planning;
 use crate::record::{Action, REST, Reason};

@@ -98,8 +98,8 @@ impl Survey {
 }
 
 impl Survey {
-    /// Asks the leaders for the families of keys, of those that the caller may see, that take part in
-    /// transactions across groups.
+    /// Asks the leaders for the families of keys in transactions across groups, of those that the
+    /// caller may see.
     pub async fn families(&self, hello: fn() -> Hello) -> Vec<Family> {
         let groups = self.groups.iter().filter(|group| group.id > 0);
         let each = groups.filter_map(Group::leader).map(|leader| async move {

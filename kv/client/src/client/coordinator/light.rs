@@ -1,8 +1,8 @@
 //! The shards in which a large transaction has few keys. One step locks many of them whole, as for
 //! a small transaction, so their number costs no entries.
 //!
-//! Such locks are *loose*: each has a row, and a group has little room for them. A shard that stages
-//! a slice, even an empty one, moves them into a list.
+//! Such locks are *loose*: each has a row, and a group has little room for them. A shard that
+//! stages a slice, even an empty one, moves them into a list.
 
 use super::{Coordinator, Way};
 use crate::error::WriteError;
@@ -59,7 +59,8 @@ impl Coordinator<'_> {
         }
     }
 
-    /// Lets each group list its loose locks, if they weigh `most` slices. False: the attempt must end.
+    /// Lets each group list its loose locks, if they weigh `most` slices. False: the attempt must
+    /// end.
     pub(super) async fn list_locks(&mut self, most: usize) -> Result<bool, WriteError> {
         let Some(id) = self.locking.id() else {
             return Ok(true);
