@@ -4,17 +4,36 @@ use super::recorder::{Recorder, claim, seq};
 use kv_client::feed::Call;
 use kv_machine::backup::{Load, Step, Stepped};
 use kv_machine::command::{Command, LEVEL};
-use kv_machine::record::Record;
+use kv_machine::record::{Record, Value};
+use kv_machine::value::PIECE_BYTES;
 use world::codec::decode;
 
 pub fn record(log: &mut Recorder) {
     log.start(3, LEVEL, &[3, 3, 19]);
     log.fill();
-    let records = backup(log);
+    // Its records would have megabytes of zeros.
+    log.redis(0, "del {b}sparse");
+    let records = [backup(log), long_string()].concat();
     broken_holds(log);
     log.start(4, LEVEL, &[4, 4, 19]);
     log.subscribe();
     restore(log, &records);
+}
+
+/// The records of a short one of the strings that have pages.
+fn long_string() -> Vec<Record> {
+    let values = [
+        Value::Page(0, vec![b'x'; PIECE_BYTES].into()),
+        Value::Page(1, "end".into()),
+        Value::long(PIECE_BYTES + 3),
+    ];
+    let record = |value| Record {
+        key: "{b}sparse".into(),
+        version: 7,
+        expiry: None,
+        value,
+    };
+    values.map(record).into()
 }
 
 fn step(log: &mut Recorder, step: Step) -> Stepped {

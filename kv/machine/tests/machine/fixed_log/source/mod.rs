@@ -1,7 +1,9 @@
 //! The source of a fixed log. A release keeps the two files that [`record`] writes.
 
 mod backups;
+mod caches;
 mod clients;
+mod large;
 mod moves;
 mod recorder;
 mod redis;
@@ -21,6 +23,8 @@ fn record() {
     clients::record(log);
     backups::record(log);
     moves::record(log);
+    large::record(log);
+    caches::record(log);
     log.check_replay();
     log.save(&format!("{}/level-{LEVEL}", env!("CARGO_TARGET_TMPDIR")));
 }

@@ -64,6 +64,57 @@ pub fn record(log: &mut Recorder) {
     in_chunks(log, [7, 8], [LEAST_LEVEL, LEVEL]);
     in_chunks(log, [9, 10], [LEVEL, LEAST_LEVEL]);
     in_chunks(log, [11, 12], [LEVEL, LEVEL]);
+    to_older(log);
+    cancelled(log);
+}
+
+/// A shard is frozen for an older group only while that can read all of it.
+fn to_older(log: &mut Recorder) {
+    let (shard, num) = (0, 2);
+    for (group, request) in [
+        (15, "set {b}k v"),
+        (16, "sadd {b}k m"),
+        (17, "hsetex {b}k ex 900 fields 1 f v"),
+    ] {
+        log.start(group, LEVEL, &[group, group, 19]);
+        log.redis(shard, request);
+        log.enter(num, &[19, group, 19]);
+        log.twice(Command::FreezePlain { shard, num });
+        let turn = None;
+        log.twice(Command::FreezeOlder { shard, num, turn });
+    }
+}
+
+/// A move is cancelled after its first rows. The next owner fetches the shard from its keeper, with
+/// a large transaction in it.
+fn cancelled(log: &mut Recorder) {
+    let (shard, num, [keeper, dropper, next]) = (0, 2, [20, 21, 22]);
+    for group in [next, dropper, keeper] {
+        log.start(group, LEVEL, &[keeper, dropper, next]);
+    }
+    log.subscribe();
+    log.fill();
+    let id = super::large::stage(log, 1);
+    for group in [next, dropper, keeper] {
+        log.group = group;
+        log.enter(num, &[dropper, dropper, next]);
+    }
+    for _ in 0..2 {
+        copy_part(log, num, [keeper, dropper], Way::Rounds);
+    }
+    for group in [next, keeper, dropper] {
+        log.group = group;
+        log.twice(Command::Cancel { shard, num, keeper });
+        log.redis(shard, "incr {b}n");
+    }
+    sweep(log);
+    let (num, owners, from) = (3, [next, dropper, next], keeper);
+    log.group = next;
+    log.enter(num, &owners);
+    log.twice(Command::Redirect { shard, num, from });
+    log.group = keeper;
+    hand_over(log, num, owners, Way::Rounds);
+    super::large::decide(log, id, true);
 }
 
 /// Chunks carry no collections and no locks.

@@ -125,7 +125,7 @@ impl Recorder {
     }
 
     pub fn enter(&mut self, num: ConfigNum, owners: &[GroupId]) {
-        let uids = (1..20).map(|group: GroupId| (group, group.into()));
+        let uids = (1..30).map(|group: GroupId| (group, group.into()));
         let uids = uids.filter(|(group, _)| owners.contains(group)).collect();
         let owners = runs(owners);
         self.twice(Command::Enter(Enter { num, owners, uids }));
@@ -163,9 +163,14 @@ impl Recorder {
         self.propose(Command::Feed(Errand::new(call, 0..SHARDS).into()))
     }
 
+    /// The keyspace notifications that [`Recorder::subscribe`] turns on.
+    pub fn classes() -> Classes {
+        Classes::parse(b"AEnm").expect("classes")
+    }
+
     /// Subscribes to everything, so that all events and notifications become rows.
     pub fn subscribe(&mut self) {
-        let classes = Classes::parse(b"AEnm").expect("classes");
+        let classes = Recorder::classes();
         self.feed(Call::Set(Setting { stamp: 1, classes }));
         self.feed(Call::Join(Topic::Prefix(Bytes::new())));
         self.feed(Call::Join(Topic::Messages(7)));
@@ -204,6 +209,8 @@ impl Recorder {
         self.redis(0, "sadd {b}s m; zadd {b}z 1 m");
         self.redis(0, "xadd {b}x * f v; move {b}k8 3; copy {b}l {b}gone");
         self.redis(0, "del {b}gone");
+        self.redis(0, "hsetex {b}fields ex 900 fields 1 f v");
+        self.redis(0, "setrange {b}sparse 9000000 x");
     }
 
     /// Reads what [`Recorder::fill`] has stored.
@@ -213,6 +220,7 @@ impl Recorder {
             "getv {b}k1; pttl {b}ttl; get {b}long; pexpiretime {b}date; incr {b}k2",
         );
         self.redis(0, "lrange {b}l 0 -1; hgetall {b}h; xadd {b}x * f v");
+        self.redis(0, "httl {b}fields fields 1 f; strlen {b}sparse");
     }
 }
 
