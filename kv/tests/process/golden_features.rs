@@ -1,10 +1,11 @@
-//! What an archive of level 3 has besides strings and sessions, as its release has read it.
+//! What an archive of level 3 or above has besides strings and sessions, as its release has read it.
 //! `kv/tests/golden/features.py` has recorded that.
 
-use crate::golden::Golden;
+use crate::golden::{Golden, PATIENCE};
+use crate::machine::until;
 use crate::redis::Redis;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 #[derive(Clone, Deserialize)]
 pub struct Features {
@@ -22,6 +23,8 @@ pub struct Features {
     pub logins: Transcript,
     pub settings: Transcript,
     pub watch: Watch,
+    /// From level 4 on.
+    pub autopilot: Option<Autopilot>,
 }
 
 impl Features {
@@ -57,6 +60,40 @@ impl Transcript {
                 _ => assert_eq!(reply, *expected, "{command}"),
             }
         }
+    }
+}
+
+/// What `kvctl autopilot` has printed with `--json`.
+#[derive(Clone, Deserialize)]
+pub struct Autopilot {
+    settings: Map<String, Value>,
+    log: Vec<Value>,
+}
+
+impl Autopilot {
+    /// It has these settings, and its log has these entries.
+    pub fn check(&self, golden: &Golden) {
+        let ask = |what| {
+            until("the autopilot answers", PATIENCE, || {
+                let said = golden.kvctl(&["autopilot", what, "--json"]);
+                serde_json::from_slice::<Value>(&said.out).ok()
+            })
+        };
+        let (status, log) = (ask("status"), ask("log"));
+        for (name, value) in &self.settings {
+            assert_eq!(status[name], *value, "{name}");
+        }
+        assert!(!self.log.is_empty());
+        for (place, entry) in self.log.iter().enumerate() {
+            has_fields(&log[place], entry);
+        }
+    }
+}
+
+/// A later release may add fields.
+fn has_fields(found: &Value, expected: &Value) {
+    for (field, value) in expected.as_object().expect("an object") {
+        assert_eq!(found[field], *value, "{found} instead of {expected}");
     }
 }
 
@@ -97,10 +134,7 @@ impl Watch {
             events.sort_by_key(place);
         }
         for (found, expected) in found.iter().zip(&self.events) {
-            // A later release may add fields.
-            for (field, value) in expected.as_object().expect("an event") {
-                assert_eq!(found[field], *value, "{found} instead of {expected}");
-            }
+            has_fields(found, expected);
         }
     }
 }

@@ -12,31 +12,55 @@ use std::time::UNIX_EPOCH;
 #[test]
 fn a_backup_of_level_3_is_restored_whole() {
     let _turn = turn();
-    let (up, features) = load("restore", "backup");
+    restore(3);
+}
+
+#[test]
+fn a_backup_of_level_4_is_restored_whole_with_its_settings() {
+    let _turn = turn();
+    let (up, features) = restore(4);
+    features.settings.check(proxy(&up, 1, 1));
+}
+
+fn restore(level: u16) -> (Up, Features) {
+    let (up, features) = load(level, "restore", "backup");
     let proxy = proxy(&up, 1, 1);
     features.code.check(proxy);
     until("the server has heard of the users", PATIENCE, || {
         (Redis::connect(proxy).ask("acl users") != "[default]").then_some(())
     });
     features.logins.check(proxy);
+    (up, features)
 }
 
 #[test]
 fn an_export_of_level_3_in_json_is_imported_whole() {
     let _turn = turn();
-    load("import", "export.jsonl");
+    load(3, "import", "export.jsonl");
 }
 
 #[test]
 fn an_export_of_level_3_in_resp_is_imported_whole() {
     let _turn = turn();
-    load("import", "export.resp");
+    load(3, "import", "export.resp");
+}
+
+#[test]
+fn an_export_of_level_4_in_json_is_imported_whole() {
+    let _turn = turn();
+    load(4, "import", "export.jsonl");
+}
+
+#[test]
+fn an_export_of_level_4_in_resp_is_imported_whole() {
+    let _turn = turn();
+    load(4, "import", "export.resp");
 }
 
 /// Gives a file of the archive to a command of `kvctl`, and compares all keys.
-fn load(command: &str, file: &str) -> (Up, Features) {
-    let (dir, mut contents) = unpack(3);
-    let features = contents.features.clone().expect("level 3");
+fn load(level: u16, command: &str, file: &str) -> (Up, Features) {
+    let (dir, mut contents) = unpack(level);
+    let features = contents.features.clone().expect("level 3 or above");
     let up = Up::start(2, 1, 1);
     let path = dir.path().join(file).display().to_string();
     up.kvctl(&[command, &path]).ok();

@@ -4,6 +4,7 @@ use crate::golden::{Contents, Golden, Key, PATIENCE, Session, value};
 use crate::machine::{turn, until};
 use crate::redis::Redis;
 use bytes::Bytes;
+use kv::machine::command::LEVEL;
 use kv_client::api::{Request, Response};
 use kv_client::{Client, Op, Outcome, TimeToLive};
 use raft_api::Seq;
@@ -27,8 +28,24 @@ fn directories_of_level_2_open_and_reach_the_newest_level() {
 #[test]
 fn directories_of_level_3_open_and_reach_the_newest_level() {
     let _turn = turn();
-    let mut golden = Golden::start(3);
-    let mut features = golden.contents.features.clone().expect("level 3");
+    upgrade_with_features(3, |golden| {
+        let on = ["autopilot", "on", "--if-unset", "--json"];
+        golden.kvctl(&on[..2]).fails(1, "needs feature level 4");
+        let said: Value = serde_json::from_str(&golden.kvctl(&on).ok()).expect("JSON");
+        assert_eq!(said["mode"], "off");
+    });
+}
+
+#[test]
+fn directories_of_level_4_open_and_reach_the_newest_level() {
+    let _turn = turn();
+    upgrade_with_features(4, |_| {});
+}
+
+/// `at_old_level` runs before the upgrade is finished.
+fn upgrade_with_features(level: u16, at_old_level: impl FnOnce(&Golden)) {
+    let mut golden = Golden::start(level);
+    let mut features = golden.contents.features.clone().expect("level 3 or above");
     // The move that the release had begun. Its transactions end by themselves too.
     settle(&mut golden, [1, 2, 1, 1]);
     is_whole(&mut golden);
@@ -36,11 +53,8 @@ fn directories_of_level_3_open_and_reach_the_newest_level() {
     continue_sessions(&mut golden, 2);
     features.writes.check(golden.proxy());
     let status = golden.status_when("a level", |status| status["level"].is_u64());
-    assert_eq!(status["level"], 3, "the level has changed by itself");
-    let on = ["autopilot", "on", "--if-unset", "--json"];
-    golden.kvctl(&on[..2]).fails(1, "needs feature level 4");
-    let said: Value = serde_json::from_str(&golden.kvctl(&on).ok()).expect("JSON");
-    assert_eq!(said["mode"], "off");
+    assert_eq!(status["level"], level, "the level has changed by itself");
+    at_old_level(&golden);
 
     finish_upgrade(&golden);
     append_to_long_values(&mut golden);
@@ -50,6 +64,8 @@ fn directories_of_level_3_open_and_reach_the_newest_level() {
     is_whole(&mut golden);
     features.watch.resumes(&golden);
     continue_sessions(&mut golden, 3);
+    let status = golden.status_when("a level", |status| status["level"].is_u64());
+    assert_eq!(status["level"], LEVEL, "the level is lost");
     assert_eq!(at_level_3(&golden), [0, 1, 2, 3], "the level is lost");
 }
 
@@ -132,6 +148,9 @@ fn is_whole(golden: &mut Golden) {
         features.code.check(golden.proxy());
         features.logins.check(golden.proxy());
         features.settings.check(golden.proxy());
+        if let Some(autopilot) = &features.autopilot {
+            autopilot.check(golden);
+        }
     }
     members_agree(golden);
 }
