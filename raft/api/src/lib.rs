@@ -3,12 +3,14 @@
 //! server.
 
 mod first_status;
+mod health;
 mod members;
 mod session;
 mod status;
 
 #[doc(hidden)]
 pub use first_status::FirstStatus;
+pub use health::{Ailment, Health};
 pub use members::{Member, MemberChange, MemberKind, Members};
 pub use raft_protocol::Goal;
 pub use session::{Refusal, Seq, WINDOW_REPLIES};

@@ -218,6 +218,7 @@ impl Core {
             Input::Change(change) => self.change(change),
             Input::Closed(node) => self.closed(node),
             Input::Reopened(node) => self.reopened(node),
+            Input::Supply(to, supply) => self.supply(to, supply),
         }
         self.end_abstention();
         self.emit_write();

@@ -113,6 +113,19 @@ pub enum Input {
     Closed(NodeId),
     /// The process behind the last [`Input::Closed`] of this member has connected again.
     Reopened(NodeId),
+    /// What this leader sends to a follower besides heartbeats, until its term ends.
+    Supply(NodeId, Supply),
+}
+
+/// What a leader sends to a follower. Only a follower without room gets anything but the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Supply {
+    /// The entries that it lacks, or a snapshot if those are gone.
+    Log,
+    /// One snapshot, and no entries.
+    Snapshot,
+    /// No entries.
+    Nothing,
 }
 
 /// One numbered write to the log and the hard state.

@@ -169,7 +169,7 @@ pub use crate::core::{Core, Settings, Start, Status};
 pub use change::MAX_MEMBERS;
 pub use input::{
     Change, ChangeRefusal, Changed, Fetch, Input, Output, Proposed, ReadOutcome, ReadRefusal,
-    RoleChange, SnapshotMeta, Write,
+    RoleChange, SnapshotMeta, Supply, Write,
 };
 pub use invariants::{Facts, check_transition};
 pub use membership::{Goal, Membership};

@@ -49,6 +49,8 @@ pub(crate) struct Progress {
     pub(crate) answered_commit: Option<Index>,
     /// The follower does not belong to the group any more: ticks until it is forgotten.
     pub(crate) leaves: Option<u32>,
+    /// It is sent no entries: see [`Supply`](crate::Supply).
+    pub(crate) withheld: bool,
     /// How often it was asked to take over, and did not.
     pub(crate) failed_transfers: u32,
     /// How often `matched` was reset because the follower's disk lost acknowledged entries.
@@ -75,6 +77,7 @@ impl Progress {
             asked_commit: None,
             answered_commit: None,
             leaves: None,
+            withheld: false,
             failed_transfers: 0,
             losses: 0,
             inflight: VecDeque::new(),

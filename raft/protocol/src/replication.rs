@@ -2,7 +2,7 @@
 //! (§5.3, §5.4.2). `follower` has the other side.
 
 use crate::core::Core;
-use crate::input::{Fetch, Proposed};
+use crate::input::{Fetch, Proposed, Supply};
 use crate::log::Log;
 use crate::message::{AppendVerdict, HeartbeatVerdict, Message};
 use crate::progress::{Progress, ProgressState};
@@ -60,6 +60,19 @@ impl Core {
         self.send_appends(to, Vec::new());
     }
 
+    /// Handles [`Input::Supply`](crate::Input::Supply).
+    pub(crate) fn supply(&mut self, to: NodeId, supply: Supply) {
+        let Some(p) = self.progress(to) else {
+            return;
+        };
+        p.withheld = supply != Supply::Log;
+        match supply {
+            Supply::Log => self.replicate(to),
+            Supply::Snapshot => self.need_snapshot(to, "it has no room for the log"),
+            Supply::Nothing => why!(self, "{to} has no room -> send it no entries"),
+        }
+    }
+
     /// Handles [`Input::Fetched`](crate::Input::Fetched).
     pub(crate) fn fetched(&mut self, to: NodeId, entries: Vec<Entry>) {
         let Some(p) = self.progress(to).filter(|p| p.fetching) else {
@@ -115,6 +128,7 @@ impl Core {
     fn next_append(&self, to: NodeId) -> Option<(Index, usize)> {
         let p = self.leader_state.as_ref()?.progress.get(&to)?;
         let space = match p.state {
+            _ if p.withheld => return None,
             ProgressState::Snapshot => return None,
             ProgressState::Probe if p.paused => return None,
             ProgressState::Probe => usize::MAX,

@@ -135,5 +135,5 @@ impl Core {
 
 /// Whether a follower answered recently, and receives entries.
 fn can_take_over(p: &Progress, election_ticks: u32) -> bool {
-    p.silent <= election_ticks / 2 && p.state != ProgressState::Snapshot
+    p.silent <= election_ticks / 2 && p.state != ProgressState::Snapshot && !p.withheld
 }

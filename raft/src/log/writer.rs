@@ -164,6 +164,18 @@ impl Log {
         })
     }
 
+    /// Syncs without adding anything, so that an idle disk can be timed. It writes zeros where the
+    /// next record will begin, if the segment has that place.
+    pub(crate) fn probe(&mut self) -> Result<(), LogError> {
+        self.guarded(|log| {
+            let active = &log.active;
+            if active.end + format::SECTOR <= active.length {
+                segment::zero(&active.file, active.end, format::SECTOR)?;
+            }
+            Ok(active.file.sync_data()?)
+        })
+    }
+
     /// True when [`Log::prepare`] has something to do.
     pub fn prepare_due(&self) -> bool {
         self.failed.is_none() && self.zeros_pay() && self.fill_due()

@@ -151,12 +151,15 @@ impl<M: Machine> Applier<M> {
                 }
             }
         }
-        for (_, queries) in std::mem::take(&mut self.reads) {
-            for query in queries {
-                let _ = query.reply.send(Err(ReadError::Stopped));
-            }
-        }
+        self.refuse_reads(&ReadError::Stopped);
         Ok(self.store.close().await?)
+    }
+
+    fn refuse_reads(&mut self, error: &ReadError) {
+        self.waiting = 0;
+        for query in std::mem::take(&mut self.reads).into_values().flatten() {
+            let _ = query.reply.send(Err(error.clone()));
+        }
     }
 
     async fn event(&mut self, event: Apply) -> Result<(), Fatal> {
@@ -171,6 +174,7 @@ impl<M: Machine> Applier<M> {
                 }
             }
             Apply::Reads { index, queries } => self.wait(index, queries),
+            Apply::RefuseReads => self.refuse_reads(&ReadError::NoLeader),
             Apply::Inspect(query) => self.inspect(query)?,
             Apply::Again(attempt) => self.answer(attempt)?,
             Apply::Membership(membership) => {

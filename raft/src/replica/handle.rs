@@ -90,8 +90,8 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Like [`Replica::propose`], for commands that may make the state grow. Fails with
-    /// [`ProposeError::Full`] if a disk of the group is nearly full, or would be after this command
-    /// and all those in flight.
+    /// [`ProposeError::Full`] if no majority of the group has room for this command and all those
+    /// in flight.
     pub async fn propose_growing(
         &self,
         command: Bytes,
@@ -129,7 +129,7 @@ impl<M: Machine> Replica<M> {
             // Checked after admission: from then on, the bytes in flight include this command.
             if grows && let Some(full) = shared.full_disk(shared.flow.in_flight()) {
                 shared.measures.hit(Limit::DiskFull);
-                return Err(ProposeError::Full(full));
+                return Err(shared.refusal(full));
             }
             let waiter = Waiter {
                 reply,
@@ -180,8 +180,8 @@ impl<M: Machine> Replica<M> {
     }
 
     /// A disk of the group that is nearly full, or would be after another command of `command`
-    /// bytes. It belongs to this member or to one that reports to it. (Commands that are in the log
-    /// are applied regardless.)
+    /// bytes. It belongs to this member, or to one without which no majority has room. (Commands
+    /// that are in the log are applied regardless.)
     pub fn full_disk(&self, command: usize) -> Option<FullDisk> {
         let shared = &self.shared;
         shared.full_disk(shared.flow.in_flight() + command)

@@ -33,6 +33,8 @@ pub(crate) enum LogOp {
     Write(Write),
     /// Remove segments that end at or before this base.
     Purge(SnapshotMeta),
+    /// Time a sync, although there is nothing to write.
+    Probe,
 }
 
 /// Runs until the Raft task drops its end of `ops`, or the disk fails.
@@ -79,6 +81,7 @@ pub(crate) async fn run(
             Some(LogOp::Purge(base)) => {
                 log = job(&shared, log, move |log| log.purge(&base)).await?;
             }
+            Some(LogOp::Probe) => log = timed(&shared, log, 0, Log::probe).await?,
             Some(LogOp::Write(write)) if write.reset.is_some() => {
                 log = reset(&shared, log, write).await?;
                 seal_at = Some(now() + IDLE);
@@ -89,7 +92,7 @@ pub(crate) async fn run(
                 if shared.space.is_short() {
                     make_room(&shared, &batch).await?;
                 }
-                log = job(&shared, log, move |log| log.append(&batch)).await?;
+                log = timed(&shared, log, bytes, move |log| log.append(&batch)).await?;
                 shared.raft.notify(Internal::Persisted(number));
                 trace::logged(shared.site, number, &log);
                 measure(&shared, began, bytes);
@@ -223,7 +226,9 @@ async fn reset(shared: &Arc<Shared>, log: Log, write: Write) -> Result<Log, Fata
 /// batch takes.
 async fn make_room(shared: &Arc<Shared>, batch: &Batch) -> Result<(), Fatal> {
     let needed = entry_bytes(batch) + BESIDE;
+    let running = shared.vitals.job();
     let free = shared.space.ledger.refresh().await;
+    drop(running);
     if free.map_err(LogError::from)? >= needed {
         return Ok(());
     }
@@ -235,26 +240,42 @@ async fn make_room(shared: &Arc<Shared>, batch: &Batch) -> Result<(), Fatal> {
     Ok(())
 }
 
-/// Does blocking work on the log, then publishes its size.
+/// Does blocking work on the log.
 async fn job(
+    shared: &Arc<Shared>,
+    log: Log,
+    work: impl FnOnce(&mut Log) -> Result<(), LogError> + Send + 'static,
+) -> Result<Log, Fatal> {
+    Ok(on_disk(shared, log, work).await?.0)
+}
+
+/// The same for one sync of `bytes` bytes, by which the disk is judged.
+async fn timed(
+    shared: &Arc<Shared>,
+    log: Log,
+    bytes: u64,
+    work: impl FnOnce(&mut Log) -> Result<(), LogError> + Send + 'static,
+) -> Result<Log, Fatal> {
+    let (log, took) = on_disk(shared, log, work).await?;
+    shared.vitals.synced(took, bytes);
+    Ok(log)
+}
+
+/// Runs the work, then publishes the size of the log. Also returns how long the disk took.
+async fn on_disk(
     shared: &Arc<Shared>,
     mut log: Log,
     work: impl FnOnce(&mut Log) -> Result<(), LogError> + Send + 'static,
-) -> Result<Log, Fatal> {
-    let base = log.base_index();
-    let log = shared
-        .disk
-        .job(move || {
-            work(&mut log)?;
-            Ok::<Log, LogError>(log)
-        })
-        .await?;
+) -> Result<(Log, Duration), Fatal> {
+    let (base, _running) = (log.base_index(), shared.vitals.job());
+    let (log, took) = (shared.disk.timed_job(move || work(&mut log).map(|()| log))).await;
+    let log = log?;
     if log.base_index() != base {
         let index = log.base_index();
         world::observe(shared.site, world::Event::Purge { index });
     }
     shared.log.publish(log.bytes());
-    Ok(log)
+    Ok((log, took))
 }
 
 #[cfg(test)]

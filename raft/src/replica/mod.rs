@@ -11,6 +11,7 @@
 //! | `flow` | the limits for commands, messages and replies | `Flow` |
 //! | `net` | the connections to the other members | `Peers`, `Clocks` |
 //! | `space` | what is known of free disk space | `Space` |
+//! | `health` | which disks of the group are full, hang or are slow | `Vitals` |
 //!
 //! `shared` bundles the handles, and `start` spawns the tasks. The front page of this crate draws
 //! what they send each other.
@@ -23,6 +24,7 @@ mod consensus;
 mod error;
 mod flow;
 mod handle;
+mod health;
 mod lifecycle;
 mod log_task;
 mod measured;
@@ -49,7 +51,7 @@ pub use handle::{Class, Replica};
 pub use measured::{Follower, Held};
 pub use options::Options;
 pub use proposal::Proposal;
-pub use raft_api::{MemberChange, Members, ReplicaStatus};
+pub use raft_api::{Ailment, Health, MemberChange, Members, ReplicaStatus};
 #[doc(hidden)]
 pub use rehearsal::rehearse;
 pub use sizes::LEAST_MEMORY;

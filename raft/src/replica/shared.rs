@@ -6,6 +6,7 @@ use super::apply::handle::ApplyHandle;
 use super::consensus::events::{Event, Internal};
 use super::consensus::handle::RaftHandle;
 use super::flow::handle::Flow;
+use super::health::Vitals;
 use super::lifecycle::Lifecycle;
 use super::log_task::handle::LogHandle;
 use super::members::identity_file::IdentityFile;
@@ -15,7 +16,7 @@ use super::net::time_of_day::Clocks;
 use super::net::wire::ShortDisk;
 use super::options::Options;
 use super::snapshot::handle::Transfers;
-use super::space::{FullDisk, Space};
+use super::space::Space;
 use super::version::Version;
 use crate::identity::Identity;
 use crate::measure::Measures;
@@ -25,7 +26,7 @@ use raft_protocol::{Core, Index};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use world::Site;
-use world::clock::{Instant, now};
+use world::clock::Instant;
 use world::disk::Disk;
 
 /// Held by the tasks of a replica, and by its users' handles.
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) transfers: Transfers,
     pub(crate) flow: Flow,
     pub(crate) space: Space,
+    pub(crate) vitals: Vitals,
     pub(crate) clocks: Clocks,
     pub(crate) measures: Measures,
     pub(crate) version: Version,
@@ -84,6 +86,7 @@ impl Shared {
             transfers: Transfers::default(),
             flow: Flow::new(&options),
             space: Space::new(ledger, Policy { short, floor }),
+            vitals: Vitals::default(),
             clocks: Clocks::default(),
             measures: Measures::new(options.measure, options.slow_request),
             version: Version::new(),
@@ -107,18 +110,6 @@ impl Shared {
     /// See [`Roster::committed_membership`]. `None` unless this node leads.
     pub(crate) fn committed_membership(&self) -> Option<(u64, Index)> {
         self.members.committed_membership(self.raft.leads_from()?)
-    }
-
-    /// A disk of the group that will be nearly full after `in_flight` bytes of commands, if there
-    /// is one.
-    pub(crate) fn full_disk(&self, in_flight: usize) -> Option<FullDisk> {
-        let own = FullDisk {
-            node: self.options.node,
-            free: self.space.left(),
-        };
-        let is_full = self.space.is_full(in_flight);
-        let peer = || self.space.full_peer(in_flight, now);
-        is_full.then_some(own).or_else(peer)
     }
 
     /// What to report to the other members about this disk at `now`; nothing unless it was found

@@ -318,14 +318,17 @@ async fn long_values_at_once_do_not_take_the_last_bytes() {
     cluster.nodes.finish().await;
 }
 
-/// One follower has less space than the others. It says so, and the leader refuses writes before
-/// that disk is full.
+/// One follower has less space than the others, and the other one is down. It says so, and the
+/// leader refuses writes before that disk is full.
 #[madsim::test]
 async fn a_follower_with_a_nearly_full_disk_is_heard() {
     let cluster = KvCluster::with_groups(small_disks(1), &[1]).await;
     let leader = cluster.leader(1).await;
     let follower = leader % 3 + 1;
+    let other = cluster.key(1, follower % 3 + 1);
     leave_free(&cluster, 1, &[follower], Some(2 * KEPT));
+    cluster.nodes.kill(other);
+    sleep(Duration::from_secs(2)).await;
     let count = fill(&cluster).await;
     assert!(
         (40..300).contains(&count),
@@ -334,6 +337,7 @@ async fn a_follower_with_a_nearly_full_disk_is_heard() {
     cluster.nodes.assert_no_fatal();
 
     // While it is down it does not limit the others.
+    cluster.nodes.start(other);
     cluster.nodes.kill(cluster.key(1, follower));
     eventually("the others have space", LONG, || async {
         fill(&cluster).await > count + 50

@@ -23,8 +23,8 @@ async fn ended(c: &RaftCluster, node: u64) -> String {
     reason.expect("just seen")
 }
 
-/// A server whose disk is full exits and names the path and the reason. The others continue, and it
-/// returns when there is space.
+/// A server whose write finds the disk full exits and names the path and the reason. The others
+/// continue, and it returns when there is space.
 #[madsim::test]
 async fn full_disk() {
     scenario(RaftOptions::of(3), |c| async move {
@@ -32,9 +32,7 @@ async fn full_disk() {
         let leader = c.wait_leader(&c.ids()).await;
         let node = c.others(&[leader])[0];
         let disk = c.nodes.disk(c.key(node));
-        let mut options = disk.options();
-        options.capacity = disk.used() + (64 << 10);
-        disk.set_options(options.clone());
+        disk.set_error_rate(DiskOp::Write, 1.0, ErrorKind::StorageFull);
 
         // The others agree on long commands until it exits.
         let mut acknowledged = Vec::new();
@@ -61,8 +59,7 @@ async fn full_disk() {
         // It returns on a larger disk.
         c.kill(node);
         c.agree_among(&c.others(&[node]), b"without it", LONG).await;
-        options.capacity = u64::MAX;
-        disk.set_options(options);
+        disk.clear_faults();
         c.start(node);
         heal_and_settle(&c).await;
         exactly_once(&c, &acknowledged).await;

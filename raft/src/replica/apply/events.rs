@@ -72,6 +72,8 @@ pub(crate) enum Apply {
         index: Index,
         queries: Vec<Query>,
     },
+    /// The disk hangs, so the queries that wait for entries should go to another member.
+    RefuseReads,
     /// A query to answer from the present state.
     Inspect(Query),
     /// A query that has waited for a block of the disk.

@@ -57,11 +57,14 @@ impl Consensus {
     /// Slows down proposals if the log that is kept for a follower becomes long.
     pub(super) fn throttle(&mut self) {
         let log = self.shared.log.bytes() as f64;
-        let heard = self.shared.transfers.receiver_heard();
+        // A sick member would set the speed of the group.
+        let is_well = |node| self.shared.ailment_of(node).is_none();
+        let receives = self.snapshots.active.iter().any(|(to, _)| is_well(*to));
+        let heard = self.shared.transfers.receiver_heard().filter(|_| receives);
         // After a loss of leadership, a transfer may take some time to end, but throttling ends at
         // once.
         let base = self.leads_from.map(|_| self.core.base().index);
-        let catching_up = base.and_then(|base| self.snapshots.catching_up(heard, base));
+        let catching_up = base.and_then(|base| self.snapshots.catching_up(heard, base, is_well));
         let catch_up = catching_up.map(|acknowledged| CatchUp {
             fill: log / (self.longest_log() as f64).max(1.0),
             acknowledged,

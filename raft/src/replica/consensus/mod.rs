@@ -14,6 +14,7 @@ mod measuring;
 mod members;
 mod proposals;
 mod reads;
+mod sick;
 mod snapshots;
 mod step_aside;
 
@@ -29,7 +30,7 @@ use crate::replica::net::wire::unwrap;
 use crate::replica::shared::Shared;
 use crate::replica::trace;
 use events::{Event, INBOX, Internal};
-use raft_protocol::{Body, Core, Entry, Index, Input, Output, Payload, Role, Term, Write};
+use raft_protocol::{Body, Core, Entry, Index, Input, Message, Output, Payload, Role, Term, Write};
 use reads::refuse;
 use snapshots::Snapshots;
 use std::collections::{BTreeMap, VecDeque};
@@ -74,6 +75,7 @@ pub(super) struct Consensus {
     snapshots: Snapshots,
     throttle: Throttle,
     step_aside: StepAside,
+    care: sick::Care,
     /// Changes of the members that are not committed.
     changes: Vec<members::Waiting>,
     /// The members are known to differ from the initial ones.
@@ -119,6 +121,7 @@ impl Consensus {
             snapshots: Snapshots::default(),
             throttle: Throttle::new(world::clock::now()),
             step_aside: StepAside::default(),
+            care: sick::Care::default(),
             changes: Vec::new(),
             members_changed: false,
             disk_checked: world::clock::now(),
@@ -165,6 +168,7 @@ impl Consensus {
                 next_tick = now + tick;
                 self.step(Input::Tick);
                 self.follow_members();
+                self.care_tick(now);
                 self.step_aside_tick(now);
                 self.start_transfers();
                 self.follow_progress();
@@ -220,11 +224,17 @@ impl Consensus {
                 if let Some(incoming) = self.peers.incoming(from) {
                     incoming.heard(way_back);
                 }
-                for message in messages {
+                for mut message in messages {
                     if message.carries_entries() && self.log_is_full() {
                         world::mark!("append: dropped unread, the log in memory is full");
                         self.shared.measures.hit(Limit::UnappliedLog);
                         continue;
+                    }
+                    if !self.trim_to_room(&mut message) {
+                        continue;
+                    }
+                    if matches!(message, Message::TimeoutNow { .. }) {
+                        self.decline();
                     }
                     self.peers.heard(from, &message);
                     self.step(Input::Receive { from, message });
@@ -379,6 +389,7 @@ impl Consensus {
             }
             self.leads_from = None;
             self.deposed();
+            self.care.stand_down();
             // Only a leader may offer snapshots, because a follower takes the sender for its
             // leader.
             self.snapshots.stand_down();

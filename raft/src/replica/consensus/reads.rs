@@ -13,6 +13,10 @@ impl Consensus {
         if self.queries.is_empty() {
             return;
         }
+        // It would answer late or never. Its clients go to the leader.
+        if self.care.ailment.is_some() && self.leads_from.is_none() {
+            return refuse(std::mem::take(&mut self.queries), ReadError::NoLeader);
+        }
         if self.leads_from.is_some_and(|noop| self.handed < noop) {
             world::mark!("read: asked of a leader before its term has committed anything");
         }

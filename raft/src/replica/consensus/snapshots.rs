@@ -161,17 +161,19 @@ impl Snapshots {
     /// during a transfer.
     ///
     /// The log begins after `base`. A follower that needs earlier entries does not count: it gets
-    /// another snapshot however slowly the clients write.
+    /// another snapshot however slowly the clients write. Nor does one that is not well.
     pub(super) fn catching_up(
         &self,
         receiver_heard: Option<Instant>,
         base: Index,
+        is_well: impl Fn(NodeId) -> bool,
     ) -> Option<Option<f64>> {
         let answers = receiver_heard.is_some_and(|at| at.elapsed() < ANSWERED);
         if answers && self.taken.as_ref().is_some_and(|s| s.stamp.index >= base) {
             return Some(None);
         }
-        let members = self.members.values();
+        let members = self.members.iter().filter(|(node, _)| is_well(**node));
+        let members = members.map(|(_, member)| member);
         let installed = members.filter(|member| member.installed && member.has >= base);
         let rates = installed.map(|member| member.rate);
         rates.min_by(f64::total_cmp).map(Some)
@@ -237,15 +239,20 @@ mod tests {
             assert_eq!(keep(&mut snapshots, 300), 100);
             snapshots.progress(290, &[(2, 250), (3, 300)]);
             assert_eq!(keep(&mut snapshots, 300), 250);
-            assert!(snapshots.catching_up(None, 250).is_some());
-            assert_eq!(snapshots.catching_up(None, 251), None, "its log is gone");
+            assert!(snapshots.catching_up(None, 250, |_| true).is_some());
+            assert_eq!(snapshots.catching_up(None, 250, |node| node != 2), None);
+            assert_eq!(
+                snapshots.catching_up(None, 251, |_| true),
+                None,
+                "its log is gone"
+            );
             snapshots.progress(290, &[(2, 290), (3, 300)]);
             assert_eq!(keep(&mut snapshots, 300), 300);
 
             // It falls behind again.
             snapshots.progress(900, &[(2, 290), (3, 900)]);
             assert_eq!(keep(&mut snapshots, 900), 900);
-            assert_eq!(snapshots.catching_up(None, 0), None);
+            assert_eq!(snapshots.catching_up(None, 0, |_| true), None);
         });
     }
 
@@ -266,7 +273,7 @@ mod tests {
             assert_eq!(snapshots.keep_for_followers(800, TIMEOUT), 100);
             assert_eq!(snapshots.keep_for_followers(800, Duration::ZERO), 800);
             assert_eq!(
-                snapshots.catching_up(None, 0),
+                snapshots.catching_up(None, 0, |_| true),
                 None,
                 "clients are not slowed down for it"
             );

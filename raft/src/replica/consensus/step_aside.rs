@@ -69,9 +69,13 @@ impl Consensus {
     }
 
     /// Tells the core whether to refuse leadership that another member hands over. A node that
-    /// stops, is stuck or has little space on its disk would only have to hand it on.
-    fn decline(&mut self) {
-        let declines = self.step_aside.stops || self.is_stuck() || self.shared.space.is_short();
+    /// stops, is sick or has little space on its disk would only have to hand it on. But little
+    /// space is better than a sick leader.
+    pub(super) fn decline(&mut self) {
+        let leader = self.core.status().leader;
+        let relieves = leader.is_some_and(|leader| self.shared.ailment_of(leader).is_some());
+        let is_short = self.shared.space.is_short() && !relieves;
+        let declines = self.step_aside.stops || self.care.ailment.is_some() || is_short;
         if declines != std::mem::replace(&mut self.step_aside.declines, declines) {
             self.step(Input::Decline(declines));
         }
@@ -92,7 +96,7 @@ impl Consensus {
         }
     }
 
-    fn is_stuck(&self) -> bool {
+    pub(super) fn is_stuck(&self) -> bool {
         self.step_aside.stuck_ticks >= STUCK_TIMEOUTS * self.shared.options.election_ticks
     }
 

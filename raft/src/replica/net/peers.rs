@@ -201,6 +201,7 @@ fn send(shared: &Shared, to: NodeId, peer: &mut Peer, last: &mut Option<Encoded>
             short: shared.short_disk(now()),
             unix_ms: u64::try_from(world::clock::unix_ms()).ok(),
             capacity: shared.space.capacity(),
+            pulse: Some(shared.vitals.own()),
         };
         let batch = encode_messages(&messages, sender, spoken);
         (messages, spoken, batch)

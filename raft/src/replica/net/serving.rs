@@ -109,7 +109,11 @@ pub(super) fn take_mail(shared: &Shared, peer: &Hello, body: &[u8]) {
             short,
             unix_ms,
             capacity,
+            pulse,
         }) => {
+            if let Some(pulse) = pulse {
+                shared.vitals.heard(peer.node, pulse, now());
+            }
             if let Some(unix_ms) = unix_ms {
                 shared.clocks.report(peer.node, unix_ms, now());
             }

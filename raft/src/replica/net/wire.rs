@@ -4,6 +4,7 @@
 //! The encoding is postcard, so the order of variants and fields is the format. New variants go at
 //! the end.
 
+use crate::replica::health::Pulse;
 use crate::store::Stamp;
 use bytes::Bytes;
 use raft_protocol::{DiskId, Index, Membership, Message, NodeId, Payload, Term};
@@ -23,7 +24,8 @@ use world::codec::try_decode;
 /// the second form it skips just that message. This is used to report a short disk: the second form
 /// may begin with an item of kind [`SHORT`] or [`FULL`] and the number of free bytes, which older
 /// builds skip. (Builds that know only [`FULL`] refuse writes when they see it.) An item of kind
-/// [`CLOCK`] has the sender's time of day, and one of kind [`CAPACITY`] what its disk holds.
+/// [`CLOCK`] has the sender's time of day, one of kind [`CAPACITY`] what its disk holds, and one of
+/// kind [`PULSE`] how that is.
 const BATCH_V1: u8 = 0;
 const BATCH_V2: u8 = 1;
 /// The sender's disk is nearly full. This is in the place of a message's kind; the kinds of
@@ -35,6 +37,8 @@ const SHORT: u8 = 126;
 const CLOCK: u8 = 125;
 /// The live bytes that the sender's disk can hold.
 const CAPACITY: u8 = 124;
+/// The sender's [`Pulse`].
+const PULSE: u8 = 123;
 /// The first protocol version with the second form.
 const LENGTHS: u16 = 2;
 
@@ -49,6 +53,8 @@ pub(crate) struct MessageBatch {
     pub(crate) unix_ms: Option<u64>,
     /// The live bytes that the sender's disk can hold.
     pub(crate) capacity: Option<u64>,
+    /// How that disk is.
+    pub(crate) pulse: Option<Pulse>,
 }
 
 /// What a batch tells of its sender. Version 1 of the protocol has none of it.
@@ -60,6 +66,8 @@ pub(crate) struct Sender {
     pub(crate) unix_ms: Option<u64>,
     /// The live bytes that its disk can hold.
     pub(crate) capacity: Option<u64>,
+    /// How that disk is.
+    pub(crate) pulse: Option<Pulse>,
 }
 
 /// The state of a disk that is short.
@@ -77,7 +85,7 @@ pub(crate) fn encode_messages(messages: &[Message], sender: Sender, protocol: u1
         let body = postcard::to_extend(messages, vec![BATCH_V1]);
         return body.expect("messages are plain data").into();
     }
-    let mut body = Vec::with_capacity(48 + messages.iter().map(Message::size).sum::<usize>());
+    let mut body = Vec::with_capacity(80 + messages.iter().map(Message::size).sum::<usize>());
     body.push(BATCH_V2);
     if let Some(ShortDisk { free, full }) = sender.short {
         let kind = if full { FULL } else { SHORT };
@@ -87,6 +95,9 @@ pub(crate) fn encode_messages(messages: &[Message], sender: Sender, protocol: u1
         if let Some(number) = number {
             with_length(&mut body, &(kind, number));
         }
+    }
+    if let Some(pulse) = sender.pulse {
+        with_length(&mut body, &(PULSE, pulse));
     }
     for message in messages {
         with_length(&mut body, message);
@@ -122,6 +133,7 @@ pub(crate) fn decode_messages(body: &[u8], protocol: u16) -> Result<MessageBatch
                     Some(&(FULL | SHORT)) => batch.short = number(),
                     Some(&CLOCK) => batch.unix_ms = number(),
                     Some(&CAPACITY) => batch.capacity = number(),
+                    Some(&PULSE) => batch.pulse = try_decode(&message[1..]).ok(),
                     _ => match try_decode(message) {
                         Ok(message) => batch.messages.push(message),
                         Err(_) => world::mark!("mail: a message of an unknown kind is left out"),
@@ -326,9 +338,9 @@ mod tests {
     #[test]
     fn time_of_day_and_capacity_are_items_that_older_builds_skip() {
         let sender = Sender {
-            short: None,
             unix_ms: Some(300),
             capacity: Some(9),
+            ..Sender::default()
         };
         let batch = encode_messages(&votes(), sender, 2);
         let front = [1, 3, 0, 0, 0, 125, 0xac, 2, 2, 0, 0, 0, 124, 9];
@@ -338,6 +350,30 @@ mod tests {
         let read = decode_messages(&batch, 2).expect("its own batch");
         assert_eq!(read.messages, votes());
         assert_eq!((read.unix_ms, read.capacity), (Some(300), Some(9)));
+    }
+
+    #[test]
+    fn a_pulse_is_an_item_that_older_builds_skip() {
+        let pulse = Some(Pulse {
+            ailment: Some(raft_api::Ailment::Slow),
+            is_full: false,
+            live_bytes: 7,
+            sync_us: Some(8),
+            usual_us: Some(9),
+            probes: true,
+        });
+        let sender = Sender {
+            pulse,
+            ..Sender::default()
+        };
+        let batch = encode_messages(&votes(), sender, 2);
+        assert_eq!(
+            batch[..15],
+            [1, 10, 0, 0, 0, 123, 1, 2, 0, 7, 1, 8, 1, 9, 1]
+        );
+        assert!(decode::<Message>(&batch[5..15]).is_err());
+        let read = decode_messages(&batch, 2).expect("its own batch");
+        assert_eq!((read.messages, read.pulse), (votes(), pulse));
     }
 
     /// A batch of each protocol version keeps its bytes and stays readable.

@@ -1,7 +1,8 @@
 //! What the rest of the replica knows of snapshot transfers.
 
 use super::outgrown::Outgrown;
-use raft_protocol::Index;
+use raft_protocol::{Index, MAX_MEMBERS, NodeId};
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use world::clock::{Instant, now};
 use world::sync::lock;
@@ -11,6 +12,8 @@ use world::sync::lock;
 #[derive(Default)]
 pub(crate) struct Transfers {
     receiver_heard: Mutex<Option<Instant>>,
+    /// The chunks of its latest snapshot that each follower has. The oldest members are forgotten.
+    chunks: Mutex<BTreeMap<NodeId, u64>>,
     outgrown: Mutex<Outgrown>,
 }
 
@@ -22,6 +25,18 @@ impl Transfers {
 
     pub(super) fn note_answer(&self) {
         *lock(&self.receiver_heard) = Some(now());
+    }
+
+    /// The chunks of its latest snapshot that a follower has.
+    pub(crate) fn chunks(&self, of: NodeId) -> u64 {
+        lock(&self.chunks).get(&of).copied().unwrap_or(0)
+    }
+
+    pub(super) fn note_chunks(&self, of: NodeId, count: u64) {
+        let mut chunks = lock(&self.chunks);
+        if chunks.insert(of, count).is_none() && chunks.len() > MAX_MEMBERS {
+            chunks.pop_first();
+        }
     }
 
     /// What an operator has to know, if this disk is too small for the state.

@@ -1,7 +1,7 @@
 //! A member whose disk has no space for the state of its group.
 //!
-//! A group refuses writes while the disk of a running member is nearly full. It knows nothing of a
-//! member that is away, and may outgrow its disk meanwhile. That member then stores no entry, so
+//! A group goes on writing while a majority has room, and may outgrow the disk of another member.
+//! That member then stores no entry, so
 //! the group can lose one member fewer. It still votes and answers, and would look healthy if it
 //! did not say so.
 

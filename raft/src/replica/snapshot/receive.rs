@@ -260,6 +260,7 @@ async fn step(
             Ok(()) => Ok(known),
             Err(error) => Err((error, known.install.density())),
         };
+        let _running = shared.vitals.job();
         known = match shared.disk.job(add).await {
             Ok(known) => known,
             Err((error, seen)) => {

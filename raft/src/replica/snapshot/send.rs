@@ -97,6 +97,7 @@ async fn transfer(
             }
             Ok(Answer::Want(number)) => {
                 failures = 0;
+                shared.transfers.note_chunks(to, number);
                 window.wanted(number);
                 while let Some((number, cursor)) = window.fill(snapshot.chunks) {
                     window.add(chunk(shared, snapshot, number, cursor).await?);

@@ -166,20 +166,40 @@ impl Space {
         }
     }
 
-    /// Another member whose disk will be nearly full after `in_flight` bytes of commands, if there
-    /// is one.
-    pub(crate) fn full_peer(
-        &self,
-        in_flight: usize,
-        now: impl Fn() -> Instant,
-    ) -> Option<FullDisk> {
-        lock(&self.peers).iter().find_map(|(&node, peer)| {
+    /// The free bytes of another member's disk, if it has lately reported that as short.
+    pub(crate) fn short_of(&self, node: NodeId, now: Instant) -> Option<u64> {
+        let peers = lock(&self.peers);
+        peers.get(&node).filter(|peer| peer.counts(now))?.short
+    }
+
+    /// Whether another member's disk takes `in_flight` bytes of commands. `None`: it has not
+    /// reported lately.
+    pub(crate) fn has_room(&self, node: NodeId, in_flight: usize, now: Instant) -> Option<bool> {
+        let peers = lock(&self.peers);
+        let short = peers.get(&node).filter(|peer| peer.counts(now))?.short;
+        Some(short.is_none_or(|free| !self.policy.refuses(free, in_flight)))
+    }
+
+    /// The other members whose disks will be nearly full after `in_flight` bytes of commands.
+    pub(crate) fn full_peers(&self, in_flight: usize, now: impl Fn() -> Instant) -> Vec<FullDisk> {
+        let full = |(&node, peer): (&NodeId, &Peer)| {
             let free = peer.short.filter(|_| peer.counts(now()))?;
             self.policy.refuses(free, in_flight).then(|| {
                 world::mark!("space: another member's disk is nearly full");
                 FullDisk { node, free }
             })
-        })
+        };
+        lock(&self.peers).iter().filter_map(full).collect()
+    }
+
+    /// The free bytes below which a disk is nearly full.
+    pub(crate) fn floor(&self) -> u64 {
+        self.policy.floor
+    }
+
+    /// The [share](Policy::share) of a disk that is nearly full.
+    pub(crate) fn least_share(&self) -> usize {
+        self.policy.share(0)
     }
 
     /// Whether this disk will be nearly full after `in_flight` bytes of commands.
@@ -251,20 +271,20 @@ mod tests {
     #[test]
     fn a_full_disk_of_another_member_counts_while_it_is_reported() {
         let space = space();
-        let full = |node, free| Some(FullDisk { node, free });
-        assert_eq!(space.full_peer(0, now), None);
+        let full = |node, free| [FullDisk { node, free }];
+        assert_eq!(space.full_peers(0, now), []);
         space.peer_reports(2, Some(FULL - 1), None);
         space.peer_reports(3, None, None);
-        assert_eq!(space.full_peer(0, now), full(2, FULL - 1));
-        assert_eq!(space.full_peer(0, || now() + REPORT_VALID), None);
+        assert_eq!(space.full_peers(0, now), full(2, FULL - 1));
+        assert_eq!(space.full_peers(0, || now() + REPORT_VALID), []);
         space.peer_reports(3, Some(FULL + 10), None);
         space.peer_reports(2, None, None);
 
         // Each byte of a command takes one byte in the log and two in the state.
-        assert_eq!(space.full_peer(3, now), None);
-        assert_eq!(space.full_peer(4, now), full(3, FULL + 10));
+        assert_eq!(space.full_peers(3, now), []);
+        assert_eq!(space.full_peers(4, now), full(3, FULL + 10));
         space.peer_reports(3, None, None);
-        assert_eq!(space.full_peer(4, now), None);
+        assert_eq!(space.full_peers(4, now), []);
     }
 
     /// Nor must a member whose disk hangs, and which still talks. Found by campaign seed 1420879.

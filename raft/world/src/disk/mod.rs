@@ -150,6 +150,24 @@ impl Disk {
         }
     }
 
+    /// Like [`Disk::job`], and tells how long the disk took. That is without the wait for a thread
+    /// and for the runtime, which a busy processor prolongs.
+    pub async fn timed_job<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> (T, std::time::Duration) {
+        let asked = crate::clock::now();
+        let timed = self.job(move || {
+            let began = crate::clock::now();
+            (work(), began.elapsed())
+        });
+        let (done, took) = timed.await;
+        match self.0 {
+            Root::Real(_) | Root::Overlay(_) => (done, took),
+            Root::Sim(_) => (done, asked.elapsed()),
+        }
+    }
+
     /// Opens a file. A file that this creates is durable after `sync_dir` of its directory.
     pub fn open(&self, name: &str, how: Open) -> io::Result<File> {
         check_name(name, false)?;
