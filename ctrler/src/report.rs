@@ -11,6 +11,7 @@ mod sight;
 
 pub use activity::{Activity, Latencies};
 pub use history::{PERIOD, WINDOW};
+pub use raft_api::{Ailment, Health};
 pub use reporter::Reporter;
 pub use sight::{Rate, Sight, Sizes, Store};
 
@@ -46,6 +47,8 @@ pub enum Request {
     Largest(u32, u64),
     /// Asks a member for the families of keys in its transactions across groups.
     Families,
+    /// Asks for its [`Health`].
+    Health,
 }
 
 /// The answer to a [`Request`].
@@ -68,6 +71,8 @@ pub enum Response {
     Largest(Option<Sizes>),
     /// To Families: those of which the caller may read a key.
     Families(Vec<Family>),
+    /// To Health.
+    Health(Box<Health>),
 }
 
 /// Keys without a hash tag whose names begin alike, and that transactions across groups keep

@@ -59,6 +59,8 @@ pub enum Wait {
     SmallDisk,
     /// They would put more voters into one zone or machine.
     Crowded,
+    /// Their disks have too little free space for the data.
+    NoRoom,
 }
 
 /// A plan in the making.
@@ -139,6 +141,7 @@ impl<'a> Planning<'a> {
     fn spares(&self, group: GroupId) -> Vec<&'a Server> {
         let mut all = self.offered(group);
         all.retain(|server| self.watch.is_steady(server.disk));
+        all.retain(|server| self.survey.has_room(server.disk, 0));
         all
     }
 }

@@ -115,6 +115,8 @@ pub enum Reason {
     Stuck,
     /// Machines or groups carry unequal shares.
     Uneven,
+    /// A member's disk has been full, hanging or slow for too long.
+    Sick,
 }
 
 impl Record {

@@ -29,6 +29,12 @@ pub struct Survey {
     pub shards: BTreeMap<ShardId, Shard>,
     /// An upgrade is under way.
     pub builds_differ: bool,
+    /// The members whose disk is full, hangs or is slow, each with that in words.
+    pub sick: BTreeMap<DiskId, &'static str>,
+    /// The free bytes that data may take on each server that tells them.
+    pub rooms: BTreeMap<DiskId, u64>,
+    /// For each member that lacks committed entries, numbers that change while it advances.
+    pub copied: BTreeMap<DiskId, (u64, u64)>,
 }
 
 /// What a server has registered. It stays known when the server is dead.
@@ -76,6 +82,8 @@ pub struct Group {
     pub has_joined: bool,
     /// Bytes that it may store. 0: it takes no shards, since it has not joined or is leaving.
     pub quota: u64,
+    /// Bytes that a copy of its data takes.
+    pub data_bytes: u64,
 }
 
 /// A member of a group.
@@ -105,7 +113,7 @@ pub enum Role {
 /// What is heard of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Contact {
-    /// Its leader hears it, and it has the log.
+    /// Its leader hears it, it has the log, and it is not sick.
     InStep,
     /// Its leader or the surveyor hears it.
     Heard,
@@ -165,6 +173,19 @@ impl Group {
 }
 
 impl Survey {
+    /// Whether a server has room for a copy of so many bytes, as far as that is known.
+    pub fn has_room(&self, disk: DiskId, bytes: u64) -> bool {
+        self.rooms.get(&disk).is_none_or(|room| *room > bytes)
+    }
+
+    /// Whether a voter is sick beside a majority that is well. What ails most of a group would ail
+    /// a new member too.
+    pub(crate) fn is_odd_one_out(&self, group: &Group, member: &Member) -> bool {
+        let is_sick = |one: &Member| self.sick.contains_key(&one.server.disk);
+        let well = group.voters().filter(|one| one.is_heard() && !is_sick(one));
+        member.role == Role::Voter && is_sick(member) && 2 * well.count() > group.voters().count()
+    }
+
     /// Whether over a third of the voters are not heard. The network has failed then, not they.
     pub(crate) fn is_outage(&self) -> bool {
         let voters = || self.groups.values().flat_map(Group::voters);

@@ -1,4 +1,4 @@
-//! For how long one leader has seen each server absent or steady. It counts only time that it has
+//! For how long one leader has seen each server absent, sick or steady. It counts only time that it has
 //! watched, so a leader that is new, or was paused or cut off, takes nobody for dead.
 
 use crate::record::Record;
@@ -14,14 +14,21 @@ const STEADY: Duration = Duration::from_secs(60);
 const MISSES: u32 = 5;
 /// An empty disk has to stay at an address for so long.
 const EMPTY: Duration = Duration::from_secs(30);
+/// A copy may stand still for so long in any case: its last step syncs all of it.
+const STILL: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
+    /// Time in which it was sick counts too: a disk may fill up, and then end its server.
     absent: Duration,
     misses: u32,
     /// Without a break, and until now.
     well: Duration,
     is_absent: bool,
+    /// It is absent only in that it is of no use.
+    is_sick: bool,
+    /// See [`Survey::copied`], and for how long that has not changed.
+    copied: Option<((u64, u64), Duration)>,
 }
 
 /// See the module.
@@ -66,6 +73,7 @@ impl Watch {
                 misses: old.misses + 1,
                 well: Duration::ZERO,
                 is_absent: true,
+                ..Counts::default()
             },
             _ => Counts::default(),
         };
@@ -83,13 +91,23 @@ impl Watch {
         for group in survey.groups.values() {
             for member in &group.members {
                 let disk = member.server.disk;
-                let counts = match &member.contact {
+                let mut counts = match &member.contact {
                     Contact::InStep => well(disk),
+                    Contact::Heard if survey.is_odd_one_out(group, member) => Counts {
+                        is_sick: true,
+                        ..absent(disk)
+                    },
                     Contact::Heard => unsure(disk),
                     // Its leader may hear it.
                     _ if group.leader.is_none() && !is_outage => unsure(disk),
                     _ => absent(disk),
                 };
+                let may_advance = !is_outage && group.margin() >= 0 && member.is_heard();
+                let copied = survey.copied.get(&disk).filter(|_| may_advance);
+                counts.copied = copied.map(|now| match of(disk).copied {
+                    Some((before, still)) if before == *now => (before, still + time),
+                    _ => (*now, Duration::ZERO),
+                });
                 self.0.insert(disk, counts);
                 if let Contact::Emptied(empty) = &member.contact {
                     self.0.insert(empty.disk, well(empty.disk));
@@ -98,15 +116,21 @@ impl Watch {
         }
     }
 
-    /// Whether a server is absent now, and was so for this long in all since it was last steady.
+    /// Whether a server is absent or sick now, and was so for this long in all since it was last steady.
     pub(crate) fn is_gone(&self, disk: DiskId, after: Duration) -> bool {
         let is_gone = |of: &Counts| of.is_absent && of.absent >= after && of.misses >= MISSES;
         self.0.get(&disk).is_some_and(is_gone)
     }
 
+    /// Whether a member lacks committed entries, and has come no further for this long.
+    pub(crate) fn stands_still(&self, disk: DiskId, after: Duration) -> bool {
+        let copied = self.0.get(&disk).and_then(|of| of.copied);
+        copied.is_some_and(|(_, still)| still >= after.max(STILL))
+    }
+
     /// For how long a server that is absent now has been so.
     pub fn absence(&self, disk: DiskId) -> Option<Duration> {
-        let counts = self.0.get(&disk).filter(|of| of.is_absent);
+        let counts = self.0.get(&disk).filter(|of| of.is_absent && !of.is_sick);
         counts.map(|of| of.absent)
     }
 

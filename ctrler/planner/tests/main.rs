@@ -4,3 +4,4 @@ mod balance;
 mod model;
 mod repair;
 mod schedules;
+mod sick;

@@ -196,6 +196,7 @@ impl Model {
                     Some(empty) => Contact::Emptied(empty.clone()),
                     None if self.down.contains(&server.disk) => Contact::Lost,
                     None if *role == Role::Joining => Contact::Heard,
+                    None if self.cluster.sick.contains_key(&server.disk) => Contact::Heard,
                     None => Contact::InStep,
                 };
             }
@@ -314,7 +315,7 @@ impl Model {
             };
             let (replaces, copied) = self.learners.get_mut(&server.disk).expect("a learner");
             *copied += 1;
-            if *copied >= COPYING {
+            if *copied >= COPYING && !self.cluster.copied.contains_key(&server.disk) {
                 group
                     .members
                     .retain(|one| Some(one.node) != *replaces && one.node != node);

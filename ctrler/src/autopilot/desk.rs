@@ -32,6 +32,8 @@ pub(super) struct Found {
     pub(super) outlook: Outlook,
     /// Whether each spare that has answered is steady.
     pub(super) spares: BTreeMap<DiskId, bool>,
+    /// Those of them that have room for the data of no group.
+    pub(super) full: Vec<DiskId>,
     /// For each drain, the groups that are not done with it.
     pub(super) drains: BTreeMap<String, (Drain, Vec<GroupId>)>,
 }
@@ -183,6 +185,7 @@ impl Desk {
                 _ if drains.iter().any(|of| of.machine == server.machine) => Some("drained"),
                 _ if members.any(|one| one.address == server.address) => Some("a member's address"),
                 None => Some("not reached at its address"),
+                _ if found.full.contains(&server.disk) => Some("too little free space"),
                 Some(is_steady) => (!is_steady).then_some("watched for less than a minute"),
             };
             Spare {

@@ -9,7 +9,9 @@ use crate::server::leading;
 use ctrler_client::api;
 use ctrler_client::config::{self, GroupId};
 use ctrler_client::leader::{Refusal, Reply};
-use ctrler_planner::{self as planner, Action, Decision, Drain, INTERVAL, Plan, Survey, Watch};
+use ctrler_planner::{
+    self as planner, Action, CONTROLLERS, Decision, Drain, INTERVAL, Plan, Survey, Watch,
+};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -167,7 +169,7 @@ impl<'a> Pilot<'a> {
         round
             .sights
             .extend(sights.filter_map(|(at, sight)| Some((at, sight?))));
-        let own = Sight::of(replica).await;
+        let own = Sight::of(replica);
         round.sights.insert(own.server.address.clone(), own);
         Ok(round)
     }
@@ -283,6 +285,13 @@ impl<'a> Pilot<'a> {
         let waits = plan.waits.iter();
         let waits = waits.map(|(group, wait)| words::waiting(survey, *group, *wait));
         let spares = survey.spares.iter().map(|spare| spare.server.disk);
+        let is_full = |spare: &&planner::Spare| {
+            let groups = survey.groups.iter();
+            let of_kind = groups.filter(|(id, _)| spare.is_controller == (**id == CONTROLLERS));
+            let least = of_kind.map(|(_, group)| group.data_bytes).min();
+            !survey.has_room(spare.server.disk, least.unwrap_or(0))
+        };
+        let full = survey.spares.iter().filter(is_full);
         let drain = |(machine, drain): (&String, &Drain)| {
             let groups = survey.groups.iter().filter(|(_, group)| {
                 let mut there = group
@@ -307,6 +316,7 @@ impl<'a> Pilot<'a> {
             spares: spares
                 .map(|disk| (disk, self.watch.is_steady(disk)))
                 .collect(),
+            full: full.map(|spare| spare.server.disk).collect(),
             drains: record.drains.iter().map(drain).collect(),
         }
     }

@@ -4,7 +4,7 @@
 //! first. The server then runs as with `--join`, or as the only member of a new group.
 
 use super::{CHANNEL, Request};
-use crate::report::{self, Sight};
+use crate::report::{self, Health, Sight};
 use bytes::Bytes;
 use ctrler_client::config::GroupId;
 use ctrler_client::{Client, api};
@@ -80,24 +80,44 @@ impl<'a> Spare<'a> {
         let (own, _lock) = opened.await?;
         info!(listen = %server.local_addr(), "spare started");
         let place = (own.disk, address);
-        let sight = Sight::of_spare((options, self.disk), place, self.is_controller).await;
+        let sight = Sight::of_spare((options, None), place, self.is_controller);
         let waiting = Arc::new(Waiting(Mutex::new(sight)));
+        self.measure(options, &waiting).await;
         tokio::select! {
             biased;
-            assigned = self.ask(own, &waiting) => assigned,
+            assigned = self.ask(own, options, &waiting) => assigned,
             () = server.serve(waiting.clone()) => Err(Fatal::Other("the port was closed".into())),
         }
     }
 
-    async fn ask(&self, mut own: Identity, waiting: &Waiting) -> Result<Identity, Fatal> {
+    /// An operator may enlarge its disk, and other programs may fill it. One that fails fits no
+    /// group.
+    async fn measure(&self, options: &Options, waiting: &Waiting) {
+        let disk = self.disk.clone();
+        let usage = self.disk.job(move || disk.usage()).await;
+        let (mut sight, mut health) = (lock(&waiting.0), Health::default());
+        match usage {
+            Ok(usage) => {
+                sight.server.capacity = usage.size.unwrap_or(u64::MAX);
+                health.room = usage.free.saturating_sub(options.store.reserve_bytes);
+            }
+            Err(_) => sight.server.capacity = 0,
+        }
+        sight.health = Some(health);
+    }
+
+    async fn ask(
+        &self,
+        mut own: Identity,
+        options: &Options,
+        waiting: &Waiting,
+    ) -> Result<Identity, Fatal> {
         let given = [self.ctrlers, &own.later.controllers].concat();
         let ctrlers = Client::new(given, Arc::new(Hello::server));
         let mut warnings = LogBackoff::default();
         while own.group == SPARE {
             sleep(POLL).await;
-            // An operator may enlarge its disk. One that fails fits no group.
-            let capacity = Sight::capacity(self.disk).await.unwrap_or(0);
-            lock(&waiting.0).server.capacity = capacity;
+            self.measure(options, waiting).await;
             let server = lock(&waiting.0).server.clone();
             let request = Request::Offer(server, self.is_controller);
             let answer = ctrlers.call_leader((CHANNEL, &request), false, DEADLINE);
@@ -146,6 +166,10 @@ impl Service for Waiting {
         Box::pin(ready(match (channel, report::Request::from_bytes(&body)) {
             (report::CHANNEL, Some(report::Request::Sight)) => {
                 report::Response::Sight(Box::new(lock(&self.0).clone())).to_bytes()
+            }
+            (report::CHANNEL, Some(report::Request::Health)) => {
+                let health = lock(&self.0).health.clone().unwrap_or_default();
+                report::Response::Health(Box::new(health)).to_bytes()
             }
             // Controllers and members have the same bytes for it.
             _ => encode(&api::Response::Malformed("a spare without a group".into())),

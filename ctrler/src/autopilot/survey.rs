@@ -2,7 +2,7 @@
 
 use super::state::State;
 use crate::change::Records;
-use crate::report::{Rate, Sight};
+use crate::report::{Ailment, Rate, Sight};
 use ctrler_client::config::{Config, GroupId, ShardId};
 use ctrler_planner::{CONTROLLERS, Contact, Group, Member, Role, Server, Shard, Spare, Survey};
 use raft_api::MemberKind;
@@ -129,12 +129,43 @@ impl Round {
             Some((id, shard))
         });
         let members = self.sights.values().filter(|sight| !sight.is_empty);
-        Survey {
+        let room = |sight: &Sight| Some((sight.server.disk, sight.health.as_ref()?.room));
+        let mut survey = Survey {
             now,
             spares: spares.collect(),
             shards: shards.collect(),
             builds_differ: BTreeSet::from_iter(members.map(|sight| &sight.build)).len() > 1,
             groups,
+            rooms: self.sights.values().filter_map(room).collect(),
+            ..Survey::default()
+        };
+        self.add_health(&mut survey);
+        survey
+    }
+
+    /// Adds who is sick, by its own word or its leader's, and how far those are that lag.
+    fn add_health(&self, survey: &mut Survey) {
+        for (id, group) in &mut survey.groups {
+            let led = self
+                .leader(*id)
+                .and_then(|(_, sight)| sight.health.as_ref());
+            group.data_bytes = led.map_or(0, |health| health.data_bytes);
+            for member in &mut group.members {
+                let (disk, there) = (member.server.disk, self.sights.get(&member.server.address));
+                let own = there.filter(|sight| sight.server.disk == disk);
+                let own = own.and_then(|sight| sight.health.as_ref()?.ailment);
+                let ailment = own.or_else(|| led?.others.get(&member.node).copied());
+                survey.sick.extend(ailment.map(|it| (disk, it.predicate())));
+                if ailment.is_some() && member.contact == Contact::InStep {
+                    member.contact = Contact::Heard;
+                }
+                // A snapshot that does not fit begins again and again.
+                let copied = led.and_then(|health| health.copied.get(&member.node));
+                survey.copied.extend(copied.map(|copied| match ailment {
+                    Some(Ailment::Full) => (disk, (copied.0, 0)),
+                    _ => (disk, *copied),
+                }));
+            }
         }
     }
 

@@ -80,8 +80,17 @@ pub(super) fn decided(decision: &Decision, survey: &Survey, record: &Record) -> 
             )
         }
     };
+    let sick = match &decision.action {
+        Action::Begin(new) => (survey.groups.get(&group))
+            .and_then(|of| of.voters().find(|one| Some(one.node) == new.replaces))
+            .map(|one| one.server.disk),
+        _ => record.copies().get(&group).map(|copy| copy.server.disk),
+    };
+    let sick = sick.and_then(|disk| survey.sick.get(&disk).copied());
+    let sick = format!(", because its disk {}", sick.unwrap_or("is sick"));
     let (reason, why) = match (decision.reason, &decision.action) {
         (Reason::Gone, _) => ("gone", ", because it is gone"),
+        (Reason::Sick, _) => ("sick", sick.as_str()),
         (Reason::Emptied, _) => ("emptied", ", because it has lost its directory"),
         (Reason::Drained, _) => ("drained", ", because a machine is drained"),
         (Reason::Asked, _) => ("asked", ", because a group was asked for"),
@@ -127,6 +136,10 @@ pub(super) fn waiting(survey: &Survey, group: GroupId, wait: Wait) -> Waiting {
             "it needs more spares that have been up for a minute",
         ),
         Wait::SmallDisk => ("small-disk", "the spares' disks are smaller than its own"),
+        Wait::NoRoom => (
+            "no-room",
+            "the spares' disks have too little free space for its data",
+        ),
         Wait::Crowded => (
             "crowded",
             "a spare would put more members in one zone or machine",

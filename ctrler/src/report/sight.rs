@@ -6,11 +6,10 @@ use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use ctrler_planner::{DiskId, Server};
 use raft::replica::Options;
 use raft::{Machine, Replica};
-use raft_api::Members;
+use raft_api::{Health, Members};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use world::disk::Disk;
 use world::net::Link;
 
 /// A snapshot counts as under way for this long after its receiver has answered.
@@ -29,7 +28,7 @@ pub struct Sight {
     pub group: Option<GroupId>,
     /// Its directory has never been that of a member.
     pub is_empty: bool,
-    /// Nothing of its own keeps it from voting.
+    /// Nothing of its own keeps it from voting, and it is not sick.
     pub is_sound: bool,
     /// It sends a snapshot, or holds for a backup.
     pub is_busy: bool,
@@ -39,6 +38,9 @@ pub struct Sight {
     pub era: u64,
     /// Only a member of a replica group has one.
     pub store: Option<Store>,
+    /// How its disk is. It has a request of its own: released builds read no longer sight.
+    #[serde(skip)]
+    pub health: Option<Health>,
 }
 
 /// What a member knows of its shards.
@@ -90,16 +92,9 @@ impl Rate {
 }
 
 impl Sight {
-    /// See [`Server::capacity`]. `None`: the disk has failed.
-    pub(crate) async fn capacity(disk: &Disk) -> Option<u64> {
-        let own = disk.clone();
-        let usage = disk.job(move || own.usage()).await;
-        Some(usage.ok()?.size.unwrap_or(u64::MAX))
-    }
-
-    /// That of a spare.
-    pub(crate) async fn of_spare(
-        (options, disk): (&Options, &Disk),
+    /// That of a spare whose file system has this size.
+    pub(crate) fn of_spare(
+        (options, size): (&Options, Option<u64>),
         (id, address): (DiskId, &str),
         is_controller: bool,
     ) -> Sight {
@@ -109,7 +104,7 @@ impl Sight {
             address: address.to_owned(),
             zone: options.zone.clone(),
             machine: options.machine.clone().unwrap_or_else(|| host().to_owned()),
-            capacity: Sight::capacity(disk).await.unwrap_or(u64::MAX),
+            capacity: size.unwrap_or(u64::MAX),
         };
         Sight {
             server,
@@ -122,31 +117,48 @@ impl Sight {
             leads: None,
             era: 0,
             store: None,
+            health: None,
         }
     }
 
-    /// That of a member, without its store.
-    pub async fn of<M: Machine>(replica: &Replica<M>) -> Sight {
+    /// That of a member, without its store. It does not wait for the disk, which may hang.
+    pub fn of<M: Machine>(replica: &Replica<M>) -> Sight {
         let own = replica.identity();
         let place = (own.disk, replica.own_address());
-        let sight = Sight::of_spare(replica.setup(), place, own.group == 0).await;
+        let sight = Sight::of_spare(
+            (replica.setup().0, replica.disk_size()),
+            place,
+            own.group == 0,
+        );
+        let health = replica.health();
         let (status, heard) = (replica.status(), replica.snapshot_heard());
         Sight {
             group: Some(own.group),
             is_empty: !own.bootstrapped,
-            is_sound: status.not_voting.is_none() && !replica.is_catching_up(),
+            is_sound: status.not_voting.is_none()
+                && !replica.is_catching_up()
+                && health.ailment.is_none(),
             is_busy: heard.is_some_and(|then| then.elapsed() < SENDING),
             leads: (replica.is_leader()).then(|| (status.term, replica.members())),
             era: replica.era(),
+            health: Some(health),
             ..sight
         }
     }
 
     /// Asks a server. `None`: it does not answer, or is of a release that has none.
     pub async fn ask(link: &Link, deadline: Duration) -> Option<Sight> {
-        let reply = link.call(CHANNEL, Request::Sight.to_bytes(), deadline);
-        match Response::from_bytes(&reply.await.ok()?)? {
-            Response::Sight(sight) => Some(*sight),
+        let call = async |request: Request| {
+            let reply = link.call(CHANNEL, request.to_bytes(), deadline).await;
+            Response::from_bytes(&reply.ok()?)
+        };
+        let (sight, health) = tokio::join!(call(Request::Sight), call(Request::Health));
+        let health = match health {
+            Some(Response::Health(health)) => Some(*health),
+            _ => None,
+        };
+        match sight? {
+            Response::Sight(sight) => Some(Sight { health, ..*sight }),
             _ => None,
         }
     }

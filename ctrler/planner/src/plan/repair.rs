@@ -1,8 +1,11 @@
-//! Replaces voters that are gone, emptied or drained.
+//! Replaces voters that are gone, sick, emptied or drained.
 
 use super::{MOST, Planning, Wait, crowding, furthest};
 use crate::record::{Action, Copy, Drain, REST, Reason};
 use crate::survey::{CONTROLLERS, Contact, Group, GroupId, Member, Role, Server};
+
+/// A spare is preferred if it has room for twice the data, and for so many bytes of log.
+const AMPLE: u64 = 64 << 20;
 
 impl Planning<'_> {
     /// A copy goes on although its voter has returned. Or one that flaps would use up all spares.
@@ -24,6 +27,10 @@ impl Planning<'_> {
             } else if !has_place || role == Some(Role::Learner) {
                 // An operator has come between.
                 self.decide(id, Action::Abandon, Reason::Stuck);
+            } else if (self.watch).stands_still(server.disk, self.settings.replace_after) {
+                let is_sick = self.survey.sick.contains_key(&server.disk);
+                let reason = if is_sick { Reason::Sick } else { Reason::Stuck };
+                self.decide(id, Action::Abandon, reason);
             }
         }
     }
@@ -47,6 +54,7 @@ impl Planning<'_> {
                 *reason == Reason::Drained,
                 *id != CONTROLLERS,
                 group.margin(),
+                *reason == Reason::Sick,
             )
         });
         for (id, group, voter, reason) in needs {
@@ -80,6 +88,9 @@ impl Planning<'_> {
                     && !self.is_within(REST, record.readmitted.get(&empty.address).copied()) =>
             {
                 Some(Reason::Emptied)
+            }
+            Contact::Heard if self.watch.is_gone(server.disk, self.settings.replace_after) => {
+                Some(Reason::Sick)
             }
             _ if self.watch.is_gone(server.disk, self.settings.replace_after) => Some(Reason::Gone),
             _ => is_drained.then_some(Reason::Drained),
@@ -127,6 +138,8 @@ impl Planning<'_> {
         let least = voters.clone().map(|one| one.capacity - one.capacity / 64);
         let least = least.min();
         keep(&|spare| Some(spare.capacity) >= least, Wait::SmallDisk)?;
+        let has_room = |spare: &Server, bytes| self.survey.has_room(spare.disk, bytes);
+        keep(&|spare| has_room(spare, group.data_bytes), Wait::NoRoom)?;
         let others = Vec::from_iter(voters.clone().filter(|one| one.disk != voter.server.disk));
         let before = crowding(voters);
         let is_spread = |spare: &Server| {
@@ -138,6 +151,16 @@ impl Planning<'_> {
         if reason != Reason::Emptied {
             let steady = self.spares(id);
             keep(&|spare| steady.contains(&spare), Wait::NoSpare)?;
+        }
+        // One that the data just fit into would soon be sick itself.
+        let is_ample = |spare: &&Server| {
+            has_room(
+                spare,
+                group.data_bytes.saturating_mul(2).saturating_add(AMPLE),
+            )
+        };
+        if spares.iter().any(is_ample) {
+            spares.retain(is_ample);
         }
         furthest(spares, &others).cloned().ok_or(Wait::NoSpare)
     }
