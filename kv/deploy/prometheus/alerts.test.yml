@@ -108,6 +108,16 @@ tests:
       - { expr: *firing, eval_time: 15m, exp_samples: [{ labels: '{alertname="HoldfastDiskLow"}', value: 1 }] }
       - { expr: *firing, eval_time: 25m, exp_samples: [] }
 
+  - name: SickDisk
+    interval: 1m
+    input_series:
+      - series: 'holdfast_disk_sick{job="holdfast",instance="a",group="1",node="1",cause="slow"}'
+        values: 0 0 1 1 1 1 0x9
+    promql_expr_test:
+      - { expr: *firing, eval_time: 3m, exp_samples: [] }
+      - { expr: *firing, eval_time: 5m, exp_samples: [{ labels: '{alertname="HoldfastSickDisk"}', value: 1 }] }
+      - { expr: *firing, eval_time: 7m, exp_samples: [] }
+
   - name: SlowDisk
     interval: 1m
     input_series:

@@ -80,13 +80,21 @@ groups:
           summary: "The disk of {{ $labels.instance }} is nearly full, or will be within four hours"
           runbook: "Enlarge the disk, or move shards away with `kvctl move`."
 
+      - alert: HoldfastSickDisk
+        expr: holdfast_disk_sick == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }}, node {{ $labels.node }} of group {{ $labels.group }}, is {{ $labels.cause }}"
+          runbook: "Its group goes on without it. Mend the disk, or replace the member with `kvctl member replace`."
+
       - alert: HoldfastSlowDisk
         expr: histogram_quantile(0.99, rate(holdfast_log_sync_duration_seconds_bucket[5m])) > 0.25
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} takes more than 250 ms for 1 % of its syncs"
-          runbook: "Find what else uses the disk; `kvctl transfer` lets another member lead meanwhile."
+          runbook: "Find what else uses the disk."
 
       - alert: HoldfastSlowWrites
         expr: histogram_quantile(0.99, sum by (job, group, le) (rate(holdfast_write_duration_seconds_bucket[5m]))) > 0.5

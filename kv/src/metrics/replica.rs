@@ -4,7 +4,7 @@ use super::sheet::Sheet;
 use crate::subject::Subject;
 use raft::measure::Measures;
 use raft::protocol::Role;
-use raft::replica::{Follower, Held, ReplicaStatus};
+use raft::replica::{Ailment, Follower, Held, ReplicaStatus};
 use raft::{Machine, Replica};
 
 pub(super) fn add<M: Machine>(
@@ -28,6 +28,7 @@ pub(super) fn add<M: Machine>(
     log(sheet, &status, measures);
     times(sheet, measures);
     disk(sheet, subject, &status, &held);
+    sickness(sheet, replica.health().ailment);
     sheet
         .gauge(
             "holdfast_writes_limited",
@@ -35,6 +36,14 @@ pub(super) fn add<M: Machine>(
         )
         .whole(&[], is_full || status.writes_limited.is_some());
     memory(sheet, &held);
+}
+
+fn sickness(sheet: &mut Sheet, ailment: Option<Ailment>) {
+    let help = "1 if its disk is full, hangs, or is far slower than the others.";
+    let causes = sheet.gauge("holdfast_disk_sick", help);
+    for cause in Ailment::ALL {
+        causes.whole(&[("cause", cause.name())], ailment == Some(cause));
+    }
 }
 
 fn role(sheet: &mut Sheet, status: &ReplicaStatus, measures: &Measures) {

@@ -110,7 +110,8 @@ function memberRow(server, troubled) {
     h("td", {}, String(server.node ?? "?")),
     h("td", { class: "address", title: [server.address, ...server.site ?? []].filter(Boolean).join(" · ") },
       server.address, server.site?.[0] ? h("span", { class: "muted" }, ` ${server.site[0]}`) : null),
-    h("td", { class: server.role === "leader" && "leads" }, dot(server, troubled), server.role),
+    h("td", { class: server.role === "leader" && "leads" }, dot(server, troubled), server.role,
+      server.sick ? h("span", { class: "muted" }, ` disk ${server.sick}`) : null),
     cell(server.role === "leader" ? NOTHING : amount(server.lag)),
     server.error === null ? [
       cell(micros(server.sync)), cell(micros(server.round_trip), "extra"),

@@ -97,7 +97,9 @@ fn group(survey: &Survey, group: &Group, last: Option<&Activity>) -> Value {
     let leader = group.leader();
     let servers = group.servers.iter().map(|member| {
         let leads = leader.is_some_and(|leader| std::ptr::eq(leader, member));
-        server(member, leads, leader)
+        let mut shown = server(member, leads, leader);
+        shown["sick"] = json!(group.ailment_of(member).map(|it| it.name()));
+        shown
     });
     json!({
         "id": group.id,

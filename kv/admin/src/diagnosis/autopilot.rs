@@ -51,6 +51,10 @@ fn waiting(wait: &Waiting) -> Option<Finding> {
         "copies" | "maintenance" | "unsettled" | "no-majority" => return None,
         "no-spare" => ("Start a spare, unless one has just been started:", spare),
         "small-disk" => ("Start a spare with a larger disk:", spare),
+        "no-room" => (
+            "Free some space on a spare's disk, or start another spare:",
+            spare,
+        ),
         "crowded" => (
             "Start a spare in the zone of the member that is to go:",
             spare,

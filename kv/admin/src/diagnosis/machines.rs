@@ -4,7 +4,7 @@ use super::words::{list, replace, time};
 use super::{Check, Finding};
 use crate::survey::{Group, Server, Survey};
 use crate::table::size;
-use ctrler::report::Quota;
+use ctrler::report::{Ailment, Quota};
 use kv_machine::quota::BY_QUOTA;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         let found = [
             quota(group, server),
             disk(group, server),
-            sync(group, server),
+            sync(group, server).filter(|_| group.ailment_of(server).is_none()),
             usual.and_then(|usual| clock(group, server, usual)),
         ];
         let found = found.into_iter().flatten();
@@ -90,7 +90,15 @@ fn disk(group: &Group, server: &Server) -> Option<Finding> {
             "The group refuses writes now. Deleted keys leave a disk only if a merge has room."
                 .to_owned()
         }
-        None if status.disk_short => "Below 8 MiB, the group refuses writes.".to_owned(),
+        None if group.ailment_of(server) == Some(Ailment::Full) => {
+            "It is full, and stores no more writes. They go on while a majority has room."
+                .to_owned()
+        }
+        None if status.disk_short => {
+            "Below 8 MiB it stores no more, and without a majority that has room the group refuses \
+             writes."
+                .to_owned()
+        }
         None if status.free_bytes < status.disk_bytes => format!(
             "That is less than its {} of files, of which a received snapshot makes a copy.",
             size(status.disk_bytes)

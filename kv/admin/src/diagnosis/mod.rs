@@ -8,6 +8,7 @@ mod machines;
 mod members;
 mod reach;
 mod security;
+mod sick;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -53,7 +54,7 @@ pub enum Check {
     Lock,
     /// Members that reach each other slowly, or not at all
     Link,
-    /// Slow syncs of the log
+    /// Syncs of the log that are slow, or hang
     Sync,
     /// Clocks that differ from the others
     Clock,
@@ -120,6 +121,7 @@ pub fn diagnose(survey: &Survey, expected: Expectations) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(members::check(survey));
     findings.extend(machines::check(survey));
+    findings.extend(sick::check(survey));
     findings.extend(security::check(survey));
     findings.extend(builds::check(survey));
     findings.extend(data::check(survey, expected));

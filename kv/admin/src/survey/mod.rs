@@ -15,7 +15,7 @@ pub use moves::{Move, Phase};
 pub use surveyor::Surveyor;
 
 use ctrler::autopilot::Overview;
-use ctrler::report::{Backups, Report, Sight};
+use ctrler::report::{Ailment, Backups, Health, Report, Sight};
 use ctrler_client::config::{Config, GroupId, ShardId};
 use ctrler_client::level::Build;
 use kv_client::api::ShardStatus;
@@ -140,6 +140,18 @@ impl Group {
         leader.or(answers.max_by_key(|said| said.status.applied))
     }
 
+    /// What is wrong with the disk of a member, by its own word or its leader's.
+    pub fn ailment_of(&self, server: &Server) -> Option<Ailment> {
+        let led = || {
+            self.leader()?
+                .health()?
+                .others
+                .get(&server.node()?)
+                .copied()
+        };
+        server.health().and_then(|own| own.ailment).or_else(led)
+    }
+
     /// Whether its leader is converting rows of level 1.
     pub fn converts(&self) -> bool {
         let build = self.leader().and_then(Server::build);
@@ -185,6 +197,11 @@ impl Server {
     /// Where it runs, and the load of its shards.
     pub fn sight(&self) -> Option<&Sight> {
         self.report()?.sight.as_deref()
+    }
+
+    /// How its disk is.
+    pub fn health(&self) -> Option<&Health> {
+        self.sight()?.health.as_ref()
     }
 
     /// The build in its answer.

@@ -1,6 +1,6 @@
-//! The servers that let in plain text, of which `status` warns.
+//! The servers that let in plain text or are sick, of which `status` warns.
 
-use ctrler::report::{Report, Request};
+use ctrler::report::{Ailment, Report, Request};
 use futures_util::future::join_all;
 use kv_admin::diagnosis::{PlainText, plain_text};
 use std::collections::BTreeMap;
@@ -26,6 +26,17 @@ impl Exposure {
     /// Where a server runs.
     pub(super) fn site(&self, address: &str) -> Option<&ctrler::autopilot::Server> {
         Some(&self.0.get(address)?.sight.as_ref()?.server)
+    }
+
+    /// What a server says is wrong with its disk.
+    pub(super) fn ailment(&self, address: &str) -> Option<Ailment> {
+        self.0
+            .get(address)?
+            .sight
+            .as_ref()?
+            .health
+            .as_ref()?
+            .ailment
     }
 
     /// Whether a server uses TLS: "off", "prefer" or "require".
@@ -58,7 +69,13 @@ impl Exposure {
                 nodes.join(", ")
             )
         };
-        alike.into_iter().map(line).collect()
+        let sick = members.iter().filter_map(|(node, address)| {
+            let what = self.ailment(address)?.predicate();
+            Some(format!(
+                "warning: the disk of node {node} {what}; see `kvctl doctor`"
+            ))
+        });
+        sick.chain(alike.into_iter().map(line)).collect()
     }
 }
 

@@ -84,6 +84,7 @@ fn member_json(at: &str, page: Result<&ReplicaStatus, &String>, picture: &Pictur
             "disk_bytes": p.disk_bytes,
             "disk_free_bytes": (p.free_bytes < u64::MAX).then_some(p.free_bytes),
             "disk_short": p.disk_short,
+            "sick": picture.exposure.ailment(at).map(|ailment| ailment.name()),
             "not_voting": p.not_voting,
             "writes_limited": p.writes_limited,
             "digest": format!("{:016x}", p.digest),
