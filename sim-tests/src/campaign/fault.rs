@@ -2,7 +2,8 @@
 //! can keep.
 
 pub use super::target::{
-    Blow, DiskOp, Down, Fate, Member, Mode, Moment, Order, Part, Scope, Strike, Target, Whom,
+    Blow, DiskOp, Down, Fate, Member, Mode, Moment, Order, Part, Scope, Sickness, Strike, Target,
+    Whom,
 };
 use serde::{Deserialize, Serialize};
 
@@ -200,6 +201,9 @@ pub enum Fault {
         percent: u64,
         by_ms: u64,
     },
+    /// A disk is sick, and its group must go on as if it were not (I54). No other fault may hit
+    /// that group meanwhile. Jobs that hang do so for as long as the event lasts.
+    SickDisk { who: Target, how: Sickness },
 
     // Clocks.
     /// The server's clock runs fast (or slow, below 0) by `ppm` parts per million.
@@ -328,6 +332,7 @@ impl Fault {
             DiskError { .. }
             | DiskFull { .. }
             | Quota { .. }
+            | SickDisk { .. }
             | DiskStall { .. }
             | DiskHang { .. } => "disk",
             ClockRate { .. } | ClockJump { .. } => "clock",
@@ -371,6 +376,7 @@ impl Fault {
             | LostFile { who, .. }
             | DiskError { who, .. }
             | DiskFull { who, .. }
+            | SickDisk { who, .. }
             | DiskStall { who, .. }
             | DiskHang { who, .. }
             | ClockRate { who, .. }

@@ -181,3 +181,14 @@ pub enum Mode {
     /// It acts.
     On,
 }
+
+/// What is wrong with a disk whose server stays alive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Sickness {
+    /// Other programs have taken all but half of the bytes that the server keeps free.
+    Full,
+    /// It completes no job.
+    Hangs,
+    /// Each job takes a hundred times as long.
+    Slow,
+}

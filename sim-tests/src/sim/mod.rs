@@ -27,6 +27,7 @@ mod reads;
 pub mod recorder;
 pub mod redis;
 mod sessions;
+mod sickness;
 pub mod trace;
 pub mod transactions;
 pub mod upgrades;

@@ -18,6 +18,7 @@ mod power;
 mod quota;
 mod rounds;
 mod scale;
+mod sick;
 mod transactions;
 mod upgrades;
 mod users;

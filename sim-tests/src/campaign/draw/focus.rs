@@ -45,6 +45,7 @@ const FOCUSES: &[(&str, Focus)] = &[
     ("growth", Drawing::growth),
     ("failover", Drawing::dying_leaders),
     ("brakes", Drawing::brakes),
+    ("sick disks", Drawing::sick_disks),
 ];
 
 /// The group that most subjects are about.

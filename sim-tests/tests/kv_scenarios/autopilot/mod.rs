@@ -4,6 +4,7 @@ mod balance;
 mod chaos;
 mod quiet;
 mod repair;
+mod sick;
 
 use ctrler::autopilot::Mode;
 use kv_admin::survey::{Group, Survey};

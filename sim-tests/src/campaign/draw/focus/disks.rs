@@ -3,7 +3,7 @@
 use super::super::Drawing;
 use super::super::templates::{follower, leader};
 use super::{GROUP, node};
-use crate::campaign::fault::{DiskOp, Down, Fault, Part, Target};
+use crate::campaign::fault::{DiskOp, Down, Fault, Part, Sickness, Target};
 use crate::campaign::plan::Work;
 
 impl Drawing {
@@ -147,6 +147,23 @@ impl Drawing {
                 by_ms,
             },
         );
+    }
+
+    /// One member after the other has a full, a slow and a hanging disk, and recovers.
+    pub(super) fn sick_disks(&mut self) {
+        const LONG: u64 = 25_000;
+        let options = &mut self.options;
+        (options.ctrlers, options.latency_ms, options.pause_ms) = (3, (1, 2), 500);
+        (options.load_ms, options.answered_ms) = (3 * LONG + 2000, 10_000);
+        // Small limits keep less free than one flush takes.
+        options.small_limits = false;
+        let mut kinds = [Sickness::Full, Sickness::Slow, Sickness::Hangs];
+        kinds.swap(0, self.draw.between(0, 1) as usize);
+        for (turn, how) in (0..).zip(kinds) {
+            let group = self.draw.pick(&[0, GROUP, GROUP]);
+            let who = self.draw.pick(&[leader(group), follower(group)]);
+            self.add(1000 + turn * LONG, LONG, Fault::SickDisk { who, how });
+        }
     }
 
     /// One disk of every group is damaged, and then the group needs that member's vote.

@@ -2,7 +2,7 @@
 
 use super::moments::BLINK;
 use super::{Nemesis, Running, ms};
-use crate::campaign::fault::{DiskOp, Down, Fault};
+use crate::campaign::fault::{DiskOp, Down, Fault, Sickness};
 use crate::sim::campaign::{cluster, damage, network};
 use crate::sim::nodes::Key;
 use std::io::ErrorKind;
@@ -112,11 +112,31 @@ impl Nemesis {
                 sleep(running.long).await;
                 resize(cluster::AMPLE);
             }
+            Fault::SickDisk { how, .. } => self.sick_disk(running, *how).await,
             Fault::DiskStall { percent, .. } => self.stall(running, *percent, None).await,
             Fault::DiskHang { percent, by_ms, .. } => {
                 self.stall(running, *percent, Some(ms(*by_ms))).await;
             }
             other => unreachable!("no fault of disks: {other:?}"),
+        }
+    }
+
+    async fn sick_disk(&self, running: &Running<'_>, how: Sickness) {
+        let cluster = &self.machines.cluster;
+        for key in &running.hit {
+            self.works(running, true);
+            self.machines.disk_is_late(*key);
+            let cure = cluster.sicken(*key, how, running.long);
+            let check = cluster.carries_on_beside(self.machines.site(*key), how);
+            // The minimiser shortens events.
+            if tokio::time::timeout(running.long, check).await.is_ok() {
+                world::mark!("campaign: a group carries on beside a sick disk");
+            }
+            cluster.nodes.disk(*key).set_options(cure);
+            if how == Sickness::Hangs {
+                sleep(running.long).await;
+            }
+            self.machines.disk_hurries(*key);
         }
     }
 
