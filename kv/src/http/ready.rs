@@ -69,6 +69,9 @@ async fn unreadable<M: Machine, T>(
     if let Err(reason) = startup::ready(&replica.status()) {
         return Some(reason);
     }
+    if let Some(ailment) = replica.health().ailment.filter(|_| !replica.is_elected()) {
+        return Some(format!("its disk {}", ailment.predicate()));
+    }
     // It is busy only after a majority has confirmed the read.
     if let Ok(Ok(_) | Err(ReadError::Busy)) = timeout(READ, read).await {
         return None;
