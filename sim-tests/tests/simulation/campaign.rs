@@ -17,8 +17,8 @@ use std::sync::Mutex;
 use walkdir::WalkDir;
 use world::sync::lock;
 
-/// Seeds of `cargo test`: 33 crowded plans, eleven mixed ones, and one of each focus.
-const SEEDS: u64 = 66;
+/// Seeds of `cargo test`: 36 crowded plans, twelve mixed ones, and one of each focus.
+const SEEDS: u64 = 72;
 /// Seeds that together take every path that is not rare: twice as many.
 const ENSEMBLE: u64 = 2 * SEEDS;
 /// The directory of the kept plans that `cargo test` runs, among the others.
