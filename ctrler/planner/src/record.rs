@@ -169,6 +169,8 @@ impl Record {
             Action::Join => self.forming = None,
             Action::Discard => {
                 self.copies.remove(&group);
+                self.failures.remove(&group);
+                self.resting.remove(&group);
                 (self.forming, self.discarded) = (None, Some(at));
             }
             Action::Transfer(_) => self.transferred = Some(at),

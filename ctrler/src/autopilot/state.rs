@@ -203,6 +203,34 @@ mod tests {
     }
 
     #[test]
+    fn the_state_stops_growing_with_assigned_disks_and_discarded_groups() {
+        use ctrler_planner::{Action, Decision, Reason};
+        let (mut state, mut after, mut sizes) = (State::default(), 0, Vec::new());
+        for group in 1..=3000 {
+            let server = Server {
+                disk: u128::MAX - u128::from(group),
+                ..Server::default()
+            };
+            let failures = vec![Action::Abandon; 1 + group as usize % 2];
+            for action in [vec![Action::Found(server)], failures, vec![Action::Discard]].concat() {
+                let (at, reason) = (Duration::ZERO, Reason::Stuck);
+                assert!(state.record.apply(&Decision {
+                    after,
+                    at,
+                    group,
+                    action,
+                    reason
+                }));
+                after += 1;
+            }
+            if group % 1500 == 0 {
+                sizes.push(encode_versioned(&state).len());
+            }
+        }
+        assert_eq!(sizes[0], sizes[1]);
+    }
+
+    #[test]
     fn the_state_keeps_its_bytes() {
         let server = Server {
             disk: 5,
