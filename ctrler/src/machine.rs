@@ -11,7 +11,8 @@
 //! | `p` | the state of the autopilot |
 //! | `r` group | the record of a group ([`ctrler_client::config::Record`]) |
 //! | `s`… | client sessions |
-//! | `u` | the users ([`Users`]), once they have been changed |
+//! | `u` | the users, once they have been changed; from level 5 on only the id of that change |
+//! | `v` name | a user, from level 5 on |
 //! | `x` shard num | a move that is to be [cancelled](crate::cancel) |
 //!
 //! Queries are [`Request`]s. Replies to commands and queries are [`Response`]s.
@@ -19,6 +20,7 @@
 mod autopilot;
 mod cancels;
 mod command;
+pub(crate) mod users;
 
 pub use autopilot::{Placement, Update};
 pub(crate) use autopilot::{Stored, autopilot_query};
@@ -30,7 +32,6 @@ use crate::history::{self, Version, damaged, decode_row, encode_row};
 use bytes::Bytes;
 use ctrler_client::api::{Change, Request, Response};
 use ctrler_client::config::{ConfigNum, GroupId, MembershipIndex, SHARDS};
-use ctrler_client::users::{Users, wire};
 use raft::machine::{LogPosition, Machine};
 use raft::session::{Seq, Table, Verdict};
 use raft::store::{Rows, StoreError};
@@ -51,25 +52,12 @@ pub const LEVEL: u32 = 5;
 /// [`Request`] has these bytes.
 pub(crate) const LEVEL_QUERY: &[u8] = b"\xfflevel";
 
-/// The feature level from which on a cluster can have users.
-pub(crate) const USERS_LEVEL: u32 = 3;
-
-/// Begins the query for the users. No [`Request`] has these bytes.
-const USERS_QUERY: &[u8] = b"\xffusers";
-
-/// The query for the users, unless they are those of the change `known`. The reply is a
-/// [`wire::Response`].
-pub(crate) fn users_query(known: Option<u128>) -> Bytes {
-    [USERS_QUERY, &encode(&known)].concat().into()
-}
-
 /// Most expired sessions that one command drops, so that no command takes long.
 const EXPIRE_AT_ONCE: usize = 8;
 const BOOTSTRAP: &[u8] = b"b";
 const LEVEL_ROW: &[u8] = b"l";
 const LATEST: &[u8] = b"n";
 const SESSIONS: &[u8] = b"s";
-const USERS: &[u8] = b"u";
 
 /// The state machine of the controllers.
 pub struct Controller {
@@ -80,7 +68,7 @@ pub struct Controller {
     records: Records,
     memberships: BTreeMap<GroupId, MembershipIndex>,
     level: u32,
-    users: Users,
+    users: users::Table,
     autopilot: Stored,
     cancels: crate::cancel::Cancels,
 }
@@ -101,7 +89,7 @@ impl Default for Controller {
             records: Records::new(),
             memberships: BTreeMap::new(),
             level: 1,
-            users: Users::default(),
+            users: users::Table::default(),
             autopilot: Stored::default(),
             cancels: BTreeMap::new(),
         }
@@ -136,9 +124,7 @@ impl Machine for Controller {
             .ok_or_else(|| damaged("the latest number", 0, "is missing or does not decode"))?;
         self.records = of_groups(rows, b'r', "record")?;
         self.memberships = of_groups(rows, b'a', "the membership of the addresses")?;
-        if let Some(row) = rows.get(USERS)? {
-            self.users = decode_row(&row).ok_or_else(|| damaged("users", 0, "does not decode"))?;
-        }
+        self.users = users::Table::load(rows)?;
         (self.autopilot, self.cancels) = (autopilot::load(rows)?, cancels::load(rows)?);
         let latest = history::get(rows, num)?;
         self.remember(info, latest);
@@ -186,6 +172,7 @@ impl Machine for Controller {
                 Ok(reply(&Response::Done(self.latest())))
             }
             CommandV1::Users { after, users } => self.replace_users(rows, after, users),
+            CommandV1::PatchUsers(patch) => self.patch_users(rows, patch),
             CommandV1::Autopilot(update) => Ok(encode(&self.update_autopilot(rows, *update)?)),
             CommandV1::Cancel(step) => Ok(encode(&self.cancel(rows, &step)?)),
             CommandV1::Open => {
@@ -215,11 +202,8 @@ impl Machine for Controller {
         if query == LEVEL_QUERY {
             return Ok(encode(&self.cluster.as_ref().map(|_| self.level)));
         }
-        if let Some(known) = query.strip_prefix(USERS_QUERY) {
-            return Ok(match decode(known) == Some(Some(self.users.change)) {
-                true => wire::Response::Unchanged.to_bytes(),
-                false => wire::Response::Users(self.users.clone()).to_bytes(),
-            });
+        if let Some(query) = query.strip_prefix(users::QUERY).and_then(decode) {
+            return Ok(self.users.read(query));
         }
         if let Some(entries) = query.strip_prefix(autopilot::QUERY).and_then(decode) {
             return self.read_autopilot(rows, entries);
@@ -283,6 +267,9 @@ impl Controller {
     }
 
     fn put_level(&mut self, rows: &mut Rows, level: u32) -> Result<(), StoreError> {
+        if self.level < users::PATCH_LEVEL && level >= users::PATCH_LEVEL {
+            self.users.split(rows)?;
+        }
         self.level = level;
         let event = Event::Level {
             level: level.into(),
@@ -290,21 +277,6 @@ impl Controller {
         };
         observe(self.site, event);
         rows.put(LEVEL_ROW, &encode_row(&level))
-    }
-
-    fn replace_users(
-        &mut self,
-        rows: &mut Rows,
-        after: u128,
-        users: Users,
-    ) -> Result<Bytes, StoreError> {
-        if self.users.change == after {
-            rows.put(USERS, &encode_row(&users))?;
-            self.users = users;
-        } else if self.users.change != users.change {
-            return Ok(wire::Response::Outdated.to_bytes());
-        }
-        Ok(wire::Response::Replaced.to_bytes())
     }
 
     fn bootstrap(

@@ -10,3 +10,4 @@ mod rebalance;
 mod released;
 mod report;
 mod server;
+mod users;

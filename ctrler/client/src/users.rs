@@ -1,6 +1,6 @@
 //! The users of a cluster and their rights.
 //!
-//! The controllers keep them as one table, [`Users`], which is replaced as a whole:
+//! The controllers keep them as one table, [`Users`]:
 //! [`Client::users`](crate::Client::users) reads it, and
 //! [`Client::change_users`](crate::Client::change_users) changes it. While the table is empty,
 //! everybody may do everything.
@@ -8,6 +8,8 @@
 //! These types are encoded with postcard: the order of variants and fields is the format of the
 //! wire, of the controllers' state, and of backups.
 
+#[doc(hidden)]
+pub mod patch;
 #[doc(hidden)]
 pub mod rules;
 #[doc(hidden)]
@@ -22,8 +24,11 @@ use std::str::FromStr;
 /// The user whom a password without a name is for. If it has no password, clients that do not log
 /// in have its rights.
 pub const DEFAULT: &str = "default";
-/// Most users.
-pub const MAX_USERS: usize = 1000;
+/// Most users. Below feature level 5 a cluster may have 1000.
+pub const MAX_USERS: usize = 4000;
+/// Most users below feature level 5.
+#[doc(hidden)]
+pub const MAX_USERS_BEFORE_PATCHES: usize = 1000;
 /// Most grants of one user.
 pub const MAX_GRANTS: usize = 64;
 /// Longest name of a user, in bytes.
@@ -131,26 +136,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
 impl Users {
     /// Checks the limits, and that somebody can still change the table.
     pub fn check(&self) -> Result<(), String> {
-        if self.by_name.len() > MAX_USERS || world::codec::encode(self).len() > MAX_BYTES {
-            return Err(format!(
-                "a cluster may have {MAX_USERS} users, in {MAX_BYTES} bytes"
-            ));
-        }
-        for (name, user) in &self.by_name {
-            check_name(name)?;
-            if user.hash.is_none() && name != DEFAULT {
-                return Err(format!("only the user {DEFAULT} may have no password"));
-            }
-            if user.grants.len() > MAX_GRANTS {
-                return Err(format!("a user may have {MAX_GRANTS} grants"));
-            }
-            user.grants.iter().try_for_each(Grant::check)?;
-        }
-        let mut users = self.by_name.values();
-        match self.by_name.is_empty() || users.any(|user| user.may(Right::Admin, b"")) {
-            true => Ok(()),
-            false => Err("no user would have the right admin, and nobody could grant it".into()),
-        }
+        patch::Tally::of(self).check(self.change, &self.by_name)
     }
 }
 

@@ -6,6 +6,7 @@
 pub mod audit;
 mod denials;
 mod file;
+mod known;
 mod logins;
 mod native;
 pub mod password;
@@ -16,7 +17,9 @@ pub use native::Refusal;
 pub use rights::{Caller, Denied, Rights, ticket};
 
 use ctrler_client::users::Users;
+use ctrler_client::users::patch::News;
 use file::UsersFile;
+use known::Known;
 use logins::Logins;
 use std::convert::Infallible;
 use std::future::Future;
@@ -39,13 +42,16 @@ const FULL_DISK: Duration = Duration::from_secs(1);
 /// Time between two looks of [`Guard::heard`].
 const LOOK: Duration = Duration::from_millis(20);
 
+/// Most passwords that are hashed at once. Half of the cores are left to everything else.
+const HASHING_THREADS: usize = 4;
+
 /// Judges the callers of one server. Cheap to clone.
 #[derive(Clone)]
 pub struct Guard(Arc<Inner>);
 
 struct Inner {
     /// `None`: this server has never heard who the users are.
-    users: Mutex<Option<Arc<Users>>>,
+    known: Mutex<Option<Known>>,
     logins: Logins,
     denials: denials::Denials,
     file: UsersFile,
@@ -58,9 +64,10 @@ impl Guard {
         Box::pin(async move {
             let file = UsersFile::new(disk.clone());
             let users = file.load(has_cluster).await?;
+            let threads = (world::machine::cores() / 2).clamp(1, HASHING_THREADS);
             Ok(Guard(Arc::new(Inner {
-                users: Mutex::new(users.map(Arc::new)),
-                logins: Logins::new(disk),
+                known: Mutex::new(users.map(Known::loaded)),
+                logins: Logins::new(disk, threads),
                 denials: Default::default(),
                 file,
             })))
@@ -72,31 +79,42 @@ impl Guard {
         self.0.denials.log(by, why);
     }
 
-    /// The users, if this server has heard of them.
+    /// The users, if this server has heard of them. A change while they are held copies them all.
     pub fn users(&self) -> Option<Arc<Users>> {
-        lock(&self.0.users).clone()
+        self.look(Arc::clone)
+    }
+
+    /// Reads in the users, if this server has heard of them. Changes and requests wait meanwhile.
+    pub fn look<T>(&self, read: impl FnOnce(&Arc<Users>) -> T) -> Option<T> {
+        lock(&self.0.known).as_ref().map(|own| read(own.users()))
+    }
+
+    /// The change that has made the users that this server has heard of.
+    pub fn change(&self) -> Option<u128> {
+        self.look(|users| users.change)
     }
 
     /// Waits until this server has heard who the users are, but at most `limit`.
     pub async fn heard(&self, limit: Duration) {
         let until = now() + limit;
-        while self.users().is_none() && now() < until {
+        while self.change().is_none() && now() < until {
             sleep(LOOK).await;
         }
     }
 
     /// Whether the cluster has users, as far as this server knows.
     pub fn has_users(&self) -> bool {
-        self.users().is_some_and(|users| !users.by_name.is_empty())
+        self.look(|users| users.by_name.is_empty()) == Some(false)
     }
 
-    /// Keeps the users up to date. `watch` is [`Client::watch_users`], or the same inside a
+    /// Keeps the users up to date. `watch` is [`Client::follow_users`], or the same inside a
     /// controller. Returns only if the disk fails, with the reason.
     ///
-    /// [`Client::watch_users`]: ctrler_client::Client::watch_users
-    pub async fn follow<F, E>(self, watch: impl Fn(Option<u128>) -> F) -> String
+    /// [`Client::follow_users`]: ctrler_client::Client::follow_users
+    pub async fn follow<F, N, E>(self, watch: impl Fn(Option<u128>) -> F) -> String
     where
-        F: Future<Output = Result<Option<Users>, E>>,
+        F: Future<Output = Result<Option<N>, E>>,
+        N: Into<News>,
     {
         // Side by side: a slow disk must not keep a revoked user in.
         let changed = Notify::new();
@@ -107,54 +125,95 @@ impl Guard {
         }
     }
 
-    async fn listen<F, E>(&self, watch: impl Fn(Option<u128>) -> F, changed: &Notify) -> Infallible
+    async fn listen<F, N, E>(
+        &self,
+        watch: impl Fn(Option<u128>) -> F,
+        changed: &Notify,
+    ) -> Infallible
     where
-        F: Future<Output = Result<Option<Users>, E>>,
+        F: Future<Output = Result<Option<N>, E>>,
+        N: Into<News>,
     {
         loop {
-            let (known, began) = (self.users(), now());
-            let users = match watch(known.as_ref().map(|users| users.change)).await {
-                Ok(Some(users)) => Some(users),
+            let (known, began) = (self.change(), now());
+            let news = match watch(known).await {
+                Ok(Some(news)) => Some(news.into()),
                 // Controllers of a release without users.
-                Ok(None) if known.is_none() => Some(Users::default()),
+                Ok(None) if known.is_none() => Some(Users::default().into()),
                 Ok(None) | Err(_) => None,
             };
-            let Some(users) = users else {
-                sleep(PAUSE.saturating_sub(began.elapsed())).await;
-                continue;
-            };
-            if users.change != 0 {
-                info!(users = users.by_name.len(), "the users have changed");
+            match news.is_some_and(|news| self.take_in(news)) {
+                true => changed.notify_one(),
+                false => sleep(PAUSE.saturating_sub(began.elapsed())).await,
             }
-            *lock(&self.0.users) = Some(Arc::new(users));
-            changed.notify_one();
         }
+    }
+
+    /// False: it is a patch of another table.
+    fn take_in(&self, news: News) -> bool {
+        let mut slot = lock(&self.0.known);
+        let known = match (news, &mut *slot) {
+            (News::Table(users), slot) => slot.insert(Known::new(users)),
+            (News::Patch(patch), Some(known)) if known.users().change == patch.after => {
+                known.patch(patch);
+                known
+            }
+            (News::Patch(_), _) => return false,
+        };
+        self.0.logins.checks.sweep(known.users());
+        let (change, users) = (known.users().change, known.users().by_name.len());
+        drop(slot);
+        if change != 0 {
+            info!(users, "the users have changed");
+        }
+        true
     }
 
     fn save_changes<'a>(&'a self, changed: &'a Notify) -> Boxed<'a, String> {
         Box::pin(async move {
             loop {
                 changed.notified().await;
-                loop {
-                    match self.0.file.save(self.users()).await {
-                        Ok(true) => break,
-                        Ok(false) => sleep(FULL_DISK).await,
-                        Err(reason) => return reason,
-                    }
+                if let Err(reason) = self.save().await {
+                    return reason;
                 }
             }
         })
     }
 
-    /// Runs work that hashes passwords, one at a time.
+    async fn save(&self) -> Result<(), String> {
+        let Inner { known, file, .. } = &*self.0;
+        let unsaved = lock(known).as_mut().and_then(Known::take_unsaved);
+        if let Some(patch) = unsaved
+            && (patch.after == patch.change || file.append(&patch).await?)
+        {
+            return Ok(());
+        }
+        loop {
+            let users = lock(known).as_mut().map(|known| {
+                known.take_unsaved();
+                known.users().clone()
+            });
+            if file.save(users).await? {
+                return Ok(());
+            }
+            sleep(FULL_DISK).await;
+        }
+    }
+
+    /// Runs work that hashes passwords, on one of the threads that check logins.
     pub async fn hashing<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        self.0.logins.hashing(work).await
+        self.0.logins.checks.hashing(work).await
+    }
+
+    /// How many passwords this server has hashed for logins, and how many wait for that.
+    pub fn hashed_and_waiting(&self) -> (u64, usize) {
+        self.0.logins.checks.counts()
     }
 
     /// Waits until this server has other users than those of a change, but at most `limit`.
     pub async fn passed(&self, change: u128, limit: Duration) {
         let until = now() + limit;
-        while self.users().is_some_and(|users| users.change == change) && now() < until {
+        while self.change() == Some(change) && now() < until {
             sleep(LOOK / 10).await;
         }
     }
@@ -163,22 +222,23 @@ impl Guard {
     pub fn rights(&self, caller: Caller<'_>) -> Result<Rights, Denied> {
         match caller {
             Caller::Server => Ok(Rights::all()),
-            _ => Rights::of(self.users().ok_or(Denied::NotYet)?, caller),
+            _ => (lock(&self.0.known).as_mut().ok_or(Denied::NotYet)?).rights(caller),
         }
     }
 
     /// Checks a password. Returns the ticket for [`Caller::User`]; `None` while there is no user to
-    /// check it against. Slow after failures from the same address.
+    /// check it against. Slow after failures from the same address, and while many users log in
+    /// for the first time. To give up and call again loses nothing.
     pub async fn log_in(
         &self,
         from: Option<IpAddr>,
         name: &str,
         password: &[u8],
     ) -> Result<Option<u128>, Denied> {
-        let Some(users) = self.users().filter(|users| !users.by_name.is_empty()) else {
-            return Ok(None);
+        let user = match &mut *lock(&self.0.known) {
+            Some(known) if !known.users().by_name.is_empty() => known.user(name),
+            _ => return Ok(None),
         };
-        let checked = self.0.logins.check(from, &users, name, password);
-        checked.await.map(Some)
+        self.0.logins.check(from, user, password).await.map(Some)
     }
 }

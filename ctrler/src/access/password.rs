@@ -1,6 +1,9 @@
 //! Passwords as Argon2id hashes. Both directions take about 19 MiB and some 20 ms.
 
-use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier};
+use argon2::{
+    Algorithm, Argon2, CustomizedPasswordHasher, Params, PasswordHash, PasswordHasher,
+    PasswordVerifier,
+};
 use ctrler_client::users::User;
 use ctrler_client::users::rules::Rules;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -67,6 +70,42 @@ pub(crate) fn all_of(user: &User) -> impl Iterator<Item = &str> {
 pub fn verify(hash: &str, password: &[u8]) -> bool {
     let hash = PasswordHash::new(hash);
     hash.is_ok_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
+}
+
+/// Which of these hashes of a user is that of `password`, and how often Argon2id has run for it:
+/// once for neighbours with the same salt and cost. Blocking.
+pub(super) fn find(user: &User, hashes: &[String], password: &[u8]) -> (Option<String>, u64) {
+    let is_own = |hash: &String| user.hash.as_ref() == Some(hash);
+    let kind = |hash: &String| {
+        let setting = hash.rsplit_once('$').map(|(setting, _)| setting.to_owned());
+        (is_own(hash), setting, hash.len())
+    };
+    let (digest, mut runs) = (digest(password), 0);
+    for alike in hashes.chunk_by(|a, b| kind(a) == kind(b)) {
+        let input = match is_own(&alike[0]) {
+            true => password,
+            false => digest.as_bytes(),
+        };
+        runs += 1;
+        let Some(made) = remake(&alike[0], input) else {
+            continue;
+        };
+        // Outputs are compared in constant time.
+        let fits = |hash: &&String| PasswordHash::new(hash).is_ok_and(|own| own.hash == made.hash);
+        if let Some(hash) = alike.iter().find(fits) {
+            return (Some(hash.clone()), runs);
+        }
+    }
+    (None, runs)
+}
+
+/// The hash of a password with the salt and cost of another one.
+fn remake(other: &str, password: &[u8]) -> Option<PasswordHash> {
+    let other = PasswordHash::new(other).ok()?;
+    let (cost, kind) = (Params::try_from(&other).ok()?, other.algorithm.as_str());
+    let (hasher, salt) = (Argon2::default(), other.salt.as_ref()?);
+    let made = hasher.hash_password_customized(password, salt, Some(kind), other.version, cost);
+    made.ok().filter(|made| made.hash.is_some())
 }
 
 /// Checks that a text is a hash that servers can use.

@@ -57,7 +57,21 @@ pub enum Denied {
 
 /// What a caller may do.
 #[derive(Clone, Debug)]
-pub struct Rights(Option<(Arc<Users>, Arc<str>)>);
+pub struct Rights(Holder);
+
+#[derive(Clone, Debug)]
+enum Holder {
+    All,
+    Nobody,
+    User(Arc<Named>),
+}
+
+/// A user with its name.
+#[derive(Debug)]
+pub(super) struct Named {
+    pub(super) name: String,
+    pub(super) user: User,
+}
 
 /// Stands for a user's present password: the end of its salted hash.
 pub fn ticket(user: &User) -> u128 {
@@ -77,19 +91,22 @@ pub(super) fn without_key(why: &str) -> &str {
 impl Rights {
     /// Those of a server, and of everybody in a cluster without users.
     pub fn all() -> Rights {
-        Rights(None)
+        Rights(Holder::All)
     }
 
     /// Those of nobody.
     pub fn none() -> Rights {
-        Rights(Some(Default::default()))
+        Rights(Holder::Nobody)
     }
 
     /// Those of a user without a name who has these grants.
     pub fn granted(grants: BTreeSet<Grant>) -> Rights {
-        let mut users = Users::default();
-        users.by_name.insert(String::new(), User::new(None, grants));
-        Rights(Some((users.into(), "".into())))
+        Rights::named("", User::new(None, grants))
+    }
+
+    fn named(name: &str, user: User) -> Rights {
+        let name = name.to_owned();
+        Rights(Holder::User(Arc::new(Named { name, user })))
     }
 
     /// What [`Rights::granted`] makes the same rights of. `None`: they allow all commands on keys.
@@ -98,30 +115,33 @@ impl Rights {
         (!self.may(Right::Write, b"") || self.rules().is_some()).then(|| own().unwrap_or_default())
     }
 
-    pub(super) fn of(users: Arc<Users>, caller: Caller<'_>) -> Result<Rights, Denied> {
+    /// Those of a caller in a cluster that has users. `find` looks one up.
+    pub(super) fn of(
+        caller: Caller<'_>,
+        find: impl FnOnce(&str) -> Option<Arc<Named>>,
+    ) -> Result<Rights, Denied> {
         let (name, shown, denied) = match caller {
             Caller::Server => return Ok(Rights::all()),
-            _ if users.by_name.is_empty() => return Ok(Rights::all()),
             Caller::Anonymous => (DEFAULT, 0, Denied::NoLogin),
             Caller::User(_, None) => return Err(Denied::Unchecked),
             Caller::User(name, Some(shown)) => (name, shown, Denied::LoggedOut),
         };
-        match users.by_name.get(name) {
-            Some(user)
-                if caller == Caller::Anonymous
-                    && user.rules().is_some_and(|rules| !rules.has("on")) =>
-            {
-                Err(denied)
-            }
-            Some(user) if ticket(user) == shown => Ok(Rights(Some((users, name.into())))),
+        let named = find(name).ok_or(denied)?;
+        let user = &named.user;
+        let is_off = || user.rules().is_some_and(|rules| !rules.has("on"));
+        match caller {
+            Caller::Anonymous if is_off() => Err(denied),
+            _ if ticket(user) == shown => Ok(Rights(Holder::User(named))),
             _ => Err(denied),
         }
     }
 
     /// The user's name and record, unless the caller is no user.
     pub fn user(&self) -> Option<(&str, &User)> {
-        let (users, name) = self.0.as_ref()?;
-        Some((name, users.by_name.get(&**name)?))
+        match &self.0 {
+            Holder::User(named) => Some((&named.name, &named.user)),
+            Holder::All | Holder::Nobody => None,
+        }
     }
 
     /// The user's rules, if it has any.
@@ -131,15 +151,17 @@ impl Rights {
 
     /// Those of a user of a table, whether or not it can log in.
     pub fn of_user(users: Arc<Users>, name: &str) -> Rights {
-        Rights(Some((users, name.into())))
+        let user = users.by_name.get(name).cloned();
+        user.map_or(Rights::none(), |user| Rights::named(name, user))
     }
 
     /// Whether the caller has this right on `key`. The empty key stands for all keys.
     pub fn may(&self, right: Right, key: &[u8]) -> bool {
-        let Some((users, name)) = &self.0 else {
-            return true;
-        };
-        (users.by_name.get(&**name)).is_some_and(|user| user.may(right, key))
+        match &self.0 {
+            Holder::All => true,
+            Holder::Nobody => false,
+            Holder::User(named) => named.user.may(right, key),
+        }
     }
 
     /// The same on the Redis ports, where the selectors of its rules count too.
@@ -182,36 +204,38 @@ impl Rights {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::known::Known;
 
-    fn table(users: &[(&str, Option<&str>)]) -> Arc<Users> {
+    fn rights_in(users: Users, caller: Caller<'_>) -> Result<Rights, Denied> {
+        Known::new(users).rights(caller)
+    }
+
+    fn table(users: &[(&str, Option<&str>)]) -> Users {
         let mut table = Users::default();
         for (name, hash) in users {
             let grant = "read=a".parse().expect("a grant");
             let user = User::new(hash.map(str::to_owned), [grant]);
             table.by_name.insert(name.to_string(), user);
         }
-        Arc::new(table)
+        table
     }
 
     #[test]
     fn a_login_lasts_as_long_as_its_user_and_password() {
         let before = table(&[("ann", Some("first"))]);
         let ann = Caller::User("ann", Some(ticket(&before.by_name["ann"])));
-        let rights = Rights::of(before.clone(), ann).expect("logged in");
+        let rights = rights_in(before.clone(), ann).expect("logged in");
         assert!(rights.may(Right::Read, b"ab") && !rights.may(Right::Read, b"b"));
         for after in [[("ann", Some("second"))], [("bob", Some("first"))]] {
-            assert_eq!(
-                Rights::of(table(&after), ann).err(),
-                Some(Denied::LoggedOut)
-            );
+            assert_eq!(rights_in(table(&after), ann).err(), Some(Denied::LoggedOut));
         }
-        let unchecked = Rights::of(before, Caller::User("ann", None));
+        let unchecked = rights_in(before, Caller::User("ann", None));
         assert_eq!(unchecked.err(), Some(Denied::Unchecked));
     }
 
     #[test]
     fn without_a_login_there_are_only_the_rights_of_a_default_user_without_a_password() {
-        let of = |users| Rights::of(table(users), Caller::Anonymous);
+        let of = |users| rights_in(table(users), Caller::Anonymous);
         assert!(of(&[]).expect("open").may(Right::Admin, b""));
         let rights = of(&[(DEFAULT, None)]).expect("the default user");
         assert!(rights.may(Right::Read, b"a") && !rights.may(Right::Write, b"a"));

@@ -1,10 +1,12 @@
 //! The commands in the controllers' log.
 
-use super::{USERS_LEVEL, Update};
+use super::Update;
+use super::users::{PATCH_LEVEL, USERS_LEVEL};
 use crate::cancel;
 use bytes::Bytes;
 use ctrler_client::api::Change;
 use ctrler_client::users::Users;
+use ctrler_client::users::patch::Patch;
 use raft::session::Seq;
 use serde::{Deserialize, Serialize};
 use world::codec::encode;
@@ -48,6 +50,8 @@ pub enum CommandV1 {
     Autopilot(Box<Update>),
     /// A step in the cancellation of moves. The reply is a `Result<bool, String>`. Level 4.
     Cancel(cancel::Step),
+    /// Like [`CommandV1::Users`], with the users that differ. Level 5.
+    PatchUsers(Patch),
 }
 
 impl CommandV1 {
@@ -57,6 +61,7 @@ impl CommandV1 {
             CommandV1::Write(_, Change::Addresses { .. }) => 2,
             CommandV1::Users { .. } => USERS_LEVEL,
             CommandV1::Autopilot(_) | CommandV1::Cancel(_) => 4,
+            CommandV1::PatchUsers(_) => PATCH_LEVEL,
             _ => 1,
         }
     }

@@ -1,13 +1,16 @@
-//! Answers requests that read and replace the users.
+//! Answers requests that read and change the users.
 
 use super::level;
 use crate::access::{Guard, audit, password};
-use crate::machine::{Command, CommandV1, Controller, USERS_LEVEL, users_query};
-use ctrler_client::users::Users;
-use ctrler_client::users::wire::{HOLD, Request, Response};
+use crate::machine::users::{Judged, PATCH_LEVEL, Query, USERS_LEVEL};
+use crate::machine::{Command, CommandV1, Controller};
+use ctrler_client::users::patch::{News, Patch};
+use ctrler_client::users::wire::{HOLD, Request, Response, UNKNOWN_REQUEST};
+use ctrler_client::users::{MAX_USERS_BEFORE_PATCHES, Users};
 use raft::replica::{ProposeError, Replica};
 use std::time::Duration;
 use world::clock::timeout;
+use world::codec::decode;
 
 /// Time limit of one read. A controller that is cut off must soon let the caller ask another.
 const READ: Duration = Duration::from_millis(800);
@@ -19,22 +22,31 @@ pub(super) async fn answer(
     body: &[u8],
     deadline: Duration,
 ) -> Response {
-    match Request::from_bytes(body) {
-        Some(Request::Watch(known)) => watch(replica, known).await,
-        Some(Request::Replace { after, users }) => {
-            replace(&replica, by, after, users, deadline).await
+    let patch = match Request::from_bytes(body) {
+        Some(Request::Watch(known)) => {
+            return watch(replica, known.map_or(Query::Table, Query::TableUnless)).await;
         }
-        _ => Response::Invalid("a request that this version does not know".into()),
-    }
+        Some(Request::Follow(known)) => return watch(replica, Query::Since(known)).await,
+        Some(Request::Excerpt(names)) => return read(&replica, &Query::Excerpt(names)).await,
+        Some(Request::Replace { after, users }) => table(&replica).await.map(|present| Patch {
+            after,
+            ..Patch::between(&present, &users)
+        }),
+        Some(Request::Change(patch)) => Ok(patch),
+        _ => Err(Response::Invalid(UNKNOWN_REQUEST.into())),
+    };
+    let changed = async { change(&replica, by, patch?, deadline).await };
+    changed.await.unwrap_or_else(|refusal| refusal)
 }
 
 /// Keeps a controller's own guard up to date. Returns only if the disk fails, with the reason.
 pub(super) async fn follow(guard: Guard, replica: Replica<Controller>) -> String {
-    let next = move |known| {
-        let answer = watch(replica.clone(), known);
+    let next = move |known: Option<u128>| {
+        let answer = watch(replica.clone(), known.map_or(Query::Table, Query::Since));
         async move {
             match answer.await {
-                Response::Users(users) => Ok(Some(users)),
+                Response::Users(users) => Ok(Some(News::Table(users))),
+                Response::Patch(patch) => Ok(Some(News::Patch(patch))),
                 _ => Err(()),
             }
         }
@@ -42,11 +54,11 @@ pub(super) async fn follow(guard: Guard, replica: Replica<Controller>) -> String
     guard.follow(next).await
 }
 
-/// The users, as soon as they are not those of the change `known`.
-async fn watch(replica: Replica<Controller>, known: Option<u128>) -> Response {
+/// The answer to a query, as soon as it is news.
+async fn watch(replica: Replica<Controller>, query: Query) -> Response {
     let changed = async {
         loop {
-            match read(&replica, known).await {
+            match read(&replica, &query).await {
                 // Also a change of the leader ends this wait, so a controller notices that it has
                 // been cut off.
                 Response::Unchanged => replica.changed().await,
@@ -57,50 +69,70 @@ async fn watch(replica: Replica<Controller>, known: Option<u128>) -> Response {
     timeout(HOLD, changed).await.unwrap_or(Response::Unchanged)
 }
 
-async fn read(replica: &Replica<Controller>, known: Option<u128>) -> Response {
-    let reply = replica.read(users_query(known), READ).await.ok();
+async fn read(replica: &Replica<Controller>, query: &Query) -> Response {
+    let reply = replica.read(query.to_bytes(), READ).await.ok();
     let reply = reply.and_then(|reply| Response::from_bytes(&reply));
     reply.unwrap_or(Response::Busy)
 }
 
-async fn replace(
+async fn table(replica: &Replica<Controller>) -> Result<Users, Response> {
+    match read(replica, &Query::Table).await {
+        Response::Users(users) => Ok(users),
+        _ => Err(Response::Busy),
+    }
+}
+
+async fn change(
     replica: &Replica<Controller>,
     by: String,
-    after: u128,
-    users: Users,
+    patch: Patch,
     deadline: Duration,
-) -> Response {
-    let hashes = || users.by_name.values().flat_map(password::all_of);
-    if let Err(why) = users.check().and(hashes().try_for_each(password::check)) {
-        return Response::Invalid(why);
-    }
+) -> Result<Response, Response> {
     if !replica.is_leader() {
-        return Response::NotLeader(level::leader(replica));
+        return Err(Response::NotLeader(level::leader(replica)));
     }
-    let Response::Users(before) = read(replica, None).await else {
-        return Response::Busy;
+    // What holds for this table still does in `apply`, which takes the patch for no other.
+    let judged = replica.read(Query::Judge(patch.clone()).to_bytes(), READ);
+    let judged = judged.await.ok().and_then(|reply| decode::<Judged>(&reply));
+    let (before, count) = judged.ok_or(Response::Busy)??;
+    let hashes = || patch.users().flat_map(|(_, user)| password::all_of(user));
+    (hashes().try_for_each(password::check)).map_err(Response::Invalid)?;
+    let level = level::applied(replica).await.ok_or(Response::Busy)?;
+    check_level(level, &patch, count).map_err(Response::Invalid)?;
+
+    let mut after = before.clone();
+    patch.apply(&mut after);
+    let command = if level >= PATCH_LEVEL {
+        CommandV1::PatchUsers(patch)
+    } else {
+        let (after, mut users) = (patch.after, table(replica).await?);
+        patch.apply(&mut users);
+        CommandV1::Users { after, users }
     };
-    // An older controller could not read the command, and would stop.
-    let has_rules = users.by_name.values().any(|user| user.rules().is_some());
-    let needed = USERS_LEVEL + u32::from(has_rules);
-    match level::applied(replica).await {
-        None => return Response::Busy,
-        Some(level) if level < needed => {
-            return Response::Invalid(format!(
-                "users need feature level {needed}, and the cluster has {level}: upgrade all \
-                 servers, then run `kvctl upgrade finish`"
-            ));
-        }
-        Some(_) => {}
-    }
-    let mut entry = audit::Entry::new(by, audit::changes(&before, &users));
-    let command = Command::encode(CommandV1::Users { after, users });
-    let answer = match replica.propose(command, deadline).await {
+    let mut entry = audit::Entry::new(by, audit::changes(&before, &after));
+    let answer = match replica.propose(Command::encode(command), deadline).await {
         Ok(reply) => Response::from_bytes(&reply).unwrap_or(Response::Unknown),
         Err(ProposeError::NotLeader { .. }) => Response::NotLeader(level::leader(replica)),
         Err(ProposeError::Unknown(_) | ProposeError::Stopped) => Response::Unknown,
         Err(_) => Response::Busy,
     };
     entry.is_done = (answer != Response::Unknown).then_some(answer == Response::Replaced);
-    answer
+    Ok(answer)
+}
+
+/// Checks that older builds, which may run at this level, can work with the `count` users that a
+/// patch leaves.
+fn check_level(level: u32, patch: &Patch, count: usize) -> Result<(), String> {
+    let has_rules = patch.users().any(|(_, user)| user.rules().is_some());
+    let (what, needed) = match count > MAX_USERS_BEFORE_PATCHES {
+        true => (format!("{count} users"), PATCH_LEVEL),
+        false => ("users".to_owned(), USERS_LEVEL + u32::from(has_rules)),
+    };
+    match level < needed {
+        true => Err(format!(
+            "{what} need feature level {needed}, and the cluster has {level}: upgrade all servers, \
+             then run `kvctl upgrade finish`"
+        )),
+        false => Ok(()),
+    }
 }

@@ -45,7 +45,8 @@ pub(super) async fn run(
         had_users = !users.by_name.is_empty();
         change(users, command, name, hash.clone())
     };
-    let changed = client.change_users(change, deadline).await;
+    let names = [name.to_owned()];
+    let changed = client.change_some_users(&names, change, deadline).await;
     let is_unused = match &changed {
         Ok(users) => users.by_name.get(name).is_none_or(|user| user.hash != hash),
         Err(error) => !matches!(error, ClientError::Unknown(_)),

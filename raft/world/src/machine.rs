@@ -10,3 +10,11 @@ pub fn id() -> Option<u64> {
     let digits = uuid.trim().replace('-', "");
     u64::from_str_radix(digits.get(..16)?, 16).ok()
 }
+
+/// The cores that this process may use. One in simulation.
+pub fn cores() -> usize {
+    match cfg!(madsim) {
+        true => 1,
+        false => std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
+    }
+}

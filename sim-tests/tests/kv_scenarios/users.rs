@@ -1,8 +1,8 @@
 //! Users and rights among faults. TLS is tested on real sockets.
 
 use ctrler::access::password::hash;
-use ctrler_client::ClientError;
 use ctrler_client::users::{User, Users};
+use ctrler_client::{ClientError, level};
 use kv_client::{Client, WriteError};
 use kv_redis::Reply;
 use sim_tests::sim::faults::{between, reliable, unreliable};
@@ -11,13 +11,17 @@ use sim_tests::sim::redis::{Connection, command, redis_address};
 use sim_tests::sim::{KvCluster, KvOptions, RedisPort};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use world::clock::now;
 use world::disk::SimDiskOptions;
-use world::net::Hello;
+use world::net::credentials::Login;
+use world::net::{CallError, Hello, Limits, Link};
 
 const LONG: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
+/// A hash of "word" of the cheapest kind.
+const CHEAP: &str =
+    "$argon2id$v=19$m=8,t=1,p=1$Y7nDTSl5bhismYRCZ/7Dhw$23gk4elDoJQZaVQugLqjNXOH9yV3haWRe/DuVhJPkXI";
 const MEMBERS: [(u64, u64); 6] = [(1, 1), (1, 2), (1, 3), (2, 1), (2, 2), (2, 3)];
 
 /// Runs `test` on a cluster of two groups with the users root, an admin, and ann, who writes `a`.
@@ -25,9 +29,17 @@ const MEMBERS: [(u64, u64); 6] = [(1, 1), (1, 2), (1, 3), (2, 1), (2, 2), (2, 3)
 async fn with_users<F: Future<Output = ()> + Send>(
     test: impl FnOnce(KvCluster) -> F + Send + 'static,
 ) {
+    with_users_and(small, test).await;
+}
+
+/// The same with other options of the replicas.
+async fn with_users_and<F: Future<Output = ()> + Send>(
+    adjust: fn(&mut raft::replica::Options),
+    test: impl FnOnce(KvCluster) -> F + Send + 'static,
+) {
     let options = KvOptions {
         groups: 2,
-        adjust: Arc::new(small),
+        adjust: Arc::new(adjust),
         ..KvOptions::default()
     };
     let cluster = KvCluster::with_groups(options, &[1, 2]).await;
@@ -295,6 +307,137 @@ async fn guesses_take_turns_and_a_pool_waits_neither_for_them_nor_for_an_old_pas
             "{reply} after {:?}",
             at - began
         );
+    })
+    .await;
+}
+
+/// Adds users whose password is "word".
+async fn add_tenants(cluster: &KvCluster, numbers: std::ops::Range<usize>) {
+    change(cluster, |users| {
+        for number in numbers.clone() {
+            let user = User::new(Some(CHEAP.into()), ["write=a".parse().expect("a grant")]);
+            users.by_name.insert(format!("site{number}"), user);
+        }
+    })
+    .await;
+    sleep(SECOND).await;
+}
+
+/// A figure of `INFO stats`.
+async fn figure(connection: &mut Connection, name: &str) -> usize {
+    let asked = [command(&[b"info", b"stats"])];
+    let info = format!("{:?}", connection.exchange(&asked, LONG).await);
+    let (_, rest) = info.split_once(&format!("{name}:")).expect("the figure");
+    let digits = rest.split(|c: char| !c.is_ascii_digit()).next();
+    digits.and_then(|text| text.parse().ok()).expect("a number")
+}
+
+#[madsim::test]
+async fn a_change_of_one_user_among_a_thousand_writes_little_and_forgets_no_password() {
+    let usual = |_: &mut raft::replica::Options| {};
+    with_users_and(usual, async |cluster| {
+        add_tenants(&cluster, 0..1000).await;
+        let mut root = connect((1, 1)).await;
+        for line in ["auth site7 word", "auth root word"] {
+            assert_eq!(ask(&mut root, line).await, "OK");
+        }
+        let disks = Vec::from_iter(cluster.all().into_iter().map(|key| cluster.nodes.disk(key)));
+        let written = || Vec::from_iter(disks.iter().map(|disk| disk.stats().bytes_written));
+        let before = written();
+        for number in 0..5 {
+            let lines = [
+                format!("acl setuser site{number} ~b*"),
+                format!("acl deluser site1{number}"),
+            ];
+            for line in lines {
+                assert_eq!(ask(&mut root, &line).await, "OK");
+            }
+        }
+        sleep(SECOND).await;
+        // The table has 100 kB. A server that got it would save it.
+        for (after, before) in written().into_iter().zip(before) {
+            assert!(after - before < 50_000, "{} bytes", after - before);
+        }
+        assert_eq!(
+            ask(&mut connect((1, 1)).await, "auth site7 word").await,
+            "OK"
+        );
+        assert_eq!(figure(&mut root, "acl_passwords_hashed").await, 2);
+
+        cluster.kill_group(0);
+        cluster.nodes.restart(cluster.key(2, 1));
+        let mut tenant = connect((2, 1)).await;
+        assert_eq!(ask(&mut tenant, "auth site14 word").await, "WRONGPASS");
+        assert_eq!(ask(&mut tenant, "auth site4 word").await, "OK");
+        assert_eq!(ask(&mut tenant, "acl whoami").await, "OK");
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn impatient_clients_of_both_protocols_log_in_behind_a_long_backlog() {
+    const TENANTS: usize = 30;
+    // Too few for the connections that clients have given up.
+    let few = |options: &mut raft::replica::Options| options.limits.max_connections = 75;
+    with_users_and(few, async |cluster| {
+        add_tenants(&cluster, 0..2 * TENANTS).await;
+        let mut root = connect((1, 1)).await;
+        assert_eq!(ask(&mut root, "auth root word").await, "OK");
+        // Together the hashes take as long as those of a thousand users.
+        let disk = cluster.nodes.disk(cluster.key(1, 1));
+        let sound = disk.options();
+        disk.set_options(SimDiskOptions {
+            latency: (SECOND / 3, SECOND / 3),
+            ..sound.clone()
+        });
+        let on_redis = async |number: usize| loop {
+            let (mut connection, name) = (connect((1, 1)).await, format!("site{number}"));
+            let login = [
+                command(&[b"auth", name.as_bytes(), b"word"]),
+                command(&[b"client", b"setname", b"a"]),
+            ];
+            if let Ok(replies) = timeout(5 * SECOND, connection.exchange(&login, LONG)).await {
+                let is_ok =
+                    |reply: &Result<Reply, _>| matches!(reply, Ok(ok) if *ok == Reply::ok());
+                return assert!(replies.iter().all(is_ok), "{replies:?}");
+            }
+            drop(connection);
+            sleep(SECOND / 10).await;
+        };
+        let native = async |number: usize, address: String| {
+            let hello = Arc::new(move || {
+                let (mut hello, name) = (Hello::client(), format!("site{number}"));
+                let password = "word".into();
+                hello.credentials.login = Login::User { name, password };
+                hello
+            });
+            let link = Link::new(
+                &address,
+                Limits::default(),
+                hello,
+                Arc::new(|_: &Hello| Ok(())),
+            );
+            while let Err(error) = link.call(level::CHANNEL, Default::default(), LONG).await {
+                assert!(!matches!(error, CallError::Refused { .. }), "{error}");
+            }
+        };
+        let mut clients = Vec::new();
+        for number in 0..TENANTS {
+            clients.extend([number; 2].map(|number| tokio::spawn(on_redis(number))));
+            clients.push(tokio::spawn(native(
+                TENANTS + number,
+                cluster.address(1, 1),
+            )));
+        }
+        sleep(3 * SECOND).await;
+        // It is served meanwhile.
+        assert!(figure(&mut root, "acl_passwords_waiting").await > TENANTS);
+        for client in clients {
+            client.await.expect("it gets in");
+        }
+        let hashed = figure(&mut root, "acl_passwords_hashed").await;
+        assert_eq!(hashed, 1 + 2 * TENANTS);
+        disk.set_options(sound);
     })
     .await;
 }

@@ -19,9 +19,9 @@ impl ControllerConn {
     ) -> Result<Option<Response>, ClientError> {
         let (until, body) = (now() + deadline, request.to_bytes());
         let (attempt, changes) = match request {
-            Request::Watch(Some(_)) => (HOLD + ATTEMPT, false),
-            Request::Watch(None) => (ATTEMPT, false),
-            Request::Replace { .. } => (ATTEMPT, true),
+            Request::Watch(Some(_)) | Request::Follow(_) => (HOLD + ATTEMPT, false),
+            Request::Watch(None) | Request::Excerpt(_) => (ATTEMPT, false),
+            Request::Replace { .. } | Request::Change(_) => (ATTEMPT, true),
         };
         let mut reason = "no controllers are given, or no time was left to ask".to_owned();
         let (mut in_doubt, mut failures) = (false, 0);

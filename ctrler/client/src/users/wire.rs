@@ -2,6 +2,7 @@
 //! fields is the wire format.
 
 use super::Users;
+use super::patch::Patch;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -12,6 +13,9 @@ pub const CHANNEL: u8 = 5;
 
 /// Longest time for which a controller keeps a [`Request::Watch`] waiting.
 pub const HOLD: Duration = Duration::from_secs(5);
+
+/// The text of [`Response::Invalid`] for a request of a later release.
+pub const UNKNOWN_REQUEST: &str = "a request that this version does not know";
 
 /// A request on [`CHANNEL`]. Only servers and admins may send one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +30,13 @@ pub enum Request {
         /// The new table, with a new id.
         users: Users,
     },
+    /// Like Watch, and the answer may be a patch. Since 0.5.0, as are the next two.
+    Follow(u128),
+    /// Reads a table with the users of these names, linearizably. It also has one other user if
+    /// there is any, so it is without others only if the whole table is.
+    Excerpt(Vec<String>),
+    /// Like Replace, with the users that differ.
+    Change(Patch),
 }
 
 /// The answer to a [`Request`].
@@ -48,6 +59,8 @@ pub enum Response {
     Busy,
     /// The controller does not know whether the table was replaced.
     Unknown,
+    /// To Follow: what has changed.
+    Patch(Patch),
 }
 
 impl Request {
@@ -71,5 +84,37 @@ impl Response {
     /// Decodes the body of a reply. `None`: the controller does not know this channel.
     pub fn from_bytes(bytes: &[u8]) -> Option<Response> {
         decode_versioned(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_messages_keep_their_bytes() {
+        let patch = Patch {
+            after: 7,
+            change: 8,
+            by_name: [("u".to_owned(), None)].into(),
+        };
+        let messages: [(Bytes, &[u8]); 4] = [
+            (Request::Follow(7).to_bytes(), b"\0\x02\x07"),
+            (
+                Request::Excerpt(vec!["u".into()]).to_bytes(),
+                b"\0\x03\x01\x01u",
+            ),
+            (
+                Request::Change(patch.clone()).to_bytes(),
+                b"\0\x04\x07\x08\x01\x01u\0",
+            ),
+            (
+                Response::Patch(patch).to_bytes(),
+                b"\0\x08\x07\x08\x01\x01u\0",
+            ),
+        ];
+        for (bytes, golden) in messages {
+            assert_eq!(bytes, golden);
+        }
     }
 }

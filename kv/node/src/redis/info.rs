@@ -152,7 +152,7 @@ pub(super) async fn info(
             stats.lines(),
             channels(port),
             tracking.lines(),
-            acl.lines(),
+            acl.lines(port.store.guard()),
             NEVER.map(|name| format!("{name}:0")).into(),
         ]
         .concat()

@@ -408,7 +408,7 @@ async fn count_uses(wakeup: Arc<Wakeup>) {
 
 /// Keeps the users up to date. Returns only if the disk fails, with the reason.
 async fn follow_users(guard: Guard, ctrlers: Client) -> String {
-    let watch = |known| ctrlers.watch_users(known, 2 * HOLD);
+    let watch = |known| ctrlers.follow_users(known, 2 * HOLD);
     guard.follow(watch).await
 }
 

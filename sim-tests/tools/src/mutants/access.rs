@@ -10,8 +10,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "after a restart without controllers it has lost them",
         edits: &[edit(
             "ctrler::listen",
-            "changed.notify_one();",
-            "let _ = changed;",
+            "true => changed.notify_one(),",
+            "true => _ = changed,",
         )],
         tests: &["sim-tests/kv_scenarios::users::without_controllers"],
     },
@@ -22,8 +22,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "it serves everybody",
         edits: &[edit(
             "ctrler::open",
-            "users.map(Arc::new)",
-            "Some(Arc::new(users.unwrap_or_default()))",
+            "users.map(Known::loaded)",
+            "Some(Known::loaded(users.unwrap_or_default()))",
         )],
         tests: &["sim-tests/kv_scenarios::users::without_controllers"],
     },
@@ -45,12 +45,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a password that was right once stays right",
         seen: "the old password logs in",
         edits: &[edit(
-            "ctrler::verify",
-            "known.retain(",
-            "if known.values().any(|own| hmac::verify(&self.key, password, own.as_ref()).is_ok()) {
-                return true;
+            "ctrler::verdict",
+            "for hash in password::all_of(user)",
+            "if known.is_some_and(|known| known.values().any(|own| *own == attempt.digest)) {
+                return Verdict::Decided(true);
             }
-            known.retain(",
+            for hash in password::all_of(user)",
         )],
         tests: &["sim-tests/kv_scenarios::users::a_change_reaches"],
     },
@@ -72,9 +72,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "the users are replaced whatever the table is by now",
         seen: "the change of another admin is lost",
         edits: &[edit(
-            "ctrler::replace_users",
-            "if self.users.change == after {",
-            "if self.users.change == after || after != 0 {",
+            "ctrler::refusal",
+            "(self.users.change != after)",
+            "(self.users.change != after && after == 0)",
         )],
         tests: &["sim-tests/kv_scenarios::users::admins_who_change"],
     },
@@ -96,7 +96,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "failed logins do not delay the next one",
         seen: "guesses are as fast as connections",
         edits: &[edit(
-            "ctrler::in_turn",
+            "ctrler::turn",
             "turns.next = now() + PENALTY;",
             "turns.next = now();",
         )],

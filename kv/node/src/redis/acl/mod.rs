@@ -13,7 +13,7 @@ pub(super) use show::{categories, describe, genpass, list, with_default};
 use super::store::Store;
 use bytes::Bytes;
 use ctrler::access::Guard;
-use ctrler_client::users::{DEFAULT, Users};
+use ctrler_client::users::{DEFAULT, Users, check_name};
 use ctrler_client::{Client, ClientError};
 use kv_redis::Reply;
 use log::Log;
@@ -23,6 +23,9 @@ use world::sync::lock;
 
 /// Longest wait until this server has a change that it has made.
 const OWN_CHANGE: Duration = Duration::from_secs(1);
+
+const LAST_USER: &str =
+    "without users everybody may do everything: to mean that, use `kvctl user remove --open`";
 
 /// What both ports of a server share.
 pub(super) struct Acl {
@@ -46,14 +49,18 @@ impl Acl {
     }
 
     /// Its lines of INFO.
-    pub(super) fn lines(&self) -> Vec<String> {
-        self.log().lines()
+    pub(super) fn lines(&self, guard: &Guard) -> Vec<String> {
+        let (mut lines, (hashed, waiting)) = (self.log().lines(), guard.hashed_and_waiting());
+        lines.push(format!("acl_passwords_hashed:{hashed}"));
+        lines.push(format!("acl_passwords_waiting:{waiting}"));
+        lines
     }
 
-    /// Changes the users, and returns them when this server has them too.
+    /// Changes the users of these names, and returns them when this server has them too.
     async fn change(
         &self,
         store: &Store,
+        names: &[String],
         mut change: impl FnMut(&mut Users) -> Result<(), String>,
     ) -> Result<Users, Reply> {
         let mut before = 0;
@@ -63,7 +70,7 @@ impl Acl {
         };
         let users = self
             .ctrlers
-            .change_users(change, store.timeout())
+            .change_some_users(names, change, store.timeout())
             .await
             .map_err(|error| refusal(store, error))?;
         if users.change != before {
@@ -75,15 +82,16 @@ impl Acl {
     /// `ACL SETUSER`.
     pub(super) async fn set_user(&self, store: &Store, args: &[Bytes]) -> Result<Users, Reply> {
         let name = String::from_utf8_lossy(&args[0]).into_owned();
-        ctrler_client::users::check_name(&name).map_err(Reply::error)?;
+        check_name(&name).map_err(Reply::error)?;
         let (rules, _turn) = (
             edit::parse(&args[1..]).map_err(Reply::error)?,
             self.turn.lock().await,
         );
+        let names = [name.clone()];
         loop {
             let known = self
                 .ctrlers
-                .users(store.timeout())
+                .some_users(&names, store.timeout())
                 .await
                 .map_err(|error| refusal(store, error))?;
             let (before, own) = (known.by_name.get(&name).cloned(), rules.clone());
@@ -105,7 +113,7 @@ impl Acl {
                 }
                 Ok(())
             };
-            let users = self.change(store, change).await?;
+            let users = self.change(store, &names, change).await?;
             if !is_outdated {
                 return Ok(users);
             }
@@ -121,18 +129,19 @@ impl Acl {
         if names.iter().any(|name| name == DEFAULT) {
             return Err(Reply::error("The 'default' user cannot be removed"));
         }
+        let text = |name: &Bytes| String::from_utf8_lossy(name).into_owned();
+        let mut names = Vec::from_iter(names.iter().map(text));
+        names.retain(|name| check_name(name).is_ok());
         let (mut count, _turn) = (0, self.turn.lock().await);
         let change = |users: &mut Users| {
-            count = users
-                .by_name
-                .extract_if(.., |own, _| names.iter().any(|name| name == own))
-                .count();
+            let removed = names.iter().filter_map(|name| users.by_name.remove(name));
+            count = removed.count();
             match count > 0 && users.by_name.is_empty() {
-true => Err("without users everybody may do everything: to mean that, use `kvctl user remove --open`".into()),
-false => Ok(()),
-}
+                true => Err(LAST_USER.into()),
+                false => Ok(()),
+            }
         };
-        self.change(store, change).await?;
+        self.change(store, &names, change).await?;
         Ok(Reply::count(count))
     }
 }

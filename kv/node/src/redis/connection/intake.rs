@@ -82,8 +82,9 @@ impl Served<'_> {
             return Ok(false);
         }
         let (open, held) = (self.is_open(), self.held());
-        // The end of the stream may lie behind the requests that follow a blocked one.
-        let hides_end = self.session.is_blocked() && !self.inbox.is_dry();
+        // The end of the stream may lie behind the requests that follow one that waits.
+        let waits = self.session.is_blocked() || self.session.is_logging_in();
+        let hides_end = waits && !self.inbox.is_dry();
         self.reads_ahead = self.may_read_ahead() && (self.is_stalled() || hides_end);
         let filled = match self.intake {
             Intake::Closed if self.inbox.is_closed() => None,

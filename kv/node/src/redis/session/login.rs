@@ -4,16 +4,26 @@ use super::change::Change;
 use super::user::{Login, rights_of};
 use super::{Begun, Done, Phase, Session};
 use crate::redis::acl::{self, Denial, needs};
+use crate::redis::clients::Client;
+use crate::redis::port::Port;
 use bytes::Bytes;
 use ctrler::access::{Denied, Guard, Rights, audit};
 use ctrler_client::users::{DEFAULT, Right, Users};
 use kv_redis::Reply;
 use kv_redis::table::{self, Action, Cluster, Command, Control, Local, Remote};
+use std::convert::Infallible;
+use std::sync::Arc;
+use world::clock::{Duration, sleep};
 use world::net::BoxFuture;
 use world::sync::lock;
 
 const WRONGPASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const HELLO_NOAUTH: &str = "NOAUTH HELLO needs a login first, or its option AUTH <user> <pass>";
+
+/// Time after which a connection that logs in looks whether its client is still there.
+const LONG_LOGIN: Duration = Duration::from_secs(1);
+/// A port is crowded when it has more than one in so many of the server's connections.
+const CROWDED: usize = 4;
 
 /// Checks a request by its user's rules, and what its command [`needs`].
 pub(super) fn check_command(
@@ -59,6 +69,20 @@ fn is_harmless(command: &Command) -> bool {
     !is_about_keys && needs(command).is_none()
 }
 
+/// Ends a connection whose client has hung up during a long login, when the port gets crowded:
+/// clients that give up and connect again must not use up the connections. Until then it stays, for
+/// the client may have closed only its own direction.
+async fn close_if_abandoned(port: &Port, client: &Client) -> Infallible {
+    sleep(LONG_LOGIN).await;
+    client.interrupt.set_logging_in(true);
+    client.interrupt.gone().await;
+    while port.clients.count() <= port.limits.max_connections / CROWDED {
+        sleep(LONG_LOGIN).await;
+    }
+    client.killed().notify_one();
+    std::future::pending().await
+}
+
 impl Session {
     pub(super) fn guard(&self) -> &Guard {
         self.port.store.guard()
@@ -67,11 +91,16 @@ impl Session {
     /// Resolves when the server has heard who the users are, or after the time of a command.
     /// `None`: it has heard.
     pub(in crate::redis) fn hearing(&self) -> Option<BoxFuture<()>> {
-        if self.guard().users().is_some() {
+        if self.guard().change().is_some() {
             return None;
         }
         let (guard, limit) = (self.guard().clone(), self.port.store.timeout());
         Some(Box::pin(async move { guard.heard(limit).await }))
+    }
+
+    /// Whether it has waited long for the check of a password.
+    pub(in crate::redis) fn is_logging_in(&self) -> bool {
+        self.client.interrupt.is_logging_in()
     }
 
     /// Whether the reply to a request depends on who the users are.
@@ -162,11 +191,11 @@ impl Session {
             all.get(DEFAULT).is_some_and(|user| user.hash.is_none())
                 && (all.len() == 1 || all.values().any(|user| user.rules().is_some()))
         };
-        match self.guard().users() {
-            Some(users) if users.by_name.is_empty() => return None,
-            Some(users) if request.len() == 2 && needs_none(&users) => {
-                return None;
-            }
+        let is_moot = |users: &Arc<Users>| {
+            users.by_name.is_empty() || request.len() == 2 && needs_none(users)
+        };
+        match self.guard().look(is_moot) {
+            Some(true) => return None,
             Some(_) if self.transaction.is_none() => {}
             Some(_) => {
                 return Some(self.refuse(Reply::error("Command not allowed inside a transaction")));
@@ -180,18 +209,26 @@ impl Session {
         let (guard, from, password) = (self.guard().clone(), self.from, password.clone());
         let (port, client) = (self.port.clone(), self.client.clone());
         let check = async move {
-            let (change, reply) = match guard.log_in(Some(from), &name, &password).await {
+            let checked = tokio::select! {
+                biased;
+                checked = guard.log_in(Some(from), &name, &password) => checked,
+                never = Box::pin(close_if_abandoned(&port, &client)) => match never {},
+            };
+            client.interrupt.set_logging_in(false);
+            let (change, reply) = match checked {
                 Ok(ticket) => (
                     Some(Change::Login(Login { name, ticket }, hello)),
                     Reply::ok(),
                 ),
                 Err(Denied::WrongPassword) => {
                     // A name that is no user's may be a password in the wrong field.
-                    let is_known = guard
-                        .users()
-                        .is_some_and(|users| users.by_name.contains_key(&name));
+                    let is_known = guard.look(|users| users.by_name.contains_key(&name));
                     let (name, line) = (
-                        if is_known { &name } else { "(unknown)" },
+                        if is_known == Some(true) {
+                            &name
+                        } else {
+                            "(unknown)"
+                        },
                         client.line(None),
                     );
                     port.shared

@@ -9,6 +9,7 @@ use world::sync::lock;
 #[derive(Default)]
 pub(in crate::redis) struct Interrupt {
     is_blocked: AtomicBool,
+    is_logging_in: AtomicBool,
     /// The client has closed the connection, or the server stops.
     is_gone: AtomicBool,
     /// That, or the server is cut off.
@@ -25,6 +26,14 @@ impl Interrupt {
     pub(in crate::redis) fn set_blocked(&self, is: bool) {
         *lock(&self.reply) = None;
         self.is_blocked.store(is, Relaxed);
+    }
+
+    pub(in crate::redis) fn is_logging_in(&self) -> bool {
+        self.is_logging_in.load(Relaxed)
+    }
+
+    pub(in crate::redis) fn set_logging_in(&self, is: bool) {
+        self.is_logging_in.store(is, Relaxed);
     }
 
     /// Returns whether the connection is blocked. A try that is under way may still succeed.
