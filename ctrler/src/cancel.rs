@@ -11,8 +11,13 @@
 //! changed. If the shard has no later owner yet, a new configuration gives it back. The old owner
 //! enters that only after it has reported here, so it knows the outcome also after a recovery.
 //!
+//! The controllers forget a move when its old owner, its new one and the one after that have settled
+//! the configuration which moves the shard on, and each of their servers has left that of the move.
+//! One that has not could be all that is left of its group one day, and ask again.
+//!
 //! The order of variants and fields is the format of the wire and of the log.
 
+use crate::change::Records;
 use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use ctrler_client::{Client, ClientError};
 use serde::{Deserialize, Serialize};
@@ -21,6 +26,9 @@ use std::time::Duration;
 
 /// The channel of a controller's port that takes [`Request`]s.
 pub const CHANNEL: u8 = 9;
+
+/// The feature level from which on cancelled moves are forgotten.
+pub(crate) const FORGET_LEVEL: u32 = 5;
 
 /// A call to the leader of the controllers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,8 +61,19 @@ pub struct Cancel {
     pub is_kept: bool,
 }
 
-/// By shard, and the configuration in which it moves.
-pub type Cancels = BTreeMap<(ShardId, ConfigNum), Cancel>;
+/// A shard, and the configuration in which it moves.
+pub type Move = (ShardId, ConfigNum);
+
+/// The moves that are to be cancelled.
+pub type Cancels = BTreeMap<Move, Cancel>;
+
+/// A cancelled move that all its groups have settled past.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Concerned {
+    pub(crate) cancelled: Move,
+    /// Those of them that have not left the cluster.
+    pub(crate) groups: BTreeSet<GroupId>,
+}
 
 /// What cancellations mean for the moves of one configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,17 +98,47 @@ pub fn fates<E>(
         if moved == num {
             fates.cancels.insert(shard, *cancel);
         }
-        for later in (moved + 1..=num).take_while(|_| cancel.is_kept) {
-            let next = owner(shard, later)?;
-            if next.is_some() && next != owner(shard, later - 1)? {
-                fates
-                    .sources
-                    .extend((later == num).then_some((shard, cancel.keeper)));
-                break;
-            }
+        if cancel.is_kept && next_move((shard, moved), num, &mut owner)? == Some(num) {
+            fates.sources.insert(shard, cancel.keeper);
         }
     }
     Ok(fates)
+}
+
+/// The first configuration, up to `last`, that gives the shard of a move another owner.
+fn next_move<E>(
+    (shard, moved): Move,
+    last: ConfigNum,
+    mut owner: impl FnMut(ShardId, ConfigNum) -> Result<Option<GroupId>, E>,
+) -> Result<Option<ConfigNum>, E> {
+    for later in moved + 1..=last {
+        let next = owner(shard, later)?;
+        if next.is_some() && next != owner(shard, later - 1)? {
+            return Ok(Some(later));
+        }
+    }
+    Ok(None)
+}
+
+/// The groups of a cancelled move, if all have settled past it. `latest`: the newest configuration.
+pub(crate) fn settled_past<E>(
+    (cancelled, cancel): (Move, Cancel),
+    (records, latest): (&Records, ConfigNum),
+    mut owner: impl FnMut(ShardId, ConfigNum) -> Result<Option<GroupId>, E>,
+) -> Result<Option<Concerned>, E> {
+    let Some(later) = next_move(cancelled, latest, &mut owner)? else {
+        return Ok(None);
+    };
+    let (shard, moved) = cancelled;
+    let all = [
+        Some(cancel.keeper),
+        owner(shard, moved)?,
+        owner(shard, later)?,
+    ];
+    let present = |id: &GroupId| records.get(id).is_some_and(|record| !record.has_left());
+    let groups = BTreeSet::from_iter(all.into_iter().flatten().filter(present));
+    let is_past = groups.iter().all(|id| records[id].settled >= later);
+    Ok(is_past.then_some(Concerned { cancelled, groups }))
 }
 
 /// Reads the fates of a configuration, linearizably.
@@ -108,4 +157,42 @@ pub async fn take(ctrlers: &Client, step: Step, deadline: Duration) -> Result<()
     let request = Request::Step(step);
     let done = ctrlers.call_leader((CHANNEL, &request), true, deadline);
     done.await?.ok_or_else(ctrler_client::leader::older_build)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ctrler_client::config::{Group, Record};
+
+    /// A shard leaves group 1 for group 2 in configuration 2, and goes on to group 3 in 4.
+    fn groups(latest: ConfigNum, settled: [ConfigNum; 3], left: Option<u64>) -> Option<Vec<u64>> {
+        let record = |id, settled| Record {
+            group: Group {
+                servers: Vec::new(),
+                uid: 0,
+            },
+            settled,
+            holds: false,
+            left: left.filter(|_| id == 2),
+        };
+        let records = (1..).zip(settled).map(|(id, of)| (id, record(id, of)));
+        let cancel = Cancel {
+            keeper: 1,
+            is_kept: true,
+        };
+        let owner = |_, num| Ok::<_, ()>([None, Some(1), Some(2), None, Some(3)][num as usize]);
+        let past = settled_past(((0, 2), cancel), (&records.collect(), latest), owner);
+        Some(past.ok()??.groups.into_iter().collect())
+    }
+
+    #[test]
+    fn a_move_is_needed_until_its_three_groups_have_settled_the_next_one_or_have_left() {
+        assert_eq!(groups(4, [4, 4, 4], None), Some(vec![1, 2, 3]));
+        assert_eq!(groups(3, [3, 3, 3], None), None);
+        for settled in [[3, 4, 4], [4, 3, 4], [4, 4, 3]] {
+            assert_eq!(groups(4, settled, None), None, "{settled:?}");
+        }
+        assert_eq!(groups(4, [4, 3, 4], Some(3)), Some(vec![1, 3]));
+        assert_eq!(groups(4, [4, 2, 4], Some(3)), None);
+    }
 }

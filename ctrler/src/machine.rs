@@ -13,7 +13,7 @@
 //! | `s`… | client sessions |
 //! | `u` | the users, once they have been changed; from level 5 on only the id of that change |
 //! | `v` name | a user, from level 5 on |
-//! | `x` shard num | a move that is to be [cancelled](crate::cancel) |
+//! | `x` shard num | a move that is to be [cancelled](crate::cancel), while a group may ask for it |
 //!
 //! Queries are [`Request`]s. Replies to commands and queries are [`Response`]s.
 
@@ -24,7 +24,7 @@ pub(crate) mod users;
 
 pub use autopilot::{Placement, Update};
 pub(crate) use autopilot::{Stored, autopilot_query};
-pub(crate) use cancels::fates_query;
+pub(crate) use cancels::{SETTLED_QUERY as SETTLED_CANCELS_QUERY, fates_query};
 pub use command::{ClusterInfo, Command, CommandV1};
 
 use crate::change::{self, Effect, Records};
@@ -175,6 +175,7 @@ impl Machine for Controller {
             CommandV1::PatchUsers(patch) => self.patch_users(rows, patch),
             CommandV1::Autopilot(update) => Ok(encode(&self.update_autopilot(rows, *update)?)),
             CommandV1::Cancel(step) => Ok(encode(&self.cancel(rows, &step)?)),
+            CommandV1::ForgetCancels(moves) => Ok(encode(&self.forget_cancels(rows, &moves)?)),
             CommandV1::Open => {
                 self.sessions.expire(rows, at, EXPIRE_AT_ONCE)?;
                 Ok(reply(&match self.sessions.open(rows, at)? {
@@ -210,6 +211,9 @@ impl Machine for Controller {
         }
         if let Some(num) = query.strip_prefix(cancels::QUERY).and_then(decode) {
             return self.fates(rows, num);
+        }
+        if query == SETTLED_CANCELS_QUERY {
+            return self.settled_cancels(rows);
         }
         let Some(request) = decode::<Request>(query) else {
             return Ok(reply(&malformed("a query")));

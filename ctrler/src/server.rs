@@ -1,6 +1,7 @@
 //! A controller server: bootstraps the cluster, and answers requests from its replica.
 
 mod bootstrap;
+mod forgetting;
 mod guarded;
 pub(crate) mod leading;
 mod level;
@@ -142,6 +143,7 @@ async fn start(
         Some(desk.clone()),
     );
     let mut piloting = desk.run();
+    let mut forgetting = forgetting::run(replica.clone());
     let mut following = Box::pin(users::follow(guard.clone(), replica.clone()));
     let listening = watch
         .port()
@@ -190,12 +192,14 @@ async fn start(
             never = &mut sampling => match never {},
             never = &mut finding => match never {},
             never = &mut piloting => match never {},
+            never = &mut forgetting => match never {},
         }
     };
     // It may be changing the identity, and the replica waits for that.
     drop(bootstrap);
     drop(following);
     drop(piloting);
+    drop(forgetting);
     // Closes all connections. Callers with a request in progress do not know its outcome, and
     // retry.
     drop(serving);

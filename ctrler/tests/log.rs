@@ -285,6 +285,10 @@ fn golden_bytes() {
         (write(report), "000304ac020203050103613a31030601"),
         (write(located), "000304ac020205050103613a31ed070101ac02"),
         (Command::encode(CommandV1::Level(2)), "000402"),
+        (
+            Command::encode(CommandV1::ForgetCancels(vec![(3, 4)])),
+            "000a010304",
+        ),
     ];
     for (bytes, golden) in commands {
         assert_eq!(hex(&bytes), golden);

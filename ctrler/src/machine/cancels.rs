@@ -1,11 +1,11 @@
 //! The rows of [cancelled](crate::cancel) moves.
 
 use super::{Cluster, Controller};
-use crate::cancel::{self, Cancel, Cancels, Step};
+use crate::cancel::{self, Cancel, Cancels, Move, Step};
 use crate::change;
 use crate::history::{self, damaged, decode_row, encode_row};
 use bytes::Bytes;
-use ctrler_client::config::{ConfigNum, ShardId};
+use ctrler_client::config::{ConfigNum, GroupId, ShardId};
 use raft::store::{Rows, StoreError};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,28 @@ use world::codec::encode;
 
 /// Begins the query for the fates. No request has these bytes.
 pub(super) const QUERY: &[u8] = b"\xfffates";
+/// The query for the moves that all their groups have settled past, and for those groups.
+pub(crate) const SETTLED_QUERY: &[u8] = b"\xffsettled";
 const ROW: u8 = b'x';
+/// Most moves in one answer to it, and so in one command that forgets them.
+const FORGET_AT_ONCE: usize = 4096;
+
+fn key((shard, num): Move) -> Vec<u8> {
+    [&[ROW][..], &shard.to_be_bytes(), &num.to_be_bytes()].concat()
+}
+
+/// Reads the owner of a shard in a configuration. Shards that were cancelled together ask for the
+/// same configurations, so those are kept.
+fn owners(rows: &Rows) -> impl FnMut(ShardId, ConfigNum) -> Result<Option<GroupId>, StoreError> {
+    let mut read = BTreeMap::new();
+    move |shard, num| {
+        let owners = match read.entry(num) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(history::get(rows, num)?.shards),
+        };
+        Ok(owners[shard as usize])
+    }
+}
 
 /// The query for the [`Fates`](cancel::Fates) of a configuration.
 pub(crate) fn fates_query(num: ConfigNum) -> Bytes {
@@ -55,8 +76,7 @@ impl Controller {
         }
         for shard in shards {
             let row = ((shard, num), Cancel { keeper, is_kept });
-            let key = [&[ROW][..], &shard.to_be_bytes(), &num.to_be_bytes()].concat();
-            rows.put(&key, &encode_row(&row))?;
+            rows.put(&key(row.0), &encode_row(&row))?;
             self.cancels.extend([row]);
         }
         Ok(Ok(true))
@@ -93,15 +113,38 @@ impl Controller {
     }
 
     pub(super) fn fates(&self, rows: &Rows, num: ConfigNum) -> Result<Bytes, StoreError> {
-        // Shards that were cancelled together ask for the same configurations.
-        let mut read = BTreeMap::new();
-        let owner = |shard: ShardId, num| {
-            let owners = match read.entry(num) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(history::get(rows, num)?.shards),
-            };
-            Ok(owners[shard as usize])
-        };
-        cancel::fates(&self.cancels, num.min(self.latest()), owner).map(|fates| encode(&fates))
+        let fates = cancel::fates(&self.cancels, num.min(self.latest()), owners(rows));
+        fates.map(|fates| encode(&fates))
+    }
+
+    pub(super) fn settled_cancels(&self, rows: &Rows) -> Result<Bytes, StoreError> {
+        let (mut owner, mut moves) = (owners(rows), Vec::new());
+        for (cancelled, cancel) in &self.cancels {
+            let present = (&self.records, self.latest());
+            moves.extend(cancel::settled_past(
+                (*cancelled, *cancel),
+                present,
+                &mut owner,
+            )?);
+        }
+        // The oldest first: servers that lag hold up only later ones.
+        moves.sort_by_key(|one| one.cancelled.1);
+        moves.truncate(FORGET_AT_ONCE);
+        let ids = moves.iter().flat_map(|one| &one.groups);
+        let groups = BTreeMap::from_iter(ids.map(|id| (id, &self.records[id].group)));
+        Ok(encode(&(&moves, groups)))
+    }
+
+    /// A late step cannot bring a move back, because its keeper has settled it.
+    pub(super) fn forget_cancels(
+        &mut self,
+        rows: &mut Rows,
+        moves: &[Move],
+    ) -> Result<Result<bool, String>, StoreError> {
+        for cancelled in moves {
+            rows.delete(&key(*cancelled))?;
+            self.cancels.remove(cancelled);
+        }
+        Ok(Ok(true))
     }
 }

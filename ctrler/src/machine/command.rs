@@ -52,6 +52,9 @@ pub enum CommandV1 {
     Cancel(cancel::Step),
     /// Like [`CommandV1::Users`], with the users that differ. Level 5.
     PatchUsers(Patch),
+    /// Removes cancelled moves that nobody needs any more. The reply is a `Result<bool, String>`.
+    /// Level 5.
+    ForgetCancels(Vec<cancel::Move>),
 }
 
 impl CommandV1 {
@@ -62,6 +65,7 @@ impl CommandV1 {
             CommandV1::Users { .. } => USERS_LEVEL,
             CommandV1::Autopilot(_) | CommandV1::Cancel(_) => 4,
             CommandV1::PatchUsers(_) => PATCH_LEVEL,
+            CommandV1::ForgetCancels(_) => cancel::FORGET_LEVEL,
             _ => 1,
         }
     }

@@ -9,8 +9,11 @@ use sim_tests::sim::{KvCluster, KvOptions, Load, Mix};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
+use world::{Event, Site};
 
 const LONG: Duration = Duration::from_secs(60);
+/// The time in which the controllers forget a move that is over.
+const FORGOTTEN: Duration = Duration::from_secs(36);
 
 /// Group 1 has all shards, pinned. Groups 2 and 3 have none.
 async fn start() -> (KvCluster, Load) {
@@ -48,6 +51,30 @@ async fn cancel(cluster: &KvCluster, num: u64) {
     };
     let taken = async move { cancel::take(&at.controller(), step, LONG).await };
     cluster.nodes.at_desk(taken).await.expect("it is asked for");
+}
+
+/// The moves of a configuration that the controllers know as cancelled.
+async fn remembered(cluster: &KvCluster, num: u64) -> usize {
+    let at = cluster.clone();
+    let read = async move { cancel::read(&at.controller(), num, LONG).await };
+    let fates = cluster.nodes.at_desk(read).await;
+    fates.expect("an answer").cancels.len()
+}
+
+/// Brings one controller and two groups of one to a level.
+async fn upgrade(cluster: &KvCluster, level: u32) {
+    for group in 0..=2 {
+        cluster.install(group, 1, level);
+        cluster.nodes.restart(cluster.key(group, 1));
+    }
+    sleep(Duration::from_secs(2)).await;
+    let at = cluster.clone();
+    let raise = async move {
+        world::observe(Site { group: 0, node: 0 }, Event::Finish);
+        at.controller().raise_level(level, LONG).await
+    };
+    cluster.nodes.at_desk(raise).await.expect("it is raised");
+    sleep(Duration::from_secs(2)).await;
 }
 
 async fn until_served(cluster: &KvCluster, shard: u32, group: u64) {
@@ -124,6 +151,52 @@ async fn a_cancellation_after_the_move_changes_nothing() {
     finish(cluster, load).await;
 }
 
+#[madsim::test]
+async fn a_move_of_level_4_is_forgotten_once_its_groups_have_settled_past_it() {
+    let options = KvOptions {
+        ctrlers: 1,
+        groups: 2,
+        replicas: 1,
+        shards: 1,
+        previous_release: true,
+        ..KvOptions::default()
+    };
+    let cluster = KvCluster::with_groups(options, &[1]).await;
+    upgrade(&cluster, 4).await;
+    cluster.move_shard(0, 1).await;
+    cluster.join(&[2]).await;
+    cluster.settled().await;
+    cluster.kill_group(2);
+    let first = cluster.move_shard(0, 2).await;
+    cancel(&cluster, first).await;
+    sleep(Duration::from_secs(5)).await;
+    cluster.start_group(2);
+    cluster.settled().await;
+    sleep(FORGOTTEN).await;
+    assert_eq!(remembered(&cluster, first).await, 1, "below level 5");
+
+    upgrade(&cluster, 5).await;
+    sleep(FORGOTTEN).await;
+    assert_eq!(remembered(&cluster, first).await, 0);
+
+    cluster.kill_group(2);
+    let second = cluster.move_shard(0, 2).await;
+    cancel(&cluster, second).await;
+    sleep(FORGOTTEN).await;
+    assert_eq!(remembered(&cluster, second).await, 1, "group 2 is down");
+    cluster.start_group(2);
+    cluster.settled().await;
+    sleep(FORGOTTEN).await;
+    // Neither a late request nor a restart brings one back.
+    cancel(&cluster, second).await;
+    cluster.nodes.restart(cluster.key(0, 1));
+    for num in [first, second] {
+        assert_eq!(remembered(&cluster, num).await, 0);
+    }
+    assert_eq!(cluster.config().await.num, second + 1);
+    cluster.nodes.finish().await;
+}
+
 /// The survivor has not heard of the cancellation, and the new owner has long settled.
 #[madsim::test]
 async fn a_recovered_group_keeps_what_its_lost_members_have_kept() {
@@ -140,6 +213,7 @@ async fn a_recovered_group_keeps_what_its_lost_members_have_kept() {
     sleep(Duration::from_secs(5)).await;
     cluster.start_group(2);
     cluster.settled().await;
+    sleep(FORGOTTEN).await;
     cluster.kill_group(1);
     cluster.recover(1, 1).await;
     // The checks of ownership cannot follow a group that goes back in its log.
