@@ -11,9 +11,9 @@
 //! changed. If the shard has no later owner yet, a new configuration gives it back. The old owner
 //! enters that only after it has reported here, so it knows the outcome also after a recovery.
 //!
-//! The controllers forget a move when its old owner, its new one and the one after that have settled
-//! the configuration which moves the shard on, and each of their servers has left that of the move.
-//! One that has not could be all that is left of its group one day, and ask again.
+//! The controllers forget a move when its old owner, its new one and the one after that have
+//! settled the configuration which moves the shard on, and each of their servers has left that of
+//! the move. One that has not could be all that is left of its group one day, and ask again.
 //!
 //! The order of variants and fields is the format of the wire and of the log.
 

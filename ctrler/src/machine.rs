@@ -13,7 +13,7 @@
 //! | `s`… | client sessions |
 //! | `u` | the users, once they have been changed; from level 5 on only the id of that change |
 //! | `v` name | a user, from level 5 on |
-//! | `x` shard num | a move that is to be [cancelled](crate::cancel), while a group may ask for it |
+//! | `x` shard num | a move that is to be [cancelled](crate::cancel), until it is forgotten |
 //!
 //! Queries are [`Request`]s. Replies to commands and queries are [`Response`]s.
 

@@ -6,8 +6,8 @@
 //!          body: postcard of a versioned patch
 //! ```
 //!
-//! Controllers send patches from feature level 5 on. Each is appended and synced before the next, so
-//! only the last can be torn. When the records would outgrow the table, the file is replaced.
+//! Controllers send patches from feature level 5 on. Each is appended and synced before the next,
+//! so only the last can be torn. When the records would outgrow the table, the file is replaced.
 
 use ctrler_client::users::patch::Patch;
 use ctrler_client::users::{MAX_BYTES, Users};

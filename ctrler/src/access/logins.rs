@@ -1,8 +1,8 @@
 //! Checks passwords: fast for a pool of connections, slowly for somebody who guesses, and once for
 //! each user when all of them come at once.
 //!
-//! An attempt waits for its [turn](turns), and then is [checked](checks). If that needs Argon2id, it
-//! enters the [backlog], and from there on it belongs to the server: a caller that gives up and
+//! An attempt waits for its [turn](turns), and then is [checked](checks). If that needs Argon2id,
+//! it enters the [backlog], and from there on it belongs to the server: a caller that gives up and
 //! comes back finds it further ahead, or done.
 
 mod backlog;

@@ -36,7 +36,8 @@ pub(crate) async fn read<T: DeserializeOwned>(
     reply.and_then(|reply| decode(&reply)).ok_or(Reply::Busy)
 }
 
-/// Commits a command of level 4, or of one that the cluster has, whose reply is a `Result<bool, String>`.
+/// Commits a command of level 4, or of one that the cluster has, whose reply is a `Result<bool,
+/// String>`.
 pub(crate) async fn commit(
     replica: &Replica<Controller>,
     command: CommandV1,

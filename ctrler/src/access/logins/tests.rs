@@ -1,5 +1,5 @@
-//! Crowds that log in at once. The hashes are of the cheapest kind, and the simulated disk lets each
-//! take the time of a real one.
+//! Crowds that log in at once. The hashes are of the cheapest kind, and the simulated disk lets
+//! each take the time of a real one.
 
 use super::turns::{IDLE_LINES, MAX_FAILED_AHEAD};
 use super::*;

@@ -1,8 +1,9 @@
 //! Attempts for one user from one address take turns, and each failure delays the next turn.
 //!
 //! A right password waits for its turn too, or a quick answer would tell it from a wrong one. To
-//! repeat a wrong password tells nothing new, and delays nobody else: clients that still have an old
-//! one must not lock the others out. Only failures ahead of it get an attempt refused, never time.
+//! repeat a wrong password tells nothing new, and delays nobody else: clients that still have an
+//! old one must not lock the others out. Only failures ahead of it get an attempt refused, never
+//! time.
 
 use super::Digest;
 use crate::access::password;
