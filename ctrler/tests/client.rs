@@ -368,7 +368,7 @@ fn a_server_of_another_group_or_cluster_is_refused() {
             }
             other => panic!("{other:?}"),
         }
-        let pages = client(&[&server, "127.0.0.1:1"]).status(SOON).await;
+        let pages = client(&[&server, "127.0.0.1:9"]).status(SOON).await;
         assert_eq!(pages.len(), 2);
         assert!(pages.iter().all(|(_, page)| page.is_err()));
     });

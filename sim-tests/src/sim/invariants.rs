@@ -99,8 +99,10 @@
 //!   members and at the end.
 //! - I51: after healing, spares that fit restore every group, and then decisions cease. Checked
 //!   likewise.
-//! - I54: after any replacements, clients, proxy ports and movers find every group, and a removed
+//! - I53: after any replacements, clients, proxy ports and movers find every group, and a removed
 //!   server says where its group is. Checked by the campaign, after healing.
+//! - I54: one sick disk of three neither stops nor slows its group, and is named. Checked by
+//!   [`super::sickness`], during the fault.
 //!
 //! Every violation's message begins with the invariant's number and a colon.
 

@@ -1,5 +1,5 @@
 //! Plans in which servers on other machines take the place of the first members, who then keep
-//! running, die or start empty. In the end everybody must find everybody (I54).
+//! running, die or start empty. In the end everybody must find everybody (I53).
 
 use super::liveness::{self, LIMIT};
 use super::machines::Machines;
@@ -73,7 +73,7 @@ pub(super) async fn retire(machines: &Machines, (group, node): (GroupId, u64), f
 /// Finishes the replacements, and checks the healed cluster.
 ///
 /// # Panics
-/// When I54 is violated.
+/// When I53 is violated.
 pub(super) async fn end(machines: Machines, plan: &Plan, recorder: Recorder, stopped: Stopped) {
     let (cluster, options) = (&machines.cluster, &plan.options);
     let mut running = Vec::new();
@@ -82,25 +82,25 @@ pub(super) async fn end(machines: Machines, plan: &Plan, recorder: Recorder, sto
             continue;
         };
         let done = tokio::time::timeout(LIMIT, replace(&machines, options, node, by)).await;
-        assert!(done.is_ok(), "I54: {event} does not end");
+        assert!(done.is_ok(), "I53: {event} does not end");
         let group = options.successors[by as usize - 1];
         running.extend((fate == Fate::Runs).then_some((group, node)));
     }
     let controller = &liveness::newcomer(&machines).await.ctrlers().clone();
-    eventually("I54: the groups settle the last moves", LIMIT, || async {
+    eventually("I53: the groups settle the last moves", LIMIT, || async {
         let (config, records) = (controller.query(None, LIMIT), controller.records(LIMIT));
         let (config, records) = (config.await, records.await);
         (config.ok().zip(records.ok()))
             .is_some_and(|(config, all)| all.values().all(|it| it.settled >= config.num))
     })
     .await;
-    liveness::fresh(&machines, options, &recorder, "I54").await;
-    stopped.resting.write_once_more("I54").await;
+    liveness::fresh(&machines, options, &recorder, "I53").await;
+    stopped.resting.write_once_more("I53").await;
     for (group, node) in &running {
         let places = places(cluster, options, *group);
         let present = cluster.membership_among(*group, &places).await;
         let present = present.expect("the group answers").members;
-        let what = format!("I54: {group}/{node} says that it was removed, and where its group is");
+        let what = format!("I53: {group}/{node} says that it was removed, and where its group is");
         eventually(&what, LIMIT, || async {
             let status = cluster.replica(*group, *node).await;
             let why = status.and_then(|it| it.not_voting.filter(|_| it.leader.is_none()));
@@ -118,7 +118,7 @@ pub(super) async fn end(machines: Machines, plan: &Plan, recorder: Recorder, sto
             let answer = redis.ask(&key, &[command(&[b"EXISTS", &key])]).await;
             assert!(
                 answer.is_ok(),
-                "I54: the proxy port of {place:?}: {answer:?}"
+                "I53: the proxy port of {place:?}: {answer:?}"
             );
         }
     }
