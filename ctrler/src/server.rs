@@ -17,6 +17,7 @@ use crate::finding;
 use crate::machine::{Command, CommandV1, Controller, LEVEL};
 use crate::report::{self, Reporter};
 use bytes::Bytes;
+use ctrler_client::Client;
 use ctrler_client::api::{CHANNEL, Request, Response};
 use ctrler_client::finder::Finder;
 use ctrler_client::status_wire;
@@ -144,7 +145,9 @@ async fn start(
     );
     let mut piloting = desk.run();
     let mut forgetting = forgetting::run(replica.clone());
-    let mut following = Box::pin(users::follow(guard.clone(), replica.clone()));
+    let finder = Finder::of_server(Vec::new(), 0);
+    let others = Client::with_finder(&finder, Arc::new(Hello::server));
+    let mut following = Box::pin(users::follow(guard.clone(), replica.clone(), others));
     let listening = watch
         .port()
         .get()
@@ -159,7 +162,6 @@ async fn start(
         reads,
         watch: Stopwatch::default(),
     };
-    let finder = Finder::of_server(Vec::new(), 0);
     let mut finding = Box::pin(finding::as_controller(finder.clone(), replica.clone()));
     let mut serving = server.serve(Arc::new(Guarded {
         finder,

@@ -4,6 +4,7 @@ use super::level;
 use crate::access::{Guard, audit, password};
 use crate::machine::users::{Judged, PATCH_LEVEL, Query, USERS_LEVEL};
 use crate::machine::{Command, CommandV1, Controller};
+use ctrler_client::Client;
 use ctrler_client::users::patch::{News, Patch};
 use ctrler_client::users::wire::{HOLD, Request, Response, UNKNOWN_REQUEST};
 use ctrler_client::users::{MAX_USERS_BEFORE_PATCHES, Users};
@@ -39,14 +40,19 @@ pub(super) async fn answer(
     changed.await.unwrap_or_else(|refusal| refusal)
 }
 
-/// Keeps a controller's own guard up to date. Returns only if the disk fails, with the reason.
-pub(super) async fn follow(guard: Guard, replica: Replica<Controller>) -> String {
+/// Keeps a controller's own guard up to date. One that was removed or is sick reads nothing itself,
+/// and asks the `others`. Returns only if the disk fails, with the reason.
+pub(super) async fn follow(guard: Guard, replica: Replica<Controller>, others: Client) -> String {
     let next = move |known: Option<u128>| {
         let answer = watch(replica.clone(), known.map_or(Query::Table, Query::Since));
+        let (replica, others) = (replica.clone(), others.clone());
         async move {
             match answer.await {
                 Response::Users(users) => Ok(Some(News::Table(users))),
                 Response::Patch(patch) => Ok(Some(News::Patch(patch))),
+                _ if replica.successors().is_some() || replica.health().ailment.is_some() => {
+                    others.follow_users(known, 2 * HOLD).await.map_err(drop)
+                }
                 _ => Err(()),
             }
         }

@@ -441,3 +441,25 @@ async fn impatient_clients_of_both_protocols_log_in_behind_a_long_backlog() {
     })
     .await;
 }
+
+#[madsim::test]
+async fn a_removed_controller_lets_in_a_later_user_and_sends_it_on() {
+    with_users(|cluster| async move {
+        let removal = raft_api::MemberChange::Remove(1);
+        while operator(&cluster)
+            .change_members(removal.clone(), LONG)
+            .await
+            .is_err()
+        {}
+        sleep(2 * SECOND).await;
+        change(&cluster, |users| {
+            let user = User::new(Some(CHEAP.into()), ["write=b".parse().expect("a grant")]);
+            users.by_name.insert("bob".into(), user);
+        })
+        .await;
+        let client = Client::builder([cluster.address(0, 1)]).login("bob", "word");
+        let client = client.build().expect("an address");
+        assert_eq!(client.put(b"b", b"v").await, Ok(()));
+    })
+    .await;
+}
