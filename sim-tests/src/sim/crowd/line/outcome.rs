@@ -11,6 +11,9 @@ use crate::sim::trace::now_us;
 use kv_client::older::TOO_NEW;
 use kv_redis::Reply;
 
+/// The error for a long reply that a session has not kept.
+const LOST_REPLY: &str = "the command was carried out, and its reply is lost";
+
 impl Line {
     /// What a reply says of a command's outcome.
     ///
@@ -64,6 +67,11 @@ impl Line {
         reply: Option<Reply>,
     ) -> Result<Vec<Seen>, End> {
         let (steps, told) = (&request.steps[..], reply.clone());
+        // Below level 4 that is the promise: it has taken effect, once.
+        let is_lost = matches!(&told, Some(Reply::Error(text)) if text.contains(LOST_REPLY));
+        if is_lost && scene.doubts.older_level && matches!(request.way, Way::Multi { .. }) {
+            return Ok(vec![Seen::Anything; steps.len()]);
+        }
         let reply = self.outcome(scene, called, reply).inspect_err(|end| {
             let is_told = *end == End::Unknown && told.is_some();
             assert!(
