@@ -248,6 +248,9 @@ impl ControllerConn {
     /// Moves on from a server that did not serve the request. `hint`: the leader that it named.
     fn not_served_by(&self, server: &str, hint: Option<String>) {
         let servers = self.servers();
+        if let Some(stranger) = hint.as_ref().filter(|hint| !servers.contains(hint)) {
+            self.finder.note_stranger(stranger);
+        }
         let mut known = self.known();
         // A concurrent call may have found the leader in the meantime.
         if known

@@ -10,7 +10,7 @@ pub use probe::Witness;
 use crate::config::{Config, Group, GroupId};
 use crate::directory::{self, Directory, Location, Request, Response, distinct};
 use crate::{api, level};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -54,6 +54,10 @@ struct State {
     /// The servers with which groups have joined, by the newest configuration. They stand in
     /// until the directory has a group.
     joined: BTreeMap<GroupId, Group>,
+    /// Some server has had a directory. Until then, those of `joined` are taken for older builds.
+    is_understood: bool,
+    /// The last [`SAMPLE`] servers that were named as leaders, and not known then.
+    named: VecDeque<String>,
     /// The controller that is asked while nothing fails.
     partner: Option<String>,
     /// A task asks it.
@@ -144,6 +148,19 @@ impl Finder {
     /// Takes in the newest configuration. A group that has just joined is in no directory yet.
     pub fn note_groups(&self, newest: &Config) {
         self.state().joined.clone_from(&newest.groups);
+    }
+
+    /// Asks a server that was named as a leader, and is not among the known members. These have
+    /// changed, and the caller's requests may go on without a failure until all it knows are gone.
+    pub fn note_stranger(&self, server: &str) {
+        let named = &mut self.state().named;
+        if named.iter().any(|known| known == server) {
+            return;
+        }
+        named.truncate(SAMPLE - 1);
+        named.push_front(server.to_owned());
+        let (finder, server) = (self.clone(), server.to_owned());
+        spawn(async move { finder.exchange(&server).await });
     }
 
     /// Answers [`Request::Exchange`]. Whoever calls cannot decide this server's cluster: it may be
@@ -238,8 +255,9 @@ impl Finder {
         let state = &mut *self.state();
         let (groups, joined) = (&state.directory.groups, state.joined.iter());
         let mut all = Vec::from_iter(groups.range(1..).flat_map(|(_, at)| at.voters.values()));
-        let unlocated = joined.filter(|(group, _)| !groups.contains_key(group));
+        let unlocated = joined.filter(|(id, _)| state.is_understood && !groups.contains_key(id));
         all.extend(unlocated.flat_map(|(_, joined)| &joined.servers));
+        all.extend(&state.named);
         let next = all.iter().cycle().skip(state.sampled % all.len().max(1));
         state.sampled += SAMPLE;
         let peers = state.own.iter().flat_map(|(_, peers)| peers);
@@ -258,6 +276,7 @@ impl Finder {
             }
             return false;
         };
+        self.state().is_understood = true;
         if let Some(theirs) = response.directory.filter(|_| self.believes(server, group)) {
             let digest = theirs.digest();
             self.merge(theirs);

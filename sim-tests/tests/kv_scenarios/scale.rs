@@ -6,6 +6,7 @@
 //! shown is that groups wait neither for each other nor for the controllers.
 
 use ctrler_client::config::GroupId;
+use ctrler_client::directory;
 use kv_client::Client;
 use sim_tests::sim::{KvCluster, KvOptions};
 use std::sync::Arc;
@@ -33,16 +34,19 @@ struct Rates {
     writes: f64,
     /// Requests to the controllers from members of the groups that have joined, and from clients.
     asked: f64,
+    /// Those for the directory, which all servers send.
+    compared: f64,
 }
 
 /// Writes random keys from this many machines, while groups 1 to `groups` have joined.
 async fn load(cluster: &KvCluster, groups: GroupId, machines: u64) -> Rates {
     let (writes, asked) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-    let counted = asked.clone();
+    let compared = Arc::new(AtomicU64::new(0));
+    let counts = [asked.clone(), compared.clone()];
     set_judge(Some(Box::new(move |frame| {
         let is_ours = frame.from.group.is_none_or(|g| (1..=groups).contains(&g));
         if frame.kind == Kind::Request && frame.to.group == Some(0) && is_ours {
-            counted.fetch_add(1, Relaxed);
+            counts[usize::from(frame.channel == directory::CHANNEL)].fetch_add(1, Relaxed);
         }
         Verdict::Pass
     })));
@@ -59,6 +63,7 @@ async fn load(cluster: &KvCluster, groups: GroupId, machines: u64) -> Rates {
     sleep(WARM_UP).await;
     writes.store(0, Relaxed);
     asked.store(0, Relaxed);
+    compared.store(0, Relaxed);
     sleep(MEASURED).await;
     for machine in &machines {
         madsim::runtime::Handle::current().kill(machine.id());
@@ -67,6 +72,7 @@ async fn load(cluster: &KvCluster, groups: GroupId, machines: u64) -> Rates {
     Rates {
         writes: rate(&writes),
         asked: rate(&asked),
+        compared: rate(&compared),
     }
 }
 
@@ -101,7 +107,11 @@ async fn throughput_grows_with_the_groups() {
             cluster.join(&joining).await;
             cluster.settled().await;
         }
-        let Rates { writes, asked } = load(&cluster, groups, groups).await;
+        let Rates {
+            writes,
+            asked,
+            compared,
+        } = load(&cluster, groups, groups).await;
         let one = *one.get_or_insert(writes);
         let (gain, asked) = (writes / one, asked / groups as f64);
         println!(
@@ -112,6 +122,12 @@ async fn throughput_grows_with_the_groups() {
         assert!(crowded < 1.3 * one, "more writers alone gain too");
         assert!(gain > 0.8 * groups as f64, "{groups} groups gain {gain}");
         assert!((5.0..15.0).contains(&asked), "{asked} requests/s per group");
+        // Once a second each member asks one controller, and each controller the others.
+        let usual = (cluster.all().len() + 3) as f64;
+        assert!(
+            compared < 1.5 * usual,
+            "{compared} requests/s for the directory"
+        );
     }
     cluster.nodes.finish().await;
 }

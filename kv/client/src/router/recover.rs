@@ -125,6 +125,9 @@ impl Router {
     fn follow_leader(&self, at: &Route, leader: &str, failures: u32) -> Next {
         let target = at.link.target();
         let at_once = self.with_group(at.group, |group| {
+            if group.servers().iter().all(|known| known != leader) {
+                self.ctrlers.finder().note_stranger(leader);
+            }
             if !group.is_avoided(leader) {
                 group.presume(leader);
                 return failures <= QUICK_FAILURES && leader != target;

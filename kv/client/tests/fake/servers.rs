@@ -169,6 +169,9 @@ impl Service for Member {
         _deadline: Duration,
         body: Bytes,
     ) -> BoxFuture<Bytes> {
+        if channel == ctrler_client::level::CHANNEL {
+            return answer(Response::Malformed(format!("channel {channel}")));
+        }
         let request: Request = postcard::from_bytes(&body).expect("a request");
         let mut state = self.state.lock().expect("no panic holds it");
         if let Some(gone) = &state.gone {
@@ -287,11 +290,16 @@ impl Service for Ctrler {
     fn call(
         &self,
         _peer: &Hello,
-        _channel: u8,
+        channel: u8,
         _deadline: Duration,
         body: Bytes,
     ) -> BoxFuture<Bytes> {
         use ctrler_client::api::{Request, Response};
+        if channel == ctrler_client::level::CHANNEL {
+            return answer(kv_client::api::Response::Malformed(format!(
+                "channel {channel}"
+            )));
+        }
         let response = match postcard::from_bytes::<Request>(&body).expect("a request") {
             _ if self.1.lock().expect("no panic holds it").down => Response::Busy,
             Request::Query(num) => Response::Config(self.config(num)),
