@@ -179,19 +179,22 @@ fn a_cluster_from_its_first_start_to_a_restart() {
     });
 }
 
-/// On a nearly full disk, orders of operators are refused with the reason. What is left is for the
-/// groups' reports: without them no shard could move.
+/// When most disks are nearly full, orders of operators are refused with the reason. What is left
+/// is for the groups' reports: without them no shard could move.
 #[test]
 fn changes_are_refused_while_a_controllers_disk_is_nearly_full() {
     world::testing::block_on_test(async {
         let mut all = Controllers::start().await;
         let client = all.client(&[1, 2, 3]);
         assert_eq!(client.join([(1, group(1))].into(), LONG).await, Ok(1));
-        let resize = |capacity| {
-            all.disks[&2].set_options(SimDiskOptions {
-                capacity,
-                ..all.disks[&2].options()
-            })
+        let leave_free = |bytes: u64| {
+            for disk in [&all.disks[&2], &all.disks[&3]] {
+                let capacity = disk.used().saturating_add(bytes);
+                disk.set_options(SimDiskOptions {
+                    capacity,
+                    ..disk.options()
+                });
+            }
         };
         let order = || client.unpin(0, LONG);
         let until = async |is_reached: fn(&Result<u64, ClientError>) -> bool| {
@@ -206,16 +209,16 @@ fn changes_are_refused_while_a_controllers_disk_is_nearly_full() {
             }
         };
 
-        resize(all.disks[&2].used() + (4 << 20));
+        leave_free(4 << 20);
         until(
-            |answer| matches!(answer, Err(ClientError::Full(why)) if why.contains("controller 2")),
+            |answer| matches!(answer, Err(ClientError::Full(why)) if why.contains("controller 2") || why.contains("controller 3")),
         )
         .await;
         client.settled(1, group(1), 1, true, LONG).await.unwrap();
         let record = client.record(1, LONG).await.unwrap().unwrap();
         assert_eq!(record.settled, 1);
 
-        resize(u64::MAX);
+        leave_free(u64::MAX);
         until(|answer| *answer == Ok(1)).await;
         for id in 1..=3 {
             all.stop(id).await;

@@ -1,5 +1,5 @@
-//! For how long one leader has seen each server absent, sick or steady. It counts only time that it has
-//! watched, so a leader that is new, or was paused or cut off, takes nobody for dead.
+//! For how long one leader has seen each server absent, sick or steady. It counts only time that it
+//! has watched, so a leader that is new, or was paused or cut off, takes nobody for dead.
 
 use crate::record::Record;
 use crate::survey::{Contact, DiskId, Group, Survey};
@@ -116,7 +116,8 @@ impl Watch {
         }
     }
 
-    /// Whether a server is absent or sick now, and was so for this long in all since it was last steady.
+    /// Whether a server is absent or sick now, and was so for this long in all since it was last
+    /// steady.
     pub(crate) fn is_gone(&self, disk: DiskId, after: Duration) -> bool {
         let is_gone = |of: &Counts| of.is_absent && of.absent >= after && of.misses >= MISSES;
         self.0.get(&disk).is_some_and(is_gone)

@@ -1,5 +1,5 @@
-//! What an archive of level 3 or above has besides strings and sessions, as its release has read it.
-//! `kv/tests/golden/features.py` has recorded that.
+//! What an archive of level 3 or above has besides strings and sessions, as its release has read
+//! it. `kv/tests/golden/features.py` has recorded that.
 
 use crate::golden::{Golden, PATIENCE};
 use crate::machine::until;

@@ -169,16 +169,18 @@ async fn a_full_disk_refuses_what_grows_and_deleting_makes_room() {
     cluster.nodes.assert_no_fatal();
     last_bytes_are_free(&cluster);
 
-    // Only the leader's status says that writes are refused.
-    let mut limited = Vec::new();
-    for node in cluster.members(1) {
-        let page = cluster.replica(1, node).await.expect("it answers");
-        limited.extend(page.writes_limited);
-    }
-    assert!(
-        matches!(&limited[..], [why] if why.starts_with("refused")),
-        "the leader says so: {limited:?}"
-    );
+    // Only the leader's status says that writes are refused. It may be handing over to a member
+    // that has a few bytes more.
+    eventually("the leader says so", LONG, || async {
+        let mut limited = Vec::new();
+        for node in cluster.members(1) {
+            let page = cluster.replica(1, node).await.expect("it answers");
+            limited.extend(page.writes_limited);
+        }
+        assert!(limited.len() <= 1, "{limited:?}");
+        limited.iter().any(|why| why.starts_with("refused"))
+    })
+    .await;
 
     // Other files take space too: pages that become free inside the state file do not help then.
     for node in cluster.members(1) {

@@ -145,7 +145,7 @@ mod tests {
                 ];
                 families.note(keys.iter(), start + Duration::from_secs(n.into()) / 10);
             }
-            let all = families.at(start + PAUSE);
+            let all = families.at(start + PAUSE / 2);
             let Family {
                 prefix,
                 transactions,

@@ -1,5 +1,5 @@
-//! Logs what level 4 adds to a shard's settings: limits and eviction, the names of changed keys, the
-//! pause of its time of day, and the lists of small databases.
+//! Logs what level 4 adds to a shard's settings: limits and eviction, the names of changed keys,
+//! the pause of its time of day, and the lists of small databases.
 
 use super::recorder::{Recorder, claim};
 use kv_client::feed::{Call, Pause, Topic};
