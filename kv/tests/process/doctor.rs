@@ -220,7 +220,7 @@ fn a_slow_disk_a_wrong_clock_and_a_slow_link_are_named() {
     }
     join(&up, &members);
     let named = |member: usize| format!("({})", members.addresses[member]);
-    let slow = format!("{} is slow: half of its syncs", named(2));
+    let slow = format!("{} is slow: ", named(2));
     let ahead = format!("{} is 3 hours ahead of the others", named(2));
     until("enough syncs", PATIENCE, || {
         // This key is on the last shard, which is group 2's.

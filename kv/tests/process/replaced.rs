@@ -51,5 +51,7 @@ fn clients_pass_first_members_that_were_replaced_and_run_or_begin_anew() {
     });
     small.put("key", "after");
     small.has("key", "after");
-    small.up.kvctl(&["doctor"]).ok();
+    // The successors listen on every interface, so it is no cluster for development.
+    let ignored = "--ignore=tls,host,size,backup";
+    small.up.kvctl(&["doctor", ignored]).ok();
 }
