@@ -174,7 +174,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         seen: "a job goes to a worker that hung up long before, and is lost",
         edits: &[edit(
             "kv-node::read",
-            "self.session.is_blocked() && !self.inbox.is_dry()",
+            "waits && !self.inbox.is_dry()",
             "false",
         )],
         tests: &[],

@@ -319,9 +319,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         what: "a client asks one controller at a time who the others are",
         seen: "the answer may be old, and when all were replaced the client finds none",
         edits: &[edit(
-            "ctrler-client::look_up",
-            "in self.members(ATTEMPT).await {",
-            "in self.members(ATTEMPT).await.into_iter().take(1) {",
+            "ctrler-client::search",
+            "in finder.sample() {",
+            "in finder.sample().into_iter().take(1) {",
         )],
         tests: &["ctrler/client::all_controllers_are_asked"],
     },
