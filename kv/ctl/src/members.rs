@@ -144,11 +144,14 @@ impl Group<'_> {
 
     /// Waits until the change that concerns a member has ended, and prints what it waits for.
     async fn wait(&self, node: u64, io: &mut Io<'_>) -> Result<(), Failure> {
-        let mut said = String::new();
+        let (mut said, mut goal) = (String::new(), None);
         loop {
             let step = match self.members().await {
                 Ok(members) => match step(&members, node) {
-                    None => self.unrecorded(&members).await,
+                    None => match self.unrecorded(&members).await {
+                        None => self.unapplied(&members, node, &mut goal).await,
+                        step => step,
+                    },
                     step => step,
                 },
                 Err(failure) if failure.code == exit::UNAVAILABLE => Some(failure.message),
@@ -163,6 +166,29 @@ impl Group<'_> {
             }
             tokio::time::sleep(POLL).await;
         }
+    }
+
+    /// Waits until a new member has applied what was committed at the first look, its `goal`. If
+    /// the next change made it the leader before, the group would wait for that.
+    async fn unapplied(
+        &self,
+        members: &Members,
+        node: u64,
+        goal: &mut Option<u64>,
+    ) -> Option<String> {
+        let member = members
+            .members
+            .iter()
+            .find(|member| member.node == node && self.group > 0)?;
+        let limit = MEMBER_DEADLINE.min(self.deadline);
+        let Ok(Response::Status(status)) =
+            ask(member.address.as_ref()?, &Request::Status, None, limit).await
+        else {
+            return None;
+        };
+        let goal = *goal.get_or_insert(status.replica.commit);
+        (status.replica.applied < goal)
+            .then(|| format!("node {node} applies the data that it has received"))
     }
 
     /// Waits for the controllers' record: clients and other groups find the group by it, so who
