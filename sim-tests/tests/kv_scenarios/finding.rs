@@ -5,7 +5,7 @@ use kv_client::api::{Request, Response};
 use kv_client::{Client, Event, Watched};
 use kv_redis::Reply;
 use sim_tests::sim::nodes::eventually;
-use sim_tests::sim::redis::command;
+use sim_tests::sim::redis::{Connection, command, redis_address};
 use sim_tests::sim::{KvCluster, KvOptions, RedisPort};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -112,6 +112,8 @@ async fn idle_clients_and_servers_find_controllers_that_were_replaced_at_once() 
 #[madsim::test]
 async fn new_controllers_find_servers_that_were_down_meanwhile() {
     on(|cluster| async move {
+        // Until a new server has recorded its cluster, it trusts only the controllers of its flags.
+        sleep(Duration::from_secs(2)).await;
         (1..=2).for_each(|group| cluster.kill_group(group));
         replace_all(&cluster, 0, 1, true).await;
         (1..=2).for_each(|group| cluster.start_group(group));
@@ -131,6 +133,40 @@ async fn a_client_finds_a_replaced_group_without_the_controllers() {
         sleep(Duration::from_secs(4)).await;
         cluster.kill_group(0);
         reaches_both_groups(&cluster, &client).await;
+    })
+    .await;
+}
+
+#[madsim::test]
+async fn cluster_ports_name_a_replaced_group_without_the_controllers() {
+    on(|cluster| async move {
+        let owners = cluster.config().await.shards;
+        let shard = owners.iter().position(|owner| *owner == Some(1));
+        let key = cluster.key_of(shard.expect("it has one") as u32, 0);
+        let reply = async |(group, place), words: [&[u8]; 2]| {
+            let address = redis_address(RedisPort::Cluster, group, place);
+            let mut redis = Connection::open(&address).await.expect("it is open");
+            (redis.send(&[command(&words)]).await).expect("it is open");
+            format!("{:?}", redis.reply().await.expect("a reply"))
+        };
+        let asked = [(2, 1), (2, 2), (2, 3), (1, 1)];
+        for server in asked {
+            reply(server, [b"CLUSTER", b"SLOTS"]).await;
+        }
+        replace_all(&cluster, 1, 1, false).await;
+        sleep(Duration::from_secs(4)).await;
+        cluster.kill_group(0);
+        let present = [10, 20, 30].map(|place| redis_address(RedisPort::Cluster, 1, place));
+        let mut leading = Vec::new();
+        for server in asked {
+            let said = reply(server, [b"GET", &key]).await;
+            assert!(said.contains("MOVED"), "{server:?}: {said}");
+            if present.iter().any(|at| said.contains(at)) {
+                leading.push(server.0);
+            }
+        }
+        // The followers of the other group name their own leader.
+        assert_eq!(leading, [2, 1]);
     })
     .await;
 }

@@ -1,6 +1,6 @@
 //! What clients hear while a group or the controllers do not answer, and how soon.
 
-use crate::redis::{PORTS, groups};
+use crate::redis::groups;
 use bytes::Bytes;
 use kv_redis::Reply;
 use sim_tests::sim::redis::{Connection, Failure, command, redis_address};
@@ -152,15 +152,18 @@ async fn every_kind_of_command_is_answered_before_clients_give_up() {
 #[madsim::test]
 async fn a_server_without_a_configuration_answers_before_clients_give_up() {
     let cluster = groups(1).await;
+    let leader = cluster.leader(1).await;
     cluster.kill_group(0);
     let clients = async move {
-        for port in PORTS {
-            let pipeline = vec![command(&[b"INCR", b"n"]); 300];
-            for answer in in_time(&mut open(port, 1, 1).await, &pipeline).await {
-                assert!(matches!(answer, Err(Failure::Refused(_))), "{answer:?}");
-                assert_eq!(is_final(&answer), port == RedisPort::Proxy, "{answer:?}");
-            }
+        let pipeline = vec![command(&[b"INCR", b"n"]); 300];
+        for answer in in_time(&mut open(RedisPort::Proxy, 1, 1).await, &pipeline).await {
+            assert!(matches!(answer, Err(Failure::Refused(_))), "{answer:?}");
+            assert!(is_final(&answer), "{answer:?}");
         }
+        // The cluster port needs only its own group.
+        let answers = in_time(&mut open(RedisPort::Cluster, 1, leader).await, &pipeline).await;
+        let sums: Vec<_> = (1..=300).map(|sum| Ok(Reply::Integer(sum))).collect();
+        assert_eq!(answers, sums);
     };
     cluster.nodes.run(clients).await;
     cluster.nodes.finish().await;

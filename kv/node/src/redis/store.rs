@@ -347,6 +347,11 @@ impl Store {
         self.port.service.wakeup.limits().of(database)
     }
 
+    /// Whether any database refuses writes at its limit.
+    pub(super) fn has_binding_limits(&self) -> bool {
+        self.port.service.wakeup.limits().refuse()
+    }
+
     pub(super) fn leads(&self) -> bool {
         self.port.service.replica.is_leader()
     }
@@ -356,8 +361,15 @@ impl Store {
         if let Some(shards) = self.port.shards.get() {
             return Ok(*shards);
         }
-        let config = self.told(Box::pin(self.any_group().config()).await)?;
-        Ok(*self.port.shards.get_or_init(|| config.shards.len() as u32))
+        // The cluster port serves without controllers. The proxy port needs their configuration.
+        let shards = match (self.port.kind, self.port.service.wakeup.shards()) {
+            (Kind::Cluster, known @ 1..) => known,
+            _ => {
+                let config = self.told(Box::pin(self.any_group().config()).await)?;
+                config.shards.len() as u32
+            }
+        };
+        Ok(*self.port.shards.get_or_init(|| shards))
     }
 
     /// The reply that an outcome is.

@@ -175,8 +175,10 @@ impl OwnGroup<'_> {
         let own = self.topology.group();
         let member = leader.and_then(|node| view.member(own, node));
         let member = member.filter(|member| member.answers);
-        // The view has no members of a group that has left and serves nothing.
-        let owner = view.owner(self.shard).filter(|owner| *owner != own);
+        // The view has no members of a group that has left and serves nothing, and no removed one.
+        let is_member = view.member(own, self.topology.node()).is_some();
+        let owner = view.owner(self.shard);
+        let owner = owner.filter(|owner| *owner != own || !is_member);
         let member = member.or_else(|| view.leader(owner?));
         let address = member.and_then(|member| member.redis.clone());
         self.redirect(address, "the group has no leader")
