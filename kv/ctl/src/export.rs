@@ -1,10 +1,11 @@
 //! `export`: keys with their values and deadlines, as a stream. Each key is read at one moment, but
 //! not all at the same one. Only an [RDB file](rdb) is of one moment.
 
+mod disputed;
 mod rdb;
 mod target;
 
-use super::args::{Export, Format};
+use super::args::{Export, Format, Loader};
 use super::data::{bytes, hex, put_bytes};
 use super::import::{MAX_PAYLOAD, counted, progress, runs};
 use super::login::lacks_right;
@@ -12,6 +13,7 @@ use super::{Failure, Io, exit};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
+use disputed::Disputed;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::api::MAX_BATCH;
 use kv_client::{Client, ReadError, slot};
@@ -46,6 +48,13 @@ struct Entry {
     /// The value is what `DUMP` returns.
     is_payload: bool,
     expires_at_ms: Option<i64>,
+}
+
+/// What is written so far.
+#[derive(Default)]
+struct Seen {
+    keys: u64,
+    disputed: Disputed,
 }
 
 /// Why an export has ended early.
@@ -119,24 +128,25 @@ pub(super) async fn export(
         Format::Resp => Text::Resp,
     };
     let prefix = bytes(&args.prefix);
-    let mut keys = 0;
+    let mut seen = Seen::default();
     let Some(path) = path else {
-        return match copy(client, prefix, format, io.out, &mut keys, false).await {
+        return match copy(client, prefix, format, io.out, &mut seen, false).await {
             Ok(readable) => {
                 readable.warn(prefix, io);
+                seen.disputed.warn(Loader::Redis7, io);
                 Ok(())
             }
             Err(Stop::Write(error)) => Err(error.into()),
             Err(stop) => Err(failure(
                 stop,
-                &format!("the output ends after {}", counted(keys, "key")),
+                &format!("the output ends after {}", counted(seen.keys, "key")),
             )),
         };
     };
     let signal = startup::shutdown(false).map_err(Failure::no)?;
     let work = async {
         let mut target = Target::create(path).map_err(Stop::Write)?;
-        let readable = copy(client, prefix, format, target.file(), &mut keys, true).await?;
+        let readable = copy(client, prefix, format, target.file(), &mut seen, true).await?;
         target.finish().map(|()| readable).map_err(Stop::Write)
     };
     let result = tokio::select! {
@@ -148,6 +158,8 @@ pub(super) async fn export(
     let readable =
         result.map_err(|stop| failure(stop, &format!("no export was written to {path}")))?;
     readable.warn(prefix, io);
+    seen.disputed.warn(Loader::Redis7, io);
+    let keys = seen.keys;
     match args.json.json {
         true => io.done(json!({ "keys": keys, "limited_by_rights": readable == Readable::Part })),
         false => io.done(format_args!("exported {} to {path}", counted(keys, "key"))),
@@ -168,14 +180,14 @@ fn failure(stop: Stop, consequence: &str) -> Failure {
     Failure { message, code }
 }
 
-/// Writes all keys that have the prefix, and counts them in `count`. Fails if there are none, and
+/// Writes all keys that have the prefix, and notes them in `seen`. Fails if there are none, and
 /// the user's rights may be the reason.
 async fn copy(
     client: &Client,
     prefix: &[u8],
     format: Text,
     out: &mut (dyn Write + Send),
-    count: &mut u64,
+    seen: &mut Seen,
     shows_progress: bool,
 ) -> Result<Readable, Stop> {
     let mut readable = Readable::ask(client, prefix).await.map_err(Stop::Read)?;
@@ -193,20 +205,23 @@ async fn copy(
             let mut reads = reads.buffered(READS);
             while let Some(entries) = reads.try_next().await.map_err(Stop::Read)? {
                 let mut text = BytesMut::new();
-                *count += entries.len() as u64;
+                seen.keys += entries.len() as u64;
                 for entry in entries {
+                    if entry.is_payload {
+                        seen.disputed.see(database::name(&entry.key), &entry.value);
+                    }
                     entry.write(format, &mut text);
                 }
                 out.write_all(&text).map_err(Stop::Write)?;
             }
-            progress.iter().for_each(|bar| bar.set_position(*count));
+            progress.iter().for_each(|bar| bar.set_position(seen.keys));
         }
     }
     if readable == Readable::All {
         // A right may have been revoked meanwhile.
         readable = Readable::ask(client, prefix).await.map_err(Stop::Read)?;
     }
-    if readable == Readable::Part && *count == 0 {
+    if readable == Readable::Part && seen.keys == 0 {
         let why = format!(
             "{DENIED}{}, and there is none that it may",
             lacks_read(prefix)

@@ -1,6 +1,7 @@
 //! `export --format rdb`: a backup, converted. A scan would be of no single moment, and Redis
 //! refuses a file that has a key twice.
 
+use super::disputed::Disputed;
 use super::target::Target;
 use crate::args::{Export, Loader};
 use crate::backup::{Screen, existing_directory};
@@ -75,6 +76,9 @@ pub(super) async fn export(
             counted(totals.changed, "key")
         ));
     }
+    totals
+        .disputed
+        .warn(args.loader.unwrap_or(Loader::Redis7), io);
     match (path, args.json.json) {
         (None, _) => {}
         (Some(_), true) => io.done(json!({
@@ -147,6 +151,7 @@ struct Totals {
     /// The keys whose fields have lost their deadlines, and the first of them.
     changed: u64,
     first_changed: Option<String>,
+    disputed: Disputed,
 }
 
 /// Makes the entries of a file from the records of a backup. Memory holds one key at a time.
@@ -258,6 +263,7 @@ impl<'a> Writer<'a> {
                 .first_changed
                 .get_or_insert_with(|| shown_bytes(name));
         }
+        self.totals.disputed.see(name, &payload);
         self.totals.keys += 1;
         Ok(())
     }

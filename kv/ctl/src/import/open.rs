@@ -91,11 +91,8 @@ impl Source {
     }
 
     fn read_from(&self, (first, bytes): Opened, send: Sink<'_>) -> Result<(), Stop> {
-        // Redis begins with SELECT, or with FUNCTION LOAD.
-        let is_of_redis = [b"*2\r\n$6\r\nS", b"*3\r\n$8\r\nF"]
-            .iter()
-            .any(|start| first == *start);
-        let is_named = is_of_redis && self.name().contains(".aof") && self.from_line.is_none();
+        let is_named =
+            first.starts_with(b"*") && self.name().contains(".aof") && self.from_line.is_none();
         let options = (self.skips_bad, &self.meter);
         if Dialect::of(&first).is_some() {
             self.check_no_lines()?;

@@ -11,8 +11,8 @@ use kv_redis::{Write, database, dump};
 
 /// A time of day below this (March 1973) is a mistake: seconds, or a lifetime.
 const EARLIEST_MS: i64 = 100_000_000_000;
-/// The latest deadline and the longest lifetime. Sums of them fit into 64 bits.
-const LATEST_MS: i64 = i64::MAX / 2;
+/// The longest lifetime. Its sum with the time of day fits into 64 bits.
+const LONGEST_MS: i64 = i64::MAX / 2;
 /// Longest payload of a collection in a file, bytes. Its line of JSON is within the limit.
 pub(crate) const MAX_PAYLOAD: usize = MAX_STRING;
 
@@ -148,7 +148,7 @@ pub(super) fn check_length(value: usize) -> Result<(), String> {
 /// A deadline. One in the wrong unit is refused, because its key would vanish.
 pub(super) fn until(unix_ms: i64) -> Result<Lifetime, String> {
     match unix_ms {
-        EARLIEST_MS..=LATEST_MS => Ok(Lifetime::Until(unix_ms)),
+        EARLIEST_MS.. => Ok(Lifetime::Until(unix_ms)),
         _ => Err(format!(
             "{unix_ms} is not a deadline: expected milliseconds since 1970, such as 1893456000000"
         )),
@@ -158,9 +158,9 @@ pub(super) fn until(unix_ms: i64) -> Result<Lifetime, String> {
 /// A lifetime from the moment of the write.
 pub(super) fn limited(ms: i64) -> Result<Lifetime, String> {
     match ms {
-        1..=LATEST_MS => Ok(Lifetime::Limited(ms)),
+        1..=LONGEST_MS => Ok(Lifetime::Limited(ms)),
         _ => Err(format!(
-            "{ms} ms is not a lifetime: expected 1 to {LATEST_MS}"
+            "{ms} ms is not a lifetime: expected 1 to {LONGEST_MS}"
         )),
     }
 }

@@ -136,6 +136,13 @@ async fn lane(
                 }
                 continue;
             }
+            // Compressed collections can be far larger than their payloads.
+            Err(WriteError::Invalid(why))
+                if !lacks_right(&why) && batch.len() > 1 && batch.iter().any(is_collection) =>
+            {
+                halve(batch, &mut batches);
+                continue;
+            }
             Ok(outcomes) => {
                 for (record, outcome) in batch.into_iter().zip(outcomes) {
                     match refusal(outcome) {
@@ -158,6 +165,10 @@ async fn lane(
     }
     lane.not_written.extend(batches.into_iter().flatten());
     lane
+}
+
+fn is_collection(record: &Record) -> bool {
+    matches!(record.change, Change::Restore(..))
 }
 
 /// Writes a batch. A collection beyond the limits of a transaction is built in parts.

@@ -75,7 +75,8 @@ impl From<Move> for Op {
 }
 
 impl From<RestoreCollection> for Op {
-    fn from(write: RestoreCollection) -> Op {
+    fn from(mut write: RestoreCollection) -> Op {
+        write.payload = crate::dump::for_log(write.payload);
         let write = match crate::dump::is_newer(&write.payload) {
             true => Writes::RestoreNewer(write),
             false => Writes::RestoreCollection(write),

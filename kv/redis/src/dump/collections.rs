@@ -1,7 +1,8 @@
 //! Collections in payloads. The plain types are written. Those of Redis 4.0 to 8.8, and Valkey's
 //! hashes with deadlines, are read.
 
-use super::rdb::{Input, put_length, put_string};
+use super::packed::BackLength;
+use super::rdb::{Input, Reading, put_length, put_string};
 use super::streams;
 use crate::collection::Content;
 use crate::{double, number};
@@ -26,7 +27,10 @@ const LIST_LISTPACKS: u8 = 18;
 const STREAM_2: u8 = 19;
 const SET_LISTPACK: u8 = 20;
 const STREAM_3: u8 = 21;
-pub(super) const TIMED_HASH_OF_VALKEY: u8 = 22;
+const TIMED_HASH_OF_VALKEY: u8 = 22;
+/// The release candidates of Redis 7.4 wrote these two, without the earliest deadline.
+const EARLY_TIMED_HASH: u8 = 22;
+pub(super) const EARLY_TIMED_HASH_LISTPACK: u8 = 23;
 const TIMED_HASH: u8 = 24;
 const TIMED_HASH_LISTPACK: u8 = 25;
 pub(super) const STREAM_4: u8 = 26;
@@ -34,10 +38,12 @@ pub(super) const STREAM_5: u8 = 27;
 
 /// Whether it is the type of a hash whose fields have deadlines.
 pub(super) fn is_timed(kind: u8) -> bool {
-    matches!(
-        kind,
-        TIMED_HASH_OF_VALKEY | TIMED_HASH | TIMED_HASH_LISTPACK
-    )
+    matches!(kind, EARLY_TIMED_HASH..=TIMED_HASH_LISTPACK)
+}
+
+/// Whether [`Reading::Logged`] can misread a value of this type.
+pub(super) fn needs_check(kind: u8) -> bool {
+    matches!(kind, STREAM_1..=EARLY_TIMED_HASH_LISTPACK | TIMED_HASH_LISTPACK..=STREAM_5)
 }
 
 /// Each deadline is written as its distance from the earliest, plus one.
@@ -58,20 +64,33 @@ fn write_timed(pairs: &[(Bytes, Bytes)], deadlines: &[(Bytes, u64)]) -> Vec<u8> 
 }
 
 fn read_timed(kind: u8, input: &mut Input<'_>) -> Option<Content> {
+    let is_logged = input.reading == Reading::Logged;
+    let is_of_valkey = kind == TIMED_HASH_OF_VALKEY && (input.is_of_valkey || is_logged);
+    let is_early = kind < TIMED_HASH && !is_of_valkey;
+    input.met.unreleased |= is_early;
     let first = match kind {
-        TIMED_HASH_OF_VALKEY => 0,
+        EARLY_TIMED_HASH_LISTPACK if is_logged => return None,
+        // Their deadlines are absolute.
+        ..TIMED_HASH => 1,
         _ => i64::from_le_bytes(input.array()?),
     };
     // Without a deadline the third is 0 or less.
     let all: Vec<(Bytes, Bytes, i64)> = match kind {
-        TIMED_HASH => input.list(|input| {
+        _ if is_of_valkey => input.list(|input| {
+            Some((
+                input.string()?,
+                input.string()?,
+                i64::from_le_bytes(input.array()?),
+            ))
+        })?,
+        EARLY_TIMED_HASH | TIMED_HASH => input.list(|input| {
             let at = match i64::try_from(input.length()?).ok()? {
                 0 => 0,
                 behind => first.checked_add(behind - 1)?,
             };
             Some((input.string()?, input.string()?, at))
         })?,
-        TIMED_HASH_LISTPACK => {
+        _ => {
             let triple = |words: &[Bytes]| match words {
                 [field, value, at] => Some((field.clone(), value.clone(), number::integer(at)?)),
                 _ => None,
@@ -82,13 +101,6 @@ fn read_timed(kind: u8, input: &mut Input<'_>) -> Option<Content> {
                 .map(triple)
                 .collect::<Option<_>>()?
         }
-        _ => input.list(|input| {
-            Some((
-                input.string()?,
-                input.string()?,
-                i64::from_le_bytes(input.array()?),
-            ))
-        })?,
     };
     let timed = all.iter().filter(|one| one.2 > 0);
     let deadlines = timed
@@ -99,7 +111,7 @@ fn read_timed(kind: u8, input: &mut Input<'_>) -> Option<Content> {
 }
 
 /// The type and the value.
-pub(super) fn write(content: &Content) -> Vec<u8> {
+pub(super) fn write(content: &Content, form: BackLength) -> Vec<u8> {
     fn plain<T>(kind: u8, all: &[T], put: fn(&mut Vec<u8>, &T)) -> Vec<u8> {
         let mut out = vec![kind];
         put_length(&mut out, all.len() as u64);
@@ -117,7 +129,7 @@ pub(super) fn write(content: &Content) -> Vec<u8> {
             put_string(out, member);
             out.extend(score.to_le_bytes());
         }),
-        Content::Stream(history) => streams::write(vec![STREAM_2], history),
+        Content::Stream(history) => streams::write(vec![STREAM_2], history, form),
         Content::TimedHash(pairs, deadlines) => write_timed(pairs, deadlines),
     }
 }
@@ -154,7 +166,7 @@ fn pairs<T>(words: Vec<Bytes>, value: fn(&Bytes) -> Option<T>) -> Option<Vec<(By
 
 /// Whether [`read_in_file`] knows a type.
 pub(super) fn is_known(kind: u8) -> bool {
-    matches!(kind, LIST..=ZSET | HASH_ZIPMAP..=TIMED_HASH_OF_VALKEY | TIMED_HASH..=STREAM_5)
+    matches!(kind, LIST..=ZSET | HASH_ZIPMAP..=STREAM_5)
 }
 
 /// Like [`read`], with the types from before Redis 4. A released `RESTORE` refuses those.

@@ -1,9 +1,10 @@
 //! RDB files: a header, entries, and an end with a checksum. Their values are those of payloads.
 //! Pure: the caller moves the bytes.
 
-use super::collections::{self, TIMED_HASH_OF_VALKEY};
+use super::collections::{self, EARLY_TIMED_HASH_LISTPACK};
+use super::packed::BackLength;
 use super::rdb::{Input, put_length, put_string};
-use super::{LIBRARY, PayloadError, STRING, has_deadlines, read_collection};
+use super::{LIBRARY, PayloadError, STRING, has_deadlines, is_disputed, read_collection};
 use crate::collection::Content;
 use bytes::Bytes;
 
@@ -124,6 +125,7 @@ pub fn entry(
         name: None,
         unknown: None,
     };
+    parser.input.is_of_valkey = dialect == Dialect::Valkey;
     let Some(entry) = parser.entry() else {
         let flaw = match parser.unknown {
             Some(kind) => Flaw::Unknown(kind),
@@ -185,9 +187,8 @@ impl Parser<'_> {
     }
 
     fn value(&mut self, kind: u8) -> Option<Value> {
-        // Candidates for Redis 7.4 have given that number another meaning.
         let is_known = collections::is_known(kind)
-            && (kind != TIMED_HASH_OF_VALKEY || self.dialect == Dialect::Valkey);
+            && (kind != EARLY_TIMED_HASH_LISTPACK || self.dialect != Dialect::Valkey);
         match kind {
             STRING => self.input.string().map(Value::String),
             MODULE => module(&mut self.input).map(Value::Module),
@@ -243,7 +244,8 @@ pub fn put_end(out: &mut Vec<u8>, sum: u64) {
 }
 
 /// Appends a key, from its payload as `DUMP` writes it here. Returns whether the dialect holds all
-/// of it. Otherwise its fields have lost their deadlines.
+/// of it. Otherwise its fields have lost their deadlines. A [disputed](is_disputed) one is written
+/// for the newest servers, unless the dialect is that of Redis 7.0.
 ///
 /// # Errors
 /// It is no such payload.
@@ -254,14 +256,18 @@ pub fn put_key(
     payload: &[u8],
 ) -> Result<bool, PayloadError> {
     let is_same = !has_deadlines(payload) || matches!(dialect, Dialect::Redis(12..));
-    let converted = (!is_same).then(|| match (read_collection(payload, usize::MAX)?, dialect) {
+    let is_tight = !matches!(dialect, Dialect::Redis(..12)) && is_disputed(payload);
+    let convert = |content| match (content, dialect) {
         (Content::TimedHash(pairs, deadlines), Dialect::Valkey) => {
-            Ok(collections::write_timed_for_valkey(&pairs, &deadlines))
+            collections::write_timed_for_valkey(&pairs, &deadlines)
         }
-        (Content::TimedHash(pairs, _), _) => Ok(collections::write(&Content::Hash(pairs))),
-        _ => Err(PayloadError::Value),
-    });
-    let converted = converted.transpose()?;
+        (Content::TimedHash(pairs, _), _) => {
+            collections::write(&Content::Hash(pairs), BackLength::Padded)
+        }
+        (stream, _) => collections::write(&stream, BackLength::Tight),
+    };
+    let converted = (!is_same || is_tight).then(|| read_collection(payload, usize::MAX));
+    let converted = converted.transpose()?.map(convert);
     let own = &payload[..payload.len().saturating_sub(10)];
     let (kind, value) = converted
         .as_deref()
@@ -321,6 +327,24 @@ mod tests {
     }
 
     #[test]
+    fn a_stream_is_written_as_the_server_reads_it() {
+        let stream = Content::Stream(crate::collection::History {
+            entries: vec![(0, vec!["f".into(), vec![b'v'; 16_378].into()])],
+            ..Default::default()
+        });
+        for (dialect, behind) in [
+            (Dialect::Redis(10), &b"v\0\xff\xff"[..]),
+            (REDIS, b"v\x7f\xff"),
+            (Dialect::Valkey, b"v\x7f\xff"),
+        ] {
+            let mut out = Vec::new();
+            let payload = write_collection(&stream);
+            assert_eq!(put_key(&mut out, dialect, (b"k", None), &payload), Ok(true));
+            assert!(out.windows(behind.len()).any(|bytes| bytes == behind));
+        }
+    }
+
+    #[test]
     fn the_types_from_before_redis_4_are_read() {
         let hash = Content::Hash(vec![("f".into(), "v".into())]);
         assert_eq!(
@@ -336,7 +360,8 @@ mod tests {
 
     #[test]
     fn each_flaw_has_its_name() {
-        assert_eq!(value(b"\x16\x01k", REDIS), Err(Flaw::Unknown(22)));
+        assert_eq!(value(b"\x1c\x01k", REDIS), Err(Flaw::Unknown(28)));
+        assert_eq!(value(b"\x17\x01k", Dialect::Valkey), Err(Flaw::Unknown(23)));
         assert_eq!(value(b"\x00\x01k\x7f\xff", REDIS), Err(Flaw::TooLarge));
         assert_eq!(value(b"\x02\x01k\x02\x01a\x01a", REDIS), Err(Flaw::Damaged));
         // The end of a listpack is not that of the file.

@@ -15,13 +15,18 @@ mod streams;
 
 use crate::collection::Content;
 use bytes::Bytes;
-use rdb::{Input, put_string};
+use packed::BackLength;
+use rdb::{Input, Met, Reading, put_string};
 
 /// The version that is written, that of Redis 7.0. Any version is read: Redis and Valkey raise it
-/// for new types, and each type is the same in all of them.
+/// for new types.
 const VERSION: u16 = 10;
 /// That of Redis 7.4, for a hash whose fields have deadlines.
 const TIMED_VERSION: u16 = 12;
+/// The first version of Valkey's own, from which on its new types are not those of Redis.
+const VALKEY_VERSION: u16 = 80;
+/// Most bytes that a value takes in memory while it is checked or converted.
+const ROOM: usize = 1 << 30;
 /// The type of a string.
 const STRING: u8 = 0;
 /// What stands before a library of functions.
@@ -39,7 +44,7 @@ pub fn write(value: &[u8]) -> Bytes {
 
 /// A collection as a payload.
 pub fn write_collection(content: &Content) -> Bytes {
-    sealed(collections::write(content))
+    sealed(collections::write(content, BackLength::Padded))
 }
 
 /// The sources of libraries as `FUNCTION DUMP` returns them.
@@ -127,6 +132,47 @@ pub fn read_collection(payload: &[u8], limit: usize) -> Result<Content, PayloadE
     })
 }
 
+/// The same for the payload in an entry of the log, which [`for_log`] has prepared.
+pub(crate) fn read_logged(payload: &[u8], limit: usize) -> Result<Content, PayloadError> {
+    parsed(payload, limit, |input| {
+        input.reading = Reading::Logged;
+        collections::read(input.byte()?, input).filter(Content::is_sound)
+    })
+}
+
+/// A payload of which [`read_logged`] makes what [`read_collection`] makes of this one. So members
+/// of all releases store the same value, or all refuse it.
+pub(crate) fn for_log(payload: Bytes) -> Bytes {
+    let Some(&kind) = payload
+        .first()
+        .filter(|kind| collections::needs_check(**kind))
+    else {
+        return payload;
+    };
+    let converted = match skimmed(&payload) {
+        Ok(met) if met.unreleased => read_collection(&payload, ROOM).ok(),
+        Ok(_) | Err(PayloadError::Checksum) => return payload,
+        Err(PayloadError::Value) => None,
+    };
+    converted.map_or_else(|| sealed(vec![kind]), |content| write_collection(&content))
+}
+
+/// Whether a payload has an element that Redis 7 writes in one way, and Redis 8.8 and Valkey 9.1 in
+/// another. Each of them misreads the other form, and can crash then.
+pub fn is_disputed(payload: &[u8]) -> bool {
+    let has_listpacks = payload
+        .first()
+        .is_some_and(|kind| collections::needs_check(*kind));
+    has_listpacks && skimmed(payload).is_ok_and(|met| met.disputed)
+}
+
+fn skimmed(payload: &[u8]) -> Result<Met, PayloadError> {
+    parsed(payload, ROOM, |input| {
+        input.reading = Reading::Skim;
+        collections::read(input.byte()?, input).map(|_| std::mem::take(&mut input.met))
+    })
+}
+
 fn parsed<T>(
     payload: &[u8],
     room: usize,
@@ -143,6 +189,7 @@ fn parsed<T>(
         return Err(PayloadError::Checksum);
     }
     let mut input = Input::new(body, room);
+    input.is_of_valkey = u16::from_le_bytes([footer[0], footer[1]]) >= VALKEY_VERSION;
     let value = parse(&mut input);
     value
         .filter(|_| input.rest.is_empty())
@@ -188,6 +235,42 @@ mod tests {
     #[test]
     fn the_checksum_is_that_of_redis() {
         assert_eq!(checksum(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
+    }
+
+    /// A type and a value, with a version and without a checksum.
+    fn payload(value: &[u8], version: u8) -> Bytes {
+        [value, &[version], &[0; 9]].concat().into()
+    }
+
+    #[test]
+    fn the_log_gets_only_forms_that_every_release_reads_alike() {
+        let stream = Content::Stream(crate::collection::History {
+            entries: vec![(0, vec![vec![b'f'; 16_378].into(), "y".into()])],
+            ..Default::default()
+        });
+        let tight = sealed(collections::write(&stream, BackLength::Tight));
+        assert!(is_disputed(&tight) && is_disputed(&write_collection(&stream)));
+        assert_ne!(read_logged(&tight, ROOM).as_ref(), Ok(&stream));
+        let timed = Content::TimedHash(vec![("f".into(), "v".into())], vec![("f".into(), 9)]);
+        let listpack = b"\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02\x09\x01\xff";
+        for (payload, expected) in [
+            (tight, &stream),
+            (payload(b"\x16\x01\x09\x01f\x01v", 12), &timed),
+            (payload(b"\x16\x01\x01f\x01v\x09\0\0\0\0\0\0\0", 80), &timed),
+            (payload(&[b"\x17", &listpack[..]].concat(), 12), &timed),
+        ] {
+            assert_eq!(read_collection(&payload, ROOM).as_ref(), Ok(expected));
+            assert_eq!(read_logged(&for_log(payload), ROOM).as_ref(), Ok(expected));
+        }
+        let damaged = payload(b"\x14\x0a\x0a\0\0\0\x01\0\x81m\x07\xff", 11);
+        assert_eq!(
+            read_logged(&damaged, ROOM),
+            Ok(Content::Set(vec!["m".into()]))
+        );
+        assert_eq!(
+            read_logged(&for_log(damaged), ROOM),
+            Err(PayloadError::Value)
+        );
     }
 
     #[test]

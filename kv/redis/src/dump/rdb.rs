@@ -22,6 +22,21 @@ pub(super) struct Input<'a> {
     /// Bytes that it may still expand to.
     pub(super) room: usize,
     pub(super) met: Met,
+    pub(super) reading: Reading,
+    /// Valkey has written it, from version 9 on.
+    pub(super) is_of_valkey: bool,
+}
+
+/// How a value is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    /// In any form, with all checks.
+    Whole,
+    /// The same, but the elements of listpacks are not kept.
+    Skim,
+    /// As releases apply a `RESTORE` of their log, which must not change: back lengths are padded
+    /// and not checked, type 22 is Valkey's, and there is no type 23.
+    Logged,
 }
 
 /// What a reader has come across.
@@ -33,6 +48,10 @@ pub(super) struct Met {
     pub(super) limit: bool,
     /// What Redis remembers for `XADD … IDMP`, which is dropped.
     pub(super) producers: bool,
+    /// An element whose [back length](super::packed::BackLength) depends on the server.
+    pub(super) disputed: bool,
+    /// A form that [`Reading::Logged`] does not know.
+    pub(super) unreleased: bool,
 }
 
 impl<'a> Input<'a> {
@@ -41,6 +60,8 @@ impl<'a> Input<'a> {
             rest,
             room,
             met: Met::default(),
+            reading: Reading::Whole,
+            is_of_valkey: false,
         }
     }
 
@@ -69,15 +90,16 @@ impl<'a> Input<'a> {
         self.rest.first().copied()
     }
 
-    /// A little-endian number of 1 to 8 bytes with a sign, as text.
-    pub(super) fn integer(&mut self, len: usize) -> Option<Bytes> {
+    /// A little-endian number of 1 to 8 bytes with a sign.
+    pub(super) fn signed(&mut self, len: usize) -> Option<i64> {
         let mut bytes = [0; 8];
         bytes[8 - len..].copy_from_slice(self.take(len)?);
-        Some(
-            (i64::from_le_bytes(bytes) >> (64 - 8 * len))
-                .to_string()
-                .into(),
-        )
+        Some(i64::from_le_bytes(bytes) >> (64 - 8 * len))
+    }
+
+    /// The same as text.
+    pub(super) fn integer(&mut self, len: usize) -> Option<Bytes> {
+        Some(self.signed(len)?.to_string().into())
     }
 
     pub(super) fn length(&mut self) -> Option<u64> {

@@ -1,8 +1,8 @@
 //! Streams in payloads: listpacks of entries, the totals, and the groups. A listpack begins with
 //! field names that its entries may share, and their ids are relative to its own.
 
-use super::packed::listpack;
-use super::rdb::{Input, put_length, put_string};
+use super::packed::{BackLength, listpack};
+use super::rdb::{Input, Reading, put_length, put_string};
 use crate::collection::stream::{Entry, Group, Id, Pending, halves, id};
 use crate::collection::{History, Readers};
 use crate::number;
@@ -27,11 +27,12 @@ pub(super) fn write(
         totals,
         groups,
     }: &History,
+    form: BackLength,
 ) -> Vec<u8> {
     put_length(&mut out, entries.chunks(NODE).len() as u64);
     for node in entries.chunks(NODE) {
         put_string(&mut out, &node[0].0.to_be_bytes());
-        put_string(&mut out, &listpack(&node_words(node)));
+        put_string(&mut out, &listpack(&node_words(node), form));
     }
     put_length(&mut out, entries.len() as u64);
     let first = entries.first().map_or(0, |entry| entry.0);
@@ -144,6 +145,9 @@ fn read_node(input: &mut Input<'_>) -> Option<Vec<Entry>> {
     }
     let base = halves(Id::from_be_bytes(input.string()?[..].try_into().ok()?));
     let (all, mut entries) = (input.listpack()?, Vec::new());
+    if input.reading == Reading::Skim {
+        return Some(entries);
+    }
     let rest = &mut all.get(2..)?;
     let shared = next(rest).and_then(|count| rest.split_off(..count as usize))?;
     next(rest)?;

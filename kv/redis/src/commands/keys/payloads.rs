@@ -107,7 +107,7 @@ impl RestoreCollection {
             return Ok(busy_key());
         }
         db.spend(256 * self.payload.len() as u64)?;
-        let read = |room| match dump::read_collection(&self.payload, room) {
+        let read = |room| match dump::read_logged(&self.payload, room) {
             // As in the release, which does not know these types.
             Ok(_) if dump::is_newer(&self.payload) && !is_newer => Err(dump::PayloadError::Value),
             content => content,
