@@ -43,6 +43,17 @@ fn brief(reply: &Reply) -> String {
     }
 }
 
+/// Like [`check`], with the corrections of the newest level.
+#[track_caller]
+pub(crate) fn check_corrected(db: &mut Memory, lines: &str) {
+    for line in lines.split("; ") {
+        let (line, reply) = line.split_once(" => ").expect("a reply");
+        let op = parse(&words(line)).expect("a valid command");
+        let Ok(found) = op.corrected(crate::level::NEWEST).execute(db);
+        assert_eq!(brief(&found), reply, "{line}");
+    }
+}
+
 /// Runs commands that semicolons separate. Each has `=>` and its reply behind it: a list in
 /// brackets, and of an error the first word.
 #[track_caller]

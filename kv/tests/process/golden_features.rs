@@ -57,10 +57,24 @@ impl Transcript {
                 Some((error, why)) if error.starts_with('-') => {
                     assert_eq!(error, expected, "{command}: {why}");
                 }
-                _ => assert_eq!(reply, *expected, "{command}"),
+                _ => assert_eq!(without_activity(&reply), *expected, "{command}"),
             }
         }
     }
+}
+
+/// Level 5 shows when a consumer was last active. For one that a release has stored, that must be
+/// when it was last seen.
+fn without_activity(reply: &str) -> String {
+    let own = |part: &str| {
+        let seen = part.split(' ').next().unwrap_or_default();
+        part.replacen(
+            &format!("{seen} active-time {seen} "),
+            &format!("{seen} "),
+            1,
+        )
+    };
+    Vec::from_iter(reply.split("seen-time ").map(own)).join("seen-time ")
 }
 
 /// What `kvctl autopilot` has printed with `--json`.

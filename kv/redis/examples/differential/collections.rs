@@ -30,9 +30,9 @@ const PATTERNS: &str = "\
     xadd X nomkstream? maxlen,300|minid,d? 5-*|d m,m;xadd X 5-* m,m+;xadd X 5-* m,m;xlen X;\
     xadd X 5-* m,m;xdel X d;xrange X -|d +|d count,i?;xrevrange X +|d -|d count,i?;\
     xtrim X maxlen,i|minid,d;xread count,i? streams X X d|$ d;xgroup create X g|h d|$ mkstream?;\
-    xgroup setid X g|h d|$;xgroup createconsumer|delconsumer X g|h u|v;xgroup destroy X h;\
+    xgroup setid X g|h d|$;xgroup delconsumer X g|h u|v;xgroup destroy X h;\
     xreadgroup group g|h u|v count,i~ noack~ streams X >|>|d;xack X g|h d+;xpending X g|h;\
-    xclaim X g|h u|v 0 d force~ justid~;xautoclaim X g|h u|v 0 -|d count,i~ justid~;xinfo groups X;\
+    xclaim X g|h u|v 0 d force~ justid~;xautoclaim X g|h u|v 0 -|d count,i~ justid~;\
     geoadd G nx|xx|ch~ p,m+;geopos|geohash G m m;geodist G m m km|mi?;\
     geosearch G fromlonlat,p byradius,900,km|bybox,3000,700,mi asc|desc withdist~ withcoord~;\
     georadius G p 50|5000 km count 3 withhash?;\
@@ -52,6 +52,8 @@ zadd Z -7|0|2|2.5|40 m;sadd S m+;zrank|zrevrank Z m withscore;zunion|zinter 2 Z 
 xadd X 5-* m,m;xadd X 5-* m,m;xadd X keepref|delref|acked? maxlen,i|minid,d 5-* m,m;xlen X;xrange X - +;\
 xtrim X maxlen,i|minid,d keepref|delref|acked~;xgroup create X g|h d|$ mkstream?;xack X g|h d+;xpending X g|h;\
 xreadgroup group g|h u|v count,i~ noack~ streams X >;xread streams X +;\
+xinfo groups X;xinfo groups X;xgroup createconsumer|delconsumer X g|h u|v;xgroup setid X g|h d|$;xdel X d;\
+xclaim X g|h u|v 0 d force~ justid~;xautoclaim X g|h u|v 0 -|d count,i~ justid~;\
 xdelex X keepref|delref|acked~ D;xackdel X g|h keepref|delref|acked~ D;del H|T|X";
 
 /// A random command whose keys begin with `tag`. Most are valid. `is_new`: one of Redis 8.8.

@@ -207,7 +207,11 @@ fn execute(memory: &mut Memory, arguments: &[Bytes], protocol: Protocol) -> Repl
         None => panic!("{name} is not known"),
     }
     match parse::op(name, arguments, CLOCK) {
-        Some(Ok(op)) => match op.for_client(protocol, || 0).execute(memory) {
+        Some(Ok(op)) => match op
+            .corrected(kv_redis::level::NEWEST)
+            .for_client(protocol, || 0)
+            .execute(memory)
+        {
             Ok(reply) => reply,
             Err(never) => match never {},
         },

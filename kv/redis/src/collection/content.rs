@@ -9,6 +9,9 @@ use crate::{Kind, double};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The latest deadline that Redis takes for a field, milliseconds since 1970.
+pub const LATEST: i64 = (1 << 46) - 1;
+
 /// Most elements, and about the most bytes, of one of [`Content::commands`].
 const COMMAND: (usize, usize) = (256, 256 << 10);
 
@@ -88,7 +91,8 @@ impl Content {
 
     /// What a replica must have of it at a time of day, in one order. That leaves out expired
     /// fields, and what Redis does not replicate of streams: idle consumers, times and counts of
-    /// deliveries, and the number of entries that a group has read. `None`: nothing is left.
+    /// deliveries, and the number of entries that a group has read. No field lives for longer than
+    /// it could in Redis. `None`: nothing is left.
     pub fn replicated(mut self, unix_ms: u64) -> Option<Content> {
         match &mut self {
             Content::Hash(pairs) => pairs.sort_unstable(),
@@ -111,6 +115,9 @@ impl Content {
                 pairs.retain(|(field, _)| !expired.contains(field));
                 pairs.sort_unstable();
                 deadlines.sort_unstable();
+                for (_, at) in deadlines.iter_mut() {
+                    *at = (*at).min(LATEST as u64);
+                }
                 let (pairs, deadlines) = (std::mem::take(pairs), std::mem::take(deadlines));
                 return (!pairs.is_empty()).then(|| Content::hash(pairs, deadlines));
             }
@@ -205,6 +212,13 @@ impl Content {
 }
 
 impl History {
+    /// Its entries, each with its id as text.
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = (Bytes, &[Bytes])> {
+        self.entries
+            .iter()
+            .map(|(id, words)| (id_text(*id), &words[..]))
+    }
+
     fn read(stream: &Stream<'_>) -> Run<History> {
         let readers = |group: Group| {
             Ok(Readers {

@@ -26,7 +26,7 @@ mod tests;
 pub(crate) mod tree;
 
 pub(crate) use content::Readers;
-pub use content::{Content, History};
+pub use content::{Content, History, LATEST};
 pub use cuts::{CUT_PAGE, free_cut};
 pub use fields::{Lifetimes, expire_fields};
 pub use pages::ROW_WORK;

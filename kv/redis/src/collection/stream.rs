@@ -1,7 +1,7 @@
 //! A stream. Its items are an id and the words of an entry. Its index has, in their order:
 //!
 //! ```text
-//!  c │ group │ consumer      │ last seen
+//!  c │ group │ consumer      │ last seen │ last delivery + 1, or 0; absent before level 5
 //!  g │ group                 │ last delivered id │ entries read + 1, or 0
 //!  o │ group │ consumer │ id                            that consumer has the pending entry
 //!  p │ group │ id            │ delivered at │ deliveries │ consumer
@@ -52,6 +52,15 @@ pub(crate) struct Group {
     pub(crate) last: Id,
     /// Number of the entries that were added up to that one, if it is known.
     pub(crate) read: Option<u64>,
+}
+
+/// When a consumer was last there, milliseconds since 1970.
+#[derive(Clone, Copy)]
+pub(crate) struct Presence {
+    /// With any read or claim.
+    pub(crate) seen_ms: u64,
+    /// With one that has made an entry pending.
+    pub(crate) active_ms: Option<u64>,
 }
 
 /// An entry that was delivered, and is not acknowledged.
@@ -317,6 +326,35 @@ impl<'a> Stream<'a> {
         Ok(self
             .lookup(&path(b'c', &[group, consumer], None))?
             .is_some())
+    }
+
+    pub(crate) fn presence(&self, group: &Bytes, consumer: &Bytes) -> Run<Option<Presence>> {
+        let Some(value) = self.lookup(&path(b'c', &[group, consumer], None))? else {
+            return Ok(None);
+        };
+        let mut reader = Reader(&value);
+        let seen_ms = reader.number()?;
+        let active_ms = match reader.0 {
+            [] => Some(seen_ms),
+            _ => reader.number()?.checked_sub(1),
+        };
+        Ok(Some(Presence { seen_ms, active_ms }))
+    }
+
+    /// Earlier levels read only the first of the two times.
+    pub(crate) fn put_presence(
+        &mut self,
+        group: &Bytes,
+        consumer: &Bytes,
+        of: Presence,
+    ) -> Run<()> {
+        let mut value = Vec::new();
+        put_number(&mut value, of.seen_ms);
+        put_number(
+            &mut value,
+            of.active_ms.map_or(0, |at| at.saturating_add(1)),
+        );
+        self.replace(&path(b'c', &[group, consumer], None), Some(&value))
     }
 
     pub(crate) fn put_consumer(

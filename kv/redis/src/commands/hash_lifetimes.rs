@@ -7,8 +7,8 @@ use super::base::row::{Command, command};
 use super::expiry::Unit;
 use crate::Kind::Hash;
 use crate::Reply;
-use crate::collection::Collection;
 use crate::collection::db::for_each;
+use crate::collection::{Collection, LATEST};
 use bytes::Bytes;
 
 /// The rows of this family.
@@ -38,8 +38,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RW update"]).dated().executed(Level(4), set_and_expire),
 ];
 
-/// The latest deadline that Redis takes, milliseconds since 1970.
-const LATEST: i64 = (1 << 46) - 1;
 const NO_FIELD: Reply = Reply::Integer(-2);
 const NO_DEADLINE: Reply = Reply::Integer(-1);
 

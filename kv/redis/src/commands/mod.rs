@@ -24,7 +24,7 @@ pub mod transactions;
 
 mod conditional;
 mod geo;
-mod hash_lifetimes;
+pub mod hash_lifetimes;
 mod hashes;
 mod lists;
 mod members;
@@ -38,6 +38,7 @@ mod sorted_sets;
 mod stream_claims;
 mod stream_deletes;
 mod stream_groups;
+mod stream_lags;
 pub(crate) mod stream_reads;
 mod streams;
 

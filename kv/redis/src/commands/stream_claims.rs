@@ -2,6 +2,7 @@
 
 use super::base::arguments::{Options, integer, syntax};
 use super::base::context::{Cx, Run, array, at_least, bulks, fail, int, integer_or, is, tally};
+use super::base::executor::Revision;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
 use super::stream_groups::{no_key_or_group, see_consumer, text};
@@ -16,10 +17,10 @@ pub(super) const COMMANDS: &[Command] = &[
         .using(&["RW update"]).dated().executed(Level(3), acknowledge),
     command("xautoclaim", -6, "write fast", (1, 1, 1), "write stream fast", "6.2.0", "stream", "Take over pending entries that are idle, in steps")
         .using(&["RW delete"]).tips("nondeterministic_output").dated().returns_elements()
-        .executed(Level(3), claim_idle),
+        .revised(Level(3), claim_idle, &[Revision::corrected(claim_idle)]),
     command("xclaim", -6, "write fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Take over some pending entries")
         .using(&["RW update"]).tips("nondeterministic_output").dated().returns_elements()
-        .executed(Level(3), claim),
+        .revised(Level(3), claim, &[Revision::corrected(claim)]),
     command("xpending", -3, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "Describe the pending entries of a group")
         .using(&["RO access"]).tips("nondeterministic_output").dated().executed(Level(3), pending),
 ];
@@ -170,8 +171,9 @@ impl Claims {
     }
 
     fn save(&self, cx: &Cx, mut stream: Stream<'_>, has_changed: bool) -> Run<()> {
-        if !self.claimed.is_empty() {
-            see_consumer(cx, &mut stream, &cx.args[1], &cx.args[2])?;
+        let is_active = !self.claimed.is_empty();
+        if is_active || cx.has_level(5) {
+            see_consumer(cx, &mut stream, (&cx.args[1], &cx.args[2]), is_active)?;
         } else if self.dropped.is_empty() && !has_changed {
             return Ok(());
         }

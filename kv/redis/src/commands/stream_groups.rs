@@ -3,10 +3,12 @@
 use super::base::action::Local;
 use super::base::arguments::{Options, integer};
 use super::base::context::{Cx, Run, array, each, fail, int, is};
+use super::base::executor::Revision;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
+use super::stream_lags::Lags;
 use super::streams::{NODE, all_shown, bound, open, parse_id, shown, shown_id};
-use crate::collection::stream::{ALL, Group, Pending, Stream};
+use crate::collection::stream::{ALL, Group, Pending, Presence, Stream};
 use crate::{Reply, database};
 use bytes::Bytes;
 
@@ -24,7 +26,7 @@ const XGROUP: &[Command] = &[
     command("xgroup|create", -5, "write denyoom", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Add a group")
         .using(&["RW insert"]).dated().executed(Level(3), |cx| place(cx, true)),
     command("xgroup|createconsumer", 5, "write denyoom", (2, 2, 1), "write stream slow", "6.2.0", "stream", "Add a consumer to a group")
-        .using(&["RW insert"]).dated().executed(Level(3), add_consumer),
+        .using(&["RW insert"]).dated().revised(Level(3), add_consumer, &[Revision::corrected(add_consumer)]),
     command("xgroup|delconsumer", 5, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Remove a consumer with its pending entries")
         .using(&["RW delete"]).dated().executed(Level(3), remove_consumer),
     command("xgroup|destroy", 4, "write", (2, 2, 1), "write stream slow", "5.0.0", "stream", "Remove a group")
@@ -38,13 +40,13 @@ const XGROUP: &[Command] = &[
 #[rustfmt::skip]
 const XINFO: &[Command] = &[
     command("xinfo|consumers", 4, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the consumers of a group")
-        .using(&["RO access"]).tips("nondeterministic_output").dated().executed(Level(3), consumers),
+        .using(&["RO access"]).tips("nondeterministic_output").dated().revised(Level(3), consumers, &[Revision::corrected(consumers)]),
     command("xinfo|groups", 3, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the groups")
-        .using(&["RO access"]).dated().executed(Level(3), groups),
+        .using(&["RO access"]).dated().revised(Level(3), groups, &[Revision::corrected(groups)]),
     command("xinfo|help", 2, "loading stale", (0, 0, 0), "stream slow", "5.0.0", "stream", "List the subcommands")
         .local(Local::Help),
     command("xinfo|stream", -3, "readonly", (2, 2, 1), "read stream slow", "5.0.0", "stream", "Describe the stream")
-        .using(&["RO access"]).dated().executed(Level(3), describe),
+        .using(&["RO access"]).dated().revised(Level(3), describe, &[Revision::corrected(describe)]),
 ];
 
 const NEEDS_KEY: &str = "The XGROUP subcommand requires the key to exist. Note that for CREATE you \
@@ -92,17 +94,43 @@ fn with_group<'a>(cx: &Cx<'a>, error: &str) -> Run<Stream<'a>> {
     Ok(stream)
 }
 
-/// Notes that a consumer was seen now. It may be new.
+/// Notes that a consumer was seen now. It may be new. `is_active`: it has got a pending entry.
 pub(super) fn see_consumer(
     cx: &Cx,
     stream: &mut Stream<'_>,
-    group: &Bytes,
-    consumer: &Bytes,
+    (group, consumer): (&Bytes, &Bytes),
+    is_active: bool,
 ) -> Run<()> {
-    if !stream.has_consumer(group, consumer)? {
+    let (before, seen_ms) = (stream.presence(group, consumer)?, cx.unix_ms());
+    if before.is_none() {
         stream.stored.notify("xgroup-createconsumer");
     }
-    stream.put_consumer(group, consumer, cx.unix_ms())
+    if !cx.has_level(5) {
+        return stream.put_consumer(group, consumer, seen_ms);
+    }
+    let active_ms = is_active
+        .then_some(seen_ms)
+        .or(before.and_then(|of| of.active_ms));
+    stream.put_presence(group, consumer, Presence { seen_ms, active_ms })
+}
+
+/// A field about a consumer's last pending entry, from level 5 on. It is -1 if there was none.
+fn activity(
+    cx: &Cx,
+    stream: &Stream<'_>,
+    (group, consumer): (&Bytes, &Bytes),
+    (name, shown): (&'static str, &dyn Fn(u64) -> u64),
+) -> Run<Option<(&'static str, Reply)>> {
+    if !cx.has_level(5) {
+        return Ok(None);
+    }
+    let active_ms = stream
+        .presence(group, consumer)?
+        .and_then(|of| of.active_ms);
+    Ok(Some((
+        name,
+        active_ms.map(shown).map_or(Reply::Integer(-1), int),
+    )))
 }
 
 /// `CREATE` and `SETID`.
@@ -164,7 +192,7 @@ fn add_consumer(cx: &Cx) -> Run<Reply> {
     let mut stream = with_group(cx, NEEDS_KEY)?;
     let is_new = !stream.has_consumer(&cx.args[1], &cx.args[2])?;
     if is_new {
-        see_consumer(cx, &mut stream, &cx.args[1], &cx.args[2])?;
+        see_consumer(cx, &mut stream, (&cx.args[1], &cx.args[2]), false)?;
         stream.save()?;
     }
     Ok(int(is_new))
@@ -194,24 +222,26 @@ fn consumers(cx: &Cx) -> Run<Reply> {
     let (stream, group) = (with_group(cx, NO_KEY)?, &cx.args[1]);
     each(stream.consumers(group)?, |(name, seen_ms)| {
         let pending = int(stream.pending_count(group, Some(&name))?);
-        let idle = int(cx.unix_ms().saturating_sub(seen_ms));
-        Ok(map([
+        let since = |ms| cx.unix_ms().saturating_sub(ms);
+        let inactive = activity(cx, &stream, (group, &name), ("inactive", &since))?;
+        let fields = [
             ("name", Reply::Bulk(name)),
             ("pending", pending),
-            ("idle", idle),
-        ]))
+            ("idle", int(since(seen_ms))),
+        ];
+        Ok(map(fields.into_iter().chain(inactive)))
     })
 }
 
 /// How far a group has read.
-fn progress(stream: &Stream<'_>, group: &Group) -> Run<[(&'static str, Reply); 3]> {
-    let (first, added) = (stream.first()?, stream.totals.added);
-    let read = group
-        .read
-        .filter(|_| added > 0 && !stream.has_gap(first, group.last));
-    let lag = read
-        .or(stream.added_until(first, group.last))
-        .map(|read| added.wrapping_sub(read));
+fn progress(cx: &Cx, stream: &Stream<'_>, group: &Group) -> Run<[(&'static str, Reply); 3]> {
+    let (first, is_corrected) = (stream.first()?, cx.has_level(5));
+    let lag = Lags {
+        stream,
+        first,
+        is_corrected,
+    }
+    .lag(group);
     Ok([
         ("last-delivered-id", shown_id(group.last)),
         ("entries-read", group.read.map_or(Reply::Null, int)),
@@ -230,12 +260,12 @@ fn groups(cx: &Cx) -> Run<Reply> {
             ),
             ("pending", int(stream.pending_count(&group.name, None)?)),
         ];
-        Ok(map(sizes.into_iter().chain(progress(&stream, &group)?)))
+        Ok(map(sizes.into_iter().chain(progress(cx, &stream, &group)?)))
     })
 }
 
 /// A group with up to `count` of its pending entries, and as many of each consumer.
-fn in_full(stream: &Stream<'_>, group: &Group, count: u64) -> Run<Reply> {
+fn in_full(cx: &Cx, stream: &Stream<'_>, group: &Group, count: u64) -> Run<Reply> {
     let pending = |consumer: Option<&Bytes>| -> Run<_> {
         let shown = |one: Pending| {
             let owner = consumer.is_none().then_some(Reply::Bulk(one.consumer));
@@ -260,11 +290,15 @@ fn in_full(stream: &Stream<'_>, group: &Group, count: u64) -> Run<Reply> {
             ("name", Reply::Bulk(name.clone())),
             ("seen-time", int(seen_ms)),
         ];
-        Ok(map(own.into_iter().chain(pending(Some(&name))?)))
+        let active = activity(cx, stream, (&group.name, &name), ("active-time", &|ms| ms))?;
+        Ok(map(own
+            .into_iter()
+            .chain(active)
+            .chain(pending(Some(&name))?)))
     })?;
     let name = [("name", Reply::Bulk(group.name.clone()))].into_iter();
     Ok(map(name
-        .chain(progress(stream, group)?)
+        .chain(progress(cx, stream, group)?)
         .chain(pending(None)?)
         .chain([("consumers", consumers)])))
 }
@@ -307,9 +341,65 @@ fn describe(cx: &Cx) -> Run<Reply> {
             ("entries", all_shown(stream.entries(ALL, count, false)?)),
             (
                 "groups",
-                each(&groups, |group| in_full(&stream, group, count))?,
+                each(&groups, |group| in_full(cx, &stream, group, count))?,
             ),
         ]),
     }
     Ok(map(fields))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::memory::Memory;
+    use crate::testing::{check, check_corrected};
+
+    #[test]
+    fn a_read_that_finds_nothing_shows_that_its_consumer_lives() {
+        let db = &mut Memory::default();
+        db.unix_ms = 100;
+        check(
+            db,
+            "xadd x 1 a b => 1-0; xgroup create x g 0 => OK; xreadgroup group g old streams x > => [[x [[1-0 [a b]]]]]",
+        );
+        db.unix_ms = 130;
+        check_corrected(
+            db,
+            "xreadgroup group g old streams x > => nil; xautoclaim x g new 999 0 => [0-0 [] []]",
+        );
+        db.unix_ms = 135;
+        check_corrected(
+            db,
+            "xinfo consumers x g => [[name new pending 0 idle 5 inactive -1] [name old pending 1 idle 5 inactive 35]]",
+        );
+        check(
+            db,
+            "xinfo consumers x g => [[name new pending 0 idle 5] [name old pending 1 idle 5]]",
+        );
+    }
+
+    #[test]
+    fn the_lag_of_a_group_is_right_after_a_trim() {
+        let db = &mut Memory::default();
+        check(
+            db,
+            "xadd x 1 a b => 1-0; xadd x 2 a b => 2-0; xadd x 3 a b => 3-0; xadd x 4 a b => 4-0",
+        );
+        check(
+            db,
+            "xgroup create x g 1 entriesread 1 => OK; xtrim x maxlen 1 => 3",
+        );
+        let group =
+            "xinfo groups x => [[name g consumers 0 pending 0 last-delivered-id 1-0 entries-read 1";
+        check(db, &format!("{group} lag 3]]"));
+        check_corrected(db, &format!("{group} lag 1]]"));
+    }
+
+    #[test]
+    fn only_force_sets_the_last_id_below_a_deleted_one() {
+        let db = &mut Memory::default();
+        check(
+            db,
+            "xadd x 9 a b => 9-0; xdel x 9 => 1; xsetid x 1 => ERR; xsetid x 1 force => OK; xadd x 2 a b => 2-0",
+        );
+    }
 }

@@ -9,8 +9,9 @@ use super::base::row::{Command, command};
 use super::base::sent::Attempt;
 use super::base::signature::Wait;
 use super::stream_groups::{no_key_or_group, see_consumer};
+use super::stream_lags::Lags;
 use super::streams::{all_shown, parse_id, shown, shown_id};
-use crate::collection::stream::{ALL, Entry, Group, Id, Pending, Stream};
+use crate::collection::stream::{ALL, Entry, Group, Id, Pending, Presence, Stream};
 use crate::{Kind, Reply, database};
 use bytes::Bytes;
 use std::time::Duration;
@@ -23,8 +24,12 @@ pub(super) const COMMANDS: &[Command] = &[
         .revised(Level(3), read, &[Revision::of_options(is_new, read)]),
     command("xreadgroup", -7, "write blocking movablekeys", (0, 0, 0), "write stream slow blocking", "5.0.0", "stream", "XREAD for a consumer of a group")
         .movable("RO access", Movable::Streams(4)).dated().returns_elements().waits(Wait::Entries)
-        .revised(Level(3), read, &[Revision::of_options(is_new, read)]),
+        .revised(Level(3), read, &[Revision::of_options(is_new, read), Revision::corrected(read)]),
 ];
+
+/// A consumer that begins to wait is noted as seen if it was not within so many milliseconds. That
+/// costs a log entry.
+const SEEN_LATELY: u64 = 500;
 
 /// Whether a request has `CLAIM`, or the id `+`.
 fn is_new(args: &[Bytes]) -> bool {
@@ -154,9 +159,10 @@ impl Reading<'_> {
             (None, Some(group)) => any(self.deliver(cx, &mut stream, group, consumer)?),
             _ => Some(self.redeliver(cx, &mut stream, (name, consumer), start.unwrap_or(0))?),
         };
-        // A try that finds nothing changes nothing, or waiters would wake each other forever.
-        if reply.is_some() {
-            see_consumer(cx, &mut stream, name, consumer)?;
+        // A later try that finds nothing changes nothing, or waiters would wake each other forever.
+        if reply.is_some() || cx.has_level(5) && cx.attempt() == Attempt::First {
+            let is_active = reply.is_some() && start.is_none() && !self.without_acks;
+            see_consumer(cx, &mut stream, (name, consumer), is_active)?;
             stream.save()?;
         }
         Ok(reply)
@@ -239,11 +245,13 @@ impl Reading<'_> {
     ) -> Run<Vec<Entry>> {
         let (entries, first) = (self.behind(stream, group.last)?, stream.first()?);
         for &(id, _) in &entries {
-            group.last = id;
-            group.read = match group.read {
-                Some(read) if !stream.has_gap(first, id) => Some(read.saturating_add(1)),
-                _ => stream.added_until(first, id),
+            let is_corrected = cx.has_level(5);
+            let lags = Lags {
+                stream,
+                first,
+                is_corrected,
             };
+            (group.read, group.last) = (lags.read_with(&group, id), id);
             if !self.without_acks {
                 let (delivered_ms, consumer) = (cx.unix_ms(), consumer.clone());
                 stream.put_pending(
@@ -291,14 +299,17 @@ fn read(cx: &Cx) -> Run<Reply> {
         .zip(reading.ids)
         .map(|(key, id)| reading.start(cx, key, id));
     let (starts, mut found) = (starts.collect::<Run<Vec<_>>>()?, Vec::new());
-    if cx.attempt() == Attempt::Probe {
-        let Some((group, _)) = reading.group else {
+    if matches!(cx.attempt(), Attempt::Probe | Attempt::FirstProbe) {
+        let Some((group, consumer)) = reading.group else {
             return Ok(array(starts.into_iter().flatten().map(shown_id)));
         };
         let has_any = |(key, start): (_, Option<Id>)| {
             let stream = Stream::open(cx.db, key)?;
             let last = stream.group(group)?.map_or(0, |group| group.last);
+            let is_unseen = |at: Presence| cx.unix_ms().saturating_sub(at.seen_ms) > SEEN_LATELY;
             Ok(start.is_some()
+                || cx.attempt() == Attempt::FirstProbe
+                    && stream.presence(group, consumer)?.is_none_or(is_unseen)
                 || stream.positions(last..=last)?.end < stream.len()
                 || !reading.idle(cx, &stream, group, 1)?.is_empty())
         };

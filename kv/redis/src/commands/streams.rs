@@ -1,7 +1,7 @@
 //! The entries of streams.
 
 use super::base::arguments::{Options, integer, syntax, wrong_number};
-use super::base::context::{Cx, Run, array, bulks, fail, int, tally};
+use super::base::context::{Cx, Run, array, bulks, fail, int, is, tally};
 use super::base::executor::Revision;
 use super::base::operation::Level;
 use super::base::row::{Command, command};
@@ -25,7 +25,12 @@ pub(super) const COMMANDS: &[Command] = &[
     command("xrevrange", -4, "readonly", (1, 1, 1), "read stream slow", "5.0.0", "stream", "XRANGE from the last")
         .using(&["RO access"]).dated().executed(Level(3), |cx| range(cx, true)),
     command("xsetid", -3, "write denyoom fast", (1, 1, 1), "write stream fast", "5.0.0", "stream", "Set the last id of a stream")
-        .using(&["RW update"]).dated().executed(Level(3), set_id),
+        .using(&["RW update"]).dated().revised(Level(3), set_id, &[Revision {
+            level: Level(5),
+            needed_by: is_forced,
+            corrects: false,
+            run: set_id,
+        }]),
     command("xtrim", -4, "write", (1, 1, 1), "write stream slow", "5.0.0", "stream", "Remove the oldest entries")
         .using(&["RW delete"]).tips("nondeterministic_output").dated()
         .revised(Level(3), trim, &[Revision::of_options(names_references, trim)]),
@@ -365,6 +370,12 @@ fn range(cx: &Cx, reverse: bool) -> Run<Reply> {
     }
 }
 
+/// Whether `XSETID` has the option `FORCE`, with which the id may be below that of a deleted entry.
+/// Redis 7.0 allows that, and so its replicas must.
+fn is_forced(args: &[Bytes]) -> bool {
+    args.len() % 2 == 1 && args.last().is_some_and(|word| is(word, "force"))
+}
+
 fn set_id(cx: &Cx) -> Run<Reply> {
     let smaller = |what, than| {
         fail(format!(
@@ -372,8 +383,9 @@ fn set_id(cx: &Cx) -> Run<Reply> {
         ))
     };
     let (last, mut added, mut deleted) = (parse_id(&cx.args[1])?, None, 0);
+    let is_forced = cx.has_level(5) && is_forced(cx.args);
     let mut options = Options {
-        rest: &cx.args[2..],
+        rest: &cx.args[2..cx.args.len() - usize::from(is_forced)],
     };
     while let Some(option) = options.next() {
         match &option[..] {
@@ -386,14 +398,14 @@ fn set_id(cx: &Cx) -> Run<Reply> {
             b"maxdeletedid" => deleted = parse_id(options.value()?)?,
             _ => return syntax(),
         }
-        if last < deleted {
+        if last < deleted && !is_forced {
             return smaller("ID", "the provided max_deleted_entry_id");
         }
     }
     let mut stream = open(cx)?;
     if !stream.stored.exists() {
         return fail("no such key");
-    } else if last < stream.totals.deleted {
+    } else if last < stream.totals.deleted && !is_forced {
         return smaller("ID", "current max_deleted_entry_id");
     } else if stream
         .entries(ALL, 1, true)?

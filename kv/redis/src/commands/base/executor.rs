@@ -45,6 +45,16 @@ impl Revision {
             run,
         }
     }
+
+    /// A corrected result of level 5.
+    pub(crate) const fn corrected(run: Function) -> Revision {
+        Revision {
+            level: Level(5),
+            needed_by: |_| false,
+            corrects: true,
+            run,
+        }
+    }
 }
 
 impl Executor {

@@ -31,6 +31,9 @@ pub(crate) enum Attempt {
     /// `XREAD` only says which ids it would begin behind, `XREADGROUP` in how many streams it
     /// would find something.
     Probe = 2,
+    /// The same before any try. A stream also counts if the consumer is due to be seen there.
+    /// Level 5.
+    FirstProbe = 3,
 }
 
 /// The level by which the words are carried out, and the attempt, encoded as one number.
@@ -58,6 +61,7 @@ impl TryFrom<u32> for Stamp {
             0 => Attempt::First,
             1 => Attempt::Again,
             2 => Attempt::Probe,
+            3 if FIRST_LEVEL + (number >> ATTEMPT_BITS) >= 5 => Attempt::FirstProbe,
             _ => return Err("not an attempt"),
         };
         let level = Level(FIRST_LEVEL + (number >> ATTEMPT_BITS));
